@@ -62,7 +62,7 @@ table! {
     /// Overlay maintenance.
     Overlay overlay { POSITION = 63 ROLE = 64 REFUSE = 65 CONTACTS = 66 }
     /// Commands: these are the bodies of letters.
-    Command command { CALL = 70 READY = 71 ANSWER = 72 ASK = 73 }
+    Command command { CALL = 70 READY = 71 STATUS = 72 QUERY = 73 }
     /// The cluster protocol of `interbot-cluster`. It uses links of its own, so a node rejects
     /// these messages.
     Cluster cluster {

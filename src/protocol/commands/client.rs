@@ -1,4 +1,5 @@
-//! This bot's own calls: whom it asks, how often, and with what result.
+//! The calling side: selects callees, retransmits with backoff, and collects statuses (K-4, K-6).
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -9,80 +10,82 @@ use super::message::{
     Call, CallId, CallStatus, CommandMessage, Cookie, MAX_CALL_TIMEOUT_MS, MAX_PAYLOAD,
 };
 use crate::identity::BotId;
+use crate::macros::trace;
 use crate::time::Instant;
 
-/// Most calls that are waited for at a time.
+/// Maximum number of outgoing calls that can be in progress at the same time.
 pub const MAX_CALLS: usize = 256;
 
-/// The first pause before a message is sent again; each is twice as long as the one before, up to half a minute.
+/// The delay before the first retransmission. It doubles with each further attempt.
 const INITIAL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Caps the retransmission interval at 32 seconds.
 const MAX_BACKOFF_EXPONENT: u8 = 4;
-/// How long one of those who could run a command is waited for before another is asked.
+/// How long a [`CallTarget::Any`] call waits for one candidate before it also tries the next.
 const NEXT_CANDIDATE_DELAY: Duration = Duration::from_secs(1);
-/// Those who did not hear a call to all are asked again one after the other, not all at once.
+/// Spaces out the retransmissions of a [`CallTarget::All`] call to avoid a burst.
 const BROADCAST_RETRY_STAGGER: Duration = Duration::from_millis(10);
-/// Passes that are used at once: a bot that gives more is answered as if it were silent.
+/// How many READY messages from one callee trigger an immediate retransmission. After that the
+/// normal backoff applies, so that a callee cannot make us retransmit in a tight loop.
 const MAX_IMMEDIATE_COOKIE_RETRIES: u8 = 8;
 
-/// A bot that is to answer.
+/// The state of an outgoing call with respect to one member.
 #[derive(Clone, Debug)]
 struct Callee {
+    /// The latest status that the member reported.
     status: Option<CallStatus>,
+    /// The latest cookie that the member issued.
     cookie: Option<Cookie>,
     cookie_retries: u8,
-    /// How often a message went to it alone.
+    /// The number of messages sent to this member alone.
     attempts: u8,
-    /// When the next one goes.
+    /// When the next message to this member is due.
     send_at: Instant,
 }
 
-/// A call that is waited for.
-#[derive(Clone, Debug)]
-pub(super) struct OpenCall {
-    call: Call,
-    target: CallTarget,
-    /// Of those who could, the one that was told to run it. No other ever is.
-    chosen: Option<BotId>,
-    callees: BTreeMap<BotId, Callee>,
-    deadline: Instant,
-    /// Whether all are still to be told.
-    needs_broadcast: bool,
-    /// When there is something to do.
-    due_at: Instant,
-}
-
 impl Callee {
+    /// Returns `true` until the member has reported a final status.
     fn is_pending(&self) -> bool {
         !self.status.as_ref().is_some_and(CallStatus::is_final)
     }
 }
 
+/// An outgoing call that has not ended.
+#[derive(Clone, Debug)]
+pub(super) struct OpenCall {
+    call: Call,
+    target: CallTarget,
+    /// The member selected to run a [`CallTarget::Any`] call. It never changes once it is set.
+    chosen: Option<BotId>,
+    callees: BTreeMap<BotId, Callee>,
+    deadline: Instant,
+    /// `true` until a [`CallTarget::All`] call has been broadcast.
+    needs_broadcast: bool,
+    /// When the call must be processed next.
+    due_at: Instant,
+}
+
 impl OpenCall {
-    /// Looks anew when there is something to do.
+    /// Recomputes `due_at`. A call without pending callees is due immediately, so that it ends.
     fn update_due_at(&mut self, now: Instant) {
-        let next = self
+        let next_send = self
             .callees
             .values()
             .filter(|callee| callee.is_pending())
             .map(|callee| callee.send_at)
             .min();
-        self.due_at = next
-            .filter(|_| !self.needs_broadcast)
-            .map_or(now, |at| at.min(self.deadline));
+        self.due_at = match next_send {
+            Some(send_at) if !self.needs_broadcast => send_at.min(self.deadline),
+            _ => now,
+        };
     }
 
-    /// What goes to one bot now.
+    /// Returns the message to retransmit to `to`: QUERY if it accepted the call, otherwise CALL.
     fn message_for(&self, to: BotId, callee: &Callee) -> CommandMessage {
         if callee.status == Some(CallStatus::Accepted) {
             return CommandMessage::Query(self.call.id);
         }
-        let to = if self.target == CallTarget::All {
-            None
-        } else {
-            Some(to)
-        };
         CommandMessage::Call(Call {
-            to,
+            to: (self.target != CallTarget::All).then_some(to),
             cookie: callee.cookie,
             ..self.call.clone()
         })
@@ -90,6 +93,7 @@ impl OpenCall {
 }
 
 impl Commands {
+    /// Validates `request` and registers the call. `process_due_calls` sends it.
     pub(super) fn open_call(&mut self, request: CallRequest) -> Result<CallId, CallError> {
         let timeout_ms = u64::try_from(request.timeout.as_millis()).unwrap_or(u64::MAX);
         if request.arguments.len() > MAX_PAYLOAD {
@@ -105,58 +109,51 @@ impl Commands {
         if callees.is_empty() {
             return Err(CallError::NoTarget);
         }
-        let mut id = [0; 16];
-        self.random.fill(&mut id);
-        let id = CallId(id);
+        let mut id = CallId([0; 16]);
+        self.random.fill(&mut id.0);
         let call = Call {
             id,
             to: None,
             created_at: self.now.wall,
             timeout_ms,
+            // K-4: a candidate must not run the call until we have selected it.
             needs_cookie: request.target == CallTarget::Any,
             name: request.name,
             arguments: request.arguments,
             cookie: None,
         };
-        let deadline = self.now.instant + request.timeout;
-        let (target, needs_broadcast, due_at) = (
-            request.target,
-            request.target == CallTarget::All,
-            self.now.instant,
-        );
-        self.calls.insert(
-            id,
-            OpenCall {
-                call,
-                target,
-                chosen: None,
-                callees,
-                deadline,
-                needs_broadcast,
-                due_at,
-            },
-        );
+        let open = OpenCall {
+            call,
+            target: request.target,
+            chosen: None,
+            callees,
+            deadline: self.now.instant + request.timeout,
+            needs_broadcast: request.target == CallTarget::All,
+            due_at: self.now.instant,
+        };
+        self.calls.insert(id, open);
         Ok(id)
     }
 
-    /// Who is to answer, and when each is written to.
+    /// Returns the members that `request` addresses, each with the time of its first unicast.
     fn select_callees(&mut self, request: &CallRequest) -> BTreeMap<BotId, Callee> {
-        let others = self
+        let mut candidates: Vec<BotId> = self
             .members
             .iter()
             .copied()
-            .filter(|member| *member != self.local_id);
-        let mut candidates: Vec<BotId> = match request.target {
-            CallTarget::One(member) => others.filter(|other| *other == member).collect(),
-            CallTarget::All => others.collect(),
-            CallTarget::Any => others
-                .filter(|member| self.has_remote_command(member, request.name.as_str()))
-                .collect(),
-        };
+            .filter(|member| *member != self.local_id)
+            .filter(|member| match request.target {
+                CallTarget::One(target) => *member == target,
+                CallTarget::All => true,
+                CallTarget::Any => self.has_remote_command(member, request.name.as_str()),
+            })
+            .collect();
         let (first_delay, stagger) = match request.target {
+            // The broadcast goes out first, so every unicast is a retransmission.
             CallTarget::All => (INITIAL_RETRY_INTERVAL, BROADCAST_RETRY_STAGGER),
             CallTarget::One(_) => (Duration::ZERO, Duration::ZERO),
             CallTarget::Any => {
+                // A Fisher-Yates shuffle spreads the load over the candidates.
                 for last in (1..candidates.len()).rev() {
                     let other = self.random.below(last as u64 + 1);
                     candidates.swap(last, usize::try_from(other).unwrap_or(last));
@@ -164,34 +161,35 @@ impl Commands {
                 (Duration::ZERO, NEXT_CANDIDATE_DELAY)
             }
         };
-        let mut at = self.now.instant + first_delay;
+        let mut send_at = self.now.instant + first_delay;
         let mut callees = BTreeMap::new();
         for member in candidates {
-            callees.insert(
-                member,
-                Callee {
-                    status: None,
-                    cookie: None,
-                    cookie_retries: 0,
-                    attempts: 0,
-                    send_at: at,
-                },
-            );
-            at = at + stagger;
+            let callee = Callee {
+                status: None,
+                cookie: None,
+                cookie_retries: 0,
+                attempts: 0,
+                send_at,
+            };
+            callees.insert(member, callee);
+            send_at = send_at + stagger;
         }
         callees
     }
 
+    /// Handles READY by scheduling a retransmission of the call with `cookie` (K-3).
     pub(super) fn handle_ready(&mut self, from: BotId, id: CallId, cookie: Cookie) {
         let now = self.now.instant;
         let Some(open) = self.calls.get_mut(&id) else {
+            trace!(%from, "dropping READY for unknown call");
             return;
         };
         let Some(callee) = open.callees.get_mut(&from) else {
+            trace!(%from, "dropping READY from member that is not a callee");
             return;
         };
-        // Of a bot that accepted nothing else is wanted than its answer.
         if !callee.is_pending() || callee.status == Some(CallStatus::Accepted) {
+            trace!(%from, "dropping outdated READY");
             return;
         }
         callee.cookie = Some(cookie);
@@ -203,7 +201,7 @@ impl Commands {
         self.choose_callee(id, from);
     }
 
-    /// Of those who could run a call, this one does.
+    /// Commits a [`CallTarget::Any`] call to `member`, unless it is committed already.
     fn choose_callee(&mut self, id: CallId, member: BotId) {
         let Some(open) = self.calls.get_mut(&id) else {
             return;
@@ -211,26 +209,31 @@ impl Commands {
         if open.target != CallTarget::Any || open.chosen.is_some() {
             return;
         }
+        // K-4: there is no failover, because a silent callee may still have run the call.
         open.chosen = Some(member);
         open.callees.retain(|other, _| *other == member);
         open.update_due_at(self.now.instant);
     }
 
+    /// Handles STATUS, and emits an event if it advances the call's state at that callee.
     pub(super) fn handle_status(&mut self, from: BotId, id: CallId, status: CallStatus) {
         let now = self.now.instant;
         let Some(open) = self.calls.get_mut(&id) else {
+            trace!(%from, "dropping STATUS for unknown call");
             return;
         };
         let Some(callee) = open.callees.get_mut(&from) else {
+            trace!(%from, "dropping STATUS from member that is not a callee");
             return;
         };
         let is_update = match &callee.status {
             None => true,
-            // Messages overtake each other.
+            // Messages can be reordered, so a `Busy` after `Accepted` is the older of the two.
             Some(CallStatus::Accepted) => status.is_final(),
-            Some(before) => !before.is_final() && *before != status,
+            Some(previous) => !previous.is_final() && *previous != status,
         };
         if !is_update {
+            trace!(%from, "dropping duplicate or outdated STATUS");
             return;
         }
         callee.status = Some(status.clone());
@@ -242,7 +245,7 @@ impl Commands {
                 | CallStatus::Interrupted
         );
         if open.target == CallTarget::Any && open.chosen.is_none() && !has_started {
-            // Somebody else may be free.
+            // K-4: this candidate declined, so try the next one without waiting.
             let next = open
                 .callees
                 .values_mut()
@@ -263,11 +266,16 @@ impl Commands {
         });
     }
 
-    /// Ends what is over, and says what is due.
+    /// Ends the calls that are complete or have timed out, and sends the messages that are due.
     pub(super) fn process_due_calls(&mut self) {
         let now = self.now.instant;
-        let due = self.calls.iter().filter(|(_, open)| open.due_at <= now);
-        for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
+        let due: Vec<CallId> = self
+            .calls
+            .iter()
+            .filter(|(_, open)| open.due_at <= now)
+            .map(|(id, _)| *id)
+            .collect();
+        for id in due {
             let Some(mut open) = self.calls.remove(&id) else {
                 continue;
             };
@@ -275,8 +283,7 @@ impl Commands {
                 let unfinished = open
                     .callees
                     .into_iter()
-                    .filter(|(_, callee)| callee.is_pending());
-                let unfinished = unfinished
+                    .filter(|(_, callee)| callee.is_pending())
                     .map(|(member, callee)| (member, callee.status))
                     .collect();
                 self.notify(CommandEvent::Ended {
@@ -296,28 +303,29 @@ impl Commands {
 
     fn send_to_due_callees(&mut self, open: &mut OpenCall) {
         let now = self.now.instant;
-        let due = open
+        let due: Vec<BotId> = open
             .callees
             .iter()
-            .filter(|(_, callee)| callee.is_pending() && callee.send_at <= now);
-        let due: Vec<BotId> = due.map(|(member, _)| *member).collect();
+            .filter(|(_, callee)| callee.is_pending() && callee.send_at <= now)
+            .map(|(member, _)| *member)
+            .collect();
         for member in due {
             let Some(callee) = open.callees.get_mut(&member) else {
                 continue;
             };
+            // K-6: exponential backoff with up to 25% jitter.
             let interval =
                 INITIAL_RETRY_INTERVAL * (1 << callee.attempts.min(MAX_BACKOFF_EXPONENT));
-            let jitter_ms = self
-                .random
-                .below(u64::try_from(interval.as_millis() / 4).unwrap_or(0));
-            callee.send_at = now + interval + Duration::from_millis(jitter_ms);
+            let max_jitter_ms = u64::try_from(interval.as_millis() / 4).unwrap_or(0);
+            let jitter = Duration::from_millis(self.random.below(max_jitter_ms));
+            callee.send_at = now + interval + jitter;
             callee.attempts = callee.attempts.saturating_add(1);
             let message = open.message_for(member, &open.callees[&member]);
             self.send(Some(member), message);
         }
     }
 
-    /// When one of the calls needs the time.
+    /// Returns when the next outgoing call is due, or `None` if there is no call.
     pub(super) fn calls_wake_at(&self) -> Option<Instant> {
         self.calls.values().map(|open| open.due_at).min()
     }

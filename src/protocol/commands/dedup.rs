@@ -1,8 +1,11 @@
-//! The calls that came here. They are remembered, so that none runs twice, however late or often it comes, and whatever clocks say.
+//! The deduplication table, which makes incoming calls run at most once (K-1, K-2).
 //!
-//! A call that begins is in the memory, and only calls whose time is over leave it. With them the caller's *horizon* rises to
-//! the latest end of those that left, and what ends at the horizon or before it never begins. Both are compared as the caller
-//! signed them, so no clock has to be right. Clocks decide only when to forget: a wrong one refuses calls, and repeats none.
+//! Every call that starts is entered in the table, and only expired calls are evicted. An eviction
+//! raises the caller's *horizon* to the latest expiry time among the evicted calls, and a call that
+//! expires at or before the horizon never starts. Both times come from calls that the caller
+//! signed, so safety does not depend on any clock. Clocks only decide when to evict: a wrong clock
+//! can cause a call to be rejected, but never to run twice.
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -10,21 +13,22 @@ use super::message::{Call, CallId, CallStatus, MAX_PAYLOAD};
 use crate::identity::BotId;
 use crate::time::UnixMillis;
 
-/// What one caller's calls may take: 2,000 without a result, or 30 with the longest.
+/// The size limit for one caller: about 2,000 entries without a result, or 30 with the largest.
 const MAX_BYTES_PER_CALLER: usize = 512 * 1024;
-/// What all may take: 32 callers can use up their own.
+/// The size limit for all callers together, which 32 callers at their own limit reach.
 const MAX_TOTAL_BYTES: usize = 16 * 1024 * 1024;
-/// What each may take however much others take: one of so many parts of [`MAX_TOTAL_BYTES`], enough for one run.
+/// Even if the table is full, each caller may use the total limit divided by this number. That is
+/// enough for one running invocation.
 const GUARANTEED_SHARE_DIVISOR: usize = 512;
-/// What a call takes besides its result, in memory and on disk.
+/// The size that is accounted for an entry in addition to its result, in memory and on disk.
 const ENTRY_OVERHEAD: usize = 256;
 
-/// A call that came here.
+/// The stored state of one incoming call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DedupEntry {
     pub(super) created_at: UnixMillis,
     pub(super) expires_at: UnixMillis,
-    /// [`Answer::Accepted`] as long as it runs.
+    /// [`CallStatus::Accepted`] while the invocation is running, then a final status.
     pub(super) status: CallStatus,
 }
 
@@ -37,14 +41,14 @@ impl DedupEntry {
         }
     }
 
+    /// Returns the number of bytes that the entry counts towards the limits.
     fn size(&self) -> usize {
-        // A run has its place for a result from the start.
-        ENTRY_OVERHEAD
-            + if self.status.is_final() {
-                self.status.to_parts().1.len()
-            } else {
-                MAX_PAYLOAD
-            }
+        if self.status.is_final() {
+            ENTRY_OVERHEAD + self.status.to_parts().1.len()
+        } else {
+            // Reserve space for the largest result, so that storing the result cannot fail.
+            ENTRY_OVERHEAD + MAX_PAYLOAD
+        }
     }
 }
 
@@ -52,10 +56,11 @@ impl DedupEntry {
 struct CallerEntries {
     horizon: UnixMillis,
     calls: BTreeMap<CallId, DedupEntry>,
+    /// The total size of `calls`.
     size: usize,
 }
 
-/// Calls that left the memory.
+/// The calls of one caller that were evicted together, and the caller's new horizon.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Eviction {
     pub(super) caller: BotId,
@@ -63,11 +68,13 @@ pub(super) struct Eviction {
     pub(super) calls: Vec<CallId>,
 }
 
+/// The statuses of incoming calls by caller and call id, bounded in size.
 #[derive(Clone, Debug)]
 pub(super) struct DedupTable {
     pub(super) max_bytes_per_caller: usize,
     pub(super) max_total_bytes: usize,
-    /// All that ever called: there are no more than were ever members.
+    /// Callers are never removed. Their number is bounded by the number of bots that were ever
+    /// members.
     callers: BTreeMap<BotId, CallerEntries>,
 }
 
@@ -86,96 +93,92 @@ impl DedupTable {
         self.callers.get(caller)?.calls.get(call)
     }
 
-    /// What ends then or earlier never begins.
+    /// Returns the horizon of `caller`. A call that expires at or before it must not start.
     pub(super) fn horizon(&self, caller: &BotId) -> UnixMillis {
         self.callers
             .get(caller)
-            .map_or(UnixMillis(0), |caller| caller.horizon)
+            .map_or(UnixMillis(0), |entries| entries.horizon)
     }
 
     fn size(&self) -> usize {
-        self.callers.values().map(|caller| caller.size).sum()
+        self.callers.values().map(|entries| entries.size).sum()
     }
 
+    /// Returns `true` if `entry` can be inserted for `caller` within the size limits.
     pub(super) fn has_capacity(&self, caller: &BotId, entry: &DedupEntry) -> bool {
         let size = entry.size();
-        let caller_size = self.callers.get(caller).map_or(0, |caller| caller.size) + size;
+        let caller_size = self.callers.get(caller).map_or(0, |entries| entries.size) + size;
+        let guaranteed_share = self.max_total_bytes / GUARANTEED_SHARE_DIVISOR;
         caller_size <= self.max_bytes_per_caller
-            && (self.size() + size <= self.max_total_bytes
-                || caller_size <= self.max_total_bytes / GUARANTEED_SHARE_DIVISOR)
+            && (self.size() + size <= self.max_total_bytes || caller_size <= guaranteed_share)
     }
 
-    /// Adds a call, or takes its answer in place of the one before.
+    /// Inserts or replaces the entry of a call, without checking the size limits.
     pub(super) fn insert(&mut self, caller: BotId, call: CallId, entry: DedupEntry) {
-        let all = self.callers.entry(caller).or_default();
-        all.size += entry.size();
-        all.size -= all
-            .calls
-            .insert(call, entry)
-            .map_or(0, |before| before.size());
+        let entries = self.callers.entry(caller).or_default();
+        entries.size += entry.size();
+        if let Some(previous) = entries.calls.insert(call, entry) {
+            entries.size -= previous.size();
+        }
     }
 
-    /// Makes room for a call: its caller says by its date that it waits no longer for what ended before.
-    pub(super) fn evict_for(
-        &mut self,
-        caller: &BotId,
-        created_at: UnixMillis,
-        entry: &DedupEntry,
-    ) -> Vec<Eviction> {
-        let mut evictions: Vec<Eviction> =
-            self.evict_expired(caller, created_at).into_iter().collect();
+    /// Evicts expired entries to make room for `entry`, a new call from `caller`.
+    ///
+    /// The creation time of a call shows that its caller no longer waits for calls that expired
+    /// before then. If evicting those is not enough for the total limit, the entries of all callers
+    /// are evicted in the same way, each by the creation time of its latest call.
+    pub(super) fn evict_for(&mut self, caller: &BotId, entry: &DedupEntry) -> Vec<Eviction> {
+        let mut evictions = Vec::from_iter(self.evict_expired(caller, entry.created_at));
         if self.size() + entry.size() > self.max_total_bytes {
-            let latest =
-                |all: &CallerEntries| all.calls.values().map(|entry| entry.created_at).max();
-            let all: Vec<_> = self
+            let cutoffs: Vec<(BotId, UnixMillis)> = self
                 .callers
                 .iter()
-                .filter_map(|(who, all)| Some((*who, latest(all)?)))
+                .filter_map(|(caller, entries)| {
+                    let latest = entries.calls.values().map(|entry| entry.created_at).max()?;
+                    Some((*caller, latest))
+                })
                 .collect();
-            evictions.extend(
-                all.iter()
-                    .filter_map(|(who, latest)| self.evict_expired(who, *latest)),
-            );
+            for (caller, cutoff) in cutoffs {
+                evictions.extend(self.evict_expired(&caller, cutoff));
+            }
         }
         evictions
     }
 
-    /// Forgets one caller's calls that ended by then, by its own clock; those that run stay.
-    pub(super) fn evict_expired(&mut self, caller: &BotId, cutoff: UnixMillis) -> Option<Eviction> {
-        let all = self.callers.get_mut(caller)?;
-        let is_evictable =
-            |entry: &DedupEntry| entry.expires_at <= cutoff && entry.status.is_final();
-        let calls: Vec<CallId> = all
-            .calls
-            .iter()
-            .filter(|(_, entry)| is_evictable(entry))
-            .map(|(call, _)| *call)
-            .collect();
-        for call in &calls {
-            let Some(entry) = all.calls.remove(call) else {
-                continue;
-            };
-            all.horizon = all.horizon.max(entry.expires_at);
-            all.size -= entry.size();
-        }
-        (!calls.is_empty()).then_some(Eviction {
+    /// Evicts the completed calls of `caller` that expired at or before `cutoff`. Returns `None` if
+    /// there are none.
+    fn evict_expired(&mut self, caller: &BotId, cutoff: UnixMillis) -> Option<Eviction> {
+        let entries = self.callers.get_mut(caller)?;
+        let mut evicted = Vec::new();
+        entries.calls.retain(|call, entry| {
+            // K-2: a call that is running or has not expired must stay.
+            let is_evictable = entry.expires_at <= cutoff && entry.status.is_final();
+            if is_evictable {
+                entries.horizon = entries.horizon.max(entry.expires_at);
+                entries.size -= entry.size();
+                evicted.push(*call);
+            }
+            !is_evictable
+        });
+        (!evicted.is_empty()).then_some(Eviction {
             caller: *caller,
-            horizon: all.horizon,
-            calls,
+            horizon: entries.horizon,
+            calls: evicted,
         })
     }
 
-    /// Forgets what ended by then, of all.
+    /// Evicts the completed calls of all callers that expired at or before `cutoff`.
     pub(super) fn sweep(&mut self, cutoff: UnixMillis) -> Vec<Eviction> {
-        let all: Vec<BotId> = self.callers.keys().copied().collect();
-        all.iter()
+        let callers: Vec<BotId> = self.callers.keys().copied().collect();
+        callers
+            .iter()
             .filter_map(|caller| self.evict_expired(caller, cutoff))
             .collect()
     }
 
-    /// Takes a horizon from the records.
+    /// Raises the horizon of `caller` to at least `horizon`, when restoring stored state.
     pub(super) fn raise_horizon(&mut self, caller: BotId, horizon: UnixMillis) {
-        let caller = self.callers.entry(caller).or_default();
-        caller.horizon = caller.horizon.max(horizon);
+        let entries = self.callers.entry(caller).or_default();
+        entries.horizon = entries.horizon.max(horizon);
     }
 }

@@ -1,4 +1,4 @@
-//! The types between this machine and its host: actions, events, requests and results.
+//! The requests, results, events and actions of the [`Commands`](super::Commands) state machine.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -10,57 +10,64 @@ use super::text::{CommandName, ShortText};
 use crate::identity::BotId;
 use crate::time::Instant;
 
-/// What to do. Exhaustive on purpose: each is an obligation.
+/// An action that [`Commands`](super::Commands) requires of its host.
+///
+/// This enum is exhaustive because the host must handle every variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandAction {
-    /// Sign the message and send it, as well as it goes: it may get lost.
+    /// Sign `message` and send it. Best-effort delivery is sufficient.
     Send {
-        /// To whom; nothing for all members.
+        /// The recipient, or `None` for all members.
         to: Option<BotId>,
-        /// The message.
+        /// The message to send.
         message: CommandMessage,
     },
-    /// Store the record in place of an older one with its key, an empty value in place of any, then call
-    /// [`Commands::persisted`](super::Commands::persisted).
+    /// Make a storage item durable, then call
+    /// [`Commands::handle_persisted`](super::Commands::handle_persisted).
     Persist {
-        /// Names this write; they grow.
+        /// The number of this write. Numbers increase.
         write: u64,
-        /// The key: at most 64 bytes of lower-case letters, digits and `/`.
+        /// The item's key: at most 64 bytes of lower-case letters, digits and `/`.
         key: Bytes,
-        /// The value, at most 17 kB; empty when the record is no longer needed.
+        /// The item's new value, at most 17 kB. An empty value deletes the item.
         value: Bytes,
     },
-    /// Tell the host.
+    /// Pass an event to the application.
     Notify(CommandEvent),
 }
 
-/// What the host hears.
+/// An event about an incoming or outgoing command call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum CommandEvent {
-    /// Run this, then call [`Commands::finish`](super::Commands::finish). It is said once for each call, ever.
+    /// A member called a command on this bot. Execute it, then pass the result to
+    /// [`Node::respond`](crate::Node::respond).
+    ///
+    /// This event is emitted at most once per call, even across restarts.
     Invocation(Invocation),
-    /// A bot said something new about a call of this bot.
+    /// A callee reported a new status for one of this bot's calls.
     Status {
-        /// The call.
+        /// The id of the call.
         call: CallId,
-        /// The bot.
+        /// The callee.
         from: BotId,
-        /// What it said.
+        /// The status that the callee reported.
         status: CallStatus,
     },
-    /// Nothing more will be heard of a call of this bot: everybody answered, or its time is over.
+    /// One of this bot's calls has ended, because all callees reported a final status or because
+    /// it timed out. This is the last event for the call.
     Ended {
-        /// The call.
+        /// The id of the call.
         call: CallId,
-        /// Those whose last answer is missing, and what they said before. It may have run there, or may still.
+        /// The callees that reported no final status, each with its latest status if there is one.
+        /// The command may have run on them, or may still run.
         unfinished: Vec<(BotId, Option<CallStatus>)>,
     },
 }
 
 impl CommandEvent {
-    /// What happened, in a word.
+    /// Returns the name of the variant in `snake_case`, for traces and logs.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -70,140 +77,143 @@ impl CommandEvent {
         }
     }
 
-    /// Who calls or answers.
+    /// Returns the member that caused the event, or `None` for [`Ended`](Self::Ended).
     #[must_use]
     pub const fn peer(&self) -> Option<BotId> {
         match self {
-            Self::Invocation(run) => Some(run.id.caller),
+            Self::Invocation(invocation) => Some(invocation.id.caller),
             Self::Status { from, .. } => Some(*from),
             Self::Ended { .. } => None,
         }
     }
 }
 
-/// Names a call among those of everybody.
+/// Identifies an incoming call among the calls of all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct InvocationId {
-    /// Who made it.
+    /// The member that made the call.
     pub caller: BotId,
-    /// Its name there.
+    /// The id that the caller gave the call.
     pub call: CallId,
 }
 
-/// A command that somebody called and this bot is to run.
+/// An incoming call that the application should execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Invocation {
-    /// Names it.
+    /// The id to respond with.
     pub id: InvocationId,
-    /// The command.
+    /// The name of the command.
     pub name: CommandName,
-    /// Its arguments, as the caller wrote them.
+    /// The caller's arguments. The library does not interpret or validate them.
     pub arguments: Bytes,
-    /// Until when the caller waits, as far as can be told. Then the run's place is free for another one, and what it brings is not
-    /// heard any more: stop it.
+    /// The estimated time at which the caller stops waiting.
+    ///
+    /// The application should cancel the handler then, because the invocation stops counting
+    /// towards the concurrency limits and its result is no longer accepted.
     pub deadline: Instant,
 }
 
-/// How a run ended.
+/// The result of executing an [`Invocation`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum HandlerResult {
-    /// With a result of at most [`MAX_VALUE`](super::MAX_VALUE) bytes.
+    /// The command succeeded, with a result of at most 16 KiB.
     Done(Bytes),
-    /// In vain.
+    /// The command ran and failed, with an error message.
     Failed(ShortText),
-    /// The host did not even begin.
+    /// The application declined to run the command, with a reason.
     Refused(ShortText),
 }
 
-/// Why a run was not finished; nothing is changed.
+/// The reason why a response to an [`Invocation`] was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RespondError {
-    /// It was finished already, its time is over, or it never began.
-    #[error("no such run, or it has ended")]
+    /// The invocation is unknown, has been responded to, or has passed its deadline.
+    #[error("invocation is unknown or has already ended")]
     NotRunning,
-    /// Finish it with a smaller result, or with words.
-    #[error("a result has at most 16 KiB")]
+    /// The result exceeds 16 KiB. The invocation is still running, so respond again with a smaller
+    /// result or with [`HandlerResult::Failed`].
+    #[error("command result exceeds 16 KiB")]
     ResultTooLarge,
 }
 
-/// Who is to run a command.
+/// The members on which a command is called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum CallTarget {
-    /// This bot.
+    /// The given member, which must not be this bot.
     One(BotId),
-    /// Every other member.
+    /// All members except this bot.
     All,
-    /// One of those who offer the command.
+    /// At most one of the other members that advertise the command, chosen at random.
     Any,
 }
 
-/// A call that is to be made.
+/// The parameters of an outgoing command call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct CallRequest {
-    /// Who is to run it.
+    /// The members on which the command is called.
     pub target: CallTarget,
-    /// The command.
+    /// The name of the command.
     pub name: CommandName,
-    /// At most [`MAX_VALUE`](super::MAX_VALUE) bytes.
+    /// The arguments, at most 16 KiB. By convention they are one CBOR value.
     pub arguments: Bytes,
-    /// How long answers are waited for: a day at most.
+    /// How long to wait for results, from 1 millisecond to 24 hours.
     pub timeout: Duration,
 }
 
 impl CallRequest {
-    /// A call for half a minute.
+    /// Creates a request with a timeout of 30 seconds.
     pub fn new(target: CallTarget, name: CommandName, arguments: impl Into<Bytes>) -> Self {
-        let timeout = Duration::from_secs(30);
         Self {
             target,
             name,
             arguments: arguments.into(),
-            timeout,
+            timeout: Duration::from_secs(30),
         }
     }
 }
 
-/// Why a call was not made; nothing is changed.
+/// The reason why a [`CallRequest`] was rejected. Nothing was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The arguments are too long.
-    #[error("arguments have at most 16 KiB")]
+    /// The arguments exceed 16 KiB.
+    #[error("call arguments exceed 16 KiB")]
     ArgumentsTooLarge,
-    /// No time at all, or more than a day.
-    #[error("a call takes between a millisecond and a day")]
+    /// The timeout is shorter than 1 millisecond or longer than 24 hours.
+    #[error("call timeout must be between 1 ms and 24 hours")]
     InvalidTimeout,
-    /// The bot is no other member, there is no other, or none offers the command.
-    #[error("there is nobody to call: name another member, or wait until one offers the command")]
+    /// The target is this bot or a non-member, this bot is the only member, or no other member
+    /// advertises the command. Choose another member, or retry once one advertises the command.
+    #[error("no other member matches the call target")]
     NoTarget,
-    /// As many as can be are waited for.
-    #[error("too many calls wait for answers")]
+    /// 256 calls are in progress already. Retry after one of them has ended.
+    #[error("limit of 256 concurrent calls reached")]
     TooManyCalls,
 }
 
-/// Whom a right is given to.
+/// The members to which permission to call commands is granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Principal {
-    /// Every member.
+    /// Every current and future member.
     AnyMember,
-    /// This one.
+    /// The given member.
     Member(BotId),
 }
 
-/// Which commands a right is for.
+/// The commands that a grant covers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum CommandScope {
-    /// All that are offered.
+    /// All registered commands, including those that are registered later.
     All,
-    /// This one.
+    /// The command with the given name.
     Named(CommandName),
 }

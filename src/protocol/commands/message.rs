@@ -1,95 +1,106 @@
-//! Messages about commands, and their encoding.
+//! The command messages CALL, READY, STATUS and QUERY, and their CBOR encoding.
 
 use bytes::{Bytes, BytesMut};
 
 use super::text::{CommandName, MAX_SHORT_TEXT, ShortText};
 use crate::identity::BotId;
 use crate::time::UnixMillis;
-use crate::wire::number::command::{ANSWER, ASK, CALL, READY};
+use crate::wire::number::command::{CALL, QUERY, READY, STATUS};
 use crate::wire::{CborError, CborReader, CborWriter};
 
-/// Most bytes of arguments, and of a result. What they mean is the hosts' matter; those of this library write one CBOR value.
+/// Maximum size in bytes of a call's arguments, and of its result.
+///
+/// The protocol treats both as opaque bytes. By convention each is one CBOR value.
 pub const MAX_PAYLOAD: usize = 16 * 1024;
-/// Most bytes of a message: arguments or a result, and what stands around them.
+/// Maximum size in bytes of an encoded [`CommandMessage`].
 pub const MAX_COMMAND_MESSAGE: usize = MAX_PAYLOAD + 256;
-/// Longest time that a call may take.
+/// Maximum timeout of a call in milliseconds: 24 hours.
 pub const MAX_CALL_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// Names a call among those of its caller.
+// The space that is reserved for a result must also hold an error message.
+const _: () = assert!(MAX_SHORT_TEXT < MAX_PAYLOAD);
+
+/// A random id that identifies a call among the calls of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct CallId(
     #[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] pub [u8; 16],
 );
 
-/// What a bot gives to a caller that is to show that it still waits: it means nothing to anybody else.
+/// A stateless freshness token, which a caller echoes to prove that it still waits for a call.
+///
+/// Only the callee that issued a cookie can verify it. It is valid for one minute (K-3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cookie(pub [u8; 24]);
 
-/// A call as it travels.
+/// The content of a CALL message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// Its name.
+    /// The id of the call, which is the same in all retransmissions.
     pub id: CallId,
-    /// Who is to run it; nothing for everybody.
+    /// The callee, or `None` for all members.
     pub to: Option<BotId>,
-    /// When it was made, by its caller's clock.
+    /// When the call was made, by the caller's wall clock.
     pub created_at: UnixMillis,
-    /// Milliseconds from then on in which it may begin and be answered: 1 … [`MAX_CALL_TIMEOUT_MS`].
+    /// How many milliseconds after `created_at` the call expires, from 1 to
+    /// [`MAX_CALL_TIMEOUT_MS`].
     pub timeout_ms: u64,
-    /// Whether it runs only with a pass: of those who could, one is to run it.
+    /// If `true`, the call runs only with a valid cookie. This lets the caller select one of
+    /// several candidates (K-4).
     pub needs_cookie: bool,
-    /// The command.
+    /// The name of the command.
     pub name: CommandName,
-    /// At most [`MAX_VALUE`] bytes.
+    /// The arguments, at most [`MAX_PAYLOAD`] bytes.
     pub arguments: Bytes,
-    /// The receiver's own pass, once it gave one.
+    /// The latest cookie that the recipient issued for this call, if any.
     pub cookie: Option<Cookie>,
 }
 
 impl Call {
-    /// When its caller stops waiting, by the caller's clock.
+    /// Returns when the caller stops waiting, by the caller's wall clock.
     #[must_use]
     pub const fn expires_at(&self) -> UnixMillis {
         UnixMillis(self.created_at.0.saturating_add(self.timeout_ms))
     }
 }
 
-/// What a bot says about a call.
+/// The status of a call at one callee, as that callee reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum CallStatus {
-    /// It runs, or is about to.
+    /// The command is running or about to run. A final status follows.
     Accepted,
-    /// Not now, as too much is to be done for this caller or for all. It is asked again until the call's time is over.
+    /// The callee has reached a rate, concurrency or storage limit. The call is retried until it
+    /// times out.
     Busy,
-    /// Not now, as the two bots' clocks are more than a day apart.
+    /// The caller's clock is more than a day ahead of the callee's. The call is retried until it
+    /// times out.
     ClockSkew,
-    /// It ran, and this is its result.
+    /// The command succeeded with this result.
     Done(Bytes),
-    /// It ran, and did not do what it should.
+    /// The command ran and failed with this error message.
     Failed(ShortText),
-    /// It was begun, and the bot stopped before it was over: nobody knows how far it came.
+    /// The callee stopped after it accepted the call. The command may have run partly or fully.
     Interrupted,
-    /// It did not run and won't: the bot has no such command.
+    /// The command did not run, because the callee has not registered it.
     UnknownCommand,
-    /// It did not run and won't: the caller has no right to it.
+    /// The command did not run, because the caller lacks permission.
     NotAllowed,
-    /// The host looked at it and did not want to.
+    /// The callee's application declined to run the command, for this reason.
     Refused(ShortText),
-    /// Its time is over there, and whether it ran cannot be told any more.
+    /// The call has expired at the callee. Whether the command ran is unknown.
     Expired,
 }
 
 impl CallStatus {
-    /// Whether nothing else will ever be said about the call.
+    /// Returns `true` if no other status can follow this one.
     #[must_use]
     pub const fn is_final(&self) -> bool {
         !matches!(self, Self::Accepted | Self::Busy | Self::ClockSkew)
     }
 
-    /// Its code, and what comes with it.
+    /// Returns the status code and the detail bytes, as they are sent and stored.
     pub(super) fn to_parts(&self) -> (u8, &[u8]) {
         match self {
             Self::Accepted => (1, &[]),
@@ -105,82 +116,85 @@ impl CallStatus {
         }
     }
 
+    /// Parses a status. Returns `None` if `code` is unknown or `detail` is invalid for it.
     pub(super) fn from_parts(code: u8, detail: Bytes) -> Option<Self> {
-        let status = match code {
-            4 => return (detail.len() <= MAX_PAYLOAD).then_some(Self::Done(detail)),
-            5 => return ShortText::parse(&detail).map(Self::Failed),
-            9 => return ShortText::parse(&detail).map(Self::Refused),
-            1 => Self::Accepted,
-            2 => Self::Busy,
-            3 => Self::ClockSkew,
-            6 => Self::Interrupted,
-            7 => Self::UnknownCommand,
-            8 => Self::NotAllowed,
-            10 => Self::Expired,
-            _ => return None,
-        };
-        detail.is_empty().then_some(status)
+        match (code, detail.len()) {
+            (1, 0) => Some(Self::Accepted),
+            (2, 0) => Some(Self::Busy),
+            (3, 0) => Some(Self::ClockSkew),
+            (4, 0..=MAX_PAYLOAD) => Some(Self::Done(detail)),
+            (5, _) => ShortText::parse(&detail).map(Self::Failed),
+            (6, 0) => Some(Self::Interrupted),
+            (7, 0) => Some(Self::UnknownCommand),
+            (8, 0) => Some(Self::NotAllowed),
+            (9, _) => ShortText::parse(&detail).map(Self::Refused),
+            (10, 0) => Some(Self::Expired),
+            _ => None,
+        }
     }
 }
 
-/// A message about commands, signed by its author.
+/// A message of the command protocol, which travels as the body of a signed envelope.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CommandMessage {
-    /// Run this.
+    /// CALL: asks the recipient to run a command.
     Call(Call),
-    /// The call would run here: make it again with this pass.
+    /// READY: the callee will run the call if the caller retransmits it with this cookie.
     Ready {
-        /// The call.
+        /// The id of the call.
         call: CallId,
-        /// The pass.
+        /// The cookie to echo.
         cookie: Cookie,
     },
-    /// How the call stands.
+    /// STATUS: the callee reports the status of a call.
     Status {
-        /// The call.
+        /// The id of the call.
         call: CallId,
-        /// How it stands.
+        /// The status at the callee.
         status: CallStatus,
     },
-    /// How does a call stand that was accepted?
+    /// QUERY: the caller requests the status of a call that the callee has accepted.
     Query(CallId),
 }
 
 impl CommandMessage {
-    /// Reads a message in its one encoding.
+    /// Decodes a message from its canonical encoding.
     ///
     /// # Errors
-    /// [`CborError`].
+    ///
+    /// Returns a [`CborError`] if `bytes` is not exactly one canonically encoded command message,
+    /// or if a field is out of range.
     pub fn decode(bytes: &Bytes) -> Result<Self, CborError> {
         if bytes.len() > MAX_COMMAND_MESSAGE {
             return Err(CborError::OutOfRange);
         }
-        let mut r = CborReader::new(bytes);
-        let message = match (r.array()?, r.uint()?) {
-            (9, CALL) => Self::Call(read_call(bytes, &mut r)?),
+        let mut reader = CborReader::new(bytes);
+        let message = match (reader.array()?, reader.uint()?) {
+            (9, CALL) => Self::Call(read_call(bytes, &mut reader)?),
             (3, READY) => Self::Ready {
-                call: CallId(*r.byte_array()?),
-                cookie: Cookie(*r.byte_array()?),
+                call: CallId(*reader.byte_array()?),
+                cookie: Cookie(*reader.byte_array()?),
             },
-            (4, ANSWER) => {
-                let (call, code) = (CallId(*r.byte_array()?), r.u8()?);
-                let status = CallStatus::from_parts(code, bytes.slice_ref(r.bytes()?))
-                    .ok_or(CborError::OutOfRange)?;
+            (4, STATUS) => {
+                let call = CallId(*reader.byte_array()?);
+                let code = reader.u8()?;
+                let detail = bytes.slice_ref(reader.bytes()?);
+                let status = CallStatus::from_parts(code, detail).ok_or(CborError::OutOfRange)?;
                 Self::Status { call, status }
             }
-            (2, ASK) => Self::Query(CallId(*r.byte_array()?)),
+            (2, QUERY) => Self::Query(CallId(*reader.byte_array()?)),
             _ => return Err(CborError::OutOfRange),
         };
-        r.end()?;
+        reader.end()?;
         Ok(message)
     }
 
-    /// Writes the message at the end of `out`.
+    /// Appends the canonical encoding of the message to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
-        let mut w = CborWriter(out);
+        let mut writer = CborWriter(out);
         match self {
-            Self::Call(call) => w
+            Self::Call(call) => writer
                 .array(9)
                 .uint(CALL)
                 .bytes(&call.id.0)
@@ -191,50 +205,53 @@ impl CommandMessage {
                 .bytes(call.name.as_str().as_bytes())
                 .bytes(&call.arguments)
                 .bytes(call.cookie.as_ref().map_or(&[], |cookie| &cookie.0)),
-            Self::Ready { call, cookie } => w.array(3).uint(READY).bytes(&call.0).bytes(&cookie.0),
+            Self::Ready { call, cookie } => {
+                writer.array(3).uint(READY).bytes(&call.0).bytes(&cookie.0)
+            }
             Self::Status { call, status } => {
                 let (code, detail) = status.to_parts();
-                w.array(4)
-                    .uint(ANSWER)
+                writer
+                    .array(4)
+                    .uint(STATUS)
                     .bytes(&call.0)
                     .uint(code.into())
                     .bytes(detail)
             }
-            Self::Query(call) => w.array(2).uint(ASK).bytes(&call.0),
+            Self::Query(call) => writer.array(2).uint(QUERY).bytes(&call.0),
         };
     }
 }
 
-fn read_call(whole: &Bytes, r: &mut CborReader<'_>) -> Result<Call, CborError> {
+/// Reads the fields of a CALL. `message` is the buffer of `reader`, which the arguments share.
+fn read_call(message: &Bytes, reader: &mut CborReader<'_>) -> Result<Call, CborError> {
     let call = Call {
-        id: CallId(*r.byte_array()?),
-        to: optional(r)?.map(BotId::from_bytes_unchecked),
-        created_at: UnixMillis(r.uint()?),
-        timeout_ms: r.uint()?,
-        needs_cookie: match r.uint()? {
+        id: CallId(*reader.byte_array()?),
+        to: read_optional(reader)?.map(BotId::from_bytes_unchecked),
+        created_at: UnixMillis(reader.uint()?),
+        timeout_ms: reader.uint()?,
+        needs_cookie: match reader.uint()? {
             0 => false,
             1 => true,
             _ => return Err(CborError::OutOfRange),
         },
-        name: core::str::from_utf8(r.bytes()?)
+        name: core::str::from_utf8(reader.bytes()?)
             .ok()
             .and_then(|name| CommandName::new(name).ok())
             .ok_or(CborError::OutOfRange)?,
-        arguments: whole.slice_ref(r.bytes()?),
-        cookie: optional(r)?.map(Cookie),
+        arguments: message.slice_ref(reader.bytes()?),
+        cookie: read_optional(reader)?.map(Cookie),
     };
-    let is_good =
-        (1..=MAX_CALL_TIMEOUT_MS).contains(&call.timeout_ms) && call.arguments.len() <= MAX_PAYLOAD;
-    if is_good {
-        Ok(call)
-    } else {
-        Err(CborError::OutOfRange)
+    if !(1..=MAX_CALL_TIMEOUT_MS).contains(&call.timeout_ms) || call.arguments.len() > MAX_PAYLOAD {
+        return Err(CborError::OutOfRange);
     }
+    Ok(call)
 }
 
-/// A byte string of `N` bytes, or an empty one for nothing.
-fn optional<const N: usize>(r: &mut CborReader<'_>) -> Result<Option<[u8; N]>, CborError> {
-    match r.bytes()? {
+/// Reads a byte string of exactly `N` bytes, or an empty one as `None`.
+fn read_optional<const N: usize>(
+    reader: &mut CborReader<'_>,
+) -> Result<Option<[u8; N]>, CborError> {
+    match reader.bytes()? {
         [] => Ok(None),
         bytes => bytes
             .try_into()
@@ -242,5 +259,3 @@ fn optional<const N: usize>(r: &mut CborReader<'_>) -> Result<Option<[u8; N]>, C
             .map_err(|_| CborError::OutOfRange),
     }
 }
-
-const _: () = assert!(MAX_SHORT_TEXT < MAX_PAYLOAD);

@@ -1,8 +1,18 @@
-//! Commands are remote calls: a member calls, other members run the command, and their answers come back.
+//! At-most-once remote procedure calls between members.
 //!
-//! The crate runs nothing: it delivers, and the host runs. A call runs at most once at each bot, however often, late or
-//! disordered it comes, whoever restarts, and whatever the clocks say; of those who could run it ([`Target::Any`]) one does.
-//! The host signs and carries messages, tells who signed what it hands in, stores records, and tells the time.
+//! A member calls a named command on one member, on all members, or on any one member that has
+//! registered it (see [`CallTarget`]). This module only delivers calls and their results; the
+//! application executes them.
+//!
+//! The design follows classic at-most-once RPC (Birrell and Nelson, "Implementing Remote Procedure
+//! Calls", 1984): the caller retransmits with exponential backoff, and the callee suppresses
+//! duplicates with a table of results. Here that table is persisted before a command runs, so a
+//! call runs at most once per bot despite duplication, reordering, restarts and wrong clocks. A
+//! stateless [`Cookie`] challenge keeps a delayed call from running after its caller has given up.
+//!
+//! The entry point is [`Commands`]. Its messages travel in signed
+//! [envelopes](crate::protocol::broadcast::Envelope). Rules K-1 to K-8 of the
+//! [specification](crate::manual::network) define the protocol.
 
 mod client;
 mod dedup;
@@ -38,74 +48,85 @@ pub use text::{CommandName, InvalidCommandName, MAX_NAME, MAX_SHORT_TEXT, ShortT
 
 use crate::crypto::Random;
 use crate::identity::BotId;
-use crate::macros::redacted_debug;
+use crate::macros::{debug, redacted_debug, warn};
 use crate::protocol::StateMachine;
-use crate::time::{Instant, Now};
+use crate::time::{Instant, Now, UnixMillis};
 
-/// Most commands that are known of another member.
+/// Maximum number of registered commands that are tracked for each other member.
 pub const MAX_COMMANDS_PER_MEMBER: usize = 256;
 
-/// How often is looked what can be forgotten.
+/// How often expired entries are evicted from the deduplication table.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
-/// How long after its end a call is remembered for a caller that makes no others: its clock may be as far off.
+/// How long the periodic sweep keeps an entry after its call expired. The expiry time comes from
+/// the caller's clock, which may differ from ours by this much.
 const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// One bot's part in the commands of its community.
+/// The state machine that makes this bot's calls and serves the calls of other members.
+///
+/// After each input, drain [`poll`](Self::poll). Call [`handle_timeout`](Self::handle_timeout) at
+/// [`wake_at`](Self::wake_at).
+///
+/// # Examples
 ///
 /// ```
 /// use interbot::protocol::commands::*;
 /// use interbot::{Identity, Instant, Now, UnixMillis};
 ///
-/// let [ann, bob] = [1, 2].map(|seed| Identity::from_seed([seed; 32]).id());
+/// let ids = [1, 2].map(|seed| Identity::from_seed([seed; 32]).id());
 /// let now = Now { instant: Instant::ZERO, wall: UnixMillis(1_760_000_000_000) };
-/// let mut bots = [ann, bob].map(|own| Commands::new(own, [7; 32], now));
-/// bots.iter_mut().for_each(|bot| bot.set_members(now, [ann, bob]));
+/// let mut bots = ids.map(|id| Commands::new(id, [7; 32], now));
+/// for bot in &mut bots {
+///     bot.set_members(now, ids);
+/// }
 ///
 /// let uptime = CommandName::new("uptime")?;
-/// bots[1].offer(uptime.clone(), "how long the bot has been running");
-/// bots[1].allow(Who::Everybody, CommandScope::One(uptime.clone()));
-/// let nothing = &[0xf6][..]; // null, in CBOR
-/// let call = bots[0].call(now, Request::new(Target::One(bob), uptime, nothing))?;
+/// bots[1].register_command(uptime.clone(), "how long the bot has been running");
+/// bots[1].grant(Principal::AnyMember, CommandScope::Named(uptime.clone()));
+/// let cbor_null = &[0xf6][..];
+/// let cbor_42 = &[0x18, 42][..];
+/// bots[0].call(now, CallRequest::new(CallTarget::One(ids[1]), uptime, cbor_null))?;
 ///
-/// let mut answers = Vec::new();
-/// for _ in 0..10 {
-///     for me in 0..2 {
-///         while let Some(action) = bots[me].poll() {
-///             match action {
-///                 // SignedMessage, sent, and checked over there.
-///                 CommandAction::Send { message, .. } => bots[1 - me].handle_message(now, [ann, bob][me], message),
-///                 CommandAction::Persist { write, .. } => bots[me].persisted(now, write), // once it is stored
-///                 CommandAction::Notify(CommandEvent::Run(run)) => {
-///                     bots[me].finish(now, &run.id, Outcome::Done([0x18, 42][..].into()))?;
-///                 }
-///                 CommandAction::Notify(CommandEvent::Answer { answer, .. }) => answers.push(answer),
-///                 CommandAction::Notify(_) => {}
+/// let mut statuses = Vec::new();
+/// for index in [0, 1, 0] {
+///     while let Some(action) = bots[index].poll() {
+///         match action {
+///             // A real host signs the message, and the receiver verifies the signature.
+///             CommandAction::Send { message, .. } => {
+///                 bots[1 - index].handle_message(now, ids[index], message);
 ///             }
+///             // A real host makes the item durable first.
+///             CommandAction::Persist { write, .. } => bots[index].handle_persisted(now, write),
+///             CommandAction::Notify(CommandEvent::Invocation(invocation)) => {
+///                 bots[index].respond(now, &invocation.id, HandlerResult::Done(cbor_42.into()))?;
+///             }
+///             CommandAction::Notify(CommandEvent::Status { status, .. }) => statuses.push(status),
+///             CommandAction::Notify(_) => {}
 ///         }
 ///     }
 /// }
-/// assert_eq!(answers, [Answer::Accepted, Answer::Done([0x18, 42][..].into())]);
+/// assert_eq!(statuses, [CallStatus::Accepted, CallStatus::Done(cbor_42.into())]);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Commands {
     local_id: BotId,
     random: Random,
-    /// Makes passes. A new one at each start.
+    /// The key that authenticates cookies. It changes at every start.
     cookie_secret: Zeroizing<[u8; 32]>,
     now: Now,
     members: BTreeSet<BotId>,
-    /// What others offer.
+    /// The commands that other members advertise.
     remote_commands: BTreeMap<BotId, BTreeSet<CommandName>>,
-    /// What this bot offers, with a line of help each.
+    /// The commands that this bot serves, each with its help text.
     registered: BTreeMap<CommandName, ShortText>,
-    /// Who may run what here.
+    /// The access control list for incoming calls.
     grants: BTreeSet<(Principal, CommandScope)>,
     dedup: DedupTable,
     rate_limits: BTreeMap<BotId, RateLimits>,
+    /// This bot's calls that have not ended.
     calls: BTreeMap<CallId, OpenCall>,
-    /// What is done once that write is durable, and all before it.
+    /// Actions that are released once the given write is durable (persist-before-send).
     awaiting_durability: VecDeque<(u64, CommandAction)>,
-    /// What the host runs, and until when.
+    /// The invocations that the application is executing, with their deadlines.
     running: BTreeMap<InvocationId, Instant>,
     sweep_at: Instant,
     last_write: u64,
@@ -114,7 +135,9 @@ pub struct Commands {
 }
 
 impl Commands {
-    /// Begins without records. `seed` is 32 random bytes, new ones at each start.
+    /// Creates the state machine without stored state.
+    ///
+    /// `seed` must be 32 random bytes that are generated anew at every start.
     #[must_use]
     pub fn new(local_id: BotId, seed: [u8; 32], now: Now) -> Self {
         let mut random = Random::derive(&seed, "command");
@@ -139,9 +162,13 @@ impl Commands {
         }
     }
 
-    /// Goes on from the records that the host stored, in any order; those whose keys do not begin with `command/` are ignored.
-    /// What ran when the bot stopped counts as interrupted. Own calls are not waited for any more.
-    /// Returns besides the names of records that are damaged: a call that stood in one may run a second time.
+    /// Creates the state machine from stored key-value items, which may come in any order.
+    ///
+    /// Items of other state machines are ignored. Invocations that were running when the bot
+    /// stopped become [`CallStatus::Interrupted`]. This bot's own calls are not resumed.
+    ///
+    /// Also returns the keys of corrupted items. A call that was stored in such an item may run a
+    /// second time.
     #[must_use]
     pub fn restore(
         local_id: BotId,
@@ -149,19 +176,22 @@ impl Commands {
         now: Now,
         items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> (Self, Vec<String>) {
-        let (mut commands, mut corrupted) = (Self::new(local_id, seed, now), Vec::new());
+        let mut commands = Self::new(local_id, seed, now);
+        let mut corrupted = Vec::new();
         for (key, value) in items {
-            let is_ours = persist::is_command_key(&key) && !value.is_empty();
-            if is_ours && commands.restore_item(&key, &value).is_err() {
-                corrupted.push(String::from_utf8_lossy(&key).into_owned());
+            if !persist::is_command_key(&key) || value.is_empty() {
+                continue;
+            }
+            if commands.restore_item(&key, &value).is_err() {
+                let key = String::from_utf8_lossy(&key).into_owned();
+                warn!(%key, "ignoring corrupted storage item");
+                corrupted.push(key);
             }
         }
         (commands, corrupted)
     }
 
-    // ---- what happened ----
-
-    /// Takes a message that `from` signed for this community, however it came here.
+    /// Handles a message. The caller must have verified that `from` signed it for this community.
     pub fn handle_message(&mut self, now: Now, from: BotId, message: CommandMessage) {
         self.update_clock(now);
         if self.admit_message(from) {
@@ -175,62 +205,69 @@ impl Commands {
         self.process_due();
     }
 
-    /// Tells the time. Early and repeated calls do no harm.
+    /// Processes the timers that are due. Early and repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Now) {
         self.update_clock(now);
         self.process_due();
     }
 
-    /// Tells that this write, and all before it, are durable: what waited for it goes on.
+    /// Reports that `write` and all earlier writes are durable, which releases the actions that
+    /// waited for them.
     pub fn handle_persisted(&mut self, now: Now, write: u64) {
         self.update_clock(now);
         self.durable_write = self.durable_write.max(write);
         self.process_due();
     }
 
-    /// Tells who is a member now.
+    /// Replaces the set of members. Only members can call and be called.
     pub fn set_members(&mut self, now: Now, members: impl IntoIterator<Item = BotId>) {
         self.update_clock(now);
         self.members = members.into_iter().collect();
         self.remote_commands
-            .retain(|who, _| self.members.contains(who));
-        self.rate_limits.retain(|who, _| self.members.contains(who));
+            .retain(|member, _| self.members.contains(member));
+        self.rate_limits
+            .retain(|member, _| self.members.contains(member));
         self.process_due();
     }
 
-    /// Tells what a member offers, by its own word; of more than [`MAX_COMMANDS_PER_MEMBER`] commands the rest is left out.
+    /// Replaces the commands that `member` advertises, which [`CallTarget::Any`] selects by.
+    ///
+    /// Only the first [`MAX_COMMANDS_PER_MEMBER`] names are kept. Does nothing for a non-member.
     pub fn set_remote_commands(
         &mut self,
         member: BotId,
         names: impl IntoIterator<Item = CommandName>,
     ) {
         if self.members.contains(&member) {
-            self.remote_commands.insert(
-                member,
-                names.into_iter().take(MAX_COMMANDS_PER_MEMBER).collect(),
-            );
+            let names = names.into_iter().take(MAX_COMMANDS_PER_MEMBER).collect();
+            self.remote_commands.insert(member, names);
         }
     }
 
-    /// What to do next; nothing when all is done.
+    /// Returns the next action, or `None` if the output queue is empty.
     pub fn poll(&mut self) -> Option<CommandAction> {
         self.outbox.pop_front()
     }
 
-    /// When to tell the time again.
+    /// Returns when [`handle_timeout`](Self::handle_timeout) should be called next.
     #[must_use]
     pub fn wake_at(&self) -> Instant {
-        let ends = self.running.values().copied();
-        ends.chain(self.calls_wake_at())
+        self.running
+            .values()
+            .copied()
+            .chain(self.calls_wake_at())
             .fold(self.sweep_at, Instant::min)
     }
 
-    // ---- what the host wishes ----
-
-    /// Calls a command. What comes of it is told by [`CommandEvent::Answer`], and at the end once by [`CommandEvent::Ended`].
+    /// Calls a command on other members, and returns the id of the call.
+    ///
+    /// Progress and results are reported by [`CommandEvent::Status`], followed by exactly one
+    /// [`CommandEvent::Ended`].
     ///
     /// # Errors
-    /// [`CallError`]; nothing is changed.
+    ///
+    /// Returns a [`CallError`], and sends nothing, if the request exceeds a limit or matches no
+    /// other member.
     pub fn call(&mut self, now: Now, request: CallRequest) -> Result<CallId, CallError> {
         self.update_clock(now);
         let id = self.open_call(request)?;
@@ -238,10 +275,12 @@ impl Commands {
         Ok(id)
     }
 
-    /// Ends a run; the caller hears of it once it is durable.
+    /// Completes an invocation. The result is sent to the caller once it is durable.
     ///
     /// # Errors
-    /// [`RespondError`]; nothing is changed.
+    ///
+    /// Returns a [`RespondError`], and changes nothing, if the invocation is not running or the
+    /// result is too large.
     pub fn respond(
         &mut self,
         now: Now,
@@ -254,42 +293,44 @@ impl Commands {
         Ok(())
     }
 
-    /// Offers a command, with a line of help. Nobody may run it until that is [allowed](Self::allow).
+    /// Registers a command with one line of help text.
+    ///
+    /// No member can call the command until access is [granted](Self::grant).
     pub fn register_command(&mut self, name: CommandName, help: &str) {
         self.registered.insert(name, ShortText::new(help));
     }
 
-    /// Offers a command no longer.
+    /// Unregisters a command. Later calls of it get [`CallStatus::UnknownCommand`].
     pub fn unregister_command(&mut self, name: &str) {
         self.registered.remove(name);
     }
 
-    /// Gives a right. At the start nobody has any; they are not written down.
+    /// Allows `principal` to call the commands in `scope`.
+    ///
+    /// Grants are not persisted, and there are none at startup.
     pub fn grant(&mut self, principal: Principal, scope: CommandScope) {
         self.grants.insert((principal, scope));
     }
 
-    /// Revokes a right that the same arguments gave: what everybody may, one still may.
+    /// Removes the grant that was made with the same arguments.
+    ///
+    /// This does not deny access: a member can still call a command that another grant covers.
     pub fn revoke(&mut self, principal: Principal, scope: CommandScope) {
         self.grants.remove(&(principal, scope));
     }
 
-    // ---- what it knows ----
-
-    /// What this bot offers, with the help: tell it to the others.
+    /// Returns this bot's registered commands with their help texts, for advertising to members.
     pub fn registered_commands(&self) -> impl Iterator<Item = (&CommandName, &ShortText)> {
         self.registered.iter()
     }
 
-    /// Whether another member offers a command, as far as is known.
+    /// Returns `true` if `member` advertises the command `name`.
     #[must_use]
     pub fn has_remote_command(&self, member: &BotId, name: &str) -> bool {
         self.remote_commands
             .get(member)
             .is_some_and(|names| names.contains(name))
     }
-
-    // ---- inside ----
 
     fn update_clock(&mut self, now: Now) {
         self.now = Now {
@@ -306,23 +347,23 @@ impl Commands {
         self.enqueue_after_writes(CommandAction::Send { to, message });
     }
 
-    /// Does something once all that was written by now is durable; what is to be said already, once.
+    /// Queues `action` until all writes issued so far are durable (K-1). A message that is already
+    /// queued is not queued again.
     fn enqueue_after_writes(&mut self, action: CommandAction) {
-        let is_send = matches!(action, CommandAction::Send { .. });
-        if !is_send
-            || self
+        let is_duplicate = matches!(action, CommandAction::Send { .. })
+            && self
                 .awaiting_durability
                 .iter()
-                .all(|(_, held)| *held != action)
-        {
+                .any(|(_, queued)| *queued == action);
+        if !is_duplicate {
             self.awaiting_durability
                 .push_back((self.last_write, action));
         }
     }
 
-    /// Whether it speaks of a run that is over: the last word on that one comes behind.
+    /// Returns `true` if `action` announces the start of an invocation that has already ended.
     fn is_stale(&self, action: &CommandAction) -> bool {
-        let invocation = match action {
+        let id = match action {
             CommandAction::Notify(CommandEvent::Invocation(invocation)) => invocation.id,
             CommandAction::Send {
                 to: Some(to),
@@ -337,7 +378,7 @@ impl Commands {
             },
             _ => return false,
         };
-        !self.running.contains_key(&invocation)
+        !self.running.contains_key(&id)
     }
 
     fn persist(&mut self, key: Bytes, value: Bytes) {
@@ -349,41 +390,42 @@ impl Commands {
         });
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due, and releases the actions whose writes are durable.
     fn process_due(&mut self) {
         let now = self.now.instant;
-        while let Some(invocation) = self
-            .running
-            .iter()
-            .find(|(_, until)| **until <= now)
-            .map(|(invocation, _)| *invocation)
-        {
-            self.running.remove(&invocation);
-            self.expire_invocation(invocation);
+        // K-5: an invocation ends at its deadline if the application has not responded.
+        while let Some((&id, _)) = self.running.iter().find(|(_, deadline)| **deadline <= now) {
+            debug!(caller = %id.caller, "invocation expired without a response");
+            self.running.remove(&id);
+            self.expire_invocation(id);
         }
         if self.sweep_at <= now {
             self.sweep_at = now + SWEEP_INTERVAL;
-            let by = crate::time::UnixMillis(self.now.wall.0.saturating_sub(RETENTION_MS));
-            let forgotten = self.dedup.sweep(by);
-            self.persist_evictions(forgotten);
+            let cutoff = UnixMillis(self.now.wall.0.saturating_sub(RETENTION_MS));
+            let evictions = self.dedup.sweep(cutoff);
+            self.persist_evictions(evictions);
         }
         self.process_due_calls();
-        while self
-            .awaiting_durability
-            .front()
-            .is_some_and(|(write, _)| *write <= self.durable_write)
+        self.release_durable_actions();
+    }
+
+    fn release_durable_actions(&mut self) {
+        while let Some((write, _)) = self.awaiting_durability.front()
+            && *write <= self.durable_write
+            && let Some((_, action)) = self.awaiting_durability.pop_front()
         {
-            match self.awaiting_durability.pop_front() {
-                Some((_, CommandAction::Persist { key, value, .. })) => self.persist(key, value),
-                // Its time was over before the disk was ready.
-                Some((_, action)) if self.is_stale(&action) => {}
-                action => self.outbox.extend(action.map(|(_, action)| action)),
+            match action {
+                // A deferred deletion gets its write number only now.
+                CommandAction::Persist { key, value, .. } => self.persist(key, value),
+                // The invocation ended before its first write became durable.
+                action if self.is_stale(&action) => {}
+                action => self.outbox.push_back(action),
             }
         }
     }
 }
 
-/// Commands travel in letters, and know of no links.
+/// Command messages travel in envelopes, so the link callbacks keep their empty defaults.
 impl StateMachine for Commands {
     fn wake_at(&self, _: Now) -> Option<Instant> {
         Some(self.wake_at())

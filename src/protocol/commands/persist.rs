@@ -1,5 +1,8 @@
-//! What the machine keeps across restarts: a record for each call that came here, and for each
-//! horizon.
+//! Persistence of the deduplication table: one storage item per call, and one per horizon.
+//!
+//! The body of a call item is the caller's id (32 bytes), the call id (16), the creation and expiry
+//! times (8 each, big-endian), the status code (1) and the status detail. The body of a horizon
+//! item is the horizon (8, big-endian) and the caller's id (32).
 
 use alloc::vec::Vec;
 
@@ -14,12 +17,12 @@ use crate::storage;
 use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
-/// A call that came here.
+/// The key prefix of the items that store incoming calls.
 const CALL_PREFIX: &str = "command/call/";
-/// A caller's horizon.
+/// The key prefix of the items that store horizons.
 const HORIZON_PREFIX: &str = "command/horizon/";
 
-/// A key of at most 64 characters.
+/// Returns `prefix` followed by a hash of `parts`, truncated so that the key fits in 64 bytes.
 fn hashed_key(prefix: &str, parts: &[&[u8]]) -> Bytes {
     storage::item_key(prefix, &sha256(parts)[..20])
 }
@@ -32,75 +35,75 @@ fn horizon_key(caller: &BotId) -> Bytes {
     hashed_key(HORIZON_PREFIX, &[caller.as_bytes()])
 }
 
+/// Returns `true` if the storage item with `key` belongs to this state machine.
+pub(super) fn is_command_key(key: &[u8]) -> bool {
+    key.starts_with(CALL_PREFIX.as_bytes()) || key.starts_with(HORIZON_PREFIX.as_bytes())
+}
+
 impl Commands {
-    /// Takes a record, or says that it is damaged.
+    /// Loads one storage item into the deduplication table. Fails if the item is corrupted.
     pub(super) fn restore_item(&mut self, key: &Bytes, value: &Bytes) -> Result<(), DecodeError> {
         let body = storage::decode_item(&self.local_id, key, value).map_err(|_| DecodeError)?;
-        let mut r = FixedReader::new(&body);
+        let mut reader = FixedReader::new(&body);
         if key.starts_with(CALL_PREFIX.as_bytes()) {
-            let (caller, call) = (
-                BotId::from_bytes_unchecked(*r.array()?),
-                CallId(*r.array()?),
-            );
-            let (created_at, expires_at) = (UnixMillis(r.u64()?), UnixMillis(r.u64()?));
-            let status = CallStatus::from_parts(r.u8()?, Bytes::copy_from_slice(r.rest()))
-                .ok_or(DecodeError)?;
-            // It ran when the bot stopped.
-            let status = if status.is_final() {
-                status
-            } else {
-                CallStatus::Interrupted
+            let caller = BotId::from_bytes_unchecked(*reader.array()?);
+            let call = CallId(*reader.array()?);
+            let created_at = UnixMillis(reader.u64()?);
+            let expires_at = UnixMillis(reader.u64()?);
+            let code = reader.u8()?;
+            let detail = Bytes::copy_from_slice(reader.rest());
+            let mut status = CallStatus::from_parts(code, detail).ok_or(DecodeError)?;
+            if !status.is_final() {
+                // K-1: the command may have started before the bot stopped, so it must not rerun.
+                status = CallStatus::Interrupted;
+            }
+            let entry = DedupEntry {
+                created_at,
+                expires_at,
+                status,
             };
-            self.dedup.insert(
-                caller,
-                call,
-                DedupEntry {
-                    created_at,
-                    expires_at,
-                    status,
-                },
-            );
-            return Ok(());
+            self.dedup.insert(caller, call, entry);
+        } else {
+            let horizon = UnixMillis(reader.u64()?);
+            let caller = BotId::from_bytes_unchecked(*reader.array()?);
+            reader.end()?;
+            self.dedup.raise_horizon(caller, horizon);
         }
-        let (horizon, caller) = (
-            UnixMillis(r.u64()?),
-            BotId::from_bytes_unchecked(*r.array()?),
-        );
-        r.end()?;
-        self.dedup.raise_horizon(caller, horizon);
         Ok(())
     }
 
+    /// Inserts or replaces the entry of a call in the deduplication table, and persists it.
     pub(super) fn store_call(&mut self, caller: BotId, call: CallId, entry: DedupEntry) {
         let (code, detail) = entry.status.to_parts();
-        let times = [
-            entry.created_at.0.to_be_bytes(),
-            entry.expires_at.0.to_be_bytes(),
+        let body = [
+            &caller.as_bytes()[..],
+            &call.0,
+            &entry.created_at.0.to_be_bytes(),
+            &entry.expires_at.0.to_be_bytes(),
+            &[code],
+            detail,
         ]
         .concat();
-        let body = [caller.as_bytes(), &call.0[..], &times, &[code], detail].concat();
         let key = call_key(&caller, &call);
-        // It was forgotten, and is back before its old record was deleted.
-        self.awaiting_durability.retain(
-            |(_, held)| !matches!(held, CommandAction::Persist { key: old, .. } if *old == key),
-        );
+        // If the caller reuses the id of an evicted call, the deletion of the old item may still be
+        // queued. It must not delete the new item.
+        self.awaiting_durability.retain(|(_, action)| {
+            !matches!(action, CommandAction::Persist { key: queued, .. } if *queued == key)
+        });
         self.persist_item(key, &body);
         self.dedup.insert(caller, call, entry);
     }
 
-    /// The records of forgotten calls go once the horizon that stands for them is durable.
+    /// Persists the new horizons, and deletes the items of the evicted calls.
     pub(super) fn persist_evictions(&mut self, evictions: Vec<Eviction>) {
-        for Eviction {
-            caller,
-            horizon,
-            calls,
-        } in evictions
-        {
-            let body = [&horizon.0.to_be_bytes()[..], caller.as_bytes()].concat();
+        for eviction in evictions {
+            let caller = eviction.caller;
+            let body = [&eviction.horizon.0.to_be_bytes()[..], caller.as_bytes()].concat();
             self.persist_item(horizon_key(&caller), &body);
-            for call in calls {
+            // K-2: delete a call only after the horizon that covers it is durable.
+            for call in eviction.calls {
                 self.enqueue_after_writes(CommandAction::Persist {
-                    write: 0,
+                    write: 0, // Assigned when the action is released.
                     key: call_key(&caller, &call),
                     value: Bytes::new(),
                 });
@@ -112,11 +115,4 @@ impl Commands {
         let value = storage::encode_item(&self.local_id, &key, body);
         self.persist(key, value);
     }
-}
-
-/// Whether a record is this machine's.
-pub(super) fn is_command_key(key: &[u8]) -> bool {
-    [CALL_PREFIX, HORIZON_PREFIX]
-        .iter()
-        .any(|prefix| key.starts_with(prefix.as_bytes()))
 }

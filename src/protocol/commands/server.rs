@@ -1,4 +1,4 @@
-//! Calls from other members: whether they run here, and how they are answered.
+//! The serving side: admits, deduplicates and answers the calls of other members (K-1 to K-5).
 
 use core::time::Duration;
 
@@ -12,31 +12,34 @@ use super::message::{Call, CallId, CallStatus, CommandMessage, Cookie, MAX_PAYLO
 use super::{CommandName, Commands};
 use crate::crypto::sha256;
 use crate::identity::BotId;
+use crate::macros::debug;
 use crate::time::{Instant, Now};
 use crate::util::token_bucket::{Rate, TokenBucket};
 
-/// New calls of one caller: more than people type, and each costs the disk two writes.
+/// The rate limit for new calls from one member. It is faster than people type commands, and it
+/// bounds the disk load, which is two writes per call.
 const CALL_RATE: Rate = Rate {
     per_second: 2,
     burst: 40,
 };
-/// Messages of one member that are answered at all.
+/// The rate limit for all command messages from one member. Excess messages are dropped.
 const MESSAGE_RATE: Rate = Rate {
     per_second: 20,
     burst: 400,
 };
-/// Most runs of one caller at a time, and of all: chosen because handlers work, and somebody else
-/// wants to call too.
-pub(super) const RUNNING: (usize, usize) = (8, 64);
-/// A call that seems younger than now is taken for one of now when it is this little.
+/// Maximum number of concurrent invocations from one caller, which leaves room for other callers.
+const MAX_RUNNING_PER_CALLER: usize = 8;
+/// Maximum number of concurrent invocations from all callers, which bounds the handlers' load.
+const MAX_RUNNING: usize = 64;
+/// How far ahead of our clock a call may be dated and still run without a cookie.
 const MAX_FRESH_SKEW_MS: u64 = 60_000;
-/// How far ahead of this bot's clock a call may be dated, so that a caller whose clock is wrong for
-/// an hour raises its horizon by no more.
+/// How far ahead of our clock a call may be dated at all. This limits how far a caller whose clock
+/// is temporarily wrong can raise its own horizon.
 const MAX_CLOCK_SKEW_MS: u64 = 24 * 60 * 60 * 1000;
-/// How long a pass is good: longer than the longest pause between two messages of a caller.
+/// How long a cookie is valid. This exceeds a caller's longest retransmission interval.
 const COOKIE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// What a member may still cause.
+/// The token buckets of one member.
 #[derive(Clone, Debug)]
 pub(super) struct RateLimits {
     calls: TokenBucket,
@@ -53,230 +56,226 @@ impl RateLimits {
 }
 
 impl Commands {
-    /// Whether a member's message is read at all.
+    /// Returns `true` if `from` is another member and is within its message rate limit (K-5).
     pub(super) fn admit_message(&mut self, from: BotId) -> bool {
+        if from == self.local_id || !self.members.contains(&from) {
+            debug!(%from, "dropping command message: sender is not another member");
+            return false;
+        }
         let now = self.now.instant;
-        from != self.local_id
-            && self.members.contains(&from)
-            && self
-                .rate_limits
-                .entry(from)
-                .or_insert_with(|| RateLimits::new(now))
-                .messages
-                .try_consume(now)
+        let limits = self
+            .rate_limits
+            .entry(from)
+            .or_insert_with(|| RateLimits::new(now));
+        let is_admitted = limits.messages.try_consume(now);
+        if !is_admitted {
+            debug!(%from, "dropping command message: rate limit exceeded");
+        }
+        is_admitted
     }
 
+    /// Handles CALL.
     pub(super) fn handle_call(&mut self, from: BotId, call: Call) {
         if call.to.is_some_and(|to| to != self.local_id) {
-            return;
-        }
-        if self.dedup.get(&from, &call.id).is_some() {
-            return self.send_stored_status(from, call.id);
-        }
-        if let Some(status) = self.handle_new_call(from, &call) {
-            self.send(
-                Some(from),
-                CommandMessage::Status {
-                    call: call.id,
-                    status,
-                },
-            );
+            // K-8
+            debug!(%from, "dropping CALL addressed to another bot");
+        } else if self.dedup.get(&from, &call.id).is_some() {
+            // K-1: a duplicate gets the stored status.
+            self.send_stored_status(from, call.id);
+        } else if let Some(status) = self.handle_new_call(from, &call) {
+            debug!(%from, command = %call.name, ?status, "rejecting CALL");
+            self.send_status(from, call.id, status);
         }
     }
 
-    /// Returns what can be said without writing anything down, as it promises nothing, or nothing
-    /// that could change.
+    /// Handles a call that is not in the deduplication table.
+    ///
+    /// Returns `None` if a response has been queued. Otherwise returns a status that is safe to
+    /// send without storing it, because it is not final or follows from the stored horizon.
     fn handle_new_call(&mut self, from: BotId, call: &Call) -> Option<CallStatus> {
+        // K-2: the call may have run and been evicted.
         if call.expires_at() <= self.dedup.horizon(&from) {
             return Some(CallStatus::Expired);
         }
+        // K-3
         if call.created_at.0 > self.now.wall.0.saturating_add(MAX_CLOCK_SKEW_MS) {
             return Some(CallStatus::ClockSkew);
         }
-        let refusal = match (
-            self.registered.contains_key(&call.name),
-            self.is_granted(from, &call.name),
-        ) {
-            // Everybody can read in the card what is offered.
-            (false, _) => Some(CallStatus::UnknownCommand),
-            (true, false) => Some(CallStatus::NotAllowed),
-            (true, true) => None,
+        // K-5. Registered commands are public, so `UnknownCommand` reveals nothing to a caller
+        // without permission.
+        let status = if !self.registered.contains_key(&call.name) {
+            CallStatus::UnknownCommand
+        } else if !self.is_granted(from, &call.name) {
+            CallStatus::NotAllowed
+        } else {
+            CallStatus::Accepted
         };
-        let has_cookie = call
-            .cookie
-            .is_some_and(|cookie| self.is_valid_cookie(&cookie, &from, &call.id));
-        let running_for_caller = self
-            .running
-            .keys()
-            .filter(|invocation| invocation.caller == from)
-            .count();
-        if refusal.is_none() && (running_for_caller >= RUNNING.0 || self.running.len() >= RUNNING.1)
-        {
+        let will_run = status == CallStatus::Accepted;
+        if will_run && self.is_at_concurrency_limit(from) {
             return Some(CallStatus::Busy);
         }
-        if refusal.is_none() && !has_cookie && (call.needs_cookie || !is_fresh(call, self.now)) {
-            let cookie = self.make_cookie(&from, &call.id, self.now.instant);
-            self.send(
-                Some(from),
-                CommandMessage::Ready {
-                    call: call.id,
-                    cookie,
-                },
-            );
+        // K-3, K-4: the caller must confirm that it wants this bot to run the call now.
+        if will_run
+            && (call.needs_cookie || !is_fresh(call, self.now))
+            && !self.has_valid_cookie(&from, call)
+        {
+            let ready = CommandMessage::Ready {
+                call: call.id,
+                cookie: self.make_cookie(&from, &call.id, self.now.instant),
+            };
+            self.send(Some(from), ready);
             return None;
         }
-        let now = self.now.instant;
-        let entry = DedupEntry::new(call, refusal.unwrap_or(CallStatus::Accepted));
+        // Denials are stored too, so that they stay true if a grant is added later.
+        let entry = DedupEntry::new(call, status);
         let is_within_rate = self
             .rate_limits
             .get_mut(&from)
-            .is_some_and(|caller| caller.calls.try_consume(now));
+            .is_some_and(|limits| limits.calls.try_consume(self.now.instant));
         if !is_within_rate || !self.ensure_capacity(&from, &entry) {
             return Some(CallStatus::Busy);
         }
-        let (is_final, is_timely) = (entry.status.is_final(), is_fresh(call, self.now));
-        let remaining_ms = if is_timely {
-            call.expires_at().0 - self.now.wall.0
-        } else {
-            call.timeout_ms
-        }
-        .min(call.timeout_ms);
+        // K-1: the event and the status below are held back until this write is durable.
         self.store_call(from, call.id, entry);
-        if !is_final {
-            let (id, deadline) = (
-                InvocationId {
-                    caller: from,
-                    call: call.id,
-                },
-                now + Duration::from_millis(remaining_ms),
-            );
-            let (name, arguments) = (call.name.clone(), call.arguments.clone());
-            self.running.insert(id, deadline);
-            self.notify(CommandEvent::Invocation(Invocation {
-                id,
-                name,
-                arguments,
-                deadline,
-            }));
+        if will_run {
+            self.start_invocation(from, call);
         }
         self.send_stored_status(from, call.id);
         None
     }
 
-    /// Whether a caller has the right to a command.
-    fn is_granted(&self, caller: BotId, name: &CommandName) -> bool {
-        let rights = [Principal::AnyMember, Principal::Member(caller)].map(|who| {
-            [
-                (who, CommandScope::All),
-                (who, CommandScope::Named(name.clone())),
-            ]
-        });
-        rights
-            .as_flattened()
-            .iter()
-            .any(|right| self.grants.contains(right))
+    fn start_invocation(&mut self, caller: BotId, call: &Call) {
+        // If the clocks disagree, the remaining time is unknown, so allow the full timeout.
+        let remaining_ms = if is_fresh(call, self.now) {
+            (call.expires_at().0 - self.now.wall.0).min(call.timeout_ms)
+        } else {
+            call.timeout_ms
+        };
+        let invocation = Invocation {
+            id: InvocationId {
+                caller,
+                call: call.id,
+            },
+            name: call.name.clone(),
+            arguments: call.arguments.clone(),
+            deadline: self.now.instant + Duration::from_millis(remaining_ms),
+        };
+        self.running.insert(invocation.id, invocation.deadline);
+        self.notify(CommandEvent::Invocation(invocation));
     }
 
-    fn ensure_capacity(&mut self, from: &BotId, entry: &DedupEntry) -> bool {
-        if !self.dedup.has_capacity(from, entry) {
-            let evictions = self.dedup.evict_for(from, entry.created_at, entry);
+    /// Returns `true` if a grant allows `caller` to call the command `name`.
+    fn is_granted(&self, caller: BotId, name: &CommandName) -> bool {
+        [Principal::AnyMember, Principal::Member(caller)]
+            .into_iter()
+            .any(|principal| {
+                let named = CommandScope::Named(name.clone());
+                self.grants.contains(&(principal, CommandScope::All))
+                    || self.grants.contains(&(principal, named))
+            })
+    }
+
+    fn is_at_concurrency_limit(&self, caller: BotId) -> bool {
+        let running_for_caller = self.running.keys().filter(|id| id.caller == caller).count();
+        running_for_caller >= MAX_RUNNING_PER_CALLER || self.running.len() >= MAX_RUNNING
+    }
+
+    /// Returns `true` if `entry` fits in the deduplication table, evicting entries if necessary.
+    fn ensure_capacity(&mut self, caller: &BotId, entry: &DedupEntry) -> bool {
+        if !self.dedup.has_capacity(caller, entry) {
+            let evictions = self.dedup.evict_for(caller, entry);
             self.persist_evictions(evictions);
         }
-        self.dedup.has_capacity(from, entry)
+        self.dedup.has_capacity(caller, entry)
     }
 
-    /// How an accepted call stands. What is not known any more was forgotten.
+    /// Handles QUERY.
     pub(super) fn handle_query(&mut self, from: BotId, call: CallId) {
         if self.dedup.get(&from, &call).is_some() {
             self.send_stored_status(from, call);
         } else {
-            self.send(
-                Some(from),
-                CommandMessage::Status {
-                    call,
-                    status: CallStatus::Expired,
-                },
-            );
+            // K-6: only accepted calls are queried, so this one has been evicted.
+            self.send_status(from, call, CallStatus::Expired);
         }
     }
 
-    /// Says what is written down about a call.
+    fn send_status(&mut self, caller: BotId, call: CallId, status: CallStatus) {
+        self.send(Some(caller), CommandMessage::Status { call, status });
+    }
+
     fn send_stored_status(&mut self, caller: BotId, call: CallId) {
-        if let Some(status) = self
-            .dedup
-            .get(&caller, &call)
-            .map(|entry| entry.status.clone())
-        {
-            self.send(Some(caller), CommandMessage::Status { call, status });
+        if let Some(entry) = self.dedup.get(&caller, &call) {
+            self.send_status(caller, call, entry.status.clone());
         }
     }
 
-    /// The host did not finish a run in its time.
-    pub(super) fn expire_invocation(&mut self, invocation: InvocationId) {
-        if let Some(entry) = self.dedup.get(&invocation.caller, &invocation.call) {
+    /// Stores [`CallStatus::Expired`] for an invocation that passed its deadline.
+    pub(super) fn expire_invocation(&mut self, id: InvocationId) {
+        if let Some(entry) = self.dedup.get(&id.caller, &id.call) {
             let entry = DedupEntry {
                 status: CallStatus::Expired,
                 ..entry.clone()
             };
-            self.store_call(invocation.caller, invocation.call, entry);
+            self.store_call(id.caller, id.call, entry);
         }
     }
 
+    /// Stores the result of a running invocation, and sends it once it is durable.
     pub(super) fn complete_invocation(
         &mut self,
-        invocation: &InvocationId,
-        outcome: HandlerResult,
+        id: &InvocationId,
+        result: HandlerResult,
     ) -> Result<(), RespondError> {
-        let entry = self
-            .dedup
-            .get(&invocation.caller, &invocation.call)
-            .filter(|_| self.running.contains_key(invocation));
-        let mut entry = entry.ok_or(RespondError::NotRunning)?.clone();
-        entry.status = match outcome {
-            HandlerResult::Done(result) if result.len() > MAX_PAYLOAD => {
+        let mut entry = match self.dedup.get(&id.caller, &id.call) {
+            Some(entry) if self.running.contains_key(id) => entry.clone(),
+            _ => return Err(RespondError::NotRunning),
+        };
+        entry.status = match result {
+            HandlerResult::Done(value) if value.len() > MAX_PAYLOAD => {
                 return Err(RespondError::ResultTooLarge);
             }
-            HandlerResult::Done(result) => CallStatus::Done(result),
+            HandlerResult::Done(value) => CallStatus::Done(value),
             HandlerResult::Failed(text) => CallStatus::Failed(text),
             HandlerResult::Refused(text) => CallStatus::Refused(text),
         };
-        self.running.remove(invocation);
-        self.store_call(invocation.caller, invocation.call, entry);
-        self.send_stored_status(invocation.caller, invocation.call);
+        self.running.remove(id);
+        self.store_call(id.caller, id.call, entry);
+        self.send_stored_status(id.caller, id.call);
         Ok(())
     }
 
-    /// Nothing has to be remembered of a pass: it holds when it was given, and a hash that only
-    /// this bot can make.
-    fn make_cookie(&self, caller: &BotId, call: &CallId, at: Instant) -> Cookie {
-        let at = at.as_nanos().to_be_bytes();
+    /// Returns a cookie: the time of issue (8 bytes), then a keyed hash (16 bytes) of that time,
+    /// the caller and the call. Verifying it needs no state besides the key.
+    fn make_cookie(&self, caller: &BotId, call: &CallId, issued_at: Instant) -> Cookie {
+        let issued_at = issued_at.as_nanos().to_be_bytes();
         let hash = sha256(&[
             b"interbot cookie\0",
             &self.cookie_secret[..],
             caller.as_bytes(),
             &call.0,
-            &at,
+            &issued_at,
         ]);
         let mut cookie = [0; 24];
-        cookie[..8].copy_from_slice(&at);
+        cookie[..8].copy_from_slice(&issued_at);
         cookie[8..].copy_from_slice(&hash[..16]);
         Cookie(cookie)
     }
 
-    fn is_valid_cookie(&self, cookie: &Cookie, caller: &BotId, call: &CallId) -> bool {
-        let at = Instant::from_nanos(
-            cookie
-                .0
-                .first_chunk()
-                .map_or(0, |at| u64::from_be_bytes(*at)),
-        );
-        let is_ours = self.make_cookie(caller, call, at).0.ct_eq(&cookie.0);
-        at <= self.now.instant && self.now.instant <= at + COOKIE_LIFETIME && is_ours.into()
+    /// Returns `true` if `call` carries an unexpired cookie that this bot issued for it.
+    fn has_valid_cookie(&self, caller: &BotId, call: &Call) -> bool {
+        let Some(Cookie(cookie)) = call.cookie else {
+            return false;
+        };
+        let nanos = cookie.first_chunk().copied().map_or(0, u64::from_be_bytes);
+        let issued_at = Instant::from_nanos(nanos);
+        let expected = self.make_cookie(caller, &call.id, issued_at);
+        let is_authentic: bool = expected.0.ct_eq(&cookie).into();
+        is_authentic && (issued_at..=issued_at + COOKIE_LIFETIME).contains(&self.now.instant)
     }
 }
 
-/// Whether a call is one of now, by this bot's clock. Any other may have been held back by
-/// somebody, so its caller is asked whether it still waits.
+/// Returns `true` if `call` is current by this bot's wall clock. Any other call may have been
+/// delayed or replayed by a relay, so it needs a cookie (K-3).
 fn is_fresh(call: &Call, now: Now) -> bool {
     call.created_at.0 <= now.wall.0.saturating_add(MAX_FRESH_SKEW_MS)
         && now.wall < call.expires_at()

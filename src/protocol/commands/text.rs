@@ -1,44 +1,45 @@
-//! Names of commands, and words for people.
+//! Validated string types: command names, and short single-line texts.
 
 use alloc::string::String;
 use core::borrow::Borrow;
 use core::fmt;
 
-/// Most bytes of a command's name: it is typed.
+/// Maximum length of a [`CommandName`] in bytes.
 pub const MAX_NAME: usize = 32;
-/// Most bytes of words: they fit on a line of IRC with what stands before them.
+/// Maximum length of a [`ShortText`] in bytes, chosen to fit in an IRC message with its prefix.
 pub const MAX_SHORT_TEXT: usize = 400;
 
-/// The name of a command: a lower-case letter, then at most 31 of `a` … `z`, `0` … `9`, `.` and `-`.
+/// The name of a command, which matches `[a-z][a-z0-9.-]{0,31}`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(try_from = "String"))]
 pub struct CommandName(String);
 
-/// A text that is no name of a command.
+/// The error for a string that is not a valid [`CommandName`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a command's name is a lower-case letter, then at most 31 lower-case letters, digits, dots and hyphens"
+    "invalid command name: expected a lower-case letter followed by at most 31 lower-case letters, \
+     digits, dots or hyphens"
 )]
 pub struct InvalidCommandName;
 
 impl CommandName {
-    /// Checks a name.
+    /// Validates `name` as a command name.
     ///
     /// # Errors
-    /// [`InvalidCommandName`].
+    ///
+    /// Returns [`InvalidCommandName`] unless `name` matches `[a-z][a-z0-9.-]{0,31}`.
     pub fn new(name: &str) -> Result<Self, InvalidCommandName> {
-        let is_good = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-');
-        let begins_well = name.as_bytes().first().is_some_and(u8::is_ascii_lowercase);
-        let is_name = begins_well && name.len() <= MAX_NAME && name.bytes().all(is_good);
-        if is_name {
+        let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-');
+        let starts_with_letter = name.as_bytes().first().is_some_and(u8::is_ascii_lowercase);
+        if starts_with_letter && name.len() <= MAX_NAME && name.bytes().all(is_allowed) {
             Ok(Self(name.into()))
         } else {
             Err(InvalidCommandName)
         }
     }
 
-    /// The name.
+    /// Returns the name as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -65,25 +66,22 @@ impl fmt::Display for CommandName {
     }
 }
 
-/// A line for people, of at most 400 bytes and without control characters: so that no bot can put a line of its own into
-/// another's chat.
+/// One line of human-readable text, with at most 400 bytes and no control characters.
+///
+/// Bots often repeat such text in a chat. Without line breaks, a remote bot cannot use it to inject
+/// chat protocol commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(from = "String"))]
 pub struct ShortText(String);
 
 impl ShortText {
-    /// Makes one of any text: control characters become spaces, and what is too long is cut off.
+    /// Sanitises `text` by replacing control characters with spaces and truncating it to 400 bytes
+    /// at a character boundary.
     #[must_use]
     pub fn new(text: &str) -> Self {
         let mut sanitized = String::new();
-        for character in text.chars().map(|character| {
-            if character.is_control() {
-                ' '
-            } else {
-                character
-            }
-        }) {
+        for character in text.chars().map(|c| if c.is_control() { ' ' } else { c }) {
             if sanitized.len() + character.len_utf8() > MAX_SHORT_TEXT {
                 break;
             }
@@ -92,15 +90,14 @@ impl ShortText {
         Self(sanitized)
     }
 
-    /// Takes what is such a line already.
+    /// Parses received or stored bytes. Returns `None` unless they are already sanitised UTF-8.
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
-        let text = core::str::from_utf8(bytes)
-            .ok()
-            .filter(|text| text.len() <= MAX_SHORT_TEXT)?;
-        (!text.chars().any(char::is_control)).then(|| Self(text.into()))
+        let text = core::str::from_utf8(bytes).ok()?;
+        let is_valid = text.len() <= MAX_SHORT_TEXT && !text.chars().any(char::is_control);
+        is_valid.then(|| Self(text.into()))
     }
 
-    /// The line.
+    /// Returns the text as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
