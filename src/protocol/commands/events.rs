@@ -71,8 +71,8 @@ impl CommandEvent {
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
-            Self::Invocation(_) => "run",
-            Self::Status { .. } => "answer",
+            Self::Invocation(_) => "invocation",
+            Self::Status { .. } => "status",
             Self::Ended { .. } => "ended",
         }
     }
