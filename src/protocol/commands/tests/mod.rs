@@ -1,4 +1,4 @@
-//! One bot, exact lists of actions; then a town.
+//! Tests of the command state machine, and the fixtures that they share.
 
 mod client;
 mod network;
@@ -6,22 +6,27 @@ mod server;
 mod steps;
 mod wire;
 
-use super::*;
-use crate::identity::Identity;
-use crate::time::UnixMillis;
 use alloc::format;
 
+use bytes::BytesMut;
+
+use super::*;
+use crate::identity::Identity;
+
+/// The wall-clock time at which a test starts, in Unix milliseconds.
 const WALL: u64 = 1_760_000_000_000;
+/// The CBOR value `null`.
 const NULL: &[u8] = &[0xf6];
 
 fn id(seed: u8) -> BotId {
     Identity::numbered(seed + 1).id()
 }
 
-fn now(ms: u64, clock_offset_ms: i64) -> Now {
+/// Returns the time `ms` milliseconds after the start.
+fn now(ms: u64) -> Now {
     Now {
         instant: Instant::from_millis(ms),
-        wall: UnixMillis((WALL + ms).saturating_add_signed(clock_offset_ms)),
+        wall: UnixMillis(WALL + ms),
     }
 }
 
@@ -29,20 +34,20 @@ fn name(name: &str) -> CommandName {
     CommandName::new(name).unwrap()
 }
 
-/// One of four members; the others offer `say`.
+/// Returns one of four members. The other three advertise the command `say`.
 fn bot(seed: u8) -> Commands {
-    let mut bot = Commands::new(id(seed), [seed; 32], now(0, 0));
-    bot.set_members(now(0, 0), (0..4).map(id));
-    (0..4)
-        .filter(|other| *other != seed)
-        .for_each(|other| bot.set_remote_commands(id(other), [name("say")]));
+    let mut bot = Commands::new(id(seed), [seed; 32], now(0));
+    bot.set_members(now(0), (0..4).map(id));
+    for other in (0..4).filter(|other| *other != seed) {
+        bot.set_remote_commands(id(other), [name("say")]);
+    }
     bot
 }
 
-/// A bot that everybody may ask to `say` something.
+/// Returns a bot on which any member may call `say`.
 fn server() -> Commands {
     let mut bot = bot(0);
-    bot.register_command(name("say"), "says it");
+    bot.register_command(name("say"), "help");
     bot.grant(Principal::AnyMember, CommandScope::Named(name("say")));
     bot
 }
@@ -51,7 +56,7 @@ fn drain(bot: &mut Commands) -> Vec<CommandAction> {
     core::iter::from_fn(|| bot.poll()).collect()
 }
 
-/// Makes all writes durable, and leaves them out.
+/// Confirms all writes immediately, and returns the other actions.
 fn drain_and_persist(bot: &mut Commands, now: Now) -> Vec<CommandAction> {
     let mut rest = Vec::new();
     while let Some(action) = bot.poll() {
@@ -74,7 +79,7 @@ fn status_message(call: CallId, status: CallStatus) -> CommandMessage {
     CommandMessage::Status { call, status }
 }
 
-/// A call of now, for everybody.
+/// Returns a call of `say` on all members, made at the start of the test, with `number` as its id.
 fn call(number: u64) -> Call {
     let mut id = [0; 16];
     id[..8].copy_from_slice(&number.to_be_bytes());
@@ -88,4 +93,10 @@ fn call(number: u64) -> Call {
         arguments: NULL.into(),
         cookie: None,
     }
+}
+
+fn encode(message: &CommandMessage) -> Bytes {
+    let mut out = BytesMut::new();
+    message.encode(&mut out);
+    out.freeze()
 }

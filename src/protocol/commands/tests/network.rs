@@ -1,422 +1,378 @@
-//! Four bots on a network that loses, repeats, disorders and replays, that stop between any two outputs, forget what was not
-//! durable, and have wrong clocks; against what their hosts saw.
+//! A property test of four bots under an adversarial schedule.
+//!
+//! The network loses, duplicates, reorders and replays messages. Bots have wrong clocks, crash
+//! between any two actions, and lose writes that are not durable. The statuses that callers receive
+//! are checked against what the handlers really did.
 
+use interbot_testkit::network::{Input, Simulation, TestNetwork};
 use proptest::prelude::*;
 
-use super::steps::{CommandStep, step};
+use super::steps::{BOTS, COMMANDS, Response, Step, any_step};
 use super::*;
 
-pub(super) const BOTS: usize = 4;
-
-struct CommandHost {
+struct Bot {
     commands: Commands,
-    disk: BTreeMap<Bytes, Bytes>,
-    /// Writes that are not confirmed.
-    cache: Vec<(u64, Bytes, Bytes)>,
+    /// The invocations to which the application has not responded.
     running: Vec<Invocation>,
-    /// By how much its wall clock is wrong.
-    off_ms: i64,
-    /// Calls that it waits for.
-    waits: Vec<CallId>,
+    /// The bot's calls that have not ended.
+    open_calls: Vec<CallId>,
 }
 
-#[derive(Clone, Copy)]
-struct SentMessage {
-    from: usize,
-    to: usize,
-    which: usize,
-}
-
-/// What the hosts saw, as nobody else does.
+/// What happened on all bots, as a global observer sees it.
 #[derive(Default)]
-struct Truth {
-    /// Who is to run each call.
-    calls: BTreeMap<InvocationId, CallTarget>,
-    begun: BTreeMap<(usize, InvocationId), Option<HandlerResult>>,
-    heard: Vec<(usize, InvocationId, CallStatus)>,
-    results: u64,
+struct History {
+    targets: BTreeMap<InvocationId, CallTarget>,
+    /// The invocations that started on each bot, with their results.
+    started: BTreeMap<(usize, InvocationId), Option<HandlerResult>>,
+    /// The statuses that callers received, each with the callee that reported it.
+    statuses: Vec<(usize, InvocationId, CallStatus)>,
+    /// Every message that was sent, with its sender and recipient.
+    sent: Vec<(usize, usize, Bytes)>,
+    /// The number of responses, which makes each result unique.
+    responses: u64,
 }
 
-struct CommandTown {
-    hosts: Vec<CommandHost>,
-    now_ms: u64,
-    /// Everything that was ever sent.
-    letters: Vec<CommandMessage>,
-    wire: Vec<SentMessage>,
-    sent: Vec<SentMessage>,
-    truth: Truth,
-    starts: u8,
+struct CommandSim {
+    net: TestNetwork<Bytes>,
+    bots: Vec<Bot>,
+    history: History,
 }
 
-fn name_of(name: u8) -> CommandName {
-    CommandName::new(["uptime", "say"][usize::from(name)]).unwrap()
+fn bot_id(bot: usize) -> BotId {
+    id(bot as u8)
 }
 
-fn place(of: BotId) -> usize {
-    (0..BOTS)
-        .find(|bot| id(*bot as u8) == of)
-        .expect("one of the town")
+fn index_of(member: BotId) -> usize {
+    (0..BOTS).find(|bot| bot_id(*bot) == member).unwrap()
 }
 
-impl CommandTown {
+impl Simulation for CommandSim {
+    type Message = Bytes;
+    type Event = ();
+
+    fn network(&mut self) -> &mut TestNetwork<Bytes> {
+        &mut self.net
+    }
+
+    fn handle(&mut self, bot: usize, input: Input<Bytes>) {
+        let now = self.clock(bot);
+        match input {
+            Input::Start => self.restore(bot),
+            Input::Crash => {
+                self.bots[bot].running.clear();
+                self.bots[bot].open_calls.clear();
+            }
+            Input::Datagram { from, message } => {
+                let message = CommandMessage::decode(&message).unwrap();
+                let commands = &mut self.bots[bot].commands;
+                commands.handle_message(now, bot_id(from), message);
+            }
+            Input::Persisted { write } => self.bots[bot].commands.handle_persisted(now, write),
+            other => unreachable!("{other:?}"),
+        }
+    }
+
+    /// Does nothing, because the schedule decides when actions are executed and timers fire.
+    fn poll(&mut self, _bot: usize) -> Option<Duration> {
+        None
+    }
+}
+
+impl CommandSim {
     fn new() -> Self {
-        let hosts = (0..BOTS).map(|_| CommandHost {
-            commands: bot(0),
-            disk: BTreeMap::new(),
-            cache: Vec::new(),
+        let bots = (0..BOTS as u8).map(|seed| Bot {
+            commands: bot(seed),
             running: Vec::new(),
-            off_ms: 0,
-            waits: Vec::new(),
+            open_calls: Vec::new(),
         });
-        let mut town = Self {
-            hosts: hosts.collect(),
-            now_ms: 1,
-            letters: Vec::new(),
-            wire: Vec::new(),
-            sent: Vec::new(),
-            truth: Truth::default(),
-            starts: 0,
+        let mut sim = Self {
+            net: TestNetwork::new(BOTS, 0),
+            bots: bots.collect(),
+            history: History::default(),
         };
-        (0..BOTS).for_each(|member| town.start(member));
-        town
+        sim.start_all();
+        sim
     }
 
-    fn now(&self, member: usize) -> Now {
-        now(self.now_ms, self.hosts[member].off_ms)
-    }
-
-    fn start(&mut self, member: usize) {
-        self.starts = self.starts.wrapping_add(1);
-        let now = self.now(member);
-        let host = &mut self.hosts[member];
-        let (mut commands, damaged) =
-            Commands::restore(id(member as u8), [self.starts; 32], now, host.disk.clone());
-        assert!(damaged.is_empty(), "{damaged:?}");
-        // A small memory forgets early: one run at a time for each caller, and two for all.
-        (
-            commands.dedup.max_bytes_per_caller,
-            commands.dedup.max_total_bytes,
-        ) = (18_000, 35_000);
-        commands.set_members(now, (0..BOTS as u8).map(id));
-        for name in 0..2 {
-            commands.register_command(name_of(name), "help");
-            commands.grant(Principal::AnyMember, CommandScope::Named(name_of(name)));
-            for other in (0..BOTS).filter(|other| *other != member) {
-                commands.set_remote_commands(id(other as u8), [0, 1].map(name_of));
-            }
+    fn clock(&self, bot: usize) -> Now {
+        Now {
+            instant: Instant::ZERO + self.net.now(),
+            wall: UnixMillis(self.net.wall_clock_ms(bot, WALL)),
         }
-        host.commands = commands;
-        host.waits.clear();
-        host.running.clear();
     }
 
-    fn step(&mut self, step: &CommandStep) {
+    fn restore(&mut self, bot: usize) {
+        let now = self.clock(bot);
+        let mut seed = [0; 32];
+        self.net.rng.fill(&mut seed);
+        let items = self.net.disk(bot).items.clone();
+        let (mut commands, corrupted) = Commands::restore(bot_id(bot), seed, now, items);
+        assert!(corrupted.is_empty(), "{corrupted:?}");
+        // Force early evictions: these limits fit one running call per caller, and two in total.
+        commands.dedup.max_bytes_per_caller = 18_000;
+        commands.dedup.max_total_bytes = 35_000;
+        commands.set_members(now, (0..BOTS).map(bot_id));
+        for command in COMMANDS.map(name) {
+            commands.register_command(command.clone(), "help");
+            commands.grant(Principal::AnyMember, CommandScope::Named(command));
+        }
+        for other in (0..BOTS).filter(|other| *other != bot) {
+            commands.set_remote_commands(bot_id(other), COMMANDS.map(name));
+        }
+        self.bots[bot].commands = commands;
+    }
+
+    fn apply(&mut self, step: &Step) {
+        let in_flight = self.net.in_flight().count();
         match *step {
-            CommandStep::Call {
-                who: member,
+            Step::Call {
+                bot,
                 target,
-                name,
+                command,
                 timeout_ms,
-            } => self.call(member, target, name, timeout_ms),
-            CommandStep::Work { who: member, most } => {
-                (0..most).all(|_| self.drain_and_persist(member));
-            }
-            CommandStep::Deliver(index) if !self.wire.is_empty() => {
-                let letter = self.wire.remove(index.index(self.wire.len()));
-                self.hand_in(letter);
-            }
-            CommandStep::Lose(index) if !self.wire.is_empty() => {
-                self.wire.remove(index.index(self.wire.len()));
-            }
-            CommandStep::Replay(index, to) if !self.sent.is_empty() => {
-                self.hand_in(SentMessage {
-                    to,
-                    ..self.sent[index.index(self.sent.len())]
-                });
-            }
-            CommandStep::Deliver(_) | CommandStep::Lose(_) | CommandStep::Replay(..) => {}
-            CommandStep::Sync(member) => self.sync(member),
-            CommandStep::Finish { who: member, how } => self.finish(member, how),
-            CommandStep::Wait { ms } => self.wait(ms),
-            CommandStep::Clock { who: member, by_ms } => self.hosts[member].off_ms += by_ms,
-            CommandStep::Restart {
-                who: member,
-                survivors,
-            } => {
-                let host = &mut self.hosts[member];
-                for (at, (_, key, value)) in host.cache.drain(..).enumerate() {
-                    if survivors >> (at % 64) & 1 == 1 {
-                        host.disk.insert(key, value);
-                    }
+            } => self.call(bot, target, COMMANDS[command], timeout_ms),
+            Step::Execute { bot, count } => {
+                for _ in 0..count {
+                    self.execute_action(bot);
                 }
-                self.start(member);
             }
-            CommandStep::Allow {
-                who: member,
-                name,
-                is_allowed,
+            Step::Deliver(index) if in_flight > 0 => self.deliver_in_flight(index.index(in_flight)),
+            Step::Drop(index) if in_flight > 0 => self.net.drop_in_flight(index.index(in_flight)),
+            Step::Replay(index, to) if !self.history.sent.is_empty() => {
+                let (from, _, message) = index.get(&self.history.sent).clone();
+                self.dispatch(to, Input::Datagram { from, message });
+            }
+            Step::Deliver(_) | Step::Drop(_) | Step::Replay(..) => {}
+            Step::SyncDisk(bot) => self.sync_disk(bot),
+            Step::Respond { bot, response } => self.respond(bot, response),
+            Step::Wait { ms } => self.wait(ms),
+            Step::JumpClock { bot, by_ms } => {
+                let offset_ms = self.net.clock_offset_ms(bot) + by_ms;
+                self.net.set_clock_offset_ms(bot, offset_ms);
+            }
+            Step::Restart { bot, survivors } => {
+                self.crash_keeping_writes(bot, |position| survivors >> (position % 64) & 1 == 1);
+                self.start(bot);
+            }
+            Step::SetGranted {
+                bot,
+                command,
+                is_granted,
             } => {
-                let (commands, which) = (
-                    &mut self.hosts[member].commands,
-                    CommandScope::Named(name_of(name)),
-                );
-                if is_allowed {
-                    commands.grant(Principal::AnyMember, which);
+                let commands = &mut self.bots[bot].commands;
+                let scope = CommandScope::Named(name(COMMANDS[command]));
+                if is_granted {
+                    commands.grant(Principal::AnyMember, scope);
                 } else {
-                    commands.revoke(Principal::AnyMember, which);
+                    commands.revoke(Principal::AnyMember, scope);
                 }
             }
-            CommandStep::Offer {
-                who: member,
-                name,
-                is_offered,
+            Step::SetRegistered {
+                bot,
+                command,
+                is_registered,
             } => {
-                let commands = &mut self.hosts[member].commands;
-                if is_offered {
-                    commands.register_command(name_of(name), "")
+                let commands = &mut self.bots[bot].commands;
+                if is_registered {
+                    commands.register_command(name(COMMANDS[command]), "");
                 } else {
-                    commands.unregister_command(name_of(name).as_str())
+                    commands.unregister_command(COMMANDS[command]);
                 }
             }
-            CommandStep::Round => {
-                self.round();
+            Step::Round => {
+                self.run_round();
             }
         }
     }
 
-    fn call(&mut self, member: usize, target: u8, name: u8, timeout_ms: u64) {
+    fn call(&mut self, bot: usize, target: usize, command: &str, timeout_ms: u64) {
         let target = match target {
-            4 => CallTarget::All,
-            one @ 0..4 => CallTarget::One(id(one)),
+            0..BOTS => CallTarget::One(bot_id(target)),
+            BOTS => CallTarget::All,
             _ => CallTarget::Any,
         };
-        let timeout = Duration::from_millis(timeout_ms);
         let request = CallRequest {
-            timeout,
-            ..CallRequest::new(target, name_of(name), NULL)
+            timeout: Duration::from_millis(timeout_ms),
+            ..CallRequest::new(target, name(command), NULL)
         };
-        let now = self.now(member);
-        let host = &mut self.hosts[member];
-        if let Ok(call) = host.commands.call(now, request) {
-            host.waits.push(call);
-            self.truth.calls.insert(
-                InvocationId {
-                    caller: id(member as u8),
-                    call,
-                },
-                target,
-            );
+        let now = self.clock(bot);
+        if let Ok(call) = self.bots[bot].commands.call(now, request) {
+            self.bots[bot].open_calls.push(call);
+            let caller = bot_id(bot);
+            self.history
+                .targets
+                .insert(InvocationId { caller, call }, target);
         }
     }
 
-    /// Does one action of a bot.
-    fn drain_and_persist(&mut self, member: usize) -> bool {
-        let Some(action) = self.hosts[member].commands.poll() else {
+    /// Executes the next action of `bot`. Returns `false` if it has none.
+    fn execute_action(&mut self, bot: usize) -> bool {
+        let Some(action) = self.bots[bot].commands.poll() else {
             return false;
         };
         match action {
             CommandAction::Send { to, message } => {
-                let to = match to {
-                    Some(to) => [place(to)].into(),
-                    None => (0..BOTS).filter(|to| *to != member).collect::<Vec<_>>(),
+                let bytes = encode(&message);
+                assert_eq!(CommandMessage::decode(&bytes), Ok(message));
+                let recipients: Vec<usize> = match to {
+                    Some(to) => [index_of(to)].into(),
+                    None => (0..BOTS).filter(|other| *other != bot).collect(),
                 };
-                let letters = to.iter().map(|to| SentMessage {
-                    from: member,
-                    to: *to,
-                    which: self.letters.len(),
-                });
-                let letters: Vec<SentMessage> = letters.collect();
-                self.wire.extend(&letters);
-                self.sent.extend(&letters);
-                self.letters.push(message);
+                for to in recipients {
+                    self.net
+                        .send_datagram(bot, to, Duration::MAX, bytes.clone());
+                    self.history.sent.push((bot, to, bytes.clone()));
+                }
             }
             CommandAction::Persist { write, key, value } => {
-                self.hosts[member].cache.push((write, key, value))
+                self.net.persist(bot, write, key, value);
             }
-            CommandAction::Notify(CommandEvent::Invocation(run)) => {
-                assert_eq!(
-                    self.truth.begun.insert((member, run.id), None),
-                    None,
-                    "it began a second time"
-                );
-                let target = self.truth.calls[&run.id];
-                assert!(
-                    !matches!(target, CallTarget::One(one) if one != id(member as u8)),
-                    "another one was called"
-                );
-                self.hosts[member].running.push(run);
+            CommandAction::Notify(CommandEvent::Invocation(invocation)) => {
+                let previous = self.history.started.insert((bot, invocation.id), None);
+                assert_eq!(previous, None, "call ran twice on one bot");
+                if let CallTarget::One(target) = self.history.targets[&invocation.id] {
+                    assert_eq!(target, bot_id(bot), "call ran on the wrong bot");
+                }
+                self.bots[bot].running.push(invocation);
             }
             CommandAction::Notify(CommandEvent::Status { call, from, status }) => {
-                self.truth.heard.push((
-                    place(from),
-                    InvocationId {
-                        caller: id(member as u8),
-                        call,
-                    },
-                    status,
-                ));
+                let caller = bot_id(bot);
+                let id = InvocationId { caller, call };
+                self.history.statuses.push((index_of(from), id, status));
             }
             CommandAction::Notify(CommandEvent::Ended { call, .. }) => {
-                let waits = &mut self.hosts[member].waits;
-                let at = waits
-                    .iter()
-                    .position(|wait| *wait == call)
-                    .expect("each call ends once");
-                waits.remove(at);
+                let open_calls = &mut self.bots[bot].open_calls;
+                let index = open_calls.iter().position(|open| *open == call);
+                open_calls.remove(index.expect("call ended twice"));
             }
         }
         true
     }
 
-    fn hand_in(&mut self, letter: SentMessage) {
-        let (now, message) = (self.now(letter.to), self.letters[letter.which].clone());
-        let mut bytes = bytes::BytesMut::new();
-        message.encode(&mut bytes);
-        assert_eq!(
-            CommandMessage::decode(&bytes.freeze()).as_ref(),
-            Ok(&message)
-        );
-        self.hosts[letter.to]
-            .commands
-            .handle_message(now, id(letter.from as u8), message);
-    }
-
-    fn sync(&mut self, member: usize) {
-        let now = self.now(member);
-        let host = &mut self.hosts[member];
-        let last = host.cache.last().map(|(write, ..)| *write);
-        host.disk
-            .extend(host.cache.drain(..).map(|(_, key, value)| (key, value)));
-        if let Some(write) = last {
-            host.commands.handle_persisted(now, write);
-        }
-    }
-
-    fn finish(&mut self, member: usize, how: u8) {
-        let now = self.now(member);
-        if let Some(run) = self.hosts[member].running.pop() {
-            self.truth.results += 1;
-            let text = ShortText::new(&format!("{}", self.truth.results));
-            let result = match how {
-                0 => HandlerResult::Failed(text),
-                1 => HandlerResult::Refused(text),
-                _ => HandlerResult::Done(
-                    [&[0x1b][..], &self.truth.results.to_be_bytes()]
-                        .concat()
-                        .into(),
-                ),
-            };
-            let done = self.hosts[member]
-                .commands
-                .respond(now, &run.id, result.clone());
-            if done.is_ok() {
-                self.truth.begun.insert((member, run.id), Some(result));
-            } else {
-                assert!(run.deadline <= now.instant, "{done:?} though it runs");
+    /// Responds to the latest invocation of `bot`, if there is one.
+    fn respond(&mut self, bot: usize, response: Response) {
+        let Some(invocation) = self.bots[bot].running.pop() else {
+            return;
+        };
+        self.history.responses += 1;
+        let unique = format!("{}", self.history.responses);
+        let result = match response {
+            Response::Done => HandlerResult::Done(unique.into()),
+            Response::Failed => HandlerResult::Failed(unique.into()),
+            Response::Refused => HandlerResult::Refused(unique.into()),
+        };
+        let now = self.clock(bot);
+        let commands = &mut self.bots[bot].commands;
+        match commands.respond(now, &invocation.id, result.clone()) {
+            Ok(()) => {
+                let key = (bot, invocation.id);
+                self.history.started.insert(key, Some(result));
             }
+            Err(error) => assert!(
+                invocation.deadline <= now.instant,
+                "{error:?} before the deadline"
+            ),
         }
     }
 
+    /// Advances time in one jump, so that timers can fire late.
     fn wait(&mut self, ms: u64) {
-        self.now_ms += ms;
-        for member in 0..BOTS {
-            let now = self.now(member);
-            self.hosts[member].commands.handle_timeout(now);
-            assert!(
-                self.hosts[member].commands.wake_at() > now.instant,
-                "the host would spin"
-            );
+        self.run_for(Duration::from_millis(ms));
+        for bot in 0..BOTS {
+            let now = self.clock(bot);
+            let commands = &mut self.bots[bot].commands;
+            commands.handle_timeout(now);
+            assert!(commands.wake_at() > now.instant, "the host would spin");
         }
     }
 
-    /// Everybody does what is to be done; returns whether there was anything.
-    fn round(&mut self) -> bool {
-        let mut is_busy = false;
-        for member in 0..BOTS {
-            while self.drain_and_persist(member) {
-                is_busy = true;
+    /// Runs [`Step::Round`]. Returns `false` if there was no action and no message.
+    fn run_round(&mut self) -> bool {
+        let mut made_progress = false;
+        for bot in 0..BOTS {
+            while self.execute_action(bot) {
+                made_progress = true;
             }
-            self.sync(member);
+            self.sync_disk(bot);
         }
-        for letter in core::mem::take(&mut self.wire) {
-            is_busy = true;
-            self.hand_in(letter);
+        while self.net.in_flight().next().is_some() {
+            self.deliver_in_flight(0);
+            made_progress = true;
         }
-        is_busy
+        made_progress
     }
 
-    /// Nothing goes wrong until nobody has anything to do.
-    fn calm(&mut self) {
-        while self.round() || self.hosts.iter().any(|host| !host.running.is_empty()) {
-            for member in 0..BOTS {
-                while !self.hosts[member].running.is_empty() {
-                    self.finish(member, 2);
+    /// Runs without faults, and responds to all invocations, until all bots are idle.
+    fn run_until_idle(&mut self) {
+        while self.run_round() || self.bots.iter().any(|bot| !bot.running.is_empty()) {
+            for bot in 0..BOTS {
+                while !self.bots[bot].running.is_empty() {
+                    self.respond(bot, Response::Done);
                 }
             }
         }
     }
+}
 
-    fn check(&self) {
-        for (run, _) in self
-            .truth
-            .calls
-            .iter()
-            .filter(|(_, target)| **target == CallTarget::Any)
-        {
-            let begun = self
-                .truth
-                .begun
-                .keys()
-                .filter(|(_, begun)| begun == run)
-                .count();
-            assert!(begun <= 1, "{begun} of several ran it");
+impl History {
+    /// Asserts that no `Any` call ran on two bots, and that every received status is true.
+    fn assert_consistent(&self) {
+        for (id, target) in &self.targets {
+            if *target == CallTarget::Any {
+                let count = self.started.keys().filter(|(_, other)| other == id).count();
+                assert!(count <= 1, "call to any member ran on {count} bots");
+            }
         }
-        for (member, run, status) in &self.truth.heard {
-            let begun = self.truth.begun.get(&(*member, *run));
-            let is_true = match status {
-                CallStatus::Accepted => begun.is_some(),
-                CallStatus::Done(result) => {
-                    begun == Some(&Some(HandlerResult::Done(result.clone())))
-                }
-                CallStatus::Failed(text) => {
-                    begun == Some(&Some(HandlerResult::Failed(text.clone())))
-                }
-                CallStatus::Refused(text) => {
-                    begun == Some(&Some(HandlerResult::Refused(text.clone())))
-                }
-                CallStatus::UnknownCommand | CallStatus::NotAllowed => begun.is_none(),
+        for (callee, id, status) in &self.statuses {
+            let actual = self.started.get(&(*callee, *id));
+            let ended_with = |result| actual == Some(&Some(result));
+            let is_true = match status.clone() {
+                CallStatus::Accepted => actual.is_some(),
+                CallStatus::Done(value) => ended_with(HandlerResult::Done(value)),
+                CallStatus::Failed(text) => ended_with(HandlerResult::Failed(text)),
+                CallStatus::Refused(text) => ended_with(HandlerResult::Refused(text)),
+                CallStatus::UnknownCommand | CallStatus::NotAllowed => actual.is_none(),
                 CallStatus::Busy
                 | CallStatus::ClockSkew
                 | CallStatus::Interrupted
                 | CallStatus::Expired => true,
             };
-            assert!(is_true, "{status:?} was said of {begun:?}");
+            assert!(is_true, "reported {status:?}, but the result is {actual:?}");
         }
     }
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(2_000))]
+
     #[test]
-    fn call_runs_at_most_once_with_truthful_status_under_random_faults(steps in prop::collection::vec(step(), 0..200)) {
-        let mut town = CommandTown::new();
-        steps.iter().for_each(|step| town.step(step));
-        town.calm();
-        // All calls end by themselves.
+    fn call_runs_at_most_once_with_truthful_status_under_random_faults(
+        steps in prop::collection::vec(any_step(), 0..200),
+    ) {
+        let mut sim = CommandSim::new();
+        for step in &steps {
+            sim.apply(step);
+        }
+        sim.run_until_idle();
+
+        // Every call ends by its timeout.
         for _ in 0..2 {
-            town.wait(MAX_CALL_TIMEOUT_MS);
-            town.calm();
+            sim.wait(MAX_CALL_TIMEOUT_MS);
+            sim.run_until_idle();
         }
-        prop_assert!(town.hosts.iter().all(|host| host.waits.is_empty()), "somebody waits for ever");
-        // A year later the clocks are right, and somebody sends everything again.
-        town.hosts.iter_mut().for_each(|host| host.off_ms = 0);
-        town.wait(365 * MAX_CALL_TIMEOUT_MS);
-        let begun = town.truth.begun.len();
-        for letter in town.sent.clone() {
-            town.hand_in(letter);
-            town.calm();
+        prop_assert!(sim.bots.iter().all(|bot| bot.open_calls.is_empty()), "a call never ended");
+
+        // A year later all clocks are correct, and an attacker replays every message.
+        for bot in 0..BOTS {
+            sim.net.set_clock_offset_ms(bot, 0);
         }
-        prop_assert_eq!(town.truth.begun.len(), begun, "something old began");
-        town.check();
+        sim.wait(365 * MAX_CALL_TIMEOUT_MS);
+        let started = sim.history.started.len();
+        for (from, to, message) in sim.history.sent.clone() {
+            sim.dispatch(to, Input::Datagram { from, message });
+            sim.run_until_idle();
+        }
+        prop_assert_eq!(sim.history.started.len(), started, "a replayed call ran");
+        sim.history.assert_consistent();
     }
 }

@@ -1,139 +1,161 @@
-//! The side that runs, or does not.
+//! Tests of the serving side.
 
 use super::*;
 
-fn receive_call(bot: &mut Commands, at: Now, from: u8, call: &Call) -> Vec<CommandAction> {
-    bot.handle_message(at, id(from), CommandMessage::Call(call.clone()));
-    drain_and_persist(bot, at)
+/// Passes a CALL to `bot`, confirms its writes, and returns its other actions.
+fn receive_call(bot: &mut Commands, now: Now, from: u8, call: &Call) -> Vec<CommandAction> {
+    bot.handle_message(now, id(from), CommandMessage::Call(call.clone()));
+    drain_and_persist(bot, now)
 }
 
+/// Returns the statuses that `actions` send.
 fn statuses(actions: &[CommandAction]) -> Vec<&CallStatus> {
-    let said = |action| match action {
-        &CommandAction::Send {
-            message: CommandMessage::Status { ref status, .. },
+    let mut statuses = Vec::new();
+    for action in actions {
+        if let CommandAction::Send {
+            message: CommandMessage::Status { status, .. },
             ..
-        } => Some(status),
+        } = action
+        {
+            statuses.push(status);
+        }
+    }
+    statuses
+}
+
+/// Returns the cookie if `actions` is exactly one READY message.
+fn ready_cookie(actions: &[CommandAction]) -> Option<Cookie> {
+    match actions {
+        [
+            CommandAction::Send {
+                message: CommandMessage::Ready { cookie, .. },
+                ..
+            },
+        ] => Some(*cookie),
         _ => None,
-    };
-    actions.iter().filter_map(said).collect()
+    }
 }
 
 #[test]
 fn call_runs_after_persisting_and_duplicates_get_stored_status() {
-    let (mut bot, one) = (server(), call(1));
-    let message = CommandMessage::Call(one.clone());
-    bot.handle_message(now(0, 0), id(1), message.clone());
+    let (mut bot, first_call) = (server(), call(1));
+    let message = CommandMessage::Call(first_call.clone());
+    bot.handle_message(now(0), id(1), message.clone());
     assert!(matches!(
         drain(&mut bot)[..],
         [CommandAction::Persist { write: 1, .. }]
     ));
-    bot.handle_message(now(1, 0), id(1), message.clone());
-    assert_eq!(drain(&mut bot), [], "nothing is said before");
-    bot.handle_persisted(now(2, 0), 1);
-    let run = InvocationId {
+    bot.handle_message(now(1), id(1), message.clone());
+    assert_eq!(drain(&mut bot), [], "output before the write is durable");
+    bot.handle_persisted(now(2), 1);
+    let invocation_id = InvocationId {
         caller: id(1),
-        call: one.id,
+        call: first_call.id,
     };
-    let begun = Invocation {
-        id: run,
+    let invocation = Invocation {
+        id: invocation_id,
         name: name("say"),
         arguments: NULL.into(),
         deadline: Instant::from_millis(30_000),
     };
-    let accepted = send_to(1, status_message(one.id, CallStatus::Accepted));
+    let accepted = send_to(1, status_message(first_call.id, CallStatus::Accepted));
     assert_eq!(
         drain(&mut bot),
         [
-            CommandAction::Notify(CommandEvent::Invocation(begun)),
+            CommandAction::Notify(CommandEvent::Invocation(invocation)),
             accepted.clone()
         ]
     );
-    bot.handle_message(now(3, 0), id(1), message.clone());
+    bot.handle_message(now(3), id(1), message.clone());
     assert_eq!(drain(&mut bot), [accepted]);
 
     let result = HandlerResult::Done(NULL.into());
     assert_eq!(
         bot.respond(
-            now(4, 0),
-            &run,
+            now(4),
+            &&invocation_id,
             HandlerResult::Done([0; MAX_PAYLOAD + 1][..].into())
         ),
         Err(RespondError::ResultTooLarge)
     );
-    assert_eq!(bot.respond(now(4, 0), &run, result.clone()), Ok(()));
+    assert_eq!(bot.respond(now(4), &&invocation_id, result.clone()), Ok(()));
     assert_eq!(
-        bot.respond(now(4, 0), &run, result),
+        bot.respond(now(4), &&invocation_id, result),
         Err(RespondError::NotRunning)
     );
     assert!(matches!(
         drain(&mut bot)[..],
         [CommandAction::Persist { write: 2, .. }]
     ));
-    bot.handle_persisted(now(5, 0), 2);
-    let done = send_to(1, status_message(one.id, CallStatus::Done(NULL.into())));
+    bot.handle_persisted(now(5), 2);
+    let done = send_to(
+        1,
+        status_message(first_call.id, CallStatus::Done(NULL.into())),
+    );
     assert_eq!(drain(&mut bot), core::slice::from_ref(&done));
-    for again in [message, CommandMessage::Query(one.id)] {
-        bot.handle_message(now(6, 0), id(1), again);
+    for again in [message, CommandMessage::Query(first_call.id)] {
+        bot.handle_message(now(6), id(1), again);
         assert_eq!(drain(&mut bot), core::slice::from_ref(&done));
     }
 }
 
 #[test]
 fn restore_marks_running_call_interrupted_and_reports_corrupted_item() {
-    let (mut bot, one) = (server(), call(1));
-    bot.handle_message(now(0, 0), id(1), CommandMessage::Call(one.clone()));
+    let (mut bot, first_call) = (server(), call(1));
+    bot.handle_message(now(0), id(1), CommandMessage::Call(first_call.clone()));
     let written = drain(&mut bot);
     let [CommandAction::Persist { key, value, .. }] = &written[..] else {
         panic!("{written:?}")
     };
-    let damaged = (key.clone(), value.slice(..value.len() - 1));
-    let (mut bot, names) = Commands::restore(
-        id(0),
-        [9; 32],
-        now(1, 0),
-        [(key.clone(), value.clone()), damaged],
-    );
-    assert_eq!(names, [String::from_utf8_lossy(key)]);
-    bot.set_members(now(1, 0), (0..4).map(id));
+    let stored = (key.clone(), value.clone());
+    let truncated = (key.clone(), value.slice(..value.len() - 1));
+    let deleted = (key.clone(), Bytes::new());
+    let (mut bot, corrupted) =
+        Commands::restore(id(0), [9; 32], now(1), [stored, truncated, deleted]);
+    assert_eq!(corrupted, [String::from_utf8_lossy(key)]);
+    bot.set_members(now(1), (0..4).map(id));
     assert_eq!(
-        receive_call(&mut bot, now(1, 0), 1, &one),
-        [send_to(1, status_message(one.id, CallStatus::Interrupted))]
+        receive_call(&mut bot, now(1), 1, &first_call),
+        [send_to(
+            1,
+            status_message(first_call.id, CallStatus::Interrupted)
+        )]
     );
 }
 
 #[test]
 fn call_is_denied_without_grant() {
     let mut bot = bot(0);
-    bot.register_command(name("say"), "says it");
+    bot.register_command(name("say"), "help");
     let mut number = 0;
-    let mut ask = |bot: &mut Commands, from, what: &str| {
+    let mut call_as = |bot: &mut Commands, from, command: &str| {
         number += 1;
         let actions = receive_call(
             bot,
-            now(0, 0),
+            now(0),
             from,
             &Call {
-                name: name(what),
+                name: name(command),
                 ..call(number)
             },
         );
         statuses(&actions).into_iter().cloned().collect::<Vec<_>>()
     };
-    assert_eq!(ask(&mut bot, 1, "say"), [CallStatus::NotAllowed]);
-    assert_eq!(ask(&mut bot, 5, "say"), [], "no member");
+    assert_eq!(call_as(&mut bot, 1, "say"), [CallStatus::NotAllowed]);
+    assert_eq!(call_as(&mut bot, 5, "say"), [], "non-members are ignored");
     bot.grant(Principal::Member(id(1)), CommandScope::All);
-    assert_eq!(ask(&mut bot, 1, "say"), [CallStatus::Accepted]);
-    assert_eq!(ask(&mut bot, 1, "sing"), [CallStatus::UnknownCommand]);
-    assert_eq!(ask(&mut bot, 2, "say"), [CallStatus::NotAllowed]);
+    assert_eq!(call_as(&mut bot, 1, "say"), [CallStatus::Accepted]);
+    assert_eq!(call_as(&mut bot, 1, "sing"), [CallStatus::UnknownCommand]);
+    assert_eq!(call_as(&mut bot, 2, "say"), [CallStatus::NotAllowed]);
     assert_eq!(
-        ask(&mut bot, 2, "sing"),
+        call_as(&mut bot, 2, "sing"),
         [CallStatus::UnknownCommand],
-        "nobody is sent to ask for a right to nothing"
+        "an unknown command takes precedence over a missing grant"
     );
     bot.grant(Principal::AnyMember, CommandScope::Named(name("say")));
     bot.revoke(Principal::Member(id(1)), CommandScope::All);
-    assert_eq!(ask(&mut bot, 2, "say"), [CallStatus::Accepted]);
-    assert_eq!(ask(&mut bot, 1, "sing"), [CallStatus::UnknownCommand]);
+    assert_eq!(call_as(&mut bot, 2, "say"), [CallStatus::Accepted]);
+    assert_eq!(call_as(&mut bot, 1, "sing"), [CallStatus::UnknownCommand]);
 }
 
 #[test]
@@ -141,75 +163,45 @@ fn denied_call_stays_denied_after_later_grant() {
     let mut bot = bot(0);
     bot.register_command(name("say"), "");
     assert_eq!(
-        statuses(&receive_call(&mut bot, now(0, 0), 1, &call(1))),
+        statuses(&receive_call(&mut bot, now(0), 1, &call(1))),
         [&CallStatus::NotAllowed]
     );
     bot.grant(Principal::AnyMember, CommandScope::All);
     assert_eq!(
-        statuses(&receive_call(&mut bot, now(0, 0), 1, &call(1))),
+        statuses(&receive_call(&mut bot, now(0), 1, &call(1))),
         [&CallStatus::NotAllowed]
     );
     assert_eq!(
-        statuses(&receive_call(&mut bot, now(0, 0), 1, &call(2))),
+        statuses(&receive_call(&mut bot, now(0), 1, &call(2))),
         [&CallStatus::Accepted]
     );
 }
 
 #[test]
 fn delayed_call_runs_only_with_valid_cookie() {
-    let (mut bot, late) = (server(), now(40_000, 0));
-    let ready = receive_call(&mut bot, late, 1, &call(1));
-    let [
-        CommandAction::Send {
-            message: CommandMessage::Ready { cookie, .. },
-            ..
-        },
-    ] = ready[..]
-    else {
-        panic!()
-    };
-    let with = |cookie| Call {
+    let (mut bot, late) = (server(), now(40_000));
+    let cookie = ready_cookie(&receive_call(&mut bot, late, 1, &call(1))).unwrap();
+    let with_cookie = |number, cookie| Call {
         cookie: Some(cookie),
-        ..call(1)
+        ..call(number)
     };
-    // Another's pass, one for another call, and one that is too old are none.
-    let is_ready = |actions: &[CommandAction]| {
-        matches!(
-            actions,
-            [CommandAction::Send {
-                message: CommandMessage::Ready { .. },
-                ..
-            }]
-        )
-    };
-    assert!(is_ready(&receive_call(&mut bot, late, 2, &with(cookie))));
-    assert!(is_ready(&receive_call(
-        &mut bot,
-        late,
-        1,
-        &Call {
-            cookie: Some(cookie),
-            ..call(2)
-        }
-    )));
-    assert!(is_ready(&receive_call(
-        &mut bot,
-        now(100_001, 0),
-        1,
-        &with(cookie)
-    )));
-    let fresh = receive_call(&mut bot, now(100_001, 0), 1, &call(1));
-    let [
-        CommandAction::Send {
-            message: CommandMessage::Ready { cookie, .. },
-            ..
-        },
-    ] = fresh[..]
-    else {
-        panic!()
-    };
+    for (case, time, from, number) in [
+        ("another caller", late, 2, 1),
+        ("another call", late, 1, 2),
+        ("expired cookie", now(100_001), 1, 1),
+    ] {
+        let actions = receive_call(&mut bot, time, from, &with_cookie(number, cookie));
+        assert!(ready_cookie(&actions).is_some(), "{case}: {actions:?}");
+    }
+    // A cookie is valid for exactly one minute.
+    let cookie = ready_cookie(&receive_call(&mut bot, now(100_001), 1, &call(1))).unwrap();
     assert_eq!(
-        statuses(&receive_call(&mut bot, now(160_001, 0), 1, &with(cookie))),
+        statuses(&receive_call(
+            &mut bot,
+            now(160_001),
+            1,
+            &with_cookie(1, cookie)
+        )),
         [&CallStatus::Accepted]
     );
 }
@@ -222,35 +214,33 @@ fn call_dated_over_a_day_ahead_gets_clock_skew_status() {
         ..call(1)
     };
     assert_eq!(
-        statuses(&receive_call(&mut bot, now(0, 0), 1, &ahead)),
+        statuses(&receive_call(&mut bot, now(0), 1, &ahead)),
         [&CallStatus::ClockSkew]
     );
-    assert!(matches!(
-        receive_call(&mut bot, now(1, 0), 1, &ahead)[..],
-        [CommandAction::Send {
-            message: CommandMessage::Ready { .. },
-            ..
-        }]
-    ));
+    // One millisecond later the call is within the limit.
+    assert!(ready_cookie(&receive_call(&mut bot, now(1), 1, &ahead)).is_some());
 }
 
 #[test]
 fn flooding_caller_gets_busy_without_affecting_other_callers() {
     let mut bot = server();
-    let floods = (0..10_000)
-        .map(|number| receive_call(&mut bot, now(0, 0), 1, &call(number)))
-        .collect::<Vec<_>>();
-    let answers: Vec<&CallStatus> = floods
-        .iter()
-        .flat_map(|actions| statuses(actions))
+    let actions: Vec<CommandAction> = (0..10_000)
+        .flat_map(|number| receive_call(&mut bot, now(0), 1, &call(number)))
         .collect();
-    let count = |status| answers.iter().filter(|one| **one == status).count();
+    let responses = statuses(&actions);
+    let count = |expected| {
+        responses
+            .iter()
+            .filter(|status| **status == expected)
+            .count()
+    };
+    // The message burst is 400, and 8 calls can run at once.
     assert_eq!(
         (count(&CallStatus::Accepted), count(&CallStatus::Busy)),
         (8, 392)
     );
     assert_eq!(
-        statuses(&receive_call(&mut bot, now(0, 0), 2, &call(1))),
+        statuses(&receive_call(&mut bot, now(0), 2, &call(1))),
         [&CallStatus::Accepted]
     );
 }
@@ -259,25 +249,27 @@ fn flooding_caller_gets_busy_without_affecting_other_callers() {
 fn dedup_limit_is_per_caller_and_later_call_evicts_expired_entries() {
     let mut bot = server();
     let large: Bytes = [&[0x59, 0x3f, 0xfd][..], &[0; 0x3ffd]].concat().into();
-    let (mut at, mut number, mut done) = (0, 0, 0);
+    let (mut ms, mut number, mut done) = (0, 0, 0);
+    // Makes one call from member 1 and responds with a maximal result. Returns the initial
+    // statuses, and whether the call ran.
     let mut add = |bot: &mut Commands, created_at, timeout_ms| {
-        (at, number) = (at + 1_000, number + 1);
-        let one = Call {
+        (ms, number) = (ms + 1_000, number + 1);
+        let next_call = Call {
             created_at: UnixMillis(WALL + created_at),
             timeout_ms,
             ..call(number)
         };
-        let first = receive_call(bot, now(at, 0), 1, &one);
-        let run = InvocationId {
+        let actions = receive_call(bot, now(ms), 1, &next_call);
+        let invocation_id = InvocationId {
             caller: id(1),
-            call: one.id,
+            call: next_call.id,
         };
         let has_run = bot
-            .respond(now(at, 0), &run, HandlerResult::Done(large.clone()))
+            .respond(now(ms), &&invocation_id, HandlerResult::Done(large.clone()))
             .is_ok();
-        drain_and_persist(bot, now(at, 0));
+        drain_and_persist(bot, now(ms));
         (
-            statuses(&first).into_iter().cloned().collect::<Vec<_>>(),
+            statuses(&actions).into_iter().cloned().collect::<Vec<_>>(),
             has_run,
         )
     };
@@ -294,22 +286,22 @@ fn dedup_limit_is_per_caller_and_later_call_evicts_expired_entries() {
         ..call(1)
     };
     assert_eq!(
-        statuses(&receive_call(&mut bot, now(33_000, 0), 2, &other)),
+        statuses(&receive_call(&mut bot, now(33_000), 2, &other)),
         [&CallStatus::Accepted]
     );
-    // Its clock says that it waits no longer for the others.
-    bot.handle_timeout(now(86_400_000, 0));
-    drain_and_persist(&mut bot, now(86_400_000, 0));
+    // The creation time of the next call shows that the earlier calls have expired.
+    bot.handle_timeout(now(86_400_000));
+    drain_and_persist(&mut bot, now(86_400_000));
     let next = Call {
         created_at: UnixMillis(WALL + 86_400_000),
         ..call(1_000)
     };
     assert_eq!(
-        statuses(&receive_call(&mut bot, now(86_400_000, 0), 1, &next)),
+        statuses(&receive_call(&mut bot, now(86_400_000), 1, &next)),
         [&CallStatus::Accepted]
     );
     assert_eq!(
-        statuses(&receive_call(&mut bot, now(86_400_000, 0), 1, &call(1))),
+        statuses(&receive_call(&mut bot, now(86_400_000), 1, &call(1))),
         [&CallStatus::Expired]
     );
 }
@@ -319,64 +311,62 @@ fn unanswered_invocation_expires_and_frees_its_slot() {
     let mut bot = server();
     for number in 1..=8 {
         assert_eq!(
-            statuses(&receive_call(&mut bot, now(0, 0), 1, &call(number))),
+            statuses(&receive_call(&mut bot, now(0), 1, &call(number))),
             [&CallStatus::Accepted]
         );
     }
     assert_eq!(
-        statuses(&receive_call(&mut bot, now(0, 0), 1, &call(9))),
+        statuses(&receive_call(&mut bot, now(0), 1, &call(9))),
         [&CallStatus::Busy]
     );
     assert_eq!(bot.wake_at(), Instant::from_millis(30_000));
-    bot.handle_timeout(now(30_000, 0));
-    drain_and_persist(&mut bot, now(30_000, 0));
-    let run = InvocationId {
+    bot.handle_timeout(now(30_000));
+    drain_and_persist(&mut bot, now(30_000));
+    let invocation_id = InvocationId {
         caller: id(1),
         call: call(1).id,
     };
     assert_eq!(
-        bot.respond(now(30_001, 0), &run, HandlerResult::Done(NULL.into())),
+        bot.respond(
+            now(30_001),
+            &&invocation_id,
+            HandlerResult::Done(NULL.into())
+        ),
         Err(RespondError::NotRunning)
     );
     assert_eq!(
-        statuses(&receive_call(&mut bot, now(30_001, 0), 1, &call(1))),
+        statuses(&receive_call(&mut bot, now(30_001), 1, &call(1))),
         [&CallStatus::Expired]
     );
     let next = Call {
-        created_at: now(30_001, 0).wall,
+        created_at: now(30_001).wall,
         ..call(9)
     };
     assert_eq!(
-        statuses(&receive_call(&mut bot, now(30_001, 0), 1, &next)),
+        statuses(&receive_call(&mut bot, now(30_001), 1, &next)),
         [&CallStatus::Accepted]
     );
 }
 
 #[test]
 fn full_dedup_table_keeps_guaranteed_share_for_new_caller() {
-    let mut memory = DedupTable::default();
-    let ended = |number| {
+    let mut table = DedupTable::default();
+    let completed = |number| {
         dedup::DedupEntry::new(&call(number), CallStatus::Done(vec![0; MAX_PAYLOAD].into()))
     };
     let mut number = 0;
-    for caller in 1..=40 {
-        let caller = Identity::from_seed([caller; 32]).id();
-        while memory.has_capacity(&caller, &ended(number)) {
-            memory.insert(
-                caller,
-                CallId(u128::from(number).to_be_bytes()),
-                ended(number),
-            );
+    for seed in 1..=40 {
+        let caller = Identity::from_seed([seed; 32]).id();
+        while table.has_capacity(&caller, &completed(number)) {
+            table.insert(caller, call(number).id, completed(number));
             number += 1;
         }
     }
-    let newcomer = Identity::from_seed([99; 32]).id();
-    assert!(memory.has_capacity(
-        &newcomer,
-        &dedup::DedupEntry::new(&call(number), CallStatus::Accepted)
-    ));
+    let new_caller = Identity::from_seed([99; 32]).id();
+    let running = dedup::DedupEntry::new(&call(number), CallStatus::Accepted);
+    assert!(table.has_capacity(&new_caller, &running));
     assert!(
         number < 32 * 32 + 8,
-        "{number} results are no more than 17 MB"
+        "{number} results exceed the total limit"
     );
 }

@@ -1,81 +1,94 @@
-//! What can happen in the town.
+//! The steps of a randomised schedule for several bots, and the strategy that generates them.
 
 use proptest::prelude::*;
+use proptest::sample::Index;
 
 use super::MAX_CALL_TIMEOUT_MS;
-use super::network::BOTS;
+
+pub(super) const BOTS: usize = 4;
+pub(super) const COMMANDS: [&str; 2] = ["uptime", "say"];
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
+/// One step of a schedule. `command` is an index into [`COMMANDS`].
 #[derive(Clone, Debug)]
-pub(super) enum CommandStep {
+pub(super) enum Step {
+    /// Makes a call. A `target` below [`BOTS`] is that bot, `BOTS` is all, and above that is any.
     Call {
-        who: usize,
-        target: u8,
-        name: u8,
+        bot: usize,
+        target: usize,
+        command: usize,
         timeout_ms: u64,
     },
-    /// Does that many of a bot's actions.
-    Work {
-        who: usize,
-        most: u8,
+    /// Executes up to `count` of a bot's pending actions.
+    Execute { bot: usize, count: u8 },
+    /// Delivers a message that is in flight.
+    Deliver(Index),
+    /// Drops a message that is in flight.
+    Drop(Index),
+    /// Delivers any message that was ever sent to the given bot.
+    Replay(Index, usize),
+    /// Makes a bot's pending writes durable.
+    SyncDisk(usize),
+    /// Responds to a bot's latest invocation.
+    Respond { bot: usize, response: Response },
+    /// Advances time, and then fires all timers.
+    Wait { ms: u64 },
+    /// Moves a bot's wall clock.
+    JumpClock { bot: usize, by_ms: i64 },
+    /// Restarts a bot. Bit `n` of `survivors` is set if its `n`th pending write reaches the disk.
+    Restart { bot: usize, survivors: u64 },
+    /// Grants or revokes permission for all members.
+    SetGranted {
+        bot: usize,
+        command: usize,
+        is_granted: bool,
     },
-    Deliver(prop::sample::Index),
-    Lose(prop::sample::Index),
-    /// Hands in again what was sent at any time, to anybody.
-    Replay(prop::sample::Index, usize),
-    Sync(usize),
-    Finish {
-        who: usize,
-        how: u8,
+    /// Registers or unregisters a command.
+    SetRegistered {
+        bot: usize,
+        command: usize,
+        is_registered: bool,
     },
-    Wait {
-        ms: u64,
-    },
-    /// A wall clock jumps.
-    Clock {
-        who: usize,
-        by_ms: i64,
-    },
-    /// Of the writes that are not confirmed the bits say which survive.
-    Restart {
-        who: usize,
-        survivors: u64,
-    },
-    /// An owner changes who may do what.
-    Allow {
-        who: usize,
-        name: u8,
-        is_allowed: bool,
-    },
-    Offer {
-        who: usize,
-        name: u8,
-        is_offered: bool,
-    },
-    /// One round in which nothing is lost, and no run ends.
+    /// Executes all actions, syncs all disks and delivers all messages, once.
     Round,
 }
 
-pub(super) fn step() -> impl Strategy<Value = CommandStep> {
-    let (member, name) = (0..BOTS, 0_u8..2);
-    let span = prop_oneof![Just(1), 1_u64..60_000, Just(MAX_CALL_TIMEOUT_MS)];
-    let jump = prop_oneof![-120_000..120_000_i64, -3 * DAY_MS..3 * DAY_MS];
+/// The kind of result with which a handler responds.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Response {
+    Done,
+    Failed,
+    Refused,
+}
+
+pub(super) fn any_step() -> impl Strategy<Value = Step> {
+    let bot = || 0..BOTS;
+    let command = || 0..COMMANDS.len();
+    let timeout_ms = prop_oneof![Just(1), 1_u64..60_000, Just(MAX_CALL_TIMEOUT_MS)];
+    let response = prop::sample::select(&[Response::Done, Response::Failed, Response::Refused][..]);
+    let wait_ms = prop_oneof![0_u64..5_000, 0_u64..200_000_000];
+    let jump_ms = prop_oneof![-120_000..120_000_i64, -3 * DAY_MS..3 * DAY_MS];
+    let survivors = prop_oneof![Just(0), any::<u64>()];
     prop_oneof![
-        4 => (member.clone(), 0_u8..8, name.clone(), span)
-            .prop_map(|(member, target, name, timeout_ms)| CommandStep::Call { who: member, target, name, timeout_ms }),
-        12 => (member.clone(), 1_u8..6).prop_map(|(member, most)| CommandStep::Work { who: member, most }),
-        12 => any::<prop::sample::Index>().prop_map(CommandStep::Deliver),
-        2 => any::<prop::sample::Index>().prop_map(CommandStep::Lose),
-        6 => (any::<prop::sample::Index>(), member.clone()).prop_map(|(letter, to)| CommandStep::Replay(letter, to)),
-        6 => member.clone().prop_map(CommandStep::Sync),
-        4 => (member.clone(), 0_u8..3).prop_map(|(member, how)| CommandStep::Finish { who: member, how }),
-        4 => prop_oneof![0_u64..5_000, 0_u64..200_000_000].prop_map(|ms| CommandStep::Wait { ms }),
-        1 => (member.clone(), jump).prop_map(|(member, by_ms)| CommandStep::Clock { who: member, by_ms }),
-        2 => (member.clone(), prop_oneof![Just(0), any::<u64>()]).prop_map(|(member, survivors)| CommandStep::Restart { who: member, survivors }),
-        1 => (member.clone(), name.clone(), any::<bool>())
-            .prop_map(|(member, name, is_allowed)| CommandStep::Allow { who: member, name, is_allowed }),
-        1 => (member, name, any::<bool>()).prop_map(|(member, name, is_offered)| CommandStep::Offer { who: member, name, is_offered }),
-        8 => Just(CommandStep::Round),
+        4 => (bot(), 0..2 * BOTS, command(), timeout_ms).prop_map(
+            |(bot, target, command, timeout_ms)| Step::Call { bot, target, command, timeout_ms }
+        ),
+        12 => (bot(), 1_u8..6).prop_map(|(bot, count)| Step::Execute { bot, count }),
+        12 => any::<Index>().prop_map(Step::Deliver),
+        2 => any::<Index>().prop_map(Step::Drop),
+        6 => (any::<Index>(), bot()).prop_map(|(message, to)| Step::Replay(message, to)),
+        6 => bot().prop_map(Step::SyncDisk),
+        4 => (bot(), response).prop_map(|(bot, response)| Step::Respond { bot, response }),
+        4 => wait_ms.prop_map(|ms| Step::Wait { ms }),
+        1 => (bot(), jump_ms).prop_map(|(bot, by_ms)| Step::JumpClock { bot, by_ms }),
+        2 => (bot(), survivors).prop_map(|(bot, survivors)| Step::Restart { bot, survivors }),
+        1 => (bot(), command(), any::<bool>()).prop_map(
+            |(bot, command, is_granted)| Step::SetGranted { bot, command, is_granted }
+        ),
+        1 => (bot(), command(), any::<bool>()).prop_map(
+            |(bot, command, is_registered)| Step::SetRegistered { bot, command, is_registered }
+        ),
+        8 => Just(Step::Round),
     ]
 }

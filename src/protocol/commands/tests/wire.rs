@@ -1,79 +1,73 @@
-//! Bytes: vectors, and what decoders refuse.
+//! Tests of the encoding of command messages, and their test vectors.
 
-use bytes::BytesMut;
+use interbot_testkit::vectors::{check, hex};
 use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
 use crate::wire::{CborWriter, MessageKind};
-use interbot_testkit::vectors::{check, hex};
 
-fn encode(message: &CommandMessage) -> Bytes {
-    let mut out = BytesMut::new();
-    message.encode(&mut out);
-    out.freeze()
-}
-
+/// Returns valid messages of every kind and status, each with a description.
 fn examples() -> Vec<(&'static str, CommandMessage)> {
-    let one = call(1);
+    let to_all = call(1);
     let to_one = Call {
         to: Some(id(1)),
         needs_cookie: true,
         arguments: [0x82, 1, 0x62, b'h', b'i'][..].into(),
         cookie: Some(Cookie([7; 24])),
-        ..one.clone()
+        ..to_all.clone()
     };
     let mut all = [
-        ("call to all", CommandMessage::Call(one.clone())),
-        ("call with a pass", CommandMessage::Call(to_one)),
+        ("call to all", CommandMessage::Call(to_all.clone())),
+        ("call with a cookie", CommandMessage::Call(to_one)),
         (
             "ready",
             CommandMessage::Ready {
-                call: one.id,
+                call: to_all.id,
                 cookie: Cookie([7; 24]),
             },
         ),
-        ("ask", CommandMessage::Query(one.id)),
+        ("query", CommandMessage::Query(to_all.id)),
     ]
     .to_vec();
     all.extend(
         [
             ("accepted", CallStatus::Accepted),
             ("busy", CallStatus::Busy),
-            ("clocks apart", CallStatus::ClockSkew),
+            ("clock skew", CallStatus::ClockSkew),
             ("done", CallStatus::Done(NULL.into())),
             ("failed", CallStatus::Failed(ShortText::new("no"))),
             ("interrupted", CallStatus::Interrupted),
-            ("not offered", CallStatus::UnknownCommand),
+            ("unknown command", CallStatus::UnknownCommand),
             ("not allowed", CallStatus::NotAllowed),
             ("refused", CallStatus::Refused(ShortText::new("not today"))),
-            ("late", CallStatus::Expired),
+            ("expired", CallStatus::Expired),
         ]
-        .map(|(what, said)| (what, status_message(one.id, said))),
+        .map(|(name, status)| (name, status_message(to_all.id, status))),
     );
     all
 }
 
-/// What no decoder takes for a message about commands.
+/// Returns encodings that a decoder must reject, each with a description.
 fn refused() -> Vec<(&'static str, Bytes)> {
     let (good, id) = (call(1), call(1).id);
     let changed = [
         (
-            "CALL without time",
+            "CALL with a zero timeout",
             Call {
                 timeout_ms: 0,
                 ..good.clone()
             },
         ),
         (
-            "CALL of more than a day",
+            "CALL with a timeout over a day",
             Call {
                 timeout_ms: MAX_CALL_TIMEOUT_MS + 1,
                 ..good.clone()
             },
         ),
         (
-            "CALL with too long arguments",
+            "CALL with oversized arguments",
             Call {
                 arguments: [0; MAX_PAYLOAD + 1][..].into(),
                 ..good.clone()
@@ -83,25 +77,25 @@ fn refused() -> Vec<(&'static str, Bytes)> {
     let mut all: Vec<_> = changed
         .map(|(name, call)| (name, encode(&CommandMessage::Call(call))))
         .into();
-    let mut named = encode(&CommandMessage::Call(good)).to_vec();
-    let at = named.windows(3).position(|bytes| bytes == b"say").unwrap();
-    named[at] = b'S';
-    all.push(("CALL of a name with a capital", named.into()));
+    let mut bytes = encode(&CommandMessage::Call(good)).to_vec();
+    let name_offset = bytes.windows(3).position(|name| name == b"say").unwrap();
+    bytes[name_offset] = b'S';
+    all.push(("CALL with an upper-case command name", bytes.into()));
     type Write = fn(&mut CborWriter<'_>);
     let written: [(&str, u64, u64, Write); 5] = [
-        ("READY with a pass cut short", 3, 71, |w| {
+        ("READY with a truncated cookie", 3, 71, |w| {
             w.bytes(&[0; 23]);
         }),
-        ("ANSWER 11", 4, 72, |w| {
+        ("STATUS with unknown code 11", 4, 72, |w| {
             w.uint(11).bytes(&[]);
         }),
-        ("ANSWER: accepted, with a result", 4, 72, |w| {
+        ("STATUS accepted with a result", 4, 72, |w| {
             w.uint(1).bytes(NULL);
         }),
-        ("ANSWER: failed, in two lines", 4, 72, |w| {
+        ("STATUS failed with a line break in its text", 4, 72, |w| {
             w.uint(5).bytes(b"a\nb");
         }),
-        ("ASK with more behind it", 2, 73, |w| {
+        ("QUERY with trailing bytes", 2, 73, |w| {
             w.uint(0);
         }),
     ];
@@ -184,16 +178,15 @@ fn command_messages_parse_as_one_value_with_ciborium() {
 proptest! {
     #[test]
     fn command_message_encoding_is_canonical(
-        which in 0_usize..14,
+        example in 0_usize..14,
         edits in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..3),
-        more in prop::collection::vec(any::<u8>(), 0..2),
+        suffix in prop::collection::vec(any::<u8>(), 0..2),
     ) {
-        let mut bytes = encode(&examples()[which].1).to_vec();
-        for (at, byte) in edits {
-            let at = at.index(bytes.len());
-            bytes[at] = byte;
+        let mut bytes = encode(&examples()[example].1).to_vec();
+        for (index, byte) in edits {
+            *index.get_mut(&mut bytes) = byte;
         }
-        bytes.extend(more);
+        bytes.extend(suffix);
         let bytes = Bytes::from(bytes);
         if let Ok(message) = CommandMessage::decode(&bytes) {
             prop_assert!(MessageKind::of(&bytes) == Some(MessageKind::Command));
