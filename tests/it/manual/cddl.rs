@@ -38,9 +38,9 @@ const NOT_EXPRESSIBLE_IN_CDDL: [&str; 17] = [
     "BUCKETS with three digests",
     "SUMMARIES with a bucket out of range",
     "SUMMARIES with unsorted buckets",
-    "root summary with an unknown flag",
-    "root summary with a root but no root flag",
-    "entry with a mismatching blob",
+    "summary with an unknown flag",
+    "summary with a root but no root flag",
+    "entry with a blob that does not match its hash",
     "inline entry with an attached blob",
     "names out of order",
     "a name twice",
@@ -48,8 +48,8 @@ const NOT_EXPRESSIBLE_IN_CDDL: [&str; 17] = [
     "a part behind the last",
     "16,385 bytes",
     "an application with a byte behind it",
-    "CALL of a name with a capital",
-    "ANSWER: failed, in two lines",
+    "CALL with an upper-case command name",
+    "STATUS failed with a line break in its text",
 ];
 
 /// Integer fields without an upper bound, as message number and array index.

@@ -1,14 +1,19 @@
-//! Honest towns: whatever happens, everybody ends with the same, and knows it.
+//! Tests that honest replicas converge, and that they report their sync state correctly.
+
+use interbot_testkit::network::Simulation;
 
 use super::network::*;
 use super::*;
 use crate::protocol::data::store::StoreEvent;
+use crate::protocol::data::{MergePolicy, Quota};
 
-fn all(sim: &ReplicaSim) -> Vec<usize> {
-    (0..sim.bots.len()).collect()
-}
-
+const SECOND: Duration = Duration::from_secs(1);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
+
+fn is_synchronised(sim: &mut ReplicaSim, bot: usize) -> bool {
+    let state = sim.replica(bot).status().state;
+    matches!(state, SyncState::Synchronised { .. })
+}
 
 #[test]
 fn two_replicas_sync_with_each_other() {
@@ -17,44 +22,30 @@ fn two_replicas_sync_with_each_other() {
     sim.put(1, "b", "from the second");
     sim.link(0, 1);
     let elapsed = sim.run_until_synced(&[0, 1], SYNC_TIMEOUT);
-    assert!(elapsed < Duration::from_secs(2), "{elapsed:?}");
+    assert!(elapsed < 2 * SECOND, "{elapsed:?}");
     assert_eq!(sim.replica(0).status().entries, 2);
 }
 
 #[test]
 fn slow_link_does_not_count_as_responder_failure() {
     let mut sim = ReplicaSim::new(2, 1);
-    sim.speed = 5_000;
-    (0..2_000).for_each(|key| sim.put(0, &format!("{key}"), "value"));
-    // The other one never asks, so all has to be given.
-    sim.bots[1].interceptor = Some(Box::new(|_, message| {
-        if matches!(message, DataMessage::SyncRequest(_)) {
-            Vec::new()
-        } else {
-            [message].into()
-        }
-    }));
+    sim.bandwidth = 5_000;
+    for key in 0..2_000 {
+        sim.put(0, &format!("{key}"), "value");
+    }
+    // Bot 1 never initiates a session, so bot 0 has to upload all entries.
+    sim.filter_sent(1, |message| !matches!(message, DataMessage::SyncRequest(_)));
     sim.link(0, 1);
-    let start = sim.now;
     while sim.replica(1).status().entries < 2_000 {
-        sim.run_for(Duration::from_secs(1));
-        assert!(
-            sim.replica(0)
-                .peers
-                .values()
-                .all(|peer| peer.aborted_sessions == 0),
-            "{:?}",
-            sim.now.since(start)
-        );
-        assert!(
-            sim.now.since(start) < Duration::from_secs(300),
-            "{}",
-            sim.describe()
-        );
+        sim.run_for(SECOND);
+        for peer in sim.replica(0).peers.values() {
+            assert_eq!(peer.aborted_sessions, 0);
+        }
+        assert!(sim.net.now() < 300 * SECOND, "{}", sim.describe());
     }
     assert!(
-        sim.now.since(start) > Duration::from_secs(60),
-        "the line is slow enough to show it"
+        sim.net.now() > 60 * SECOND,
+        "the upload was too fast to risk a timeout"
     );
 }
 
@@ -66,46 +57,42 @@ fn tree_syncs_and_stays_synced_by_push() {
             sim.put(bot, "name", format!("bot {bot}"));
         }
         sim.connect_tree(0..15, 2);
-        let all_bots = all(&sim);
-        sim.run_until_synced(&all_bots, SYNC_TIMEOUT);
+        sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
         for bot in 0..15 {
             sim.put(bot, "mood", format!("fine, {bot}"));
         }
-        sim.run_for(Duration::from_secs(1));
-        assert!(sim.is_synced(&all_bots), "{}", sim.describe());
+        sim.run_for(SECOND);
+        assert!(sim.is_synced(&sim.all_bots()), "{}", sim.describe());
     }
 }
 
 #[test]
 fn sole_member_is_synced_but_unlinked_member_is_not() {
     let mut sim = ReplicaSim::new(1, 1);
-    sim.run_for(Duration::from_secs(1));
+    sim.run_for(SECOND);
     assert_eq!(
         sim.replica(0).status().state,
         SyncState::Synchronised { confirmations: 0 }
     );
-    sim.members.push(1);
-    let (now, members) = (sim.clock(0), sim.member_list());
-    sim.replica(0).set_members(now, members);
+    let members = Members::new([0, 1].map(|bot| identity(bot).id()));
+    sim.with(0, |replica, now| replica.set_members(now, members));
     assert_eq!(sim.replica(0).status().state, SyncState::NoPeers);
 }
 
 #[test]
 fn sole_member_queries_roots_when_second_member_is_added() {
     let mut sim = ReplicaSim::new(2, 1);
-    let alone = Members::new([identity(0).id()]);
-    let now = sim.clock(0);
-    sim.replica(0).set_members(now, alone);
+    let only_self = Members::new([identity(0).id()]);
+    sim.with(0, |replica, now| replica.set_members(now, only_self));
     sim.link(0, 1);
-    sim.run_for(Duration::from_secs(5));
+    sim.run_for(5 * SECOND);
     assert_eq!(
         sim.replica(0).status().state,
         SyncState::Synchronised { confirmations: 0 }
     );
-    let (now, members) = (sim.clock(0), sim.member_list());
-    sim.replica(0).set_members(now, members);
-    sim.flush(0);
-    sim.run_for(Duration::from_secs(15));
+    let members = sim.members();
+    sim.with(0, |replica, now| replica.set_members(now, members));
+    sim.run_for(15 * SECOND);
     assert_eq!(
         sim.replica(0).status().state,
         SyncState::Synchronised { confirmations: 1 }
@@ -113,16 +100,19 @@ fn sole_member_queries_roots_when_second_member_is_added() {
 }
 
 #[test]
-fn i6_new_member_with_one_link_syncs_within_three_seconds() {
+fn new_member_with_one_link_syncs_within_three_seconds() {
     let mut sim = ReplicaSim::new(6, 2);
     sim.connect_tree(0..5, 1);
     for bot in 0..5 {
-        (0..100).for_each(|key| sim.put(bot, &format!("{key}"), format!("value {key} of {bot}")));
+        for key in 0..100 {
+            sim.put(bot, &format!("{key}"), format!("value {key} of {bot}"));
+        }
     }
     sim.run_for(SYNC_TIMEOUT);
     sim.link(4, 5);
-    let elapsed = sim.run_until_synced(&[0, 1, 2, 3, 4, 5], SYNC_TIMEOUT);
-    assert!(elapsed < Duration::from_secs(3), "{elapsed:?}");
+    let elapsed = sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
+    assert!(elapsed < 3 * SECOND, "{elapsed:?}");
+
     let events = &sim.bots[5].events;
     let states: Vec<&SyncState> = events
         .iter()
@@ -131,9 +121,8 @@ fn i6_new_member_with_one_link_syncs_within_three_seconds() {
             _ => None,
         })
         .collect();
-    let from = identity(4).id();
     let [
-        first @ ..,
+        earlier @ ..,
         SyncState::Synchronised {
             confirmations: 3..=5,
         },
@@ -141,8 +130,9 @@ fn i6_new_member_with_one_link_syncs_within_three_seconds() {
     else {
         panic!("{states:?}")
     };
+    let from = identity(4).id();
     assert_eq!(
-        first,
+        earlier,
         [
             &SyncState::Querying,
             &SyncState::Fetching { from },
@@ -161,22 +151,18 @@ fn ring_forwards_each_entry_once() {
     let mut sim = ReplicaSim::new(8, 3);
     sim.connect_tree(0..8, 1);
     sim.link(7, 0);
-    sim.run_until_synced(&all(&sim), SYNC_TIMEOUT);
-    sim.run_for(Duration::from_secs(10));
-    let before = sim.carried;
+    sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
+    sim.run_for(10 * SECOND);
+    let before = sim.net.stats.bytes;
     sim.put(3, "key", "value");
-    sim.run_for(Duration::from_secs(2));
-    let length =
-        sim.replica(3)
-            .store()
-            .get(UnixMillis(START), "notes", Some(&identity(3).id()), "key");
-    assert!(length.is_some() && sim.is_synced(&all(&sim)));
-    // Seven bots get it, and two that meet tell it each other.
-    assert!(
-        (8 * 150..9 * 250).contains(&(sim.carried - before)),
-        "{}",
-        sim.carried - before
-    );
+    sim.run_for(2 * SECOND);
+    let (store, author) = (sim.replica(3).store(), identity(3).id());
+    let value = store.get(UnixMillis(START), "notes", Some(&author), "key");
+    assert!(value.is_some());
+    assert!(sim.is_synced(&sim.all_bots()));
+    // Seven copies reach the other bots, and up to two more cross where the two directions meet.
+    let bytes = sim.net.stats.bytes - before;
+    assert!((8 * 150..9 * 250).contains(&bytes), "{bytes} bytes");
 }
 
 #[test]
@@ -185,31 +171,22 @@ fn healed_partition_merges_writes_and_emits_merged_event() {
         let mut sim = ReplicaSim::new(12, seed);
         sim.connect_tree(0..6, 2);
         sim.connect_tree(6..12, 2);
-        let link = sim.link(0, 6);
-        let all_bots = all(&sim);
-        sim.run_until_synced(&all_bots, SYNC_TIMEOUT);
-        sim.cut(link);
+        let bridge = sim.link(0, 6);
+        sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
+        sim.disconnect(bridge);
         let keys_per_bot = [3, 40, 400][seed as usize % 3];
         for bot in 0..12 {
-            (0..keys_per_bot)
-                .for_each(|key| sim.put(bot, &format!("{key}"), format!("{seed} {key} of {bot}")));
+            for key in 0..keys_per_bot {
+                sim.put(bot, &format!("{key}"), format!("{seed} {key} of {bot}"));
+            }
         }
-        sim.run_for(Duration::from_secs(300));
-        // Elsewhere than before.
+        sim.run_for(300 * SECOND);
+        // The two sides reconnect through a different pair of bots.
         sim.link(3, 9);
-        let elapsed = sim.run_until_synced(&all_bots, Duration::from_secs(120));
-        assert_eq!(
-            sim.replica(0).status().entries,
-            12 * keys_per_bot,
-            "{elapsed:?}"
-        );
-        let is_reported = |bot: usize| {
-            sim.bots[bot]
-                .events
-                .iter()
-                .any(|event| matches!(event, DataEvent::Merged(_)))
-        };
-        assert!(is_reported(3) || is_reported(9));
+        sim.run_until_synced(&sim.all_bots(), 120 * SECOND);
+        assert_eq!(sim.replica(0).status().entries, 12 * keys_per_bot);
+        let mut events = [3, 9].into_iter().flat_map(|bot| &sim.bots[bot].events);
+        assert!(events.any(|event| matches!(event, DataEvent::Merged(_))));
     }
 }
 
@@ -218,96 +195,91 @@ fn new_members_sync_under_continuous_writes() {
     for seed in 0..4 {
         let mut sim = ReplicaSim::new(14, seed);
         sim.connect_tree(0..10, 3);
-        sim.run_until_synced(&(0..10).collect::<Vec<_>>(), SYNC_TIMEOUT);
-        let mut written = 0;
+        sim.run_until_synced(&Vec::from_iter(0..10), SYNC_TIMEOUT);
+        let mut writes = 0;
         for step in 0..600 {
             for _ in 0..5 {
-                // Few keys: most entries take the place of another one a moment ago.
-                let (bot, key) = (sim.random.below(10) as usize, sim.random.below(20));
-                written += 1;
-                sim.put(bot, &format!("{key}"), format!("{written}"));
+                // With so few keys, most writes replace a recent entry.
+                let (bot, key) = (sim.net.rng.usize(..10), sim.net.rng.u8(..20));
+                writes += 1;
+                sim.put(bot, &format!("{key}"), format!("{writes}"));
             }
+            // Bots 13 down to 10 connect at intervals of ten seconds.
             if step % 100 == 50 && step < 400 {
-                sim.link(sim.bots.len() - 1 - step / 100, step / 100);
+                sim.link(13 - step / 100, step / 100);
             }
             sim.run_for(Duration::from_millis(100));
         }
-        let late: Vec<SyncState> = (10..14)
-            .map(|bot| sim.replica(bot).status().state)
-            .collect();
-        assert!(
-            late.iter()
-                .all(|state| matches!(state, SyncState::Synchronised { .. })),
-            "{seed}: {late:?}"
-        );
-        sim.run_for(Duration::from_secs(2));
-        assert!(sim.is_synced(&all(&sim)), "{seed} {}", sim.describe());
+        for bot in 10..14 {
+            assert!(is_synchronised(&mut sim, bot), "{}", sim.describe());
+        }
+        sim.run_for(2 * SECOND);
+        assert!(sim.is_synced(&sim.all_bots()), "{}", sim.describe());
     }
 }
 
 #[test]
 fn neighbour_without_data_protocol_is_not_counted_as_mismatch() {
     let mut sim = ReplicaSim::new(4, 1);
-    sim.bots[3].interceptor = Some(Box::new(|_, _| Vec::new()));
+    sim.filter_sent(3, |_| false);
     sim.link(0, 3);
-    sim.run_for(Duration::from_secs(60));
+    sim.run_for(60 * SECOND);
     assert_eq!(sim.replica(0).status().state, SyncState::NoPeers);
     sim.link(0, 1);
     sim.link(1, 2);
     sim.put(0, "key", "value");
-    let elapsed = sim.run_until_synced(&[0, 1, 2], Duration::from_secs(10));
+    sim.run_until_synced(&[0, 1, 2], 10 * SECOND);
     let status = sim.replica(0).status();
-    assert_eq!(
-        (status.state, status.mismatches),
-        (SyncState::Synchronised { confirmations: 2 }, 0),
-        "{elapsed:?}"
-    );
+    assert_eq!(status.state, SyncState::Synchronised { confirmations: 2 });
+    assert_eq!(status.mismatches, 0);
 }
 
-/// One clock is ten minutes ahead of the first, and half a minute more of the others: they take its entries some seconds later.
+/// The writer's clock is just under ten minutes ahead of bot 0, and just over ten minutes ahead of
+/// bots 1 and 2. Those two defer each entry for some seconds, while bot 0 applies it immediately.
 #[test]
 fn clock_skew_at_deferral_limit_does_not_prevent_sync() {
     let mut sim = ReplicaSim::new(4, 6);
-    for (bot, ahead) in [60_000, 30_000, 0, 650_000].into_iter().enumerate() {
-        sim.bots[bot].skew = ahead;
+    for (bot, offset_ms) in [60_000, 30_000, 0, 650_000].into_iter().enumerate() {
+        sim.net.set_clock_offset_ms(bot, offset_ms);
     }
-    for (one, other) in [(1, 0), (2, 0), (3, 0), (2, 1)] {
-        sim.link(one, other);
+    for (from, to) in [(1, 0), (2, 0), (3, 0), (2, 1)] {
+        sim.link(from, to);
     }
     let mut synced_samples = [0; 3];
     for round in 0..300 {
         sim.put(3, &format!("{}", round % 50), format!("{round}"));
-        sim.run_for(Duration::from_secs(4));
+        sim.run_for(4 * SECOND);
         for (bot, count) in synced_samples.iter_mut().enumerate() {
-            *count += u32::from(matches!(
-                sim.replica(bot).status().state,
-                SyncState::Synchronised { .. }
-            ));
+            *count += u32::from(is_synchronised(&mut sim, bot));
         }
     }
     assert!(
         synced_samples.iter().all(|count| *count >= 280),
-        "in step at so many of 300 looks: {synced_samples:?}"
+        "synchronised in {synced_samples:?} of 300 samples"
     );
 }
 
-/// What is dated some minutes ahead is in both trees; but one of the two has just begun, and does not know what it had before that.
+/// Both trees contain entries that are dated minutes ahead. The restarted bot has lost its undo
+/// log, so it cannot compute its root at a cutoff before those entries.
 #[test]
 fn restarted_replica_with_equal_root_does_not_resync_repeatedly() {
     let mut sim = ReplicaSim::new(3, 1);
-    sim.bots[2].skew = 7 * 60_000;
+    sim.net.set_clock_offset_ms(2, 7 * 60_000);
     sim.connect_tree(0..3, 1);
-    (0..5).for_each(|key| sim.put(2, &format!("{key}"), "from a clock that is ahead"));
-    sim.run_for(Duration::from_secs(30));
-    sim.crash(0, usize::MAX);
+    for key in 0..5 {
+        sim.put(2, &format!("{key}"), "from a clock that is ahead");
+    }
+    sim.run_for(30 * SECOND);
+    sim.crash_keeping_writes(0, |_| true);
     sim.start(0);
-    sim.run_for(Duration::from_secs(10));
+    sim.run_for(10 * SECOND);
     sim.link(0, 1);
-    sim.run_for(Duration::from_secs(10));
+    sim.run_for(10 * SECOND);
     assert_eq!(sim.replica(0).status().root, sim.replica(1).status().root);
-    let before = sim.carried;
-    sim.run_for(Duration::from_secs(100));
-    assert!(sim.carried - before < 5_000, "{}", sim.carried - before);
+    let before = sim.net.stats.bytes;
+    sim.run_for(100 * SECOND);
+    let bytes = sim.net.stats.bytes - before;
+    assert!(bytes < 5_000, "{bytes} bytes");
 }
 
 #[test]
@@ -315,71 +287,60 @@ fn old_entry_lost_from_disk_is_restored_by_sync() {
     let mut sim = ReplicaSim::new(4, 1);
     sim.connect_tree(0..4, 1);
     sim.put(1, "old", "something rare");
-    let all_bots = all(&sim);
-    sim.run_until_synced(&all_bots, SYNC_TIMEOUT);
-    sim.run_for(Duration::from_secs(5 * 24 * 3_600));
-    sim.crash(0, usize::MAX);
-    let is_kept = |value: &Bytes| !value.windows(4).any(|part| part == b"rare");
-    let before = sim.bots[0].disk.len();
-    sim.bots[0].disk.retain(|_, value| is_kept(value));
-    assert!(sim.bots[0].disk.len() < before);
+    sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
+    sim.run_for(5 * 24 * 3_600 * SECOND);
+    sim.crash_keeping_writes(0, |_| true);
+    let items = &mut sim.net.disk_mut(0).items;
+    let before = items.len();
+    items.retain(|_, value| !value.windows(4).any(|bytes| bytes == b"rare"));
+    assert!(items.len() < before);
     sim.start(0);
     sim.link(0, 1);
-    sim.run_until_synced(&all_bots, SYNC_TIMEOUT);
+    sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
 }
 
 #[test]
 fn bot_with_wrong_clock_does_not_report_synced() {
-    for skew in [-3 * 24 * 3_600 * 1000, 3 * 3_600 * 1000] {
+    for skew_ms in [-3 * 24 * 3_600 * 1000, 3 * 3_600 * 1000] {
         let mut sim = ReplicaSim::new(4, 1);
-        sim.bots[3].skew = skew;
+        sim.net.set_clock_offset_ms(3, skew_ms);
         sim.connect_tree(0..4, 2);
-        (0..4).for_each(|bot| sim.put(bot, "name", format!("bot {bot}")));
-        sim.run_for(Duration::from_secs(5_000));
+        for bot in 0..4 {
+            sim.put(bot, "name", format!("bot {bot}"));
+        }
+        sim.run_for(5_000 * SECOND);
         assert!(sim.is_synced(&[0, 1, 2]), "{}", sim.describe());
-        let (correct, skewed) = (sim.replica(0).status(), sim.replica(3).status());
-        assert_ne!(correct.root, skewed.root);
-        assert!(
-            !matches!(skewed.state, SyncState::Synchronised { .. }),
-            "{skewed:?}"
-        );
-        // The owner of the slow one sees what waits, that of the fast one that others do not agree.
-        let is_reported = |event: &DataEvent| match event {
-            DataEvent::Store(StoreEvent::Deferred(_)) => skew < 0,
-            DataEvent::Diverged(_) => skew > 0,
+        assert_ne!(sim.replica(0).status().root, sim.replica(3).status().root);
+        assert!(!is_synchronised(&mut sim, 3), "{}", sim.describe());
+        // A bot that is behind reports deferred entries, and one that is ahead reports divergence.
+        let events = &sim.bots[3].events;
+        let is_expected = |event: &DataEvent| match event {
+            DataEvent::Store(StoreEvent::Deferred(_)) => skew_ms < 0,
+            DataEvent::Diverged(_) => skew_ms > 0,
             _ => false,
         };
-        assert!(
-            sim.bots[3].events.iter().any(is_reported),
-            "{skew} {:?}",
-            sim.bots[3].events
-        );
-        // Nobody goes on comparing for nothing.
-        assert!(sim.carried < 150_000, "{} bytes", sim.carried);
+        assert!(events.iter().any(is_expected), "{skew_ms} ms: {events:?}");
+        // Sync sessions that make no progress must back off.
+        let bytes = sim.net.stats.bytes;
+        assert!(bytes < 150_000, "{bytes} bytes");
     }
 }
 
-/// An update that declares one more namespace comes to one bot after the other.
+/// Models a rolling upgrade, in which only two bots have declared a new namespace so far.
 #[test]
 fn minority_with_extra_namespace_is_synced() {
     let mut sim = ReplicaSim::new(10, 5);
-    sim.with_extras = vec![8, 9];
     for bot in [8, 9] {
-        sim.crash(bot, 0);
+        sim.bots[bot].namespaces = namespaces()
+            .declare("extras", MergePolicy::PerAuthor, Quota::default())
+            .unwrap();
         sim.start(bot);
     }
-    for bot in 0..9 {
-        sim.link(bot, bot + 1);
-    }
+    sim.connect_tree(0..10, 1);
     for bot in [8, 9] {
-        let now = sim.clock(bot);
-        sim.replica(bot)
-            .put(now, "extras", "name", "text".into(), None)
-            .expect("there is room");
-        sim.flush(bot);
+        sim.put_in(bot, "extras", "name", "text".into());
     }
-    sim.run_for(Duration::from_secs(300));
-    for bots in [&[0, 1, 2, 3, 4, 5, 6, 7][..], &[8, 9]] {
-        assert!(sim.is_synced(bots), "{}", sim.describe());
-    }
+    sim.run_for(300 * SECOND);
+    assert!(sim.is_synced(&Vec::from_iter(0..8)), "{}", sim.describe());
+    assert!(sim.is_synced(&[8, 9]), "{}", sim.describe());
 }

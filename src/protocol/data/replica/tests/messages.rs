@@ -1,16 +1,17 @@
-//! Vectors of every message, as the manual's page on shared data describes them, and what one does
-//! in which a bit was changed.
+//! Test vectors for the data messages, and a check that corrupted messages have no effect.
 
 use bytes::BytesMut;
+use interbot_testkit::vectors::{check, hex, with};
 use serde_json::{Value as Json, json};
 
+use super::network::{community, encode};
 use super::*;
 use crate::crypto::{RustCrypto, sha256};
 use crate::protocol::data::entry::UnsignedEntry;
+use crate::protocol::data::replica::blobs::blob_ref;
 use crate::protocol::data::replica::query_routing::is_sampled;
-use crate::protocol::data::{EntryVersion, MergePolicy, Quota as Share, Root, TreeKeyHasher};
-use crate::wire::FixedReader;
-use interbot_testkit::vectors::{check, hex};
+use crate::protocol::data::{EntryVersion, MergePolicy, Quota, Root, TreeKeyHasher, sync};
+use crate::wire::{CborWriter, FixedReader};
 
 const WALL: u64 = 1_760_000_000_000;
 
@@ -21,10 +22,6 @@ fn now() -> Now {
     }
 }
 
-fn community() -> CommunityId {
-    CommunityId::from_name("test")
-}
-
 fn identity(seed: u8) -> &'static Identity {
     Identity::numbered(seed)
 }
@@ -33,15 +30,16 @@ fn id(seed: u8) -> BotId {
     identity(seed).id()
 }
 
+/// Returns an empty replica in a community of the members 1, 2 and 3.
 fn bot(seed: u8) -> Replica {
-    let quota = Share {
+    let quota = Quota {
         entries: 4,
         bytes: 1 << 20,
         writes_per_hour: 1_000,
     };
     let namespaces = Namespaces::default()
         .declare("notes", MergePolicy::PerAuthor, quota)
-        .expect("a good name");
+        .unwrap();
     let (mut bot, _) = Replica::restore(
         Arc::new(RustCrypto),
         identity(seed),
@@ -56,9 +54,9 @@ fn bot(seed: u8) -> Replica {
 }
 
 fn signed_entry(seed: u8, version: u64, key: &str, value: &[u8]) -> SignedEntry {
-    let value = Value::from_bytes(value).expect("short");
+    let value = Value::from_bytes(value).unwrap();
     let version = EntryVersion(version);
-    let draft = UnsignedEntry {
+    let entry = UnsignedEntry {
         author: id(seed),
         version,
         since: version,
@@ -67,11 +65,11 @@ fn signed_entry(seed: u8, version: u64, key: &str, value: &[u8]) -> SignedEntry 
         key,
         value: Some(&value),
     };
-    draft.sign(&community(), &*RustCrypto.signer(&[seed; 32]))
+    entry.sign(&community(), &*RustCrypto.signer(&[seed; 32]))
 }
 
 const VERSION: u64 = WALL << 16 | 1;
-/// Too long for a header.
+/// A value that is too long to be stored inline.
 const BLOB: &[u8] = &[7; 40];
 
 fn inline_entry() -> SignedEntry {
@@ -82,13 +80,13 @@ fn blob_entry() -> SignedEntry {
     signed_entry(1, VERSION, "long", BLOB)
 }
 
-fn root_query(seed: u8, at: u64, nonce: u8) -> RootQuery {
+fn root_query(seed: u8, timestamp: u64, nonce: u8) -> RootQuery {
     let signer = RustCrypto.signer(&[seed; 32]);
     RootQuery::new(
         &community(),
         &*signer,
         id(seed),
-        UnixMillis(at),
+        UnixMillis(timestamp),
         EntryVersion(VERSION),
         [nonce; 8],
     )
@@ -103,7 +101,7 @@ fn summaries() -> [(&'static str, RootSummary); 3] {
         is_synchronised: true,
         has_newer_entries: false,
     };
-    let lost = RootSummary {
+    let without_root = RootSummary {
         root: None,
         has_newer_entries: true,
         ..summary
@@ -118,7 +116,7 @@ fn summaries() -> [(&'static str, RootSummary); 3] {
     };
     [
         ("synchronised", summary),
-        ("has newer entries, root unknown", lost),
+        ("newer entries, root at the cutoff unknown", without_root),
         ("empty", empty),
     ]
 }
@@ -133,13 +131,13 @@ fn root_report(seed: u8, query: RootQueryId, summary: RootSummary) -> RootReport
     )
 }
 
-/// What gives an entry in a comparison.
-fn push_request(header: &SignedEntry) -> Bytes {
-    [&[2][..], header.bytes()].concat().into()
+/// Returns a sync request that uploads `entry`.
+fn upload_request(entry: &SignedEntry) -> Bytes {
+    [&[2][..], entry.bytes()].concat().into()
 }
 
-/// What is left of what a bot heard from member 1: its data, what it wants of its host, and what it
-/// tells member 2 of others.
+/// Drains `bot` and returns its lasting effects: its root, its storage actions, and the messages
+/// that it forwards to member 2.
 fn drain_effects(bot: &mut Replica) -> (Root, Vec<DataAction>, Vec<DataMessage>) {
     let actions = core::iter::from_fn(|| bot.poll());
     let actions = actions
@@ -157,7 +155,7 @@ fn drain_effects(bot: &mut Replica) -> (Root, Vec<DataAction>, Vec<DataMessage>)
     (bot.store.root(), actions, sent)
 }
 
-/// Member 3, who has just begun and has links to the others.
+/// Returns member 3, newly started and linked to members 1 and 2.
 fn receiver() -> Replica {
     let mut bot = bot(3);
     for peer in [1, 2] {
@@ -170,11 +168,11 @@ fn receiver() -> Replica {
 
 fn receive(bot: &mut Replica, peer: u8, message: DataMessage) {
     bot.handle_message(now(), LinkId(peer.into()), message)
-        .expect("a good message");
+        .unwrap();
     drain_effects(bot);
 }
 
-/// The question of a comparison that a bot has just begun with member 1.
+/// Returns the latest sync request that `bot` has queued for member 1.
 fn sync_request(bot: &mut Replica) -> Bytes {
     let sent = core::iter::from_fn(|| bot.next_message(now().instant, LinkId(1)));
     let requests = sent.filter_map(|sent| {
@@ -184,22 +182,21 @@ fn sync_request(bot: &mut Replica) -> Bytes {
             None
         }
     });
-    requests.last().expect("it asks")
+    requests.last().expect("no sync request was queued")
 }
 
-/// What member 1 answers, who has an entry.
+/// Returns the response to `request` from member 1, which has one entry.
 fn sync_response(request: &Bytes) -> Bytes {
     let (mut responder, mut out) = (bot(1), Vec::new());
     assert_eq!(
         responder.store.merge(now().wall, &inline_entry()),
         MergeOutcome::New
     );
-    crate::protocol::data::sync::respond(&mut responder.store, request, &mut out)
-        .expect("an honest question");
+    sync::respond(&mut responder.store, request, &mut out).unwrap();
     out.remove(0)
 }
 
-/// A message by its name, as member 1 says it, and what member 3 has heard before.
+/// A description, a message from member 1, and a function that prepares member 3 to accept it.
 type Example = (&'static str, DataMessage, fn(&mut Replica));
 
 fn examples() -> Vec<Example> {
@@ -208,29 +205,28 @@ fn examples() -> Vec<Example> {
     let mut initiator = receiver();
     start_sync(&mut initiator);
     let response = sync_response(&sync_request(&mut initiator));
-    let (hash, length) =
-        crate::protocol::data::replica::blobs::blob_ref(&blob_entry()).expect("it is long");
+    let (hash, length) = blob_ref(&blob_entry()).unwrap();
     assert_eq!(length as usize, BLOB.len());
-    let entry = |header: &SignedEntry, value| DataMessage::Entry {
-        signed: header.bytes().clone(),
+    let entry = |entry: &SignedEntry, value| DataMessage::Entry {
+        signed: entry.bytes().clone(),
         value,
     };
-    let long = Bytes::from_static(BLOB);
+    let blob = Bytes::from_static(BLOB);
     vec![
         ("status", DataMessage::Status(summaries()[0].1), NO_SETUP),
         ("entry", entry(&inline_entry(), Bytes::new()), NO_SETUP),
         (
-            "entry with its blob",
-            entry(&blob_entry(), long.clone()),
+            "entry with blob",
+            entry(&blob_entry(), blob.clone()),
             NO_SETUP,
         ),
         (
-            "root-query",
+            "root query",
             DataMessage::RootQuery(root_query(1, WALL, 1)),
             NO_SETUP,
         ),
         (
-            "root-report",
+            "root report",
             DataMessage::RootReport(root_report(
                 1,
                 root_query(2, WALL, 2).id(),
@@ -241,17 +237,17 @@ fn examples() -> Vec<Example> {
             },
         ),
         (
-            "sync-request",
-            DataMessage::SyncRequest(push_request(&inline_entry())),
+            "sync request",
+            DataMessage::SyncRequest(upload_request(&inline_entry())),
             NO_SETUP,
         ),
         (
-            "sync-response",
+            "sync response",
             DataMessage::SyncResponse(response),
             start_sync,
         ),
         (
-            "blob-request",
+            "blob request",
             DataMessage::BlobRequest {
                 entry: TreeKeyHasher::new(&community()).tree_key_of(&blob_entry()),
                 value: hash,
@@ -268,11 +264,11 @@ fn examples() -> Vec<Example> {
             },
         ),
         (
-            "blob-fragment",
+            "blob fragment",
             DataMessage::BlobFragment {
                 value: hash,
                 offset: 0,
-                bytes: long,
+                bytes: blob,
             },
             |bot| {
                 receive(
@@ -288,23 +284,17 @@ fn examples() -> Vec<Example> {
     ]
 }
 
-fn encoded(message: &DataMessage) -> Bytes {
-    let mut out = BytesMut::new();
-    message.encode(&mut out);
-    out.freeze()
-}
-
 #[test]
 fn data_message_with_flipped_bit_has_no_effect() {
-    for (name, message, before) in examples() {
+    for (name, message, setup) in examples() {
         let ready = || {
             let mut bot = receiver();
-            before(&mut bot);
+            setup(&mut bot);
             drain_effects(&mut bot);
             bot
         };
         let baseline = drain_effects(&mut ready());
-        let good = encoded(&message);
+        let good = encode(&message);
         for bit in 0..8 * good.len() {
             let mut changed = good.to_vec();
             changed[bit / 8] ^= 1 << (bit % 8);
@@ -320,7 +310,7 @@ fn data_message_with_flipped_bit_has_no_effect() {
             Ok(()),
             "{name}"
         );
-        // A head is only a hint.
+        // The intact message does have an effect, except for a status, which is only a hint.
         assert_eq!(
             drain_effects(&mut bot) == baseline,
             name == "status",
@@ -341,7 +331,7 @@ fn summary_json(summary: &RootSummary) -> Json {
 }
 
 fn summary_vectors() -> Vec<Json> {
-    let heads = summaries().map(|(name, summary)| {
+    let vectors = summaries().map(|(name, summary)| {
         assert_eq!(
             RootSummary::decode(&mut FixedReader::new(&summary.to_bytes())),
             Ok(summary),
@@ -349,19 +339,20 @@ fn summary_vectors() -> Vec<Json> {
         );
         json!({ "name": name, "summary": hex(&summary.to_bytes()), "fields": summary_json(&summary) })
     });
-    heads.into()
+    vectors.into()
 }
 
 fn root_query_vectors() -> Vec<Json> {
     let queries = [1, 2].map(|seed| {
         let query = root_query(seed, WALL, seed);
-        let drawn = |members: u8| -> Vec<u8> {
+        let sample = |members: u8| -> Vec<u8> {
             (1..=members)
                 .filter(|seed| is_sampled(&query.id(), &id(*seed), members.into()))
                 .collect()
         };
-        assert_eq!(drawn(32).len(), 32);
-        let drawn = [33, 100].map(|members| json!({ "members": members, "seeds": drawn(members) }));
+        // Sampling applies only to communities of more than 32 members.
+        assert_eq!(sample(32).len(), 32);
+        let sampled = [33, 100].map(|size| json!({ "members": size, "seeds": sample(size) }));
         json!({
             "seed": seed,
             "timestamp": query.timestamp.0,
@@ -369,119 +360,109 @@ fn root_query_vectors() -> Vec<Json> {
             "nonce": hex(&query.nonce),
             "query": hex(&query.to_bytes()),
             "id": hex(&query.id().0),
-            "sampled": drawn,
+            "sampled": sampled,
         })
     });
     queries.into()
 }
 
-/// Messages that member 3 does not take from member 1, having heard member 2's poll.
-fn refused_vectors() -> Vec<Json> {
-    let all = examples();
-    let of = |name: &str| {
-        encoded(
-            &all.iter()
-                .find(|(other, ..)| *other == name)
-                .expect("one of them")
-                .1,
-        )
-        .to_vec()
+/// Returns the messages that member 3 must reject from member 1, after it has received a root query
+/// from member 2.
+fn refused_messages() -> Vec<(&'static str, Vec<u8>)> {
+    let examples = examples();
+    let example = |name: &str| {
+        let (_, message, _) = examples.iter().find(|(other, ..)| *other == name).unwrap();
+        encode(message).to_vec()
     };
-    let with = |name: &str, at: usize, part: &[u8]| {
-        let whole = of(name);
-        [&whole[..at], part, &whole[at + part.len()..]].concat()
+    let flip_last_bit = |mut bytes: Vec<u8>| {
+        *bytes.last_mut().unwrap() ^= 1;
+        bytes
     };
+    // Encodes a message number followed by byte strings.
     let raw = |number: u8, items: &[&[u8]]| {
         let mut out = BytesMut::new();
-        let mut writer = crate::wire::CborWriter(&mut out);
+        let mut writer = CborWriter(&mut out);
         writer.array(1 + items.len() as u64).uint(number.into());
         for item in items {
             writer.bytes(item);
         }
         out.to_vec()
     };
-    let last = |name: &str| {
-        let mut bytes = of(name);
-        *bytes.last_mut().expect("not empty") ^= 1;
-        bytes
-    };
-    let entry = |header: &SignedEntry| raw(42, &[header.bytes(), &[]]);
-    let (hash, _) =
-        crate::protocol::data::replica::blobs::blob_ref(&blob_entry()).expect("it is long");
-    let value = |at: u64, bytes: &[u8]| {
+    let entry = |entry: &SignedEntry| raw(42, &[entry.bytes(), &[]]);
+    let (hash, _) = blob_ref(&blob_entry()).unwrap();
+    let fragment = |offset: u64, bytes: &[u8]| {
         let mut out = BytesMut::new();
-        crate::wire::CborWriter(&mut out)
+        CborWriter(&mut out)
             .array(4)
             .uint(48)
             .bytes(&hash.0)
-            .uint(at)
+            .uint(offset)
             .bytes(bytes);
         out.to_vec()
     };
-    let unknown = root_report(1, RootQueryId([9; 16]), summaries()[0].1);
-    let non_member_report = root_report(9, root_query(2, WALL, 2).id(), summaries()[0].1);
-    let mut corrupted_push = push_request(&inline_entry()).to_vec();
-    corrupted_push[9] ^= 1;
-    let non_member_query = root_query(9, WALL, 1);
-    let mut ahead = summaries()[0].1.to_bytes();
-    ahead[0] = 8 | 3;
-    let mut rootless = summaries()[0].1.to_bytes();
-    rootless[0] = 1;
-    let cases = [
+    let summary = summaries()[0].1;
+    let unsolicited_report = root_report(1, RootQueryId([9; 16]), summary);
+    let non_member_report = root_report(9, root_query(2, WALL, 2).id(), summary);
+    let mut corrupted_upload = upload_request(&inline_entry()).to_vec();
+    corrupted_upload[9] ^= 1;
+    let with_flags = |flags: u8| raw(41, &[&with(&summary.to_bytes(), 0, &[flags])]);
+    vec![
         ("missing array item", raw(47, &[&[1; 32]])),
-        (
-            "extra array item",
-            raw(41, &[&summaries()[0].1.to_bytes(), &[]]),
-        ),
-        ("trailing byte", [of("root-query"), vec![0]].concat()),
+        ("extra array item", raw(41, &[&summary.to_bytes(), &[]])),
+        ("trailing byte", [example("root query"), vec![0]].concat()),
         (
             "non-minimal integer encoding",
-            [&[0x82, 0x19, 0, 41][..], &of("status")[3..]].concat(),
+            [&[0x82, 0x19, 0, 41][..], &example("status")[3..]].concat(),
         ),
         (
             "indefinite-length array",
-            [&[0x9f][..], &of("status")[1..], &[0xff]].concat(),
+            [&[0x9f][..], &example("status")[1..], &[0xff]].concat(),
         ),
         (
             "text string instead of byte string",
-            with("sync-request", 3, &[0x78]),
+            with(&example("sync request"), 3, &[0x78]),
         ),
-        ("root summary of 56 bytes", raw(41, &[&[0; 56]])),
-        ("root summary with an unknown flag", raw(41, &[&ahead])),
-        (
-            "root summary with a root but no root flag",
-            raw(41, &[&rootless]),
-        ),
+        ("summary of 56 bytes", raw(41, &[&[0; 56]])),
+        ("summary with an unknown flag", with_flags(8 | 3)),
+        ("summary with a root but no root flag", with_flags(1)),
         ("root query of 121 bytes", raw(43, &[&[0; 121]])),
         ("empty sync request", raw(45, &[&[]])),
         ("sync request of 16,129 bytes", raw(45, &[&[2; 16_129]])),
-        ("blob fragment at offset 2^32", value(1 << 32, &[1])),
-        ("16,385 bytes", value(0, &[7; 16_385 - 41])),
+        ("blob fragment at offset 2^32", fragment(1 << 32, &[1])),
+        ("16,385 bytes", fragment(0, &[7; 16_385 - 41])),
         ("malformed entry", raw(42, &[&[0; 120], &[]])),
-        ("entry with a mismatching blob", last("entry with its blob")),
+        (
+            "entry with a blob that does not match its hash",
+            flip_last_bit(example("entry with blob")),
+        ),
         (
             "inline entry with an attached blob",
             raw(42, &[inline_entry().bytes(), b"text"]),
         ),
-        ("upload with a forged entry", raw(45, &[&corrupted_push])),
-        ("a forged entry", {
-            let mut header = inline_entry().bytes().to_vec();
-            *header.last_mut().expect("a signature") ^= 1;
-            raw(42, &[&header, &[]])
-        }),
-        ("a forged root query", last("root-query")),
-        ("a forged root report", last("root-report")),
+        ("corrupted upload", raw(45, &[&corrupted_upload])),
+        (
+            "entry with an invalid signature",
+            raw(42, &[&flip_last_bit(inline_entry().bytes().to_vec()), &[]]),
+        ),
+        (
+            "root query with an invalid signature",
+            flip_last_bit(example("root query")),
+        ),
+        (
+            "root report with an invalid signature",
+            flip_last_bit(example("root report")),
+        ),
         (
             "entry of a non-member",
             entry(&signed_entry(9, VERSION, "key", b"text")),
         ),
         (
-            "an entry of version 2^63",
+            "entry with version 2^63",
             entry(&signed_entry(1, 1 << 63, "key", b"text")),
         ),
         (
             "root query of a non-member",
-            raw(43, &[&non_member_query.to_bytes()]),
+            raw(43, &[&root_query(9, WALL, 1).to_bytes()]),
         ),
         (
             "superseded root query",
@@ -493,11 +474,15 @@ fn refused_vectors() -> Vec<Json> {
         ),
         (
             "root report for an unknown query",
-            raw(44, &[&unknown.to_bytes()]),
+            raw(44, &[&unsolicited_report.to_bytes()]),
         ),
-        ("unrequested blob fragment", of("blob-fragment")),
-    ];
-    let vectors = cases.map(|(name, message)| {
+        ("unsolicited blob fragment", example("blob fragment")),
+    ]
+}
+
+/// Asserts that no refused message has an effect, and returns their vectors.
+fn refused_vectors() -> Vec<Json> {
+    let vectors = refused_messages().into_iter().map(|(name, message)| {
         let mut bot = receiver();
         receive(&mut bot, 2, DataMessage::RootQuery(root_query(2, WALL, 2)));
         let before = drain_effects(&mut bot);
@@ -512,7 +497,7 @@ fn refused_vectors() -> Vec<Json> {
         assert_eq!(drain_effects(&mut bot), before, "{name}");
         json!({ "name": name, "message": hex(&message), "reason": reason })
     });
-    vectors.into()
+    vectors.collect()
 }
 
 #[test]
@@ -520,7 +505,7 @@ fn data_messages_match_vectors() {
     let messages: Vec<Json> = examples()
         .iter()
         .map(|(name, message, _)| {
-            let bytes = encoded(message);
+            let bytes = encode(message);
             assert_eq!(DataMessage::decode(&bytes).as_ref(), Ok(message), "{name}");
             json!({ "name": name, "message": hex(&bytes) })
         })

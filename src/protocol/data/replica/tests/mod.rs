@@ -1,4 +1,4 @@
-//! Whole towns of replicas, honest and not.
+//! Tests of replicas: their messages, and networks of honest and Byzantine members.
 
 mod blobs;
 mod byzantine;

@@ -1,16 +1,16 @@
-//! A town of replicas in virtual time: lines with a delay and little room, disks that are slow, clocks that are wrong, members
-//! that lie.
+//! Test fixtures, and an adapter that runs one [`Replica`] per bot on the test network.
 
-use alloc::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
 
 use bytes::BytesMut;
+use interbot_testkit::network::{Input, Interceptor, Link, LinkConfig, Simulation, TestNetwork};
 
 use super::*;
-use crate::crypto::{InsecureCrypto, sha256};
-use crate::protocol::data::{MergePolicy, Quota as Share};
+use crate::crypto::InsecureCrypto;
+use crate::protocol::data::{MergePolicy, Quota};
 use crate::wire::MessageKind;
 
+/// The wall-clock time at which a test starts, in Unix milliseconds.
 pub(super) const START: u64 = 20_000 * 24 * 3_600 * 1000;
 
 pub(super) fn identity(bot: usize) -> Identity {
@@ -20,444 +20,279 @@ pub(super) fn identity(bot: usize) -> Identity {
 }
 
 pub(super) fn community() -> CommunityId {
-    CommunityId::from_name("town")
+    CommunityId::from_name("test")
 }
 
+/// Returns one namespace per merge policy, with quotas that no test reaches.
 pub(super) fn namespaces() -> Namespaces {
-    let budget = Share {
+    let quota = Quota {
         entries: 200_000,
         bytes: 1 << 30,
         writes_per_hour: 1_000_000,
     };
-    let declared = Namespaces::default().declare("notes", MergePolicy::PerAuthor, budget);
-    let declared = declared
-        .and_then(|declared| declared.declare("topics", MergePolicy::LastWriterWins, budget));
-    declared
-        .and_then(|declared| declared.declare("bans", MergePolicy::Threshold(2), budget))
-        .expect("good names")
+    Namespaces::default()
+        .declare("notes", MergePolicy::PerAuthor, quota)
+        .and_then(|all| all.declare("topics", MergePolicy::LastWriterWins, quota))
+        .and_then(|all| all.declare("bans", MergePolicy::Threshold(2), quota))
+        .unwrap()
 }
 
-/// What a liar sends in place of a message.
-pub(super) type Interceptor = Box<dyn FnMut(&mut Random, DataMessage) -> Vec<DataMessage>>;
+pub(super) fn encode(message: &DataMessage) -> Bytes {
+    let mut out = BytesMut::new();
+    message.encode(&mut out);
+    assert!(out.len() <= MAX_DATA_MESSAGE_LEN);
+    assert_eq!(MessageKind::of(&out), Some(MessageKind::Data));
+    out.freeze()
+}
 
-pub(super) struct ReplicaBot {
-    pub(super) replica: Option<Replica>,
-    /// What is on its disk.
-    pub(super) disk: BTreeMap<Bytes, Bytes>,
-    writing: VecDeque<(u64, Bytes, Bytes)>,
-    /// Records that were written since the beginning.
-    pub(super) written: u64,
-    /// How far its wall clock is from the town's, in ms.
-    pub(super) skew: i64,
+pub(super) struct Bot {
+    /// `None` while the bot is down.
+    replica: Option<Replica>,
+    /// The namespaces with which the bot starts.
+    pub(super) namespaces: Namespaces,
     pub(super) events: Vec<DataEvent>,
-    pub(super) interceptor: Option<Interceptor>,
-    pub(super) refusals: Vec<DataMessageError>,
-    starts: u64,
-    /// How often it was woken by itself.
-    wakes: u64,
-}
-
-#[derive(Debug)]
-struct TownLine {
-    ends: [(usize, LinkId); 2],
-    delay: Duration,
-    /// Bytes under way in each direction.
-    under_way: [usize; 2],
-    /// When the last one has left.
-    busy_until: [Instant; 2],
-}
-
-#[derive(Debug)]
-enum Happens {
-    Arrives { line: u64, to: usize, bytes: Bytes },
-    Written { bot: usize, start: u64, write: u64 },
-    Wakes { bot: usize },
+    /// The errors with which the bot has rejected messages.
+    pub(super) errors: Vec<DataMessageError>,
+    timeouts: u128,
 }
 
 pub(super) struct ReplicaSim {
-    pub(super) bots: Vec<ReplicaBot>,
-    lines: BTreeMap<u64, TownLine>,
-    agenda: BTreeMap<(Instant, u64), Happens>,
-    wakes: BTreeMap<usize, (Instant, u64)>,
-    pub(super) now: Instant,
-    count: u64,
-    pub(super) random: Random,
-    pub(super) disk_delay: Duration,
-    /// Bytes that went over all lines.
-    pub(super) carried: usize,
-    /// Bytes that a line carries in a second.
-    pub(super) speed: u64,
-    pub(super) members: Vec<usize>,
-    /// Bots that share one more namespace, `extras`.
-    pub(super) with_extras: Vec<usize>,
+    pub(super) net: TestNetwork<Bytes>,
+    pub(super) bots: Vec<Bot>,
+    /// The bandwidth of new links, in bytes per second.
+    pub(super) bandwidth: u64,
 }
 
-impl ReplicaSim {
-    /// Bots without links, all members.
-    pub(super) fn new(bots: usize, seed: u64) -> Self {
-        let mut sim = Self {
-            bots: Vec::new(),
-            lines: BTreeMap::new(),
-            agenda: BTreeMap::new(),
-            wakes: BTreeMap::new(),
-            now: Instant::from_millis(1),
-            count: 0,
-            random: Random::derive(&sha256(&[&seed.to_be_bytes()]), "town"),
-            disk_delay: Duration::from_millis(3),
-            carried: 0,
-            speed: 10_000_000,
-            members: (0..bots).collect(),
-            with_extras: Vec::new(),
-        };
-        (0..bots).for_each(|_| sim.add());
-        sim
+impl Simulation for ReplicaSim {
+    type Message = Bytes;
+    type Event = ();
+
+    fn network(&mut self) -> &mut TestNetwork<Bytes> {
+        &mut self.net
     }
 
-    /// Adds a bot and starts it.
-    pub(super) fn add(&mut self) {
-        self.bots.push(ReplicaBot {
-            replica: None,
-            disk: BTreeMap::new(),
-            writing: VecDeque::new(),
-            written: 0,
-            skew: 0,
-            events: Vec::new(),
-            interceptor: None,
-            refusals: Vec::new(),
-            starts: 0,
-            wakes: 0,
-        });
-        self.start(self.bots.len() - 1);
-    }
-
-    pub(super) fn clock(&self, bot: usize) -> Now {
-        let wall = START + self.now.as_nanos() / 1_000_000;
-        Now {
-            instant: self.now,
-            wall: UnixMillis(wall.saturating_add_signed(self.bots[bot].skew)),
-        }
-    }
-
-    /// Starts a bot from its disk.
-    pub(super) fn start(&mut self, bot: usize) {
+    fn handle(&mut self, bot: usize, input: Input<Bytes>) {
         let now = self.clock(bot);
-        let seed = sha256(&[&(bot as u64).to_be_bytes(), &self.count.to_be_bytes()]);
-        let records = self.bots[bot].disk.clone();
-        let mut shared = namespaces();
-        if self.with_extras.contains(&bot) {
-            shared = shared
-                .declare("extras", MergePolicy::PerAuthor, Share::default())
-                .expect("a good name");
-        }
-        let (mut replica, damaged) = Replica::restore(
-            Arc::new(InsecureCrypto),
-            &identity(bot),
-            community(),
-            shared,
-            seed,
-            now,
-            records,
-        );
-        assert_eq!(damaged, Vec::<String>::new());
-        replica.set_members(now, self.member_list());
-        self.bots[bot].replica = Some(replica);
-        self.bots[bot].starts += 1;
-        self.flush(bot);
-    }
-
-    pub(super) fn member_list(&self) -> Members {
-        Members::new(self.members.iter().map(|bot| identity(*bot).id()))
-    }
-
-    /// Stops a bot at once; of its writes that were not confirmed the first `kept` are on the disk.
-    pub(super) fn crash(&mut self, bot: usize, kept: usize) {
-        let lines = self
-            .lines
-            .iter()
-            .filter(|(_, line)| line.ends.iter().any(|end| end.0 == bot));
-        lines
-            .map(|(id, _)| *id)
-            .collect::<Vec<_>>()
-            .into_iter()
-            .for_each(|line| self.cut(line));
-        let writing = core::mem::take(&mut self.bots[bot].writing);
-        writing
-            .into_iter()
-            .take(kept)
-            .for_each(|(_, key, value)| self.store(bot, key, value));
-        self.bots[bot].replica = None;
-    }
-
-    pub(super) fn link(&mut self, one: usize, other: usize) -> u64 {
-        self.count += 1;
-        let id = self.count;
-        let ends = [(one, LinkId(2 * id)), (other, LinkId(2 * id + 1))];
-        let delay = Duration::from_millis(10 + self.random.below(40));
-        let line = TownLine {
-            ends,
-            delay,
-            under_way: [0; 2],
-            busy_until: [self.now; 2],
-        };
-        self.lines.insert(id, line);
-        for (me, them) in [(0, 1), (1, 0)] {
-            let ((bot, link), peer) = (ends[me], identity(ends[them].0).id());
-            let now = self.clock(bot);
-            self.replica(bot).handle_link_up(now, link, peer);
-            self.flush(bot);
-        }
-        id
-    }
-
-    pub(super) fn cut(&mut self, line: u64) {
-        let Some(line) = self.lines.remove(&line) else {
-            return;
-        };
-        for (bot, link) in line.ends {
-            let now = self.clock(bot);
-            if let Some(replica) = &mut self.bots[bot].replica {
-                replica.handle_link_down(now, link);
-                self.flush(bot);
+        match input {
+            Input::Start => self.restore(bot),
+            Input::Crash => self.bots[bot].replica = None,
+            Input::Timeout => {
+                self.bots[bot].timeouts += 1;
+                let limit = 100 + self.net.now().as_millis() / 100;
+                assert!(
+                    self.bots[bot].timeouts < limit,
+                    "bot {bot} wakes up more than ten times per second: {}",
+                    self.describe()
+                );
+                self.replica(bot).handle_timeout(now);
             }
+            Input::LinkUp { link, peer, .. } => {
+                let peer = identity(peer).id();
+                self.replica(bot).handle_link_up(now, LinkId(link.0), peer);
+            }
+            Input::LinkDown { link } => self.replica(bot).handle_link_down(now, LinkId(link.0)),
+            Input::Message { link, message } => self.receive(bot, link, &message),
+            Input::Writable { link } => self.fill_window(bot, link),
+            Input::Persisted { write } => self.replica(bot).handle_persisted(now, write),
+            other => unreachable!("{other:?}"),
         }
     }
 
-    /// Links each of these bots but the first below another one.
-    pub(super) fn connect_tree(&mut self, bots: core::ops::Range<usize>, children: usize) {
-        for bot in bots.clone().skip(1) {
-            self.link(bots.start + (bot - bots.start - 1) / children, bot);
-        }
-    }
-
-    pub(super) fn replica(&mut self, bot: usize) -> &mut Replica {
-        self.bots[bot].replica.as_mut().expect("it runs")
-    }
-
-    pub(super) fn put(&mut self, bot: usize, key: &str, value: impl Into<Bytes>) {
+    fn poll(&mut self, bot: usize) -> Option<Duration> {
         let now = self.clock(bot);
-        self.replica(bot)
-            .put(now, "notes", key, value.into(), None)
-            .expect("a good entry");
-        self.flush(bot);
-    }
-
-    /// Whether everything that a bot wants to keep is on its disk.
-    pub(super) fn is_durable(&self, bot: usize) -> bool {
-        self.bots[bot].writing.is_empty()
-    }
-
-    /// Does what a bot asks until it asks nothing.
-    pub(super) fn flush(&mut self, bot: usize) {
-        let start = self.bots[bot].starts;
-        while let Some(action) = self.bots[bot].replica.as_mut().and_then(Replica::poll) {
+        while let Some(action) = self.replica(bot).poll() {
             match action {
-                DataAction::HasMessages(link) => self.pump(bot, link),
+                DataAction::HasMessages(link) => self.fill_window(bot, Link(link.0)),
                 DataAction::Persist { write, key, value } => {
                     assert!(key.len() <= 64 && value.len() <= 66_000);
-                    self.bots[bot].writing.push_back((write, key, value));
-                    let at = self.now + self.disk_delay;
-                    self.plan(at, Happens::Written { bot, start, write });
+                    self.net.persist(bot, write, key, value);
                 }
                 DataAction::LoadBlob { key } => {
-                    let pending = self.bots[bot]
-                        .writing
-                        .iter()
-                        .rev()
-                        .find(|(_, other, _)| *other == key);
-                    let value = pending
-                        .map(|(_, _, value)| value)
-                        .or_else(|| self.bots[bot].disk.get(&key))
-                        .cloned();
-                    let now = self.clock(bot);
-                    self.replica(bot).handle_blob_loaded(
-                        now,
-                        &key,
-                        value.filter(|value| !value.is_empty()),
-                    );
+                    let value = self.net.disk(bot).read(&key);
+                    self.replica(bot).handle_blob_loaded(now, &key, value);
                 }
                 DataAction::Notify(event) => self.bots[bot].events.push(event),
             }
         }
-        let Some(replica) = &self.bots[bot].replica else {
-            return;
-        };
-        let wake_at = replica.wake_at();
+        let wake_at = self.replica(bot).wake_at();
         assert!(
-            wake_at > self.now,
-            "bot {bot} wants to be woken in the past"
+            wake_at > now.instant,
+            "bot {bot} has a deadline in the past"
         );
-        if let Some(old) = self.wakes.remove(&bot) {
-            self.agenda.remove(&old);
-        }
-        let at = self.plan(wake_at, Happens::Wakes { bot });
-        self.wakes.insert(bot, at);
+        Some(wake_at.since(Instant::ZERO))
+    }
+}
+
+impl ReplicaSim {
+    /// Starts `bots` members without links.
+    pub(super) fn new(bots: usize, seed: u64) -> Self {
+        let new_bot = |_| Bot {
+            replica: None,
+            namespaces: namespaces(),
+            events: Vec::new(),
+            errors: Vec::new(),
+            timeouts: 0,
+        };
+        let mut sim = Self {
+            net: TestNetwork::new(bots, seed),
+            bots: (0..bots).map(new_bot).collect(),
+            bandwidth: 10_000_000,
+        };
+        sim.net.disk_latency = Some(Duration::from_millis(3));
+        sim.start_all();
+        sim
     }
 
-    fn plan(&mut self, at: Instant, what: Happens) -> (Instant, u64) {
-        self.count += 1;
-        self.agenda.insert((at, self.count), what);
-        (at, self.count)
-    }
-
-    /// Hands a bot's messages to a line as long as it has room.
-    fn pump(&mut self, bot: usize, link: LinkId) {
-        let (id, side) = (link.0 / 2, (link.0 % 2) as usize);
-        while self
-            .lines
-            .get(&id)
-            .is_some_and(|line| line.under_way[side] < 32 * 1024)
-        {
-            let replica = self.bots[bot].replica.as_mut();
-            let Some(message) = replica.and_then(|replica| replica.next_message(self.now, link))
-            else {
-                return;
-            };
-            let messages = match &mut self.bots[bot].interceptor {
-                Some(interceptor) => interceptor(&mut self.random, message),
-                None => [message].into(),
-            };
-            for message in messages {
-                let mut out = BytesMut::new();
-                message.encode(&mut out);
-                assert!(out.len() <= MAX_DATA_MESSAGE_LEN);
-                self.carried += out.len();
-                let Some(line) = self.lines.get_mut(&id) else {
-                    return;
-                };
-                line.under_way[side] += out.len();
-                let takes = Duration::from_nanos(out.len() as u64 * 1_000_000_000 / self.speed);
-                line.busy_until[side] = line.busy_until[side].max(self.now) + takes;
-                let at = line.busy_until[side] + line.delay;
-                self.plan(
-                    at,
-                    Happens::Arrives {
-                        line: id,
-                        to: 1 - side,
-                        bytes: out.freeze(),
-                    },
-                );
-            }
+    pub(super) fn clock(&self, bot: usize) -> Now {
+        Now {
+            instant: Instant::ZERO + self.net.now(),
+            wall: UnixMillis(self.net.wall_clock_ms(bot, START)),
         }
     }
 
-    fn store(&mut self, bot: usize, key: Bytes, value: Bytes) {
-        let bot = &mut self.bots[bot];
-        bot.written += 1;
-        if value.is_empty() {
-            bot.disk.remove(&key);
-        } else {
-            bot.disk.insert(key, value);
+    pub(super) fn all_bots(&self) -> Vec<usize> {
+        (0..self.bots.len()).collect()
+    }
+
+    pub(super) fn members(&self) -> Members {
+        Members::new((0..self.bots.len()).map(|bot| identity(bot).id()))
+    }
+
+    pub(super) fn replica(&mut self, bot: usize) -> &mut Replica {
+        self.bots[bot].replica.as_mut().expect("bot is down")
+    }
+
+    /// Calls `f` on the replica of `bot`, and then executes the resulting actions.
+    pub(super) fn with<R>(&mut self, bot: usize, f: impl FnOnce(&mut Replica, Now) -> R) -> R {
+        let now = self.clock(bot);
+        let result = f(self.replica(bot), now);
+        self.flush(bot);
+        result
+    }
+
+    /// Writes an entry in the per-author namespace `notes`.
+    pub(super) fn put(&mut self, bot: usize, key: &str, value: impl Into<Bytes>) {
+        self.put_in(bot, "notes", key, value.into());
+    }
+
+    pub(super) fn put_in(&mut self, bot: usize, namespace: &str, key: &str, value: Bytes) {
+        self.with(bot, |replica, now| {
+            replica.put(now, namespace, key, value, None).unwrap();
+        });
+    }
+
+    /// Connects two bots by a link with a random latency from 10 to 49 ms and a 32 KiB window.
+    pub(super) fn link(&mut self, from: usize, to: usize) -> Link {
+        let config = LinkConfig {
+            bandwidth: Some(self.bandwidth),
+            window: Some(32 * 1024),
+            ..LinkConfig::new(Duration::from_millis(self.net.rng.u64(10..50)))
+        };
+        self.connect(from, to, config)
+    }
+
+    /// Links `bots` into a tree with the given fan-out, rooted at the first. A fan-out of 1 gives a
+    /// chain.
+    pub(super) fn connect_tree(&mut self, bots: core::ops::Range<usize>, fan_out: usize) {
+        for offset in 1..bots.len() {
+            self.link(bots.start + (offset - 1) / fan_out, bots.start + offset);
         }
     }
 
-    fn happen(&mut self, what: Happens) {
-        match what {
-            Happens::Arrives {
-                line: id,
-                to,
-                bytes,
-            } => {
-                let Some(line) = self.lines.get_mut(&id) else {
-                    return;
-                };
-                line.under_way[1 - to] -= bytes.len();
-                let ((from, back), (bot, link)) = (line.ends[1 - to], line.ends[to]);
-                assert!(MessageKind::of(&bytes) == Some(MessageKind::Data));
-                let message = DataMessage::decode(&bytes).expect("what was encoded");
-                let now = self.clock(bot);
-                if let Err(refusal) = self.replica(bot).handle_message(now, link, message.clone()) {
-                    self.bots[bot].refusals.push(refusal);
-                    if refusal != DataMessageError::Dropped {
-                        assert!(
-                            self.bots[from].interceptor.is_some(),
-                            "{bot} blames {from} for {refusal:?}: {message:?}"
-                        );
-                        self.cut(id);
-                    }
-                }
-                self.flush(bot);
-                self.pump(from, back);
-            }
-            Happens::Written { bot, start, write } => {
-                if self.bots[bot].starts != start || self.bots[bot].replica.is_none() {
-                    return;
-                }
-                while self.bots[bot]
-                    .writing
-                    .front()
-                    .is_some_and(|(first, ..)| *first <= write)
-                {
-                    let Some((_, key, value)) = self.bots[bot].writing.pop_front() else {
-                        break;
-                    };
-                    self.store(bot, key, value);
-                }
-                let now = self.clock(bot);
-                self.replica(bot).handle_persisted(now, write);
-                self.flush(bot);
-            }
-            Happens::Wakes { bot } => {
-                self.wakes.remove(&bot);
-                self.bots[bot].wakes += 1;
-                let most = 100 + self.now.as_nanos() / 100_000_000;
-                assert!(
-                    self.bots[bot].wakes < most,
-                    "bot {bot} is woken without end: {}",
-                    self.describe()
-                );
-                let now = self.clock(bot);
-                if let Some(replica) = &mut self.bots[bot].replica {
-                    replica.handle_timeout(now);
-                    self.flush(bot);
-                }
-            }
-        }
+    /// Makes `bot` Byzantine: `interceptor` replaces each message that it sends.
+    pub(super) fn intercept(&mut self, bot: usize, mut interceptor: Interceptor<DataMessage>) {
+        self.net.set_interceptor(
+            bot,
+            Box::new(move |rng, bytes| {
+                let message = DataMessage::decode(&bytes).unwrap();
+                interceptor(rng, message).iter().map(encode).collect()
+            }),
+        );
     }
 
-    pub(super) fn run_for(&mut self, span: Duration) {
-        let end = self.now + span;
-        while let Some(((at, _), _)) = self.agenda.first_key_value()
-            && *at <= end
-        {
-            let ((at, _), what) = self.agenda.pop_first().expect("there is one");
-            self.now = at;
-            self.happen(what);
-        }
-        self.now = end;
+    /// Makes `bot` send only the messages for which `keep` returns `true`.
+    pub(super) fn filter_sent(&mut self, bot: usize, keep: fn(&DataMessage) -> bool) {
+        self.intercept(
+            bot,
+            Box::new(move |_, message| Vec::from_iter(keep(&message).then_some(message))),
+        );
     }
 
-    /// Runs until these bots have the same and are synchronised; how long it took.
-    pub(super) fn run_until_synced(&mut self, bots: &[usize], within: Duration) -> Duration {
-        let start = self.now;
-        while self.now.since(start) < within {
+    /// Runs until `bots` are [synced](Self::is_synced), and returns the elapsed time. Panics if
+    /// that takes `timeout` or longer.
+    #[track_caller]
+    pub(super) fn run_until_synced(&mut self, bots: &[usize], timeout: Duration) -> Duration {
+        let start = self.net.now();
+        while self.net.now() - start < timeout {
             if self.is_synced(bots) {
-                return self.now.since(start);
+                return self.net.now() - start;
             }
             self.run_for(Duration::from_millis(100));
         }
-        panic!("{}", self.describe());
+        panic!("not synced after {timeout:?}: {}", self.describe());
     }
 
+    /// Returns `true` if `bots` have the same root, and each reports that it is synchronised.
     pub(super) fn is_synced(&mut self, bots: &[usize]) -> bool {
         let all: Vec<DataStatus> = bots.iter().map(|bot| self.replica(*bot).status()).collect();
-        let is_synchronised =
-            |status: &DataStatus| matches!(status.state, SyncState::Synchronised { .. });
-        all.iter()
-            .all(|status| status.root == all[0].root && is_synchronised(status))
+        all.iter().all(|status| {
+            status.root == all[0].root && matches!(status.state, SyncState::Synchronised { .. })
+        })
     }
 
+    /// Returns the status of every bot, for failure messages.
     pub(super) fn describe(&mut self) -> String {
         let mut text = String::from("\n");
-        for (at, bot) in self.bots.iter_mut().enumerate() {
-            let refusals = bot.refusals.len();
-            let _ = match &mut bot.replica {
-                Some(replica) => {
-                    let (own, status) = (replica.local_id, replica.status());
-                    writeln!(text, "{at} {own:?}: {status:?}, {refusals} refusals")
-                }
-                None => writeln!(text, "{at} is down"),
-            };
+        for (index, bot) in self.bots.iter_mut().enumerate() {
+            let status = bot.replica.as_mut().map(|replica| replica.status());
+            writeln!(text, "bot {index}: {status:?}, {} errors", bot.errors.len()).unwrap();
         }
         text
+    }
+
+    fn restore(&mut self, bot: usize) {
+        let now = self.clock(bot);
+        let mut seed = [0; 32];
+        self.net.rng.fill(&mut seed);
+        let (mut replica, corrupted) = Replica::restore(
+            Arc::new(InsecureCrypto),
+            &identity(bot),
+            community(),
+            self.bots[bot].namespaces.clone(),
+            seed,
+            now,
+            self.net.disk(bot).items.clone(),
+        );
+        assert!(corrupted.is_empty(), "{corrupted:?}");
+        replica.set_members(now, self.members());
+        self.bots[bot].replica = Some(replica);
+    }
+
+    /// Handles a message, and closes the link on a protocol violation as a node would.
+    fn receive(&mut self, bot: usize, link: Link, bytes: &Bytes) {
+        let (now, message) = (self.clock(bot), DataMessage::decode(bytes).unwrap());
+        let replica = self.replica(bot);
+        let Err(error) = replica.handle_message(now, LinkId(link.0), message.clone()) else {
+            return;
+        };
+        self.bots[bot].errors.push(error);
+        if error != DataMessageError::Dropped {
+            let sender = self.net.peer(bot, link);
+            assert!(
+                self.net.has_interceptor(sender),
+                "bot {bot} blames honest bot {sender} for {error:?}: {message:?}"
+            );
+            self.disconnect(link);
+        }
+    }
+
+    /// Sends the queued messages of `bot` until the window of `link` is full.
+    fn fill_window(&mut self, bot: usize, link: Link) {
+        let now = self.clock(bot).instant;
+        while self.net.is_writable(bot, link)
+            && let Some(message) = self.replica(bot).next_message(now, LinkId(link.0))
+        {
+            self.net.send(bot, link, encode(&message));
+        }
     }
 }

@@ -1,160 +1,155 @@
-//! Many towns, each with its own seed: partitions with writes on both sides, and bots that stop at any moment.
+//! Seeded random scenarios: partitions with writes on both sides, and crashes at any moment.
 
 use alloc::collections::BTreeMap;
+
+use interbot_testkit::network::{Rng, Simulation};
 
 use super::network::*;
 use super::*;
 
 const SYNC_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What a bot reads under its own keys, and under those of all.
+/// Reads `key` on `bot`: the value of `author` in `notes`, or without an author the value in the
+/// last-writer-wins namespace `topics`.
 fn read(sim: &mut ReplicaSim, bot: usize, author: Option<usize>, key: &str) -> Option<Bytes> {
-    let (now, author) = (sim.clock(bot), author.map(|author| identity(author).id()));
+    let now = sim.clock(bot);
+    let author = author.map(|author| identity(author).id());
     let namespace = if author.is_some() { "notes" } else { "topics" };
-    let resolved = sim
-        .replica(bot)
-        .store()
-        .get(now.wall, namespace, author.as_ref(), key)?;
-    let Value::Inline(bytes) = resolved.value else {
-        panic!("a short value")
-    };
-    Some(bytes)
+    let store = sim.replica(bot).store();
+    match store.get(now.wall, namespace, author.as_ref(), key)?.value {
+        Value::Inline(bytes) => Some(bytes),
+        blob => panic!("expected an inline value, found {blob:?}"),
+    }
 }
 
-/// Two or three parts of a town go on by themselves for a while, write under the same keys, and meet again elsewhere.
-fn run_partition_scenario(seed: u64) {
-    let mut sim = ReplicaSim::new(0, seed);
-    let bots = 2 + sim.random.below(7) as usize;
-    sim.members = (0..bots).collect();
-    (0..bots).for_each(|_| sim.add());
-    let mut links = Vec::new();
-    for bot in 1..bots {
-        let other = sim.random.below(bot as u64) as usize;
-        links.push((sim.link(other, bot), other, bot));
+fn run_for_random_time(sim: &mut ReplicaSim, max_ms: u64) {
+    let duration = Duration::from_millis(sim.net.rng.u64(..max_ms));
+    sim.run_for(duration);
+}
+
+/// Returns the bots that are connected to `start`, including `start`.
+fn component(sim: &ReplicaSim, start: usize) -> Vec<usize> {
+    let mut bots = vec![start];
+    while let Some((_, [a, b])) = sim
+        .net
+        .links()
+        .find(|(_, [a, b])| bots.contains(a) != bots.contains(b))
+    {
+        bots.push(if bots.contains(&a) { b } else { a });
     }
-    let all_bots: Vec<usize> = (0..bots).collect();
-    sim.run_until_synced(&all_bots, SYNC_TIMEOUT);
+    bots
+}
+
+/// Splits a random tree once or twice. Each time both sides write to the same keys, and are then
+/// reconnected at a random bot. All bots must end with the same values.
+fn run_partition_scenario(seed: u64) {
+    let bots = Rng::with_seed(seed).fork().usize(2..9);
+    let mut sim = ReplicaSim::new(bots, seed);
+    for bot in 1..bots {
+        let parent = sim.net.rng.usize(..bot);
+        sim.link(parent, bot);
+    }
+    sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
+
     let mut expected = BTreeMap::new();
-    for round in 0..1 + sim.random.below(2) {
-        let cut = links.swap_remove(sim.random.below(links.len() as u64) as usize);
-        sim.cut(cut.0);
-        for write in 0..sim.random.below(60) {
-            let (bot, key) = (
-                sim.random.below(bots as u64) as usize,
-                format!("{}", sim.random.below(9)),
-            );
+    for round in 0..sim.net.rng.u8(1..=2) {
+        let links: Vec<_> = sim.net.links().collect();
+        let (link, [left, right]) = sim.net.rng.choice(links).unwrap();
+        sim.disconnect(link);
+        for write in 0..sim.net.rng.u8(..60) {
+            let bot = sim.net.rng.usize(..bots);
+            let key = format!("{}", sim.net.rng.u8(..9));
             let value = Bytes::from(format!("{round} {write} of {bot}"));
-            if sim.random.below(3) == 0 {
-                let now = sim.clock(bot);
-                sim.replica(bot)
-                    .put(now, "topics", &key, value, None)
-                    .expect("a good entry");
-                sim.flush(bot);
+            if sim.net.rng.u8(..3) == 0 {
+                sim.put_in(bot, "topics", &key, value);
             } else {
                 sim.put(bot, &key, value.clone());
                 expected.insert((bot, key), value);
             }
-            let pause = sim.random.below(2_000);
-            sim.run_for(Duration::from_millis(pause));
+            run_for_random_time(&mut sim, 2_000);
         }
-        // The end of the line that was cut finds somebody else on the other side.
-        let mut side = vec![cut.1];
-        while let Some(next) = links.iter().find_map(|(_, one, other)| {
-            let ends = [side.contains(one), side.contains(other)];
-            (ends[0] != ends[1]).then_some(if ends[0] { *other } else { *one })
-        }) {
-            side.push(next);
-        }
-        let one = side[sim.random.below(side.len() as u64) as usize];
-        links.push((sim.link(one, cut.2), one, cut.2));
-        sim.run_until_synced(&all_bots, SYNC_TIMEOUT);
+        let left_side = component(&sim, left);
+        let new_left = sim.net.rng.choice(left_side).unwrap();
+        sim.link(new_left, right);
+        sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
     }
+
     for ((author, key), value) in expected {
-        for bot in &all_bots {
+        for bot in 0..bots {
+            let actual = read(&mut sim, bot, Some(author), &key);
             assert_eq!(
-                read(&mut sim, *bot, Some(author), &key),
+                actual,
                 Some(value.clone()),
-                "{seed}: {key} of {author} at {bot}"
+                "key {key} of {author} on {bot}"
             );
         }
     }
-    for key in 0..9 {
-        let all = all_bots
-            .iter()
-            .map(|bot| read(&mut sim, *bot, None, &format!("{key}")))
-            .collect::<Vec<_>>();
-        assert!(
-            all.iter().all(|one| *one == all[0]),
-            "{seed}: {key} is {all:?}"
-        );
+    for key in (0..9).map(|key| format!("{key}")) {
+        let first = read(&mut sim, 0, None, &key);
+        for bot in 1..bots {
+            assert_eq!(read(&mut sim, bot, None, &key), first, "key {key} on {bot}");
+        }
     }
 }
 
-/// Bots write, and stop at any moment with any part of what they were writing on their disks. What was durable stays, for
-/// everybody, and nothing that others have seen is ever said again in another way.
+/// Crashes bots at random while they write, keeping a random prefix of their pending writes.
+///
+/// A durable write must survive. All bots must end with the value that its author recovered, which
+/// shows that no bot sent an entry that it then lost.
 fn run_crash_scenario(seed: u64) {
     let mut sim = ReplicaSim::new(4, seed);
-    sim.disk_delay = Duration::from_millis(1 + sim.random.below(40));
-    let neighbours = [(0, 1), (1, 2), (2, 3)];
-    for (one, other) in neighbours {
-        sim.link(one, other);
-    }
-    // Under each key what may be there: the last that was durable, and all that came later.
+    sim.net.disk_latency = Some(Duration::from_millis(sim.net.rng.u64(1..=40)));
+    sim.connect_tree(0..4, 1);
+    // For each author and key, the last durable value followed by all later ones.
     let mut candidates: BTreeMap<(usize, String), Vec<Option<Bytes>>> = BTreeMap::new();
     for write in 0..60 {
-        let (bot, key) = (
-            sim.random.below(4) as usize,
-            format!("{}", sim.random.below(5)),
-        );
+        let author = sim.net.rng.usize(..4);
+        let key = format!("{}", sim.net.rng.u8(..5));
         let value = Bytes::from(format!("{write}"));
-        sim.put(bot, &key, value.clone());
+        sim.put(author, &key, value.clone());
         candidates
-            .entry((bot, key))
+            .entry((author, key))
             .or_insert_with(|| vec![None])
             .push(Some(value));
-        let pause = sim.random.below(60);
-        sim.run_for(Duration::from_millis(pause));
-        for ((bot, _), values) in &mut candidates {
-            if sim.is_durable(*bot) {
+        run_for_random_time(&mut sim, 60);
+        for ((author, _), values) in &mut candidates {
+            if sim.net.disk(*author).is_synced() {
                 values.drain(..values.len() - 1);
             }
         }
-        if sim.random.below(4) > 0 {
+        if sim.net.rng.u8(..4) > 0 {
             continue;
         }
-        let (bot, kept) = (sim.random.below(4) as usize, sim.random.below(6) as usize);
-        sim.crash(bot, kept);
-        if sim.random.below(2) == 0 {
-            let pause = sim.random.below(20_000);
-            sim.run_for(Duration::from_millis(pause));
+
+        let (bot, kept) = (sim.net.rng.usize(..4), sim.net.rng.usize(..6));
+        sim.crash_keeping_writes(bot, |position| position < kept);
+        if sim.net.rng.bool() {
+            run_for_random_time(&mut sim, 20_000);
         }
         sim.start(bot);
-        for ((_, key), values) in candidates
-            .iter_mut()
-            .filter(|((author, _), _)| *author == bot)
-        {
-            let actual = read(&mut sim, bot, Some(bot), key);
-            assert!(
-                values.contains(&actual),
-                "{seed}: {actual:?} is under {key} of {bot}, and not one of {values:?}"
-            );
-            *values = vec![actual];
+        for ((author, key), values) in &mut candidates {
+            if *author == bot {
+                let recovered = read(&mut sim, bot, Some(bot), key);
+                assert!(
+                    values.contains(&recovered),
+                    "bot {bot} recovered {recovered:?} for key {key}, expected one of {values:?}"
+                );
+                *values = vec![recovered];
+            }
         }
-        for (one, other) in neighbours
-            .iter()
-            .filter(|(one, other)| *one == bot || *other == bot)
-        {
-            sim.link(*one, *other);
+        for neighbour in (0..4).filter(|other| bot.abs_diff(*other) == 1) {
+            sim.link(bot.min(neighbour), bot.max(neighbour));
         }
     }
-    sim.run_until_synced(&[0, 1, 2, 3], SYNC_TIMEOUT);
+
+    sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
     for ((author, key), values) in candidates {
         for bot in 0..4 {
             let actual = read(&mut sim, bot, Some(author), &key);
             assert_eq!(
                 Some(&actual),
                 values.last(),
-                "{seed}: {key} of {author} at {bot}"
+                "key {key} of {author} on {bot}"
             );
         }
     }
@@ -162,24 +157,32 @@ fn run_crash_scenario(seed: u64) {
 
 #[test]
 fn partitions_with_writes_on_both_sides_converge() {
-    (0..30).for_each(run_partition_scenario);
+    for seed in 0..30 {
+        run_partition_scenario(seed);
+    }
 }
 
 #[test]
 fn durable_writes_survive_random_crashes() {
-    (0..30).for_each(run_crash_scenario);
+    for seed in 0..30 {
+        run_crash_scenario(seed);
+    }
 }
 
 #[test]
-#[ignore = "minutes: .ci/long runs it"]
+#[ignore = "takes minutes; run by .ci/long"]
 fn partitions_converge_for_a_thousand_seeds() {
-    (0..1_000).for_each(run_partition_scenario);
+    for seed in 0..1_000 {
+        run_partition_scenario(seed);
+    }
     std::println!("partitions, 1000 seeds");
 }
 
 #[test]
-#[ignore = "minutes: .ci/long runs it"]
+#[ignore = "takes minutes; run by .ci/long"]
 fn durable_writes_survive_crashes_for_a_thousand_seeds() {
-    (0..1_000).for_each(run_crash_scenario);
+    for seed in 0..1_000 {
+        run_crash_scenario(seed);
+    }
     std::println!("restarts, 1000 seeds");
 }
