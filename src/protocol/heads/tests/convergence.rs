@@ -1,218 +1,191 @@
-//! Networks of honest bots, some of them unlucky.
+//! Tests of HEAD gossip among honest bots, with message loss, crashes and wrong clocks.
 
+use interbot_testkit::network::{Link, Simulation};
 use proptest::prelude::*;
 
-use super::network::{HeadsSim, id, members};
+use super::network::{HeadsSim, community, id, identity, members};
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
+const DAY_MS: i64 = 24 * 3_600 * 1_000;
 
-/// A tree in which each bot dials the one that is half its number.
+/// Starts `bots` bots in a binary tree with bot 0 at the root. Each bot dials its parent.
 fn tree(bots: usize, seed: u64) -> HeadsSim {
     let mut sim = HeadsSim::new(bots, seed);
-    (1..bots).for_each(|bot| {
+    for bot in 1..bots {
         sim.link(bot, (bot - 1) / 2);
-    });
+    }
     sim
+}
+
+/// Returns how often `bot` has reported that another process uses its key.
+fn duplicate_identity_events(sim: &HeadsSim, bot: usize) -> usize {
+    let is_duplicate = |event: &&HeadEvent| matches!(event, HeadEvent::DuplicateIdentity { .. });
+    sim.bots[bot].events.iter().filter(is_duplicate).count()
 }
 
 #[test]
 fn head_update_reaches_all_bots_within_a_second() {
     let mut sim = tree(31, 1);
     sim.run_for(SECOND * 10);
-    assert!(sim.agree_on(31));
+    assert!(sim.tables_agree(31));
     let info = BotInfo {
         software: "gull 1.2".into(),
         endpoints: ["gull.example:7".into()].into(),
         ..BotInfo::default()
     };
     sim.with(30, |heads, now| heads.set_info(now, &info))
-        .expect("a short card");
+        .unwrap();
     sim.run_for(SECOND);
     for bot in 0..31 {
         let heads = sim.heads(bot);
-        let entry = heads.get(&id(30)).expect("it is known");
+        let entry = heads.get(&id(30)).unwrap();
         assert_eq!(entry.head.version().seq, 2, "bot {bot}");
         assert_eq!(heads.info(&id(30)), Some(info.clone()), "bot {bot}");
         assert!(entry.age <= SECOND && entry.freshness() == Freshness::Fresh);
     }
-    assert_eq!(sim.heads(0).get(&id(30)).map(|entry| entry.hops), Some(3));
-    assert_eq!(sim.heads(14).get(&id(30)).map(|entry| entry.hops), Some(0));
+    assert_eq!(sim.heads(0).get(&id(30)).unwrap().hops, 3);
+    assert_eq!(sim.heads(14).get(&id(30)).unwrap().hops, 0);
 }
 
 #[test]
-fn inv15_tree_delivers_and_verifies_each_head_once() {
+fn tree_delivers_and_verifies_each_head_once() {
     let mut sim = tree(63, 2);
     sim.run_for(SECOND * 20);
-    let (before, messages, carried) = (sim.checks(), sim.messages, sim.carried);
-    sim.bots
-        .iter_mut()
-        .for_each(|bot| bot.heard = ReceiveStats::default());
+    let (verifications, traffic) = (sim.verifications(), sim.net.stats);
+    sim.received = ReceiveStats::default();
     sim.run_for(SECOND * 3_000);
-    // Each speaks every 270 to 330 s.
-    let new: usize = sim.bots.iter().map(|bot| bot.heard.new).sum();
+    // Each bot refreshes its HEAD every 270 to 330 s.
+    let new = sim.received.new;
     assert!((9 * 63 * 62..=12 * 63 * 62).contains(&new), "{new}");
-    assert_eq!(
-        sim.bots
-            .iter()
-            .map(|bot| bot.heard.duplicates)
-            .sum::<usize>(),
-        0
-    );
-    assert_eq!(sim.checks() - before, new as u64);
-    let bytes = (sim.carried - carried) / new;
-    assert!(
-        bytes < 200,
-        "{bytes} bytes for each, in {} messages",
-        sim.messages - messages
-    );
+    assert_eq!(sim.received.duplicates, 0);
+    assert_eq!(sim.verifications() - verifications, new as u64);
+    let bytes = (sim.net.stats.bytes - traffic.bytes) / new;
+    let messages = sim.net.stats.messages - traffic.messages;
+    assert!(bytes < 200, "{bytes} bytes per HEAD in {messages} messages");
 }
 
 #[test]
-fn inv5_head_crosses_each_link_once_and_is_not_echoed() {
+fn head_crosses_each_link_once_and_is_not_echoed() {
+    // A ring with chords, so that each HEAD reaches a bot on several links.
     let mut sim = HeadsSim::new(20, 8);
-    // Each is linked with the next one and the fifth.
-    for (bot, other) in (0..20).flat_map(|bot| [1, 5].map(|far| (bot, (bot + far) % 20))) {
-        sim.link(bot, other);
+    for bot in 0..20 {
+        sim.link(bot, (bot + 1) % 20);
+        sim.link(bot, (bot + 5) % 20);
     }
     sim.run_for(SECOND * 20);
-    sim.needless = 0;
+    sim.redundant_sends = 0;
     sim.run_for(SECOND * 3_000);
-    assert_eq!(sim.needless, 0);
+    assert_eq!(sim.redundant_sends, 0);
 }
 
 #[test]
-fn inv9_anti_entropy_repairs_lost_heads_within_three_rounds() {
-    // What is lost goes on being lost, or only while all speak: links are streams, and lose something when they end.
-    for (seed, loss_continues) in (0..20).flat_map(|seed| [(seed, false), (seed, true)]) {
-        let mut sim = tree(50, seed);
-        for bot in 0..50 {
-            for _ in 0..2 {
-                let other = sim.random.below(50) as usize;
+fn anti_entropy_repairs_lost_heads_within_three_rounds() {
+    // Links are reliable streams that lose messages only when they break, so a burst of loss is the
+    // realistic case. Sustained loss also hits the anti-entropy messages, and gets more time.
+    for seed in 0..20 {
+        for (later_loss_percent, limit) in [(0, SECOND * 30), (30, SECOND * 180)] {
+            // An eager tree, and up to two lazy links from each bot.
+            let mut sim = tree(50, seed);
+            for bot in (0..50).flat_map(|bot| [bot; 2]) {
+                let other = sim.net.rng.usize(..50);
                 if other != bot {
-                    let link = sim.link(bot, other);
+                    let link = LinkId(sim.link(bot, other).0);
                     for end in [bot, other] {
-                        sim.with(end, |heads, now| heads.set_eager(now, LinkId(link), false));
+                        sim.with(end, |heads, now| heads.set_eager(now, link, false));
                     }
                 }
             }
+            sim.run_for(SECOND * 20);
+
+            // All bots publish a HEAD at once. Their next refresh is minutes away.
+            let deadline = sim.net.now() + limit;
+            sim.net.loss_percent = 30;
+            for bot in 0..50 {
+                sim.with(bot, |heads, now| heads.set_capabilities(now, 2));
+            }
+            sim.run_for(SECOND * 2);
+            sim.net.loss_percent = later_loss_percent;
+            while !sim.tables_agree(50) {
+                assert!(sim.net.now() < deadline, "no agreement within {limit:?}");
+                sim.run_for(SECOND);
+            }
         }
-        sim.run_for(SECOND * 20);
-        sim.loss = 30;
-        // All speak at once, and then no more for minutes.
-        for bot in 0..50 {
-            sim.with(bot, |heads, now| heads.set_capabilities(now, 2));
-        }
-        sim.run_for(SECOND * 2);
-        sim.loss = if loss_continues { 30 } else { 0 };
-        let mut waited = 2;
-        while !sim.agree_on(50) {
-            sim.run_for(SECOND);
-            waited += 1;
-        }
-        assert!(
-            waited <= if loss_continues { 180 } else { 30 },
-            "seed {seed}: {waited} s"
-        );
     }
 }
 
 #[test]
 fn head_tables_of_two_partitions_merge() {
     let mut sim = HeadsSim::new(600, 3);
-    for bot in 1..300 {
-        sim.link(bot, (bot - 1) / 3);
+    for root in [0, 300] {
+        for offset in 1..300 {
+            sim.link(root + offset, root + (offset - 1) / 3);
+        }
     }
-    for bot in 301..600 {
-        sim.link(bot, 300 + (bot - 301) / 3);
-    }
+    let table_sizes = |sim: &HeadsSim| [0, 299, 300, 599].map(|bot| sim.table(bot).len());
     sim.run_for(SECOND * 30);
-    assert_eq!([0, 299, 300, 599].map(|bot| sim.table(bot).len()), [300; 4]);
+    assert_eq!(table_sizes(&sim), [300; 4]);
     sim.link(300, 0);
     sim.run_for(SECOND * 15);
-    let known: Vec<usize> = [0, 299, 300, 599].map(|bot| sim.table(bot).len()).into();
-    assert_eq!(known, [600; 4]);
-}
-
-fn appeared(event: &HeadEvent) -> Option<BotId> {
-    if let HeadEvent::Appeared { member, .. } = event {
-        Some(*member)
-    } else {
-        None
-    }
+    assert_eq!(table_sizes(&sim), [600; 4]);
 }
 
 #[test]
 fn head_of_offline_member_keeps_its_age_when_relayed() {
     let mut sim = tree(7, 4);
     sim.run_for(SECOND * 5);
-    sim.stop(6);
+    sim.crash(6);
     sim.run_for(SECOND * 7_200);
-    let entry = sim.heads(0).get(&id(6)).expect("nobody is forgotten");
+    let entry = sim.heads(0).get(&id(6)).expect("old HEAD was evicted");
     assert_eq!(entry.freshness(), Freshness::Silent);
-    sim.stop(5);
+
+    // Bot 5 restarts with an empty table, and learns all HEADs from its parent.
+    sim.crash(5);
     sim.bots[5].events.clear();
-    sim.start(5, members(0..7));
+    sim.start(5);
     sim.link(5, 2);
     sim.run_for(SECOND * 5);
-    let entry = sim.heads(5).get(&id(6)).expect("others told it");
+    let entry = sim.heads(5).get(&id(6)).expect("old HEAD was not relayed");
     assert!(entry.age >= SECOND * 7_190, "{entry:?}");
-    let mut appeared_members: Vec<BotId> = sim.bots[5].events.iter().filter_map(appeared).collect();
-    appeared_members.sort_unstable();
-    let mut alive: Vec<BotId> = (0..5).map(id).collect();
-    alive.sort_unstable();
-    assert_eq!(
-        appeared_members, alive,
-        "nobody says that the sixth is there"
-    );
-    assert_eq!(
-        sim.heads(5).get(&id(0)).map(|entry| entry.freshness()),
-        Some(Freshness::Fresh)
-    );
+    let mut appeared = Vec::new();
+    for event in &sim.bots[5].events {
+        if let HeadEvent::Appeared { member, .. } = event {
+            appeared.push(*member);
+        }
+    }
+    appeared.sort_unstable();
+    assert_eq!(appeared, *members(0..5), "only online members appear");
+    let entry = sim.heads(5).get(&id(0)).unwrap();
+    assert_eq!(entry.freshness(), Freshness::Fresh);
 }
 
 #[test]
 fn restarted_bot_supersedes_its_old_head_despite_clock_skew() {
     let mut sim = tree(7, 5);
     sim.run_for(SECOND * 700);
-    let day = 24 * 3_600 * 1000;
-    for (skew, keeps_storage) in [
-        (-day / 2, true),
-        (-day / 2, false),
-        (day / 2, false),
-        (-day, true),
-        (-day, false),
+    let version_at_root = |sim: &mut HeadsSim| sim.heads(0).get(&id(6)).unwrap().head.version();
+    for (skew_ms, keeps_storage) in [
+        (-DAY_MS / 2, true),
+        (-DAY_MS / 2, false),
+        (DAY_MS / 2, false),
+        (-DAY_MS, true),
+        (-DAY_MS, false),
     ] {
-        let before = sim
-            .heads(0)
-            .get(&id(6))
-            .expect("it is known")
-            .head
-            .version();
-        sim.stop(6);
-        sim.bots[6].skew = skew;
+        let before = version_at_root(&mut sim);
+        sim.crash(6);
+        sim.net.set_clock_offset_ms(6, skew_ms);
         if !keeps_storage {
-            sim.bots[6].record = None;
+            sim.net.disk_mut(6).items.clear();
         }
-        sim.start(6, members(0..7));
+        sim.start(6);
         sim.link(6, 2);
         sim.run_for(SECOND * 10);
-        let after = sim
-            .heads(0)
-            .get(&id(6))
-            .expect("it is known")
-            .head
-            .version();
+        let after = version_at_root(&mut sim);
         assert!(
             after > before,
-            "{skew} {keeps_storage}: {before:?} {after:?}"
+            "skew {skew_ms} ms, storage kept: {keeps_storage}: {before:?} became {after:?}"
         );
-        let relayed: Vec<_> = sim.bots[6]
-            .events
-            .iter()
-            .filter(|it| matches!(it, HeadEvent::DuplicateIdentity { .. }))
-            .collect();
-        assert_eq!(relayed, Vec::<&HeadEvent>::new());
+        assert_eq!(duplicate_identity_events(&sim, 6), 0);
     }
 }
 
@@ -220,164 +193,162 @@ fn restarted_bot_supersedes_its_old_head_despite_clock_skew() {
 fn duplicate_identity_is_reported_to_superseded_process() {
     let mut sim = tree(7, 6);
     sim.run_for(SECOND * 20);
-    // The eighth runs with the key of the seventh.
-    let mut other = Heads::new(
-        sim.bots[6].crypto.clone(),
-        &super::network::identity(6),
-        super::network::community(),
-        [9; 32],
-        sim.clock(6),
-        None,
-    );
+
+    // A second process starts with the key of bot 6, and its HEAD reaches bot 0.
     let now = sim.clock(6);
-    other.set_members(now, Epoch::of_list(members(0..7).iter()), members(0..7));
-    other.handle_persisted(now, 1);
-    other.handle_link_up(now, LinkId(9_999), id(0), false);
-    let Some(HeadMessage::Heads(relayed)) = other.next_message(LinkId(9_999)) else {
-        panic!("it speaks")
+    let crypto = sim.bots[6].crypto.clone();
+    let mut duplicate = Heads::new(crypto, &identity(6), community(), [9; 32], now, None);
+    duplicate.set_members(now, Epoch::of_list(members(0..7).iter()), members(0..7));
+    duplicate.handle_persisted(now, 1);
+    duplicate.handle_link_up(now, LinkId(9_999), id(0), false);
+    let Some(message @ HeadMessage::Heads(_)) = duplicate.next_message(LinkId(9_999)) else {
+        panic!("the second process did not send its HEAD")
     };
-    let link = *sim
-        .lines
-        .iter()
-        .find(|(_, ends)| **ends == [1, 0])
-        .expect("they are linked")
-        .0;
+    let (link, _) = sim.net.links().find(|(_, ends)| *ends == [1, 0]).unwrap();
     let stats = sim.with(0, |heads, now| {
-        heads.handle_message(now, LinkId(link), HeadMessage::Heads(relayed))
+        heads.handle_message(now, LinkId(link.0), message)
     });
-    assert_eq!(
-        stats,
-        Ok(ReceiveStats {
-            new: 1,
-            duplicates: 0
-        })
-    );
+    let expected = ReceiveStats {
+        new: 1,
+        duplicates: 0,
+    };
+    assert_eq!(stats, Ok(expected));
     sim.run_for(SECOND * 700);
-    let duplicates: Vec<_> = sim.bots[6]
-        .events
-        .iter()
-        .filter(|it| matches!(it, HeadEvent::DuplicateIdentity { .. }))
-        .collect();
-    assert_eq!(duplicates.len(), 1, "once for each life: {duplicates:?}");
-    assert!(sim.agree_on(7));
-    // The other one is silent: the first is heard again.
+    assert_eq!(duplicate_identity_events(&sim, 6), 1);
+    assert!(sim.tables_agree(7));
+
+    // The second process stays silent, so the first one takes over with a higher incarnation.
     sim.run_for(SECOND * 300);
-    let stats = sim.heads(0).get(&id(6)).expect("it is known");
-    assert!(
-        stats.head.version().incarnation > other.version().incarnation
-            && stats.freshness() == Freshness::Fresh
-    );
-    assert!(sim.agree_on(7));
+    let entry = sim.heads(0).get(&id(6)).unwrap();
+    assert!(entry.head.version().incarnation > duplicate.version().incarnation);
+    assert_eq!(entry.freshness(), Freshness::Fresh);
+    assert!(sim.tables_agree(7));
 }
 
 #[test]
 fn different_member_list_emits_membership_mismatch() {
     let mut sim = HeadsSim::new(3, 7);
-    sim.start(2, members(0..4));
+    sim.bots[2].members = members(0..4);
+    sim.start(2);
     sim.link(1, 0);
     sim.link(2, 0);
     sim.run_for(SECOND * 5);
-    let others = sim.bots[1].events.iter().filter_map(|event| match event {
+    let mismatches = sim.bots[1].events.iter().filter_map(|event| match event {
         HeadEvent::MembershipMismatch { member, .. } => Some(*member),
         _ => None,
     });
-    assert_eq!(others.collect::<Vec<_>>(), [id(2)]);
+    assert_eq!(mismatches.collect::<Vec<_>>(), [id(2)]);
+}
+
+/// Applies `steps` to 12 bots under message loss, then heals the network and asserts that the
+/// tables converge. Returns the bytes sent and the final tables.
+///
+/// Each step is an action number and two operands below 12.
+fn run_random_faults(seed: u64, steps: &[(u8, usize, usize)]) -> (usize, Vec<Vec<[u8; HEAD_LEN]>>) {
+    let mut sim = HeadsSim::new(12, seed);
+    let mut latest_versions: [BTreeMap<BotId, HeadVersion>; 12] = Default::default();
+    sim.net.loss_percent = 20;
+    for &(action, bot, other) in steps {
+        match action {
+            0 if sim.net.is_up(bot) => {
+                sim.crash(bot);
+                latest_versions[bot].clear();
+            }
+            0 => sim.start(bot),
+            1 => {
+                let links: Vec<Link> = sim.net.links().map(|(link, _)| link).collect();
+                if let Some(link) = links.get(bot + other) {
+                    sim.disconnect(*link);
+                }
+            }
+            2 | 3 if bot != other && sim.net.is_up(bot) && sim.net.is_up(other) => {
+                sim.link(bot, other);
+            }
+            4 if sim.net.is_up(bot) => {
+                sim.with(bot, |heads, now| {
+                    heads.set_free_slots(now, (other % 2) as u8);
+                });
+            }
+            _ => sim.run_for(Duration::from_millis(50 << other)),
+        }
+        for (bot, latest) in sim.bots.iter().zip(&mut latest_versions) {
+            for entry in bot.heads.iter().flat_map(Heads::iter) {
+                let version = entry.head.version();
+                let previous = latest.insert(entry.head.author(), version);
+                assert!(previous <= Some(version), "a HEAD version decreased");
+            }
+        }
+    }
+
+    sim.net.loss_percent = 0;
+    let running: Vec<usize> = (0..12).filter(|bot| sim.net.is_up(*bot)).collect();
+    for pair in running.windows(2) {
+        sim.link(pair[1], pair[0]);
+    }
+    sim.run_for(SECOND * 130);
+    let known = running.first().map_or(0, |bot| sim.table(*bot).len());
+    assert!(known >= running.len(), "HEADs are missing");
+    // Sample several times, because a periodic refresh may be in flight.
+    let converged = (0..5).any(|_| {
+        sim.run_for(SECOND);
+        sim.tables_agree(known)
+    });
+    assert!(converged, "the tables did not converge");
+    let tables = running.iter().map(|bot| sim.table(*bot)).collect();
+    (sim.net.stats.bytes, tables)
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
-    /// INV2, INV9, INV17: whatever breaks, no version goes back; once all is quiet all have the same, and a second run is equal.
+
+    /// Versions never decrease, tables converge once the faults stop, and a second
+    /// run gives the same result.
     #[test]
-    fn head_tables_converge_under_random_faults(seed: u64, steps in prop::collection::vec((0_u8..6, 0_usize..12, 0_usize..12), 0..60)) {
-        let run = || {
-            let mut sim = HeadsSim::new(12, seed);
-            let mut newest: Vec<BTreeMap<BotId, HeadVersion>> = (0..12).map(|_| BTreeMap::new()).collect();
-            sim.loss = 20;
-            for (action, one, other) in &steps {
-                match action {
-                    0 if sim.bots[*one].heads.is_some() => {
-                        sim.stop(*one);
-                        newest[*one].clear();
-                    }
-                    0 => sim.start(*one, members(0..12)),
-                    1 => {
-                        if let Some(link) = sim.lines.keys().nth(one + other).copied() {
-                            sim.cut(link);
-                        }
-                    }
-                    2 | 3 if one != other && [one, other].iter().all(|bot| sim.bots[**bot].heads.is_some()) => {
-                        sim.link(*one, *other);
-                    }
-                    4 if sim.bots[*one].heads.is_some() => {
-                        sim.with(*one, |heads, now| heads.set_free_slots(now, (*other % 2) as u8));
-                    }
-                    _ => sim.run_for(Duration::from_millis(50 << other)),
-                }
-                for (bot, newest) in newest.iter_mut().enumerate() {
-                    for entry in sim.bots[bot].heads.iter().flat_map(Heads::iter) {
-                        let before = newest.insert(entry.head.author(), entry.head.version());
-                        assert!(before <= Some(entry.head.version()), "INV2");
-                    }
-                }
-            }
-            sim.loss = 0;
-            let running: Vec<usize> = (0..12).filter(|bot| sim.bots[*bot].heads.is_some()).collect();
-            for pair in running.windows(2) {
-                sim.link(pair[1], pair[0]);
-            }
-            sim.run_for(Duration::from_secs(130));
-            let known = running.first().map_or(0, |bot| sim.table(*bot).len());
-            // Somebody may be speaking just now.
-            let agree = (0..5).any(|_| {
-                sim.run_for(SECOND);
-                sim.agree_on(known)
-            });
-            (agree, known >= running.len(), sim.carried, running.iter().map(|bot| sim.table(*bot)).collect::<Vec<_>>())
-        };
-        let first = run();
-        prop_assert!(first.0 && first.1, "they do not agree");
-        prop_assert_eq!(first, run());
+    fn head_tables_converge_under_random_faults(
+        seed: u64,
+        steps in prop::collection::vec((0_u8..6, 0_usize..12, 0_usize..12), 0..60),
+    ) {
+        prop_assert_eq!(run_random_faults(seed, &steps), run_random_faults(seed, &steps));
     }
 }
 
 #[test]
 fn bot_with_wrong_clock_is_accepted_and_reports_clock_skew() {
-    for skew in [-3, 3].map(|years| years * 365 * 86_400_000_i64) {
+    // Returns the skews, in seconds, that `bot` has reported for its own clock.
+    let reported_skews = |sim: &HeadsSim, bot: usize| -> Vec<i64> {
+        let skews = sim.bots[bot].events.iter().filter_map(|event| match event {
+            HeadEvent::ClockSkew { member, ahead_secs } if *member == id(bot) => Some(*ahead_secs),
+            _ => None,
+        });
+        skews.collect()
+    };
+    for skew_ms in [-3, 3].map(|years| years * 365 * DAY_MS) {
         let mut sim = HeadsSim::new(4, 1);
-        sim.stop(3);
-        (sim.bots[3].skew, sim.bots[3].record) = (skew, None);
-        sim.start(3, members(0..4));
-        for (from, to) in [(1, 0), (2, 0), (3, 0)] {
-            sim.link(from, to);
+        sim.crash(3);
+        sim.net.set_clock_offset_ms(3, skew_ms);
+        sim.net.disk_mut(3).items.clear();
+        sim.start(3);
+        for bot in 1..4 {
+            sim.link(bot, 0);
         }
-        sim.run_for(Duration::from_secs(5));
-        assert!(sim.agree_on(4), "skew {skew}");
-        let relayed = |sim: &HeadsSim, bot: usize| -> Vec<i64> {
-            let events = sim.bots[bot].events.iter();
-            let ahead = events.filter_map(|event| match event {
-                HeadEvent::ClockSkew { member, ahead_secs } if *member == id(bot) => {
-                    Some(*ahead_secs)
-                }
-                _ => None,
-            });
-            ahead.collect()
-        };
-        let ahead = relayed(&sim, 3);
+        sim.run_for(SECOND * 5);
+        assert!(sim.tables_agree(4), "skew {skew_ms} ms");
+        let skews = reported_skews(&sim, 3);
         assert!(
-            matches!(ahead[..], [ahead] if ahead.abs_diff(skew / 1000) <= 3),
-            "{ahead:?}"
+            matches!(skews[..], [secs] if secs.abs_diff(skew_ms / 1000) <= 3),
+            "{skews:?}"
         );
-        assert!((0..3).all(|bot| relayed(&sim, bot).is_empty()));
-        sim.bots[3].skew = 0;
+        assert!((0..3).all(|bot| reported_skews(&sim, bot).is_empty()));
+
+        // The bot's HEADs are still accepted after its clock is corrected, and after a restart.
+        sim.net.set_clock_offset_ms(3, 0);
         sim.with(3, |heads, now| heads.set_capabilities(now, 2));
-        sim.run_for(Duration::from_secs(2));
-        assert!(sim.agree_on(4), "skew {skew}, after the clock was set");
-        // Later starts count, too.
-        sim.stop(3);
-        sim.start(3, members(0..4));
+        sim.run_for(SECOND * 2);
+        assert!(sim.tables_agree(4), "skew {skew_ms} ms, after correction");
+        sim.start(3);
         sim.link(3, 0);
-        sim.run_for(Duration::from_secs(2));
-        assert!(sim.agree_on(4), "skew {skew}, after another start");
-        assert_eq!(relayed(&sim, 3).len(), 1);
+        sim.run_for(SECOND * 2);
+        assert!(sim.tables_agree(4), "skew {skew_ms} ms, after restart");
+        assert_eq!(reported_skews(&sim, 3).len(), 1);
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of one HEAD gossip state machine against scripted neighbours.
 
+use interbot_testkit::network::Simulation;
 use proptest::prelude::*;
 
 use super::network::{HeadsSim, START, community, head, id, identity, members, relayed};
