@@ -1,5 +1,6 @@
 //! Overlay tests: a single state machine, simulated networks, and the wire format.
 
+mod convergence;
 mod eclipse;
 mod network;
 mod steps;
