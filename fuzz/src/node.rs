@@ -190,15 +190,11 @@ const SERVER_BYTES: usize = 225 + 280;
 
 fn config(roomy: bool) -> Config {
     let members = members().iter().copied();
-    Config {
-        crypto: Arc::new(Cheap),
-        limits: limits(roomy),
-        ..Config::new(
-            community(),
-            members,
-            interbot::UnixMillis(1_700_000_000_000),
-        )
-    }
+    let wall_clock = interbot::UnixMillis(1_700_000_000_000);
+    let mut config = Config::new(community(), members, wall_clock);
+    config.crypto = Arc::new(Cheap);
+    config.limits = limits(roomy);
+    config
 }
 
 /// Links that the node under test never made: their numbers are far above its own.

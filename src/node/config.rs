@@ -1,4 +1,4 @@
-//! The node's configuration: the community, the members, and every limit.
+//! The configuration of a node.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::monitor::Monitor;
-use crate::crypto::CryptoProvider;
+use crate::crypto::{CryptoProvider, RustCrypto};
 use crate::identity::{BotId, CommunityId};
 use crate::protocol::data::Namespaces;
 use crate::protocol::heads::{BotInfo, BotInfoError};
@@ -19,68 +19,69 @@ use crate::protocol::link_table::Limits;
 use crate::protocol::overlay::OverlayConfig;
 use crate::time::UnixMillis;
 
-/// What a node is made from. With `serde` its provider, its monitors and the token of an invitation
-/// are left out.
+/// The id of the community. The handshake succeeds only between bots with the same id.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
 pub struct Config {
-    /// The community.
     pub community: CommunityId,
-    /// Everybody who is let in; this bot's own id may be among them. Shared, so that many bots of
-    /// one process keep one list. With a ledger it says who they are, and this is empty.
+    /// The fixed member list, which may include this bot. Empty if [`ledger`](Self::ledger) is set.
+    ///
+    /// The list is behind an `Arc` so that many nodes in one process can share it.
     pub members: Arc<BTreeSet<BotId>>,
-    /// The wall clock's time at the start. Tell it again with
-    /// [`Node::set_wall_clock`](super::Node::set_wall_clock) when the clock is set, and from time
-    /// to time.
+    /// The wall clock at the moment the node starts.
+    ///
+    /// Keep it current with [`Node::set_wall_clock`](super::Node::set_wall_clock).
     pub wall_clock: UnixMillis,
-    /// Where the ledger begins, by which members are admitted and removed; nothing when `members`
-    /// stay who they are.
+    /// How the membership ledger is bootstrapped, or `None` if the member list is fixed.
     pub ledger: Option<Origin>,
-    /// What this community shares, the same in all its bots; nothing in one that takes no part in
-    /// it.
+    /// The namespaces of the shared data, or `None` if this bot does not replicate data. They must
+    /// be identical in all bots of the community.
     pub namespaces: Option<Namespaces>,
-    /// What this bot tells everybody about itself; one that is too long is not told, see
-    /// [`Config::announcing`].
+    /// The software version, addresses and features that this bot advertises to all members.
+    ///
+    /// Info that exceeds the size limits is silently not advertised. [`Config::with_info`] checks
+    /// the limits.
     pub info: BotInfo,
-    /// How this bot finds its neighbours by itself; nothing in one that dials only whom it is told
-    /// to.
+    /// The overlay settings, or `None` if the node dials only the peers that are passed to
+    /// [`Node::dial`](super::Node::dial).
     pub overlay: Option<OverlayConfig>,
-    /// The crypto provider.
+    /// The cryptographic primitives. Defaults to [`RustCrypto`].
     #[cfg_attr(feature = "serde", serde(skip, default = "default_crypto"))]
     pub crypto: Arc<dyn CryptoProvider>,
-    /// Whether this machine has AES instructions; it then prefers AES-256-GCM.
+    /// Prefer AES-256-GCM to ChaCha20-Poly1305. Set this if the CPU has AES instructions. Defaults
+    /// to `false`.
     pub prefer_aes: bool,
-    /// What this bot says it can do.
+    /// The capability flags that this bot announces in handshakes, such as
+    /// [`Capabilities::CLIENT_ONLY`]. Defaults to none.
     pub capabilities: Capabilities,
-    /// Bounds on time and memory.
+    /// Timeouts, rate limits and bounds on memory.
     pub limits: Limits,
-    /// Who hears everything that the node is told and answers: with the feature `trace` a
-    /// `Recorder` for replays, and a `Tracer` for tools.
+    /// Observers of the node's inputs, outputs and messages. The feature `trace` provides two:
+    /// `Tracer` and `Recorder`.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub monitors: Vec<Arc<dyn Monitor>>,
 }
 
 fn default_crypto() -> Arc<dyn CryptoProvider> {
-    #[cfg(feature = "std")]
-    let provider = crate::crypto::CachingRustCrypto::default();
-    #[cfg(not(feature = "std"))]
-    let provider = crate::crypto::RustCrypto;
-    Arc::new(provider)
+    Arc::new(RustCrypto)
 }
 
 impl Config {
-    /// A server member with the pure provider, no AES instructions, and the default limits. `wall`
-    /// is the wall clock's time at the start: a bot without records tells its lives apart by it.
+    /// Creates a configuration for a community with a fixed member list, with default settings.
+    ///
+    /// `wall_clock` is the current time. The node derives its incarnation number from it, which
+    /// keeps post ids unique even if the stored state is lost.
     #[must_use]
     pub fn new(
         community: CommunityId,
         members: impl IntoIterator<Item = BotId>,
-        wall: UnixMillis,
+        wall_clock: UnixMillis,
     ) -> Self {
         Self {
             community,
             members: Arc::new(members.into_iter().collect()),
-            wall_clock: wall,
+            wall_clock,
             ledger: None,
             namespaces: None,
             info: BotInfo::default(),
@@ -93,78 +94,92 @@ impl Config {
         }
     }
 
-    /// A founder, also one whose records are lost: begins at the genesis.
+    /// Creates the configuration of a founder, whose ledger starts at `genesis`.
     ///
-    /// Another member whose records are lost comes with an invitation instead: nobody votes on it;
-    /// it reads the ledger and finds itself among the members.
+    /// Pass [`Journal::New`] when the community is created. Pass [`Journal::Lost`] if this key may
+    /// have signed consensus messages before and its stored state is gone.
+    ///
+    /// A member that is not a founder recovers from state loss with [`Config::from_invitation`]. It
+    /// downloads the ledger and finds itself among the members, so no vote is needed.
     #[must_use]
-    pub fn from_genesis(genesis: Genesis, journal: Journal, wall: UnixMillis) -> Self {
+    pub fn from_genesis(genesis: Genesis, journal: Journal, wall_clock: UnixMillis) -> Self {
         Self::with_ledger(
             Origin::Genesis {
                 genesis: Box::new(genesis),
                 journal,
             },
-            wall,
+            wall_clock,
         )
     }
 
-    /// An applicant: begins with an invitation, and asks the inviter to speak for it with these
-    /// words, in UTF-8, of which the others read the first
-    /// [`MAX_TEXT`](crate::protocol::ledger::MAX_TEXT) bytes.
+    /// Creates the configuration of an applicant, which dials its inviter and asks to be admitted.
     ///
-    /// A new invitation is followed whatever the records say, as the members may have removed this
-    /// bot while it was off; the one that it came in with is nothing new.
+    /// `reason` is UTF-8 text that is shown to the voters. It is truncated to 2,048 bytes.
+    /// [`Event::JoinProgress`](super::Event::JoinProgress) reports the progress of the application.
+    ///
+    /// A new invitation takes effect even if the stored state lists this bot as a member, because
+    /// the bot may have been removed while it was offline. The invitation with which the bot
+    /// originally joined is ignored.
     #[must_use]
     pub fn from_invitation(
         invitation: Invitation,
         reason: impl Into<Bytes>,
-        wall: UnixMillis,
+        wall_clock: UnixMillis,
     ) -> Self {
         Self::with_ledger(
             Origin::Invitation {
                 invitation: Box::new(invitation),
                 words: reason.into(),
             },
-            wall,
+            wall_clock,
         )
     }
 
-    /// A bot that starts again where members are voted in: goes on from its records. With a fixed
-    /// list, use [`Config::new`] again.
+    /// Creates the configuration for restarting a bot whose ledger is in its stored state.
+    ///
+    /// Pass the result to [`Node::restore`](super::Node::restore). To restart a bot with a fixed
+    /// member list, use [`Config::new`] instead.
     #[must_use]
-    pub fn from_storage(community: CommunityId, wall: UnixMillis) -> Self {
-        Self::with_ledger(Origin::Records { community }, wall)
+    pub fn from_storage(community: CommunityId, wall_clock: UnixMillis) -> Self {
+        Self::with_ledger(Origin::Records { community }, wall_clock)
     }
 
-    /// The same, and this bot shares data. All bots of a community declare the same namespaces.
+    /// Enables shared data with the given namespaces, which must be identical in all bots of the
+    /// community.
     #[must_use]
     pub fn with_namespaces(mut self, namespaces: Namespaces) -> Self {
         self.namespaces = Some(namespaces);
         self
     }
 
-    /// The same, and this bot tells everybody this about itself.
+    /// Sets the software version, addresses and features that this bot advertises to all members.
     ///
     /// # Errors
-    /// [`BotInfoError`].
+    ///
+    /// Returns an error if a text or list in `info`, or its total size, exceeds the protocol's
+    /// limits.
     pub fn with_info(mut self, info: &BotInfo) -> Result<Self, BotInfoError> {
         info.to_bytes()?;
         self.info = info.clone();
         Ok(self)
     }
 
-    /// The same, and this bot finds its neighbours by itself. Whom the host dials besides stays
-    /// linked.
+    /// Enables the overlay, so that the node chooses and dials its neighbours by itself.
+    ///
+    /// The overlay needs one initial address; see
+    /// [`Node::add_peer_address`](super::Node::add_peer_address). Links requested with
+    /// [`Node::dial`](super::Node::dial) are kept in addition.
     #[must_use]
     pub fn with_overlay(mut self, overlay: OverlayConfig) -> Self {
         self.overlay = Some(overlay);
         self
     }
 
-    fn with_ledger(origin: Origin, wall: UnixMillis) -> Self {
+    /// Creates a default configuration for a community with voted membership.
+    fn with_ledger(origin: Origin, wall_clock: UnixMillis) -> Self {
         Self {
             ledger: Some(origin.clone()),
-            ..Self::new(origin.community(), [], wall)
+            ..Self::new(origin.community(), [], wall_clock)
         }
     }
 }

@@ -1,5 +1,8 @@
-//! The node's main loop: what a machine asks for becomes an output, a message, or an input of another machine. Only this loop
-//! empties their queues.
+//! The node's inner loop, with the output queue, storage writes and deadlines.
+//!
+//! After each input, [`Node::settle`] polls the state machines until none has work left. The router
+//! turns each of their actions into an output, a message, or an input of another state machine.
+//! Only this loop polls them, so there is no recursion.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -12,26 +15,28 @@ use super::io::{Action, Event, Input, Output, PersistId};
 use super::machines::MachineId;
 use super::{Direction, Node};
 use crate::ids::LinkId;
+use crate::macros::debug;
 use crate::protocol::link::CloseCode;
 use crate::protocol::link_table::ApplicantLink;
 use crate::storage::StorageItem;
 use crate::time::{Instant, Now};
 
-/// Steps of the loop for one input or message: a million, far more than any makes. Machines that keep each other busy end there, and go on
-/// with the next input.
+/// The maximum number of loop iterations per input or message, far more than any needs. It guards
+/// against state machines that trigger each other forever.
 const MAX_STEPS: usize = 1 << 20;
-/// No machine is woken more often: none has a deadline that is finer.
+/// The minimum interval between two timeouts of one state machine.
 const TIMER_GRANULARITY: Duration = Duration::from_millis(5);
 
-/// What the node has a deadline for.
+/// A source of deadlines. [`Output::Idle`] reports the earliest deadline of all sources.
 #[derive(Clone, Copy)]
 enum NodeTimer {
+    /// The timer of one state machine.
     Machine(MachineId),
-    /// Handshakes, keepalives, budgets, and the next dial.
+    /// Handshake timeouts, keepalives, link rate limits and redials.
     Links,
-    /// A host whose post was refused may say more.
+    /// The end of the author rate limit that made [`Node::publish`] fail.
     PublishRateLimit,
-    /// The loop goes on with what it had no room or time for.
+    /// The resumption of work that the loop had to postpone.
     DeferredWork,
 }
 
@@ -45,52 +50,56 @@ impl NodeTimer {
     }
 }
 
-/// What the loop still has to do, and waits for.
+/// Work that the inner loop still has to do or is waiting for.
 #[derive(Default)]
 pub(super) struct PendingWork {
-    /// Steps since the last input or message.
+    /// The number of loop iterations since the latest input or message.
     pub(super) steps: usize,
-    /// Links for which a machine has messages.
+    /// The links for which a state machine has messages to send.
     pub(super) links: BTreeSet<LinkId>,
-    /// Writes that are not durable yet, with the machines' own numbers.
+    /// The writes that are not durable yet, each with the state machine that requested it and that
+    /// state machine's own write number.
     writes: VecDeque<(PersistId, MachineId, u64)>,
-    /// When each machine was told the time last.
+    /// The time of each state machine's latest `handle_timeout`, indexed by [`MachineId`].
     pub(super) last_timeouts: [Instant; MachineId::ALL.len()],
-    /// The members may be others: the ledger is one height on, or the host has changed its list.
+    /// Set if a block was committed or the host replaced the member list.
     pub(super) members_changed: bool,
-    /// Something happened that an application may have waited for.
+    /// Set if an application for membership may be able to progress.
     pub(super) join_state_changed: bool,
-    /// This bot has more or less of the shared data than it knew.
+    /// Set if the sync state of the shared data has changed.
     pub(super) sync_state_changed: bool,
-    /// A machine has more to do than there was room or time for.
+    /// Set if work was postponed because of the step limit or a crowded output queue.
     pub(super) is_deferred: bool,
-    /// The host has shut the node down.
+    /// Set once the host has called [`Node::shut_down`].
     pub(super) is_shutting_down: bool,
 }
 
-/// One place in the queue; small, because most are sends.
+/// An element of the output queue. Actions are boxed to keep the common `Send` variant small.
 enum QueuedOutput {
-    /// Whatever the link has sealed by the time this is polled.
+    /// Stands for all bytes that the link has encrypted by the time this element is polled, which
+    /// coalesces consecutive sends.
     Send(LinkId),
     Action(Box<Action>),
 }
 
-/// The queue of outputs; sends of one link that follow each other become one.
+/// The ordered queue of outputs that the host has not polled yet.
 #[derive(Default)]
 pub(super) struct Outbox {
     items: VecDeque<QueuedOutput>,
 }
 
 impl Outbox {
+    /// Queues an action for the host.
     pub(super) fn push(&mut self, action: Action) {
         self.items.push_back(QueuedOutput::Action(Box::new(action)));
     }
 
+    /// Queues an event for the application.
     pub(super) fn notify(&mut self, event: Event) {
         self.push(Action::Notify(event));
     }
 
-    /// Marks that a link has something to send.
+    /// Queues an [`Action::Send`] whose bytes are taken from the link when the host polls it.
     pub(super) fn send(&mut self, link: LinkId) {
         self.items.push_back(QueuedOutput::Send(link));
     }
@@ -105,63 +114,95 @@ impl Outbox {
 }
 
 impl Node {
-    /// Tells the time. Early and repeated calls do no harm.
+    /// Fires all timers that are due at `now`.
+    ///
+    /// Call this method once the deadline from [`Output::Idle`] has passed. Early or repeated calls
+    /// have no effect, so a host with a fixed tick can simply call it on every tick.
     pub fn handle_timeout(&mut self, now: Instant) {
         let now = self.begin_input(now, |_| Input::Timeout);
         for timer in NodeTimer::all() {
+            if self.deadline(timer).is_none_or(|deadline| deadline > now) {
+                continue;
+            }
             match timer {
-                _ if self.deadline(timer).is_none_or(|deadline| deadline > now) => {}
                 NodeTimer::Machine(id) => self.dispatch_timeout(self.clocks(now), id),
                 NodeTimer::Links => self.run_link_timers(now),
-                // The end of each input sees to these.
+                // `settle` handles both of these.
                 NodeTimer::PublishRateLimit | NodeTimer::DeferredWork => {}
             }
         }
         self.settle(now);
     }
 
-    /// Tells that the record of this write, and of all before it, is durable.
+    /// Reports that the write `id` and all earlier writes are durable.
+    ///
+    /// This releases the messages and events that were waiting for those writes. An id that this
+    /// node has not issued is ignored.
     pub fn handle_persisted(&mut self, now: Instant, id: PersistId) {
         let now = self.begin_input(now, |_| Input::Persisted(id));
-        // An id that this start has not given out yet belongs to an earlier start.
+        // A larger id can only be left over from a previous incarnation.
         if id.0 <= self.last_persist_id {
             self.notify_persisted(now, id);
         }
         self.settle(now);
     }
 
-    /// Says what to do next.
+    /// Returns the next action for the host, or [`Output::Idle`] with the next deadline if there is
+    /// none.
+    ///
+    /// Call this method after every input or batch of inputs, until it returns [`Output::Idle`].
+    /// The node's other methods may be called between two polls.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use interbot::{Action, CommunityId, Config, Identity, Instant, Node, Output, UnixMillis};
+    /// # let config = Config::new(CommunityId::from_name("example"), [], UnixMillis(1 << 40));
+    /// # let mut node = Node::new(config, &Identity::from_seed([1; 32]), [2; 32], Instant::ZERO);
+    /// # fn execute(_: &mut Node, _: Action) {}
+    /// let deadline = loop {
+    ///     match node.poll() {
+    ///         Output::Do(action) => execute(&mut node, action),
+    ///         Output::Idle { wake_at } => break wake_at,
+    ///     }
+    /// };
+    /// // Now wait for I/O, but no longer than until `deadline`.
+    /// ```
     pub fn poll(&mut self) -> Output {
         let output = self.next_output();
-        self.monitors
-            .iter()
-            .for_each(|monitor| monitor.on_output(&output));
+        for monitor in &self.monitors {
+            monitor.on_output(&output);
+        }
         output
     }
 
+    /// Pops the next output, skipping sends whose link has no bytes left.
     fn next_output(&mut self) -> Output {
         loop {
             match self.outbox.pop() {
-                // A full outbox may have refused a post, and is empty now.
-                None if self.notify_publish_ready() => {}
-                None => {
-                    return Output::Idle {
-                        wake_at: NodeTimer::all()
-                            .filter_map(|timer| self.deadline(timer))
-                            .min(),
-                    };
-                }
                 Some(QueuedOutput::Action(action)) => return Output::Do(*action),
                 Some(QueuedOutput::Send(id)) => {
                     if let Some(bytes) = self.links.take_output(id) {
                         return Output::Do(Action::Send { link: id, bytes });
                     }
                 }
+                None => {
+                    // Emptying the queue may have unblocked `publish`.
+                    if !self.notify_publish_ready() {
+                        let deadlines = NodeTimer::all().filter_map(|timer| self.deadline(timer));
+                        return Output::Idle {
+                            wake_at: deadlines.min(),
+                        };
+                    }
+                }
             }
         }
     }
 
-    /// Every method that changes the node begins with this: whoever looks on hears of it first, and the clock goes on.
+    /// Notifies the monitors of an input, advances the clock and returns the clamped time.
+    ///
+    /// Every public method that changes the node calls this first. `input` is evaluated only if
+    /// there are monitors.
     pub(super) fn begin_input(
         &mut self,
         now: Instant,
@@ -169,42 +210,43 @@ impl Node {
     ) -> Instant {
         if !self.monitors.is_empty() {
             let input = input(self);
-            self.monitors
-                .iter()
-                .for_each(|monitor| monitor.on_input(now, &input));
+            for monitor in &self.monitors {
+                monitor.on_input(now, &input);
+            }
         }
         self.work.steps = 0;
         self.advance_clock(now)
     }
 
-    /// Every method that may refuse ends with this: the loop runs until all is done, and whoever looks on hears what it came to.
+    /// Ends a fallible input: runs [`Node::settle`], reports `result` to the monitors and returns
+    /// it.
     pub(super) fn finish_input<R: fmt::Debug, E: fmt::Display>(
         &mut self,
         now: Instant,
         result: Result<R, E>,
     ) -> Result<R, E> {
         self.settle(now);
-        let shown = result
-            .as_ref()
-            .map(|it| it as &dyn fmt::Debug)
-            .map_err(|it| it as &dyn fmt::Display);
-        self.monitors
-            .iter()
-            .for_each(|monitor| monitor.on_result(shown));
+        for monitor in &self.monitors {
+            match &result {
+                Ok(value) => monitor.on_result(Ok(value)),
+                Err(error) => monitor.on_result(Err(error)),
+            }
+        }
         result
     }
 
-    /// Ends an input that may have given work: the machines work until all is done, and the outbox is brought up to date with all links.
+    /// Ends an input: runs the state machines and flow control until neither has work left.
     pub(super) fn settle(&mut self, now: Instant) {
         while self.drain(now) && self.update_flow_control(now) {}
-        // One write for all posts that this input brought.
+        // P-7: one write covers all posts that this input brought.
         if self.machines.broadcast.persist_cursors() {
             self.drain(now);
         }
         self.notify_publish_ready();
     }
 
-    /// Lets the machines work until none of them asks for anything; whether it came to that.
+    /// Runs the state machines until none has work left. Returns `false` if [`MAX_STEPS`] was
+    /// reached first.
     pub(super) fn drain(&mut self, now: Instant) -> bool {
         self.work.is_deferred = false;
         let clocks = self.clocks(now);
@@ -217,14 +259,17 @@ impl Node {
                 return true;
             }
         }
-        invariant!(false, "machines keep each other busy without end");
+        invariant!(false, "state machines trigger each other without end");
         self.work.is_deferred = true;
         false
     }
 
-    /// What follows from what the machines did, one thing after the other.
+    /// Propagates one pending state change between state machines. Returns `false` if there was
+    /// none.
+    ///
+    /// This runs only after all messages have been queued, so that a removed member receives the
+    /// block that removes it before its link is closed.
     fn propagate_next(&mut self, now: Instant) -> bool {
-        // After all messages: whoever is out at the new height hears it before its links close.
         if core::mem::take(&mut self.work.members_changed) {
             self.propagate_members(now);
             self.work.join_state_changed = true;
@@ -238,22 +283,21 @@ impl Node {
         true
     }
 
-    // ---- messages ----
-
+    /// Adds an encoded message to a link's send queue. Does nothing if the link is gone.
     pub(super) fn send(&mut self, now: Instant, link: LinkId, bytes: Bytes) {
         let Some(entry) = self.links.touch(link) else {
             return;
         };
-        self.monitors.iter().for_each(|monitor| {
-            monitor.on_message(link, entry.peer(), Direction::Outbound, &bytes)
-        });
-        entry
-            .applicant
-            .iter_mut()
-            .for_each(|applicant| applicant.sent_bytes += bytes.len());
+        for monitor in &self.monitors {
+            monitor.on_message(link, entry.peer(), Direction::Outbound, &bytes);
+        }
+        if let Some(applicant) = &mut entry.applicant {
+            applicant.sent_bytes += bytes.len();
+        }
         entry.enqueue(now, bytes, &self.limits);
     }
 
+    /// Adds the message that `encode` writes to a link's send queue.
     pub(super) fn send_encoded(
         &mut self,
         now: Instant,
@@ -265,42 +309,49 @@ impl Node {
         self.send(now, link, bytes.freeze());
     }
 
+    /// Fills the send queue of one link that has pending messages. Returns `false` if there is no
+    /// such link.
     fn fill_next_link(&mut self, now: Instant) -> bool {
-        let link = self.work.links.pop_first();
-        link.into_iter().for_each(|link| self.fill_link(now, link));
-        link.is_some()
+        let Some(link) = self.work.links.pop_first() else {
+            return false;
+        };
+        self.fill_link(now, link);
+        true
     }
 
-    /// Takes the machines' messages for a link as long as it has room, the most urgent first.
+    /// Pulls messages for a link from the state machines, in priority order, until its send queue
+    /// reaches the low watermark.
     fn fill_link(&mut self, now: Instant, id: LinkId) {
-        let (clocks, mut scratch) = (self.clocks(now), BytesMut::new());
+        let clocks = self.clocks(now);
+        let mut buffer = BytesMut::new();
         while let Some(entry) = self.links.touch(id).filter(|entry| entry.is_open()) {
-            if entry
-                .applicant
-                .as_ref()
-                .is_some_and(|applicant| applicant.sent_bytes > ApplicantLink::MAX_SENT_BYTES)
+            if let Some(applicant) = &entry.applicant
+                && applicant.sent_bytes > ApplicantLink::MAX_SENT_BYTES
             {
-                // It comes again, and goes on where this ended.
-                return self.close_link(now, id, CloseCode::Full);
-            }
-            entry.send_queue.more_to_send =
-                entry.send_queue.queued_bytes >= self.limits.queue_low_bytes;
-            let has_room = !entry.send_queue.more_to_send;
-            let writes = |it: &MachineId| {
-                self.machines
-                    .get(*it)
-                    .is_some_and(|it| it.next_message(clocks, id, &mut scratch))
-            };
-            if !(has_room && MachineId::ALL.iter().any(writes)) {
+                // The applicant reconnects and resumes its ledger download.
+                debug!(link = ?id, "applicant link reached its send limit");
+                self.close_link(now, id, CloseCode::Full);
                 return;
             }
-            self.send(now, id, scratch.split().freeze());
+            let is_filled = entry.send_queue.queued_bytes >= self.limits.queue_low_bytes;
+            entry.send_queue.more_to_send = is_filled;
+            if is_filled {
+                return;
+            }
+            let has_message = MachineId::ALL.iter().any(|&machine| {
+                self.machines
+                    .get(machine)
+                    .is_some_and(|machine| machine.next_message(clocks, id, &mut buffer))
+            });
+            if !has_message {
+                return;
+            }
+            self.send(now, id, buffer.split().freeze());
         }
     }
 
-    // ---- records ----
-
-    /// Asks the host to store a record in place of an older one.
+    /// Queues an [`Action::Persist`] and returns its id. No state machine is notified when the
+    /// write is durable.
     pub(super) fn persist(&mut self, key: Bytes, value: Bytes) -> PersistId {
         self.last_persist_id += 1;
         let id = PersistId(self.last_persist_id);
@@ -311,7 +362,8 @@ impl Node {
         id
     }
 
-    /// As [`Node::persist`], for a machine that is to hear when the record is durable, by its own number.
+    /// Queues an [`Action::Persist`], and arranges for `machine` to receive
+    /// `handle_persisted(write)` once it is durable.
     pub(super) fn persist_tracked(
         &mut self,
         machine: MachineId,
@@ -323,24 +375,24 @@ impl Node {
         self.work.writes.push_back((id, machine, write));
     }
 
-    /// Every machine hears of its last write that is durable now.
+    /// Notifies each state machine of its latest write with an id up to `durable`.
     fn notify_persisted(&mut self, now: Instant, durable: PersistId) {
-        let (clocks, mut last) = (self.clocks(now), [None; MachineId::ALL.len()]);
-        while let Some(&(_, id, write)) = self.work.writes.front().filter(|(id, ..)| *id <= durable)
+        let clocks = self.clocks(now);
+        let mut latest = [None; MachineId::ALL.len()];
+        while let Some(&(id, machine, write)) = self.work.writes.front()
+            && id <= durable
         {
             self.work.writes.pop_front();
-            last[id as usize] = Some(write);
+            latest[machine as usize] = Some(write);
         }
-        for id in MachineId::ALL {
-            if let (Some(write), Some(machine)) = (last[*id as usize], self.machines.get(*id)) {
+        for &id in MachineId::ALL {
+            if let (Some(write), Some(machine)) = (latest[id as usize], self.machines.get(id)) {
                 machine.handle_persisted(clocks, write);
             }
         }
     }
 
-    // ---- clocks and deadlines ----
-
-    /// Both clocks at this moment.
+    /// Pairs the monotonic time `now` with the corresponding wall clock time.
     pub(super) fn clocks(&self, now: Instant) -> Now {
         Now {
             instant: now,
@@ -348,21 +400,20 @@ impl Node {
         }
     }
 
-    /// The table of deadlines.
+    /// Returns the time at which `timer` is due, or `None` if it is not armed.
     fn deadline(&mut self, timer: NodeTimer) -> Option<Instant> {
         match timer {
             NodeTimer::Machine(id) => {
-                let (clocks, earliest) = (
-                    self.clocks(self.now),
-                    self.work.last_timeouts[id as usize] + TIMER_GRANULARITY,
-                );
+                let clocks = self.clocks(self.now);
+                let earliest = self.work.last_timeouts[id as usize] + TIMER_GRANULARITY;
                 Some(self.machines.get(id)?.wake_at(clocks)?.max(earliest))
             }
             NodeTimer::Links => self.links.wake_at(),
-            NodeTimer::PublishRateLimit => self
-                .publish_refused
-                .then(|| self.machines.broadcast.rate_limited_until(self.now))?,
-            NodeTimer::DeferredWork => self.work.is_deferred.then(|| self.now + TIMER_GRANULARITY),
+            NodeTimer::PublishRateLimit if self.publish_refused => {
+                self.machines.broadcast.rate_limited_until(self.now)
+            }
+            NodeTimer::DeferredWork if self.work.is_deferred => Some(self.now + TIMER_GRANULARITY),
+            NodeTimer::PublishRateLimit | NodeTimer::DeferredWork => None,
         }
     }
 }

@@ -1,4 +1,9 @@
-//! Link upkeep: sending, backpressure, closing, and timers.
+//! Backpressure, link timers, and closing of links.
+//!
+//! The node never drops a message because a peer is slow. While one link's send queue is congested,
+//! the node stops reading from all other links, so that backpressure travels hop by hop to the
+//! author. A link that stalls for too long is closed. See rules P-9 to P-12 of the [wire
+//! protocol](crate::manual::protocol).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -7,25 +12,35 @@ use super::Node;
 use super::io::{Action, Event};
 use crate::identity::BotId;
 use crate::ids::LinkId;
+use crate::macros::debug;
 use crate::protocol::link::{CloseCode, CloseReason, PeerError};
 use crate::protocol::link_table::{DialState, LinkEntry, LinkStage};
 use crate::time::Instant;
 
 impl Node {
-    /// What is sealed is marked for sending, what is too much is closed, and reading is paused or resumed. Whether that made new work.
+    /// Applies flow control to every link that has changed since the previous call.
+    ///
+    /// Pauses or resumes reading, queues sends, and closes links whose send queue has overflowed.
+    /// Returns `true` if that created new work for the state machines.
     pub(super) fn update_flow_control(&mut self, now: Instant) -> bool {
-        let (mut overfull, is_storage_behind) = (Vec::new(), self.machines.broadcast.is_full());
+        let mut overflowing = Vec::new();
+        let is_storage_behind = self.machines.broadcast.is_full();
         let (touched, congested) = self.links.take_touched(is_storage_behind);
         for index in touched {
             let (id, entry) = self.links.entry_at(index);
+            // P-11: close a link whose queue exceeds the hard limit.
             if entry.is_queue_overflowing(&self.limits) {
-                overfull.push(id);
+                overflowing.push(id);
             }
-            let held_up = congested > usize::from(entry.send_queue.congested) || is_storage_behind;
-            let pause = entry.is_open() && (held_up || entry.rate_limited_until.is_some());
-            let unjudged = pause || entry.send_queue.has_backlog();
+            // P-10: pause this link if any other link is congested.
+            let is_blocked =
+                congested > usize::from(entry.send_queue.congested) || is_storage_behind;
+            // P-9: also pause it while it is over its rate limit.
+            let pause = entry.is_open() && (is_blocked || entry.rate_limited_until.is_some());
+            // L-49: a link that is paused or has a backlog must not time out.
+            let suspend_keepalive = pause || entry.send_queue.has_backlog();
             if let Some(link) = entry.link_mut() {
-                link.set_paused(now, unjudged);
+                link.set_paused(now, suspend_keepalive);
             }
             if pause != entry.send_queue.paused {
                 entry.send_queue.paused = pause;
@@ -49,36 +64,40 @@ impl Node {
             }
             self.links.update_deadline(index);
         }
-        let is_overfull = !overfull.is_empty();
-        for id in overfull {
-            self.remove_link(now, id, PeerError::Stalled.into(), true);
+        let has_overflow = !overflowing.is_empty();
+        for id in overflowing {
+            self.terminate_link(now, id, PeerError::Stalled.into());
         }
-        is_overfull || !self.work.links.is_empty()
+        has_overflow || !self.work.links.is_empty()
     }
 
-    /// Tells the peer and closes.
+    /// Closes a link gracefully: sends CLOSE with `code` if the link is open, then terminates it.
     pub(super) fn close_link(&mut self, now: Instant, id: LinkId, code: CloseCode) {
         if let Some(link) = self.links.touch(id).and_then(LinkEntry::link_mut) {
             link.close(now, code, Duration::ZERO);
         }
-        self.remove_link(now, id, CloseReason::Local(code), true);
+        self.terminate_link(now, id, CloseReason::Local(code));
     }
 
-    /// The one place where a link ends: its last bytes, its stream, its event, and the next attempt.
-    pub(super) fn remove_link(
-        &mut self,
-        now: Instant,
-        id: LinkId,
-        reason: CloseReason,
-        stream_is_up: bool,
-    ) {
-        if stream_is_up && self.links.get(id).is_some() {
+    /// Flushes a link's remaining bytes, asks the host to close its stream, and removes the link.
+    ///
+    /// Unlike [`Node::close_link`], this does not send `reason` to the peer (L-53).
+    pub(super) fn terminate_link(&mut self, now: Instant, id: LinkId, reason: CloseReason) {
+        if self.links.get(id).is_some() {
             if let Some(bytes) = self.links.take_output(id) {
                 self.outbox.push(Action::Send { link: id, bytes });
             }
             self.outbox.push(Action::CloseLink { link: id });
         }
-        let ended = self.links.remove_closed(
+        self.remove_link(now, id, reason);
+    }
+
+    /// Removes a link from the table, notifies the state machines, schedules the redial and emits
+    /// [`Event::LinkDown`].
+    ///
+    /// Every link ends here, which guarantees exactly one event per link.
+    pub(super) fn remove_link(&mut self, now: Instant, id: LinkId, reason: CloseReason) {
+        let removed = self.links.remove_closed(
             now,
             id,
             &reason,
@@ -86,13 +105,20 @@ impl Node {
             &self.limits,
             &mut self.random,
         );
-        let Some((entry, is_retried)) = ended else {
+        let Some((entry, is_retried)) = removed else {
             return;
         };
         let peer = entry.peer();
         self.notify_link_down(now, id, &entry, &reason);
-        let wanted = peer.filter(|_| is_retried);
-        let retry_at = wanted.and_then(|peer| self.links.targets.get(&peer)?.dial_at());
+        let retry_at = match peer {
+            Some(peer) if is_retried => self
+                .links
+                .targets
+                .get(&peer)
+                .and_then(|target| target.dial_at()),
+            _ => None,
+        };
+        debug!(link = ?id, ?peer, %reason, ?retry_at, "link closed");
         self.outbox.notify(Event::LinkDown {
             link: id,
             peer,
@@ -101,7 +127,7 @@ impl Node {
         });
     }
 
-    /// Acts on the deadlines of links and dials that have come.
+    /// Fires the link timers that are due, and starts the dials that are due.
     pub(super) fn run_link_timers(&mut self, now: Instant) {
         let due: Vec<LinkId> = self.links.due(now).collect();
         for id in due {
@@ -110,7 +136,7 @@ impl Node {
         self.dial_targets(now);
     }
 
-    /// Dials whoever is to be dialled by now.
+    /// Queues an [`Action::Dial`] for every dial target whose backoff has elapsed (L-57).
     pub(super) fn dial_targets(&mut self, now: Instant) {
         let due: Vec<BotId> = self.links.due_dials(now).collect();
         for peer in due {
@@ -129,6 +155,8 @@ impl Node {
         }
     }
 
+    /// Fires the timers of one link: its rate limit, its dial, handshake and keepalive timeouts,
+    /// and the stall check.
     fn run_link_timer(&mut self, now: Instant, id: LinkId) {
         let Some(entry) = self.links.touch(id) else {
             return;
@@ -140,15 +168,17 @@ impl Node {
             LinkStage::Dialling { until } => (*until <= now).then_some(CloseReason::Unreachable),
             LinkStage::Connected(link) => link.handle_timeout(now),
         };
-        let is_over = entry
+        let is_expired = entry
             .applicant
             .as_ref()
             .is_some_and(|applicant| applicant.is_expired(now));
+        // P-11: a link with queued messages must keep making progress.
         let stalled = entry.send_queue.is_stalled(now, &self.limits);
         if let Some(reason) = reason.or(stalled.then_some(PeerError::Stalled.into())) {
-            self.remove_link(now, id, reason, true);
-        } else if is_over {
-            // At the applicant's end there is no news, at the member's it has had its time.
+            self.terminate_link(now, id, reason);
+        } else if is_expired {
+            // An applicant link is closed by the applicant if it makes no progress, and by the
+            // member after a fixed lifetime.
             self.close_link(now, id, CloseCode::Timeout);
         }
     }

@@ -1,5 +1,5 @@
-//! The types between a host and its node: every [`Input`], and every [`Output`] with its [`Event`]s. Recordings store inputs, and
-//! fuzzers generate them.
+//! The types that cross the boundary between a host and its node: [`Input`], [`Output`], [`Action`]
+//! and [`Event`].
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -26,64 +26,119 @@ use crate::protocol::link::{ChannelBinding, CloseCode, CloseReason, LinkKind, Pe
 use crate::storage::StorageItem;
 use crate::time::{Instant, UnixMillis};
 
-/// One call of a [`Node`]'s method, which has the same name, or begins with `handle_`, with its arguments in their order, but for the time.
+/// A call of a [`Node`] method that changes the node, represented as data.
 ///
-/// A host calls the methods. Whoever keeps inputs, or makes them up, hands them to [`Node::handle`].
+/// Each variant holds the method's arguments in their order, without `now`. Hosts normally call the
+/// methods directly. `Input` serves code that stores or generates calls, such as the flight
+/// recorder and fuzzers: a [`Monitor`](super::Monitor) receives one for every call, and
+/// [`Node::handle`] executes one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
-#[allow(missing_docs, reason = "the methods have them")]
 pub enum Input {
+    /// A call of [`Node::handle_accepted`]: a peer has opened a stream.
     Accepted(ChannelBinding),
+    /// A call of [`Node::handle_dialled`]: an outbound stream is open.
     Dialled(LinkId, ChannelBinding),
+    /// A call of [`Node::handle_bytes`]: bytes were read from a stream.
     Bytes(LinkId, Bytes),
+    /// A call of [`Node::handle_written`]: this many bytes were written to a stream.
     Written(LinkId, usize),
+    /// A call of [`Node::handle_disconnected`]: a stream has ended, or a dial has failed.
     Disconnected(LinkId),
+    /// A call of [`Node::handle_loaded`] with the key and value of a storage item.
     Loaded(Bytes, Option<Bytes>),
+    /// A call of [`Node::handle_timeout`].
     Timeout,
+    /// A call of [`Node::handle_persisted`]: all writes up to this one are durable.
     Persisted(PersistId),
+    /// A call of [`Node::set_wall_clock`].
     SetWallClock(UnixMillis),
+    /// A call of [`Node::dial`] with the peer and its address.
     Dial(BotId, String),
+    /// A call of [`Node::add_peer_address`].
     AddPeerAddress(BotId, String),
+    /// A call of [`Node::disconnect`].
     Disconnect(BotId),
+    /// A call of [`Node::close`].
     Close(LinkId, CloseCode),
+    /// A call of [`Node::shut_down`].
     ShutDown,
+    /// A call of [`Node::publish`] with the body of the post.
     Publish(Bytes),
+    /// A call of [`Node::invite`] with two addresses and the invitation's lifetime.
     Invite(String, Option<String>, Duration),
+    /// A call of [`Node::sponsor`] with the applicant and the reason.
     Sponsor(BotId, Bytes),
+    /// A call of [`Node::decline_applicant`].
     DeclineApplicant(BotId),
+    /// A call of [`Node::propose`] with the kind of proposal and the reason.
     Propose(Ask, Bytes),
+    /// A call of [`Node::withdraw_proposal`].
     WithdrawProposal,
+    /// A call of [`Node::vote`] with the proposal's id and the vote.
     Vote(StatementId, Vote),
+    /// A call of [`Node::set_members`].
     SetMembers(BTreeSet<BotId>),
+    /// A call of [`Node::put`] with namespace, key, value and expiry.
     Put(String, String, Bytes, Option<UnixMillis>),
+    /// A call of [`Node::delete`] with namespace and key.
     Delete(String, String),
+    /// A call of [`Node::set_local_policy`] with namespace and policy.
     SetLocalPolicy(String, LocalPolicy),
+    /// A call of [`Node::set_override`] with namespace, author, key and value.
     SetOverride(String, Option<BotId>, String, Option<Bytes>),
+    /// A call of [`Node::clear_override`] with namespace, author and key.
     ClearOverride(String, Option<BotId>, String),
+    /// A call of [`Node::synchronise`].
     Synchronise,
+    /// A call of [`Node::load_blob`].
     LoadBlob(ValueHash),
+    /// A call of [`Node::set_info`].
     SetInfo(BotInfo),
+    /// A call of [`Node::register_command`] with the command's name and help text.
     RegisterCommand(CommandName, String),
+    /// A call of [`Node::unregister_command`].
     UnregisterCommand(String),
+    /// A call of [`Node::grant`].
     Grant(Principal, CommandScope),
+    /// A call of [`Node::revoke`].
     Revoke(Principal, CommandScope),
+    /// A call of [`Node::call`].
     Call(CallRequest),
+    /// A call of [`Node::respond`].
     Respond(InvocationId, HandlerResult),
 }
 
 impl Node {
-    /// Calls the method that an input stands for. What it returns is left out.
+    /// Calls the method that `input` represents, and discards the method's return value.
     ///
     /// # Errors
-    /// The method's own.
+    ///
+    /// Returns the error of the called method, if it fails.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use interbot::{CommunityId, Config, Identity, Input, Instant, Node, UnixMillis};
+    /// # let identity = Identity::from_seed([1; 32]);
+    /// # let config = Config::new(CommunityId::from_name("example"), [], UnixMillis(1 << 40));
+    /// # let now = Instant::ZERO;
+    /// # let mut node = Node::new(config, &identity, [2; 32], now);
+    /// // Equivalent to `node.publish(now, b"hello")`.
+    /// node.handle(now, Input::Publish("hello".into()))?;
+    /// assert_eq!(node.pending_posts(), 1);
+    /// # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
+    /// ```
     pub fn handle(
         &mut self,
         now: Instant,
         input: Input,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
         match input {
-            Input::Accepted(binding) => drop(self.handle_accepted(now, binding)?),
+            Input::Accepted(binding) => {
+                self.handle_accepted(now, binding)?;
+            }
             Input::Dialled(link, binding) => self.handle_dialled(now, link, binding),
             Input::Bytes(link, bytes) => self.handle_bytes(now, link, &bytes)?,
             Input::Written(link, bytes) => self.handle_written(now, link, bytes),
@@ -97,13 +152,19 @@ impl Node {
             Input::Disconnect(peer) => self.disconnect(now, peer),
             Input::Close(link, code) => self.close(now, link, code),
             Input::ShutDown => self.shut_down(now),
-            Input::Publish(body) => drop(self.publish(now, &body)?),
-            Input::Invite(address, second, lifetime) => {
-                drop(self.invite(now, &address, second.as_deref(), lifetime)?)
+            Input::Publish(body) => {
+                self.publish(now, &body)?;
             }
-            Input::Sponsor(applicant, reason) => drop(self.sponsor(now, applicant, reason)?),
+            Input::Invite(address, second, lifetime) => {
+                self.invite(now, &address, second.as_deref(), lifetime)?;
+            }
+            Input::Sponsor(applicant, reason) => {
+                self.sponsor(now, applicant, reason)?;
+            }
             Input::DeclineApplicant(applicant) => self.decline_applicant(now, applicant),
-            Input::Propose(kind, reason) => drop(self.propose(now, kind, reason)?),
+            Input::Propose(kind, reason) => {
+                self.propose(now, kind, reason)?;
+            }
             Input::WithdrawProposal => self.withdraw_proposal(now)?,
             Input::Vote(proposal, vote) => self.vote(now, proposal, vote)?,
             Input::SetMembers(members) => self.set_members(now, members),
@@ -127,183 +188,285 @@ impl Node {
             Input::UnregisterCommand(name) => self.unregister_command(now, &name),
             Input::Grant(principal, scope) => self.grant(now, principal, scope),
             Input::Revoke(principal, scope) => self.revoke(now, principal, scope),
-            Input::Call(request) => drop(self.call(now, request)?),
+            Input::Call(request) => {
+                self.call(now, request)?;
+            }
             Input::Respond(invocation, outcome) => self.respond(now, &invocation, outcome)?,
         }
         Ok(())
     }
 }
 
-/// Names one write; they grow, and [`Node::persisted`] confirms all up to the one it is given.
+/// Identifies one [`Action::Persist`].
+///
+/// Ids increase with each write and start again when the node restarts. [`Node::handle_persisted`]
+/// confirms all writes up to and including the given id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct PersistId(pub u64);
 
-/// What [`Node::poll`] says.
+/// The result of [`Node::poll`]: either the next action, or the time at which the node needs to run
+/// again.
 ///
-/// Exhaustive on purpose: a new kind of output must break a host's build.
+/// This enum is exhaustive on purpose, so that a new kind of output breaks the build of every host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[must_use = "an action that is not done breaks the node's promises"]
+#[must_use = "the host must execute every action"]
 pub enum Output {
-    /// Do this, then poll again.
+    /// The host must execute this action and then poll again.
     Do(Action),
-    /// Nothing more now. Call [`Node::handle_timeout`] at this instant at the latest, or wait
-    /// for input alone when there is none.
+    /// The output queue is empty. The host can wait for the next input.
     Idle {
-        /// The next deadline.
+        /// The time at which the host must call [`Node::handle_timeout`], or `None` if no timer is
+        /// pending. It replaces any earlier deadline.
         wake_at: Option<Instant>,
     },
 }
 
-/// An obligation of the host.
+/// An operation that the host must perform on behalf of the node.
 ///
-/// Exhaustive on purpose: a new obligation must break a host's build.
+/// Actions must be executed in the order in which [`Node::poll`] returns them. This enum is
+/// exhaustive on purpose, so that a new obligation breaks the build of every host.
+///
+/// # Examples
+///
+/// A dispatcher for a host whose I/O is synchronous:
+///
+/// ```
+/// use interbot::{Action, ChannelBinding, Event, Instant, LinkId, Node, StorageItem};
+///
+/// trait Io {
+///     fn connect(&mut self, link: LinkId, address: &str, untrusted: bool) -> bool;
+///     fn write_all(&mut self, link: LinkId, bytes: &[u8]) -> bool;
+///     fn close(&mut self, link: LinkId);
+///     fn set_reading(&mut self, link: LinkId, enabled: bool);
+///     fn store_and_sync(&mut self, item: StorageItem);
+///     fn load(&mut self, key: &[u8]) -> Option<Vec<u8>>;
+///     fn deliver(&mut self, event: Event);
+/// }
+///
+/// fn execute(node: &mut Node, io: &mut impl Io, now: Instant, action: Action) {
+///     match action {
+///         Action::Dial { link, address, untrusted_address, .. } => {
+///             if io.connect(link, &address, untrusted_address) {
+///                 node.handle_dialled(now, link, ChannelBinding::None);
+///             } else {
+///                 node.handle_disconnected(now, link);
+///             }
+///         }
+///         Action::Send { link, bytes } => {
+///             if io.write_all(link, &bytes) {
+///                 node.handle_written(now, link, bytes.len());
+///             } else {
+///                 node.handle_disconnected(now, link);
+///             }
+///         }
+///         Action::CloseLink { link } => io.close(link),
+///         Action::PauseReading { link } => io.set_reading(link, false),
+///         Action::ResumeReading { link } => io.set_reading(link, true),
+///         Action::Persist { id, item } => {
+///             io.store_and_sync(item);
+///             node.handle_persisted(now, id);
+///         }
+///         Action::Load { key } => node.handle_loaded(now, &key, io.load(&key).map(Into::into)),
+///         Action::Notify(event) => io.deliver(event),
+///     }
+/// }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[must_use = "an action that is not done breaks the node's promises"]
+#[must_use = "the host must execute every action"]
 pub enum Action {
-    /// Write these bytes to the link's stream, after those before, and report them with
+    /// Write bytes to a link's stream, after all earlier ones, and report the progress with
     /// [`Node::handle_written`].
     Send {
-        /// The link.
+        /// The link whose stream is to be written.
         link: LinkId,
-        /// Sealed bytes.
+        /// The bytes to write, already framed and encrypted.
         bytes: Bytes,
     },
-    /// Write what was sent, then close the link's stream. The link's id is not used again.
+    /// Flush and close a link's stream, or cancel its dial if that is still in progress.
+    ///
+    /// Give up flushing after a few seconds. No further action refers to the link, and its id is
+    /// not reused.
     CloseLink {
-        /// The link.
+        /// The link whose stream is to be closed.
         link: LinkId,
     },
-    /// Open a stream to this address, then call [`Node::handle_dialled`], or
-    /// [`Node::handle_disconnected`] when it cannot be opened.
+    /// Open a stream to a peer. Call [`Node::handle_dialled`] on success and
+    /// [`Node::handle_disconnected`] on failure.
     Dial {
-        /// The link that the stream will carry.
+        /// The id of the link that the new stream will carry.
         link: LinkId,
-        /// Who is expected there.
+        /// The bot that is expected at the address. The handshake verifies its identity.
         peer: BotId,
-        /// As given to [`Node::dial`], or from the address book.
+        /// The address to connect to. It is opaque to the node, and comes from [`Node::dial`], an
+        /// invitation or the overlay's address book.
         address: String,
-        /// Whether it is from the address book, where other members write what they like: make sure that it leads to one place,
-        /// and not into this machine.
+        /// `true` if the address may have been supplied by another member.
+        ///
+        /// To prevent server-side request forgery, the host must then connect to only one of the
+        /// resolved IP addresses, and never to a loopback, link-local, multicast or unspecified
+        /// one.
         untrusted_address: bool,
     },
-    /// Stop reading the link's stream, so that its sender is slowed down.
+    /// Stop reading from a link's stream, to apply backpressure to the peer. Bytes that were
+    /// already read may still be passed to the node.
     PauseReading {
-        /// The link.
+        /// The link whose stream must not be read.
         link: LinkId,
     },
-    /// Read the link's stream again.
+    /// Resume reading from a stream that was paused by [`Action::PauseReading`].
     ResumeReading {
-        /// The link.
+        /// The link whose stream is to be read again.
         link: LinkId,
     },
-    /// Store the record in place of an older one with its key, or delete that one when the value is empty; then call
-    /// [`Node::persisted`] once it is durable. Promises wait for it.
+    /// Write a storage item, and call [`Node::handle_persisted`] once the write is durable.
+    ///
+    /// The item replaces any stored item with the same key. An empty value deletes the key. The
+    /// node holds back the messages and events that depend on a write until the write is confirmed.
     Persist {
-        /// Names this write.
+        /// The id to pass to [`Node::handle_persisted`].
         id: PersistId,
-        /// What to store.
+        /// The key and value to store.
         item: StorageItem,
     },
-    /// Read the record with this key, as it was stored last, then call [`Node::handle_loaded`]; only a
-    /// bot that shares data asks for it.
+    /// Read a storage item and pass it to [`Node::handle_loaded`].
+    ///
+    /// The result must reflect every earlier [`Action::Persist`], even one that is not durable yet.
+    /// Only a node with shared data emits this action, to read blobs.
     Load {
-        /// The key.
+        /// The key of the storage item to read.
         key: Bytes,
     },
-    /// Tell the application.
+    /// Pass an event to the application.
     Notify(Event),
 }
 
-/// What the application may want to know.
+/// A notification for the application, delivered in [`Action::Notify`].
+///
+/// The protocol keeps running if the application ignores events. Only command invocations and join
+/// requests expect a response.
+///
+/// # Examples
+///
+/// ```
+/// use interbot::Event;
+///
+/// fn describe(event: &Event) -> Option<String> {
+///     match event {
+///         Event::LinkUp { peer, .. } => Some(format!("connected to {peer}")),
+///         Event::LinkDown { reason, .. } => Some(format!("link closed: {reason}")),
+///         Event::Post { post, .. } => {
+///             let body = post.body();
+///             Some(format!("{}: {}", post.id().author, String::from_utf8_lossy(&body)))
+///         }
+///         _ => None,
+///     }
+/// }
+/// # assert_eq!(describe(&Event::PublishReady), None);
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Event {
-    /// A link is open: the peer proved its key.
+    /// A handshake has completed: the link is open and the peer is authenticated.
     LinkUp {
-        /// The link.
+        /// The link that has opened.
         link: LinkId,
-        /// Who is there.
+        /// The authenticated id of the peer.
         peer: BotId,
-        /// Whether the peer is a member or, on an accepted link, somebody who applies; on a dialled one what this bot came as.
+        /// The role in which the dialling side connected: as a member or as an applicant.
         kind: LinkKind,
-        /// Whether this bot dialled: then the peer is its parent, else its child.
+        /// This bot's side of the link: [`Side::Client`] if it dialled, [`Side::Server`] if it
+        /// accepted.
         side: Side,
-        /// The cipher.
+        /// The negotiated cipher suite.
         suite: CipherSuite,
-        /// Whether the link is tied to a TLS session below it.
+        /// `true` if the handshake is bound to an underlying TLS session.
         channel_bound: bool,
-        /// What the peer says about itself.
+        /// The capabilities and ledger position that the peer signed in the handshake.
         params: PeerParams,
     },
-    /// A link, open or not yet, is closed; exactly once for each.
+    /// A link was closed, or could not be established.
+    ///
+    /// This event is emitted exactly once for every link id, even if no [`Event::LinkUp`] preceded
+    /// it.
     LinkDown {
-        /// The link.
+        /// The link that was closed.
         link: LinkId,
-        /// Who was there, as far as it was proved; on a dialled link who was expected.
+        /// The dialled peer of an outbound link, or the authenticated peer of an inbound link.
+        /// `None` if an inbound peer never authenticated.
         peer: Option<BotId>,
-        /// Why.
+        /// The reason why the link was closed.
         reason: CloseReason,
-        /// When this bot dials again, if it does.
+        /// The time at which the node will dial the peer again, or `None` if no redial is
+        /// scheduled.
         retry_at: Option<Instant>,
     },
-    /// A new post of another member. Each comes at most once and in its author's order, also across restarts, as it is written down
-    /// first. One that comes just as the process ends is not repeated.
+    /// A post from another member has arrived.
     ///
-    /// Posts from the last two minutes of an absence still come. One that comes 3 s after newer ones is too late and skipped; the
-    /// posts' numbers show such gaps.
+    /// Delivery is at most once and FIFO per author, also across restarts, because the delivery
+    /// cursor is persisted before this event is emitted. A crash between the two loses the post.
+    ///
+    /// After a reconnect, posts from the last two minutes are still delivered. A post that arrives
+    /// more than 3 s after its successors is skipped. Gaps are visible in [`PostId::seq`].
     Post {
-        /// The post.
+        /// The post, whose signature has been verified.
         post: Post,
-        /// The link it came by, which may be closed by now.
+        /// The link on which the post arrived. It may have been closed since.
         link: LinkId,
     },
-    /// An own post is durable, and is sent over all open links. There may be none: see
-    /// [`Node::unsent`].
+    /// A post from [`Node::publish`] is durable and has been queued on the open links.
+    ///
+    /// This does not imply that any link is open; see [`Node::pending_posts`].
     Published {
-        /// Its name.
+        /// The id that [`Node::publish`] returned.
         id: PostId,
     },
-    /// Publishing was refused because links are busy, and is possible again.
+    /// [`Node::publish`] failed with [`PublishError::Busy`](super::PublishError::Busy) and can now
+    /// be retried.
     PublishReady,
-    /// Something happened in the ledger.
+    /// The membership ledger has changed, for example by a new proposal or a committed block.
     Ledger(Box<LedgerEvent>),
-    /// Something happened to the shared data.
+    /// The shared data or its sync state has changed, or a requested blob has arrived.
     Data(Box<DataEvent>),
-    /// Somebody calls a command of this bot, or answers a call of its own.
+    /// A member has called a command of this bot, or a call made by this bot has progressed.
     Command(Box<CommandEvent>),
-    /// Something was heard of a member: see [`Node::heads`].
+    /// HEAD gossip has brought news about a member; see [`Node::heads`].
     Head(Box<HeadEvent>),
-    /// Some records cannot be read, and the bot goes on without them. Shared data come back from the other members, if they had them; a call
-    /// may run a second time.
+    /// Some storage items were corrupted, and the node has started without them.
+    ///
+    /// Shared data is fetched again from members that have it. If an item of the command
+    /// deduplication table was lost, a call may be executed a second time.
     StorageCorrupted {
-        /// Their keys.
+        /// The keys of the corrupted storage items.
         keys: Vec<String>,
     },
-    /// Somebody without an invitation asks this bot to speak for it: see [`Node::applicants`], and
-    /// answer with [`Node::sponsor`] or [`Node::dismiss`].
+    /// A bot without a valid invitation asks this bot to sponsor its admission.
+    ///
+    /// Respond with [`Node::sponsor`] or [`Node::decline_applicant`]. [`Node::applicants`] lists
+    /// all pending requests.
     JoinRequested {
-        /// Its key.
+        /// The id of the bot that wants to join.
         applicant: BotId,
-        /// Its words, in UTF-8 and unfiltered.
+        /// The applicant's reason for joining. This is untrusted UTF-8 text; sanitise it before
+        /// display.
         reason: Bytes,
     },
-    /// This bot, an applicant, came further on its way in.
+    /// This bot's own application for membership has reached a new state.
     JoinProgress(JoinState),
 }
 
-/// Counters since the start; they only grow.
+/// Traffic counters of a node since its start, as returned by [`Node::stats`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Stats {
-    /// Of posts and letters.
+    /// Counters for received and dropped posts and envelopes.
     pub broadcast: BroadcastStats,
-    /// Sealed bytes polled for sending.
+    /// The total number of bytes that were handed to the host in [`Action::Send`].
     pub sent_bytes: u64,
-    /// Handshakes that ended in an open link, on either side.
+    /// The number of completed handshakes, inbound and outbound.
     pub handshakes: u64,
 }

@@ -1,4 +1,9 @@
-//! Links in the node: it takes streams and bytes from the host, admits or refuses peers, and hands each message to the router.
+//! The link-related API of the node: accepting and dialling streams, admitting authenticated peers,
+//! and passing their messages to the router.
+//!
+//! The handshake itself is implemented by `protocol::link`. This module makes the decisions that
+//! need node-wide state: rate limits (L-17), admission (L-23) and duplicate links (L-54 to L-56).
+//! The rules are those of the [wire protocol](crate::manual::protocol).
 
 use alloc::string::String;
 use core::time::Duration;
@@ -9,10 +14,10 @@ use super::io::{Event, Input};
 use super::{Direction, Node};
 use crate::identity::BotId;
 use crate::ids::LinkId;
+use crate::macros::debug;
 use crate::protocol::OpenLink;
 use crate::protocol::link::{
-    AuthenticatedPeer, Capabilities, ChannelBinding, CloseCode, CloseReason, Link, LinkKind,
-    LinkStep, PeerError, Side,
+    ChannelBinding, CloseCode, CloseReason, Link, LinkKind, LinkStep, PeerError, Side,
 };
 use crate::protocol::link_table::{
     AcceptError, ApplicantLink, DialError, LinkEntry, LinkInfo, LinkStage, OutputQueueFull,
@@ -20,26 +25,41 @@ use crate::protocol::link_table::{
 use crate::time::Instant;
 use crate::wire::MessageKind;
 
-/// Handshakes of applicants under way: 16, so that strangers who know the community leave the slots to members;
-/// the oldest makes room.
+/// The maximum number of concurrent handshakes with applicants. The oldest is evicted, so that
+/// non-members who know the community id cannot occupy all handshake slots.
 const MAX_APPLICANT_HANDSHAKES: usize = 16;
-/// Links besides those of children, where neighbours are found: for those who keep this bot in reserve, and who only visit.
+/// The number of inbound links that are reserved for standby and discovery links if the overlay is
+/// enabled.
 const EXTRA_OVERLAY_LINKS: usize = 32;
+/// The retry-after hint for a peer that is refused because the handshake rate limit is exhausted.
+const HANDSHAKE_RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The retry-after hint for a peer that is refused because no link slot is free.
+const FULL_RETRY_AFTER: Duration = Duration::from_secs(60);
+/// The token debt, in bursts of the link's rate limit, above which a link is closed (P-9).
+const MAX_DEBT_BURSTS: u64 = 4;
 
-/// How a peer that proved its key is met.
+/// The server's decision about a client that has authenticated (L-23).
 enum AdmissionDecision {
+    /// Open the link, after closing the existing link that it `replaces`.
     Admit { replaces: Option<LinkId> },
+    /// Send an encrypted KO with this close code and retry-after hint.
     Refuse(CloseCode, Duration),
+    /// Close the stream without a response.
     Drop(PeerError),
 }
 
 impl Node {
-    // ---- what the host says ----
-
-    /// Takes a stream that somebody opened to this bot.
+    /// Reports that a peer has opened a stream to this bot, and returns the id of the new link.
+    ///
+    /// `binding` ties the handshake to the stream's TLS session. Pass [`ChannelBinding::None`] for
+    /// a stream without TLS. If too many handshakes are pending, the node closes the oldest to make
+    /// room.
     ///
     /// # Errors
-    /// [`AcceptError`]; close the stream.
+    ///
+    /// Returns an error if this bot is client-only, if
+    /// [`Limits::max_pending_handshakes`](super::Limits::max_pending_handshakes) is 0, or if the
+    /// output queue is full. The host must then close the stream.
     pub fn handle_accepted(
         &mut self,
         now: Instant,
@@ -50,7 +70,11 @@ impl Node {
         self.finish_input(now, link)
     }
 
-    /// Tells that the stream of an [`Action::Dial`](crate::Action::Dial) is open.
+    /// Reports that the stream requested by an [`Action::Dial`](super::Action::Dial) is open, and
+    /// starts the handshake.
+    ///
+    /// `binding` ties the handshake to the stream's TLS session. Pass [`ChannelBinding::None`] for
+    /// a stream without TLS. The call is ignored if the link has been closed in the meantime.
     pub fn handle_dialled(&mut self, now: Instant, id: LinkId, binding: ChannelBinding) {
         let now = self.begin_input(now, |_| Input::Dialled(id, binding));
         let Some(entry) = self.links.touch(id) else {
@@ -60,35 +84,23 @@ impl Node {
             return;
         };
         let kind = self.outbound_link_kind(&peer);
-        if let Some((other, _)) = self
-            .links
-            .find_duplicate(id, peer)
-            .filter(|_| kind == LinkKind::Member)
+        // The peer may have connected to us while the dial was in progress. L-18: applicant links
+        // do not count as duplicates.
+        if kind == LinkKind::Member
+            && let Some((existing, _)) = self.links.find_duplicate(id, peer)
         {
-            // The peer came by itself meanwhile. An applicant's link is another one.
-            self.links.bind_target(other);
-            self.remove_link(
-                now,
-                id,
-                CloseReason::Local(CloseCode::AlreadyConnected),
-                true,
-            );
-            return self.settle(now);
+            self.links.bind_target(existing);
+            self.terminate_link(now, id, CloseReason::Local(CloseCode::AlreadyConnected));
+            self.settle(now);
+            return;
         }
-        let applicant = (kind == LinkKind::Applicant)
-            .then(|| ApplicantLink::dialled(now, self.limits.link_timeouts.handshake));
-        let (seed, handshake_config) = (*self.random.secret(), self.handshake_config_for(kind));
-        let (strings, times) = (&mut self.sent_challenges, self.limits.link_timeouts);
-        let link = Link::dial(
-            handshake_config,
-            now,
-            seed,
-            binding,
-            kind,
-            peer,
-            strings,
-            times,
-        );
+        let timeouts = self.limits.link_timeouts;
+        let applicant =
+            (kind == LinkKind::Applicant).then(|| ApplicantLink::dialled(now, timeouts.handshake));
+        let seed = *self.random.secret();
+        let config = self.handshake_config_for(kind);
+        let challenges = &mut self.sent_challenges;
+        let link = Link::dial(config, now, seed, binding, kind, peer, challenges, timeouts);
         let Some(entry) = self.links.touch(id) else {
             return;
         };
@@ -97,11 +109,16 @@ impl Node {
         self.settle(now);
     }
 
-    /// Takes bytes that were read from a link's stream, in order, in pieces of up to 256 KiB: what they bring for other links
-    /// has to fit those links' queues. Those of a closed link are ignored.
+    /// Passes bytes that were read from a link's stream to the node.
+    ///
+    /// Bytes must be passed in stream order, and may be split anywhere. Pass at most 256 KiB per
+    /// call, so that the messages which the node forwards fit the send queues of the other links.
+    /// Bytes for a closed link are ignored.
     ///
     /// # Errors
-    /// [`OutputQueueFull`]; poll, then hand in the same bytes again.
+    ///
+    /// Returns [`OutputQueueFull`] without consuming anything if too many outputs are queued. Poll
+    /// until the node is idle, then pass the same bytes again.
     pub fn handle_bytes(
         &mut self,
         now: Instant,
@@ -109,45 +126,51 @@ impl Node {
         bytes: &[u8],
     ) -> Result<(), OutputQueueFull> {
         let now = self.begin_input(now, |node| {
-            let is_taken = node.check_output_capacity().is_ok()
-                && node
-                    .links
-                    .get(id)
-                    .is_some_and(|entry| entry.link().is_some());
+            let is_connected = node.links.get(id).and_then(LinkEntry::link).is_some();
+            let is_consumed = is_connected && node.check_output_capacity().is_ok();
             Input::Bytes(
                 id,
-                Bytes::copy_from_slice(if is_taken { bytes } else { &[] }),
+                Bytes::copy_from_slice(if is_consumed { bytes } else { &[] }),
             )
         });
-        let taken = self.check_output_capacity().map(|()| {
+        let result = self.check_output_capacity();
+        if result.is_ok() {
             if self.links.charge_applicant(id, bytes.len()) {
-                self.remove_link(now, id, PeerError::RateLimitExceeded.into(), true);
+                debug!(link = ?id, "applicant link exceeded its receive limit");
+                self.terminate_link(now, id, PeerError::RateLimitExceeded.into());
             } else {
                 self.read_link(now, id, bytes);
             }
-        });
-        self.finish_input(now, taken)
+        }
+        self.finish_input(now, result)
     }
 
-    /// Tells how many bytes of the link's [`Action::Send`](crate::Action::Send) were written to its stream. Without it nothing more is sent once
-    /// [`Limits::send_window_bytes`](crate::node::Limits::send_window_bytes) are on their way.
+    /// Reports that `bytes` more bytes from [`Action::Send`](super::Action::Send) were written to a
+    /// link's stream.
+    ///
+    /// Report partial writes too. The node stops sending on a link while
+    /// [`Limits::send_window_bytes`](super::Limits::send_window_bytes) are unreported, and
+    /// eventually closes the link as stalled.
     pub fn handle_written(&mut self, now: Instant, id: LinkId, bytes: usize) {
         let now = self.begin_input(now, |_| Input::Written(id, bytes));
         let Some(entry) = self.links.get_mut(id) else {
             return;
         };
-        let waited = entry.handle_written(now, bytes, &self.limits);
+        let was_blocked = entry.handle_written(now, bytes, &self.limits);
         while let Some(post) = entry.send_queue.pop_written_post() {
             self.machines.broadcast.handle_post_sent(post);
         }
-        // Where nothing waits for the window, room in it changes nothing.
-        if waited {
+        // Space in the send window matters only if messages were waiting for it.
+        if was_blocked {
             let _ = self.links.touch(id);
             self.settle(now);
         }
     }
 
-    /// Tells that a link's stream ended or broke, or that it could not be opened.
+    /// Reports that a link's stream has ended or failed, or that its dial has failed.
+    ///
+    /// The node emits [`Event::LinkDown`] but no [`Action::CloseLink`](super::Action::CloseLink),
+    /// so the host releases the stream itself. The call is ignored if the link is already closed.
     pub fn handle_disconnected(&mut self, now: Instant, id: LinkId) {
         let now = self.begin_input(now, |_| Input::Disconnected(id));
         let Some(entry) = self.links.get(id) else {
@@ -158,16 +181,23 @@ impl Node {
         } else {
             CloseReason::Unreachable
         };
-        self.remove_link(now, id, reason, false);
+        self.remove_link(now, id, reason);
         self.settle(now);
     }
 
-    /// Keeps a link with the member at this address, and dials again whenever it is lost.
+    /// Maintains a link with the member `peer`, redialling with exponential backoff whenever the
+    /// link is lost.
     ///
-    /// The address means something to the host only. A second call changes it, and does not wait for the next attempt.
+    /// `address` is opaque to the node, which passes it back in
+    /// [`Action::Dial`](super::Action::Dial). Calling this method again for the same peer replaces
+    /// the address and skips the current backoff. Dial targets are not persisted;
+    /// [`Node::disconnect`] removes one.
     ///
     /// # Errors
-    /// [`DialError`].
+    ///
+    /// Returns an error if `peer` is this bot or not a member, if there are already
+    /// [`Limits::max_dial_targets`](super::Limits::max_dial_targets) targets, or if the output
+    /// queue is full.
     pub fn dial(
         &mut self,
         now: Instant,
@@ -195,7 +225,8 @@ impl Node {
         self.finish_input(now, result)
     }
 
-    /// Dials this peer no more, and closes the link with it, whoever dialled.
+    /// Stops redialling `peer` and closes all links with it, inbound or outbound. The peer may
+    /// still connect again.
     pub fn disconnect(&mut self, now: Instant, peer: BotId) {
         let now = self.begin_input(now, |_| Input::Disconnect(peer));
         self.links.targets.remove(&peer);
@@ -205,14 +236,16 @@ impl Node {
         self.settle(now);
     }
 
-    /// Closes a link and tells the peer this code. A peer that this bot dials is dialled again later.
+    /// Closes a link and sends `code` to the peer. A peer that was passed to [`Node::dial`] is
+    /// redialled after a backoff.
     pub fn close(&mut self, now: Instant, id: LinkId, code: CloseCode) {
         let now = self.begin_input(now, |_| Input::Close(id, code));
         self.close_link(now, id, code);
         self.settle(now);
     }
 
-    /// All links, open or not yet, in the order in which they were made.
+    /// Returns all links in order of creation, including those that are still dialling or in their
+    /// handshake.
     pub fn links(&self) -> impl Iterator<Item = LinkInfo> {
         self.links.iter().map(|(id, entry)| LinkInfo {
             link: id,
@@ -223,16 +256,10 @@ impl Node {
         })
     }
 
-    // ---- what comes by a link ----
-
+    /// Creates the server side of a link, evicting a pending handshake if all slots are in use.
     fn accept(&mut self, now: Instant, binding: ChannelBinding) -> Result<LinkId, AcceptError> {
         self.check_output_capacity()?;
-        if self
-            .handshake_config
-            .params()
-            .capabilities
-            .contains(Capabilities::CLIENT_ONLY)
-        {
+        if self.is_client_only() {
             return Err(AcceptError::ClientOnly);
         }
         if self.links.pending_handshakes() >= self.limits.max_pending_handshakes {
@@ -240,7 +267,8 @@ impl Node {
                 .links
                 .oldest_pending_handshake()
                 .ok_or(AcceptError::TooManyHandshakes)?;
-            self.remove_link(now, oldest, CloseReason::Local(CloseCode::Full), true);
+            debug!(link = ?oldest, "evicting pending handshake");
+            self.terminate_link(now, oldest, CloseReason::Local(CloseCode::Full));
         }
         let seed = *self.random.secret();
         let link = Link::accept(
@@ -257,70 +285,77 @@ impl Node {
             &mut self.random,
             now,
         );
-        let id = self.links.insert(entry);
-        Ok(id)
+        Ok(self.links.insert(entry))
     }
 
-    /// Works off all bytes of one link.
+    /// Feeds `input` to a link and handles each resulting handshake step or message, until the
+    /// input is used up or the link is closed.
     fn read_link(&mut self, now: Instant, id: LinkId, mut input: &[u8]) {
         while let Some(link) = self.links.touch(id).and_then(LinkEntry::link_mut) {
             let step = link.step(now, &mut input);
             match step {
                 LinkStep::NeedMore => return,
-                LinkStep::ConnectReceived => self.on_hello(now, id),
+                LinkStep::ConnectReceived => self.on_connect(now, id),
                 LinkStep::PeerAuthenticated => self.on_authenticated(now, id),
                 LinkStep::Open => self.on_open(now, id),
                 LinkStep::Message(message) => self.on_message(now, id, &message),
-                LinkStep::Closed(reason) => self.remove_link(now, id, reason, true),
+                LinkStep::Closed(reason) => self.terminate_link(now, id, reason),
             }
-            // What a message changes holds for the next one.
+            // Apply the effects of each message, such as a membership change, before reading the
+            // next.
             self.work.steps = 0;
             self.drain(now);
         }
     }
 
-    fn on_hello(&mut self, now: Instant, id: LinkId) {
-        let is_applicant = self
-            .links
-            .get(id)
-            .and_then(LinkEntry::link)
-            .and_then(Link::claimed_kind)
-            == Some(LinkKind::Applicant);
-        let allowed = self.handshake_limiter.try_consume(now);
-        if allowed
+    /// Handles a valid CONNECT: answers with CONNECT+ACK, or with a cleartext KO if the handshake
+    /// rate limit is exhausted.
+    fn on_connect(&mut self, now: Instant, id: LinkId) {
+        let link = self.links.get(id).and_then(LinkEntry::link);
+        let is_applicant = link.and_then(Link::claimed_kind) == Some(LinkKind::Applicant);
+        // L-17: check the rate limit before the key exchange and the signature.
+        let is_allowed = self.handshake_limiter.try_consume(now);
+        if is_allowed
             && is_applicant
             && self.links.pending_applicants().count() >= MAX_APPLICANT_HANDSHAKES
         {
             let oldest = self.links.pending_applicants().next();
-            oldest.into_iter().for_each(|oldest| {
-                self.remove_link(now, oldest, CloseReason::Local(CloseCode::Full), true)
-            });
+            if let Some(oldest) = oldest {
+                debug!(link = ?oldest, "evicting pending applicant handshake");
+                self.terminate_link(now, oldest, CloseReason::Local(CloseCode::Full));
+            }
         }
-        if let Some(entry) = self.links.touch(id).filter(|_| is_applicant) {
-            entry.applicant = Some(ApplicantLink::accepted(now));
-        }
-        let Some(link) = self.links.touch(id).and_then(LinkEntry::link_mut) else {
+        let Some(entry) = self.links.touch(id) else {
             return;
         };
-        if !allowed {
-            link.refuse(now, CloseCode::Full, Duration::from_secs(1));
-            self.remove_link(now, id, CloseReason::Local(CloseCode::Full), true);
+        if is_applicant {
+            entry.applicant = Some(ApplicantLink::accepted(now));
+        }
+        let Some(link) = entry.link_mut() else {
+            return;
+        };
+        if !is_allowed {
+            debug!(link = ?id, "handshake rate limit exceeded");
+            link.refuse(now, CloseCode::Full, HANDSHAKE_RETRY_AFTER);
+            self.terminate_link(now, id, CloseReason::Local(CloseCode::Full));
         } else if let Err(error) = link.send_connect_ack() {
-            self.remove_link(now, id, error.into(), true);
+            self.terminate_link(now, id, error.into());
         }
     }
 
+    /// Admits or refuses a client that has proved its identity, and sends the verdict.
     fn on_authenticated(&mut self, now: Instant, id: LinkId) {
         if let Some(entry) = self.links.touch(id) {
-            // A signature does not show that a stranger's key is of prime order, as an id is.
-            let is_id = |peer: &BotId| {
+            // L-5: a valid signature does not prove that the key has prime order. Members' keys are
+            // known to, so only other keys are checked before they are reported as ids.
+            let is_valid_id = |peer: &BotId| {
                 self.members.contains(peer) || BotId::from_bytes(*peer.as_bytes()).is_ok()
             };
             entry.authenticated = entry
                 .link()
                 .and_then(Link::peer)
                 .map(|proof| proof.peer)
-                .filter(is_id);
+                .filter(is_valid_id);
         }
         match self.decide_admission(now, id) {
             AdmissionDecision::Admit { replaces } => {
@@ -333,20 +368,22 @@ impl Node {
                     self.on_open(now, id);
                 }
             }
-            AdmissionDecision::Refuse(code, after) => {
+            AdmissionDecision::Refuse(code, retry_after) => {
+                // L-56: the existing link may be dead, so probe it.
                 if code == CloseCode::AlreadyConnected {
                     self.links.probe_duplicate(now, id);
                 }
                 if let Some(link) = self.links.touch(id).and_then(LinkEntry::link_mut) {
-                    link.refuse(now, code, after);
+                    link.refuse(now, code, retry_after);
                 }
-                self.remove_link(now, id, CloseReason::Local(code), true);
+                self.terminate_link(now, id, CloseReason::Local(code));
             }
-            AdmissionDecision::Drop(error) => self.remove_link(now, id, error.into(), true),
+            AdmissionDecision::Drop(error) => self.terminate_link(now, id, error.into()),
         }
     }
 
-    /// Applicants have a verdict of their own. Others: whether it is a member, is not shut out, has the string, has no other link, and finds room.
+    /// Decides whether to admit an authenticated client. L-23 gives the order of the checks:
+    /// membership, penalty, challenge reuse, duplicate link, free slots.
     fn decide_admission(&mut self, now: Instant, id: LinkId) -> AdmissionDecision {
         let Some(link) = self.links.get(id).and_then(LinkEntry::link) else {
             return AdmissionDecision::Drop(PeerError::BadFrame);
@@ -364,9 +401,11 @@ impl Node {
         if !self.members.contains(&peer) {
             return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
         }
-        if let Some(rest) = self.links.penalties.remaining(now, &peer) {
-            return AdmissionDecision::Refuse(CloseCode::Full, rest);
+        // L-61: a member that relayed a forged signature is refused until its penalty ends.
+        if let Some(remaining) = self.links.penalties.remaining(now, &peer) {
+            return AdmissionDecision::Refuse(CloseCode::Full, remaining);
         }
+        // L-24: a member must not reuse a challenge string.
         if !link.check_challenge(
             &self.challenge_cache_key,
             self.received_challenges.entry(peer).or_default(),
@@ -374,22 +413,23 @@ impl Node {
             return AdmissionDecision::Drop(PeerError::BadChallenge);
         }
         match self.links.find_duplicate(id, peer) {
-            // Opposite directions: the link that the lower id dialled stays.
+            // L-54: of two links in opposite directions, the one dialled by the lower id stays.
             Some((old, Side::Client)) if peer < self.handshake_config.id() => {
                 AdmissionDecision::Admit {
                     replaces: Some(old),
                 }
             }
+            // L-54, L-55: otherwise the existing link stays.
             Some(_) => AdmissionDecision::Refuse(CloseCode::AlreadyConnected, Duration::ZERO),
             None if self.links.inbound_links() >= self.max_inbound_links() => {
-                AdmissionDecision::Refuse(CloseCode::Full, Duration::from_secs(60))
+                AdmissionDecision::Refuse(CloseCode::Full, FULL_RETRY_AFTER)
             }
             None => AdmissionDecision::Admit { replaces: None },
         }
     }
 
-    /// With neighbours that it finds itself a bot has room for twice its children, for those who keep it in reserve, and for
-    /// visitors.
+    /// Returns the effective limit on inbound links. The overlay raises the configured limit to fit
+    /// twice its children, plus standby and discovery links.
     fn max_inbound_links(&self) -> usize {
         let needed = self.machines.overlay.as_ref().map_or(0, |overlay| {
             2 * overlay.max_children() + EXTRA_OVERLAY_LINKS
@@ -397,7 +437,8 @@ impl Node {
         self.limits.max_inbound_links.max(needed)
     }
 
-    /// Without a ledger there is nothing to apply for. An applicant that is of no use makes room.
+    /// Decides whether to admit a client that connects as an applicant, evicting an idle applicant
+    /// if all slots are in use.
     fn decide_applicant_admission(
         &mut self,
         now: Instant,
@@ -406,21 +447,25 @@ impl Node {
         credentials: &[u8],
     ) -> AdmissionDecision {
         let (clocks, max) = (self.clocks(now), self.limits.max_applicant_links);
+        // L-18: a bot that serves no applicants treats them as unknown members.
         if max == 0 || !self.accepts_applicants() {
             return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
         }
-        let Some(goes) =
+        let Some(evicted) =
             self.machines
                 .admissions
                 .handle_link_up(clocks, id, peer, credentials, max)
         else {
-            return AdmissionDecision::Refuse(CloseCode::Full, Duration::from_secs(60));
+            return AdmissionDecision::Refuse(CloseCode::Full, FULL_RETRY_AFTER);
         };
-        goes.into_iter()
-            .for_each(|(link, code)| self.close_link(now, link, code));
+        for (link, code) in evicted {
+            self.close_link(now, link, code);
+        }
         AdmissionDecision::Admit { replaces: None }
     }
 
+    /// Handles a completed handshake on either side: emits [`Event::LinkUp`] and notifies the state
+    /// machines.
     fn on_open(&mut self, now: Instant, id: LinkId) {
         let Some(entry) = self.links.touch(id) else {
             return;
@@ -428,40 +473,35 @@ impl Node {
         let Some(proof) = entry.link().and_then(Link::peer) else {
             return;
         };
-        let (peer, is_member_link) = (proof.peer, entry.applicant.is_none());
-        let AuthenticatedPeer {
-            kind,
-            side,
-            suite,
-            channel_bound: bound,
-            ..
-        } = *proof;
+        let peer = proof.peer;
+        let is_member_link = entry.applicant.is_none();
+        debug!(link = ?id, %peer, kind = ?proof.kind, side = ?proof.side, "link open");
         let opened = Event::LinkUp {
             link: id,
             peer,
-            kind,
-            side,
-            suite,
-            channel_bound: bound,
+            kind: proof.kind,
+            side: proof.side,
+            suite: proof.suite,
+            channel_bound: proof.channel_bound,
             params: proof.params.clone(),
         };
-        (entry.opened_at, entry.authenticated) = (Some(now), Some(peer));
+        entry.opened_at = Some(now);
+        entry.authenticated = Some(peer);
         self.links.bind_target(id);
-        // An applicant's link never replaces a member's, even when a member applies.
+        // L-18: an applicant link never replaces a member link, even with the same peer.
         if is_member_link {
-            // A dial that is still under way has become needless.
+            // A dial to this peer that is still in progress is now redundant.
             if let Some(redundant) = self.links.dialling(peer) {
-                self.remove_link(
+                self.terminate_link(
                     now,
                     redundant,
                     CloseReason::Local(CloseCode::AlreadyConnected),
-                    true,
                 );
             }
-            // The verdict saw to it at the server; the client's own dial is closed there when the peer's link opens.
+            // `decide_admission` and `handle_dialled` have already resolved any duplicate.
             invariant!(
                 self.links.find_duplicate(id, peer).is_none(),
-                "one link with one key"
+                "there is at most one member link per peer"
             );
         }
         self.completed_handshakes += 1;
@@ -469,36 +509,37 @@ impl Node {
         self.notify_link_up(now, id);
     }
 
-    /// Every machine hears of an open link with a member, and those that have to do with joining of one with an applicant.
+    /// Notifies the state machines of an open link. An applicant link is announced only to those
+    /// that take part in joining.
     pub(super) fn notify_link_up(&mut self, now: Instant, id: LinkId) {
-        let (clocks, Some(entry)) = (self.clocks(now), self.links.get(id)) else {
+        let clocks = self.clocks(now);
+        let Some(entry) = self.links.get(id) else {
             return;
         };
-        let Some((link, proof)) = entry.link().and_then(|link| Some((link, link.peer()?))) else {
+        let Some(link) = entry.link() else {
             return;
         };
-        let (peer, height, round_trip) = (proof.peer, proof.params.epoch_height, link.round_trip());
-        let (is_own, is_pinned) = (
-            entry.dialled.is_some(),
-            self.links.targets.contains_key(&peer),
-        );
+        let Some(proof) = link.peer() else {
+            return;
+        };
+        let peer_height = proof.params.epoch_height;
         let link = OpenLink {
             id,
-            peer,
-            is_outbound: is_own,
-            is_pinned,
-            round_trip,
+            peer: proof.peer,
+            is_outbound: entry.dialled.is_some(),
+            is_pinned: self.links.targets.contains_key(&proof.peer),
+            round_trip: link.round_trip(),
         };
         if entry.applicant.is_none() {
             self.machines
-                .for_each(|machine| machine.handle_link_up(clocks, &link));
+                .notify_all(|machine| machine.handle_link_up(clocks, &link));
         } else {
-            self.notify_applicant_link_up(clocks, &link, height);
+            self.notify_applicant_link_up(clocks, &link, peer_height);
         }
         self.update_free_slots(now);
     }
 
-    /// Every machine hears of a link that is closed, or could not be opened.
+    /// Notifies the state machines that a link was closed or could not be established.
     pub(super) fn notify_link_down(
         &mut self,
         now: Instant,
@@ -508,9 +549,12 @@ impl Node {
     ) {
         let clocks = self.clocks(now);
         self.machines
-            .for_each(|machine| machine.handle_link_down(clocks, id));
-        if let Some(peer) = entry.peer().filter(|_| self.has_ledger()) {
-            // Who was removed while it was off is told so by nobody that it may link with as a member.
+            .notify_all(|machine| machine.handle_link_down(clocks, id));
+        if self.has_ledger()
+            && let Some(peer) = entry.peer()
+        {
+            // A bot that was removed while offline cannot open a member link to learn of it, so it
+            // connects as an applicant next time.
             let is_refused = matches!(
                 reason,
                 CloseReason::Peer {
@@ -525,52 +569,68 @@ impl Node {
             }
             self.on_inviter_link_down(now, id, peer, entry);
         }
-        let failed = entry
-            .dialled
-            .filter(|peer| entry.opened_at.is_none() && !self.links.targets.contains_key(peer));
-        if let (Some(peer), Some(overlay)) = (failed, &mut self.machines.overlay) {
+        // Dial targets are retried by the link table. Any other failed dial was the overlay's.
+        if let Some(peer) = entry.dialled
+            && entry.opened_at.is_none()
+            && !self.links.targets.contains_key(&peer)
+            && let Some(overlay) = &mut self.machines.overlay
+        {
             overlay.handle_dial_failed(now, peer);
         }
         self.update_free_slots(now);
     }
 
+    /// Charges a decrypted message to its link's rate limit and dispatches it. Closes the link if
+    /// the message is invalid.
     fn on_message(&mut self, now: Instant, id: LinkId, bytes: &Bytes) {
         let Some(entry) = self.links.touch(id) else {
             return;
         };
+        // P-9: every message costs one token, valid or not.
         entry.rate_limited_until = entry.rate_limit.consume(now, 1);
-        if entry.rate_limit.debt() > 4 * u64::from(self.limits.link_message_rate.burst) {
-            // The host was asked to stop reading and did not.
-            return self.remove_link(now, id, PeerError::RateLimitExceeded.into(), true);
+        if entry.rate_limit.debt()
+            > MAX_DEBT_BURSTS * u64::from(self.limits.link_message_rate.burst)
+        {
+            // The host has ignored `Action::PauseReading`.
+            self.terminate_link(now, id, PeerError::RateLimitExceeded.into());
+            return;
         }
-        self.monitors
-            .iter()
-            .for_each(|monitor| monitor.on_message(id, entry.peer(), Direction::Inbound, bytes));
+        for monitor in &self.monitors {
+            monitor.on_message(id, entry.peer(), Direction::Inbound, bytes);
+        }
         let is_applicant_link = entry.applicant.is_some();
         let is_applying = is_applicant_link && entry.dialled.is_some();
-        if let Some(applicant) = entry.applicant.as_mut().filter(|_| is_applying) {
+        if is_applying && let Some(applicant) = &mut entry.applicant {
             applicant.handle_progress(now, bytes.len());
         }
-        // An applicant and its inviter speak of joining, members of all else, and both of the ledger.
-        let is_allowed = |kind: &MessageKind| match kind {
+        // L-18: applicant links carry only join and ledger messages, and member links carry no join
+        // messages.
+        let is_allowed = |kind| match kind {
             MessageKind::Apply => is_applicant_link,
             MessageKind::Receipt => is_applying,
             MessageKind::Ledger => true,
             _ => !is_applicant_link,
         };
-        let kind = MessageKind::of(bytes)
-            .filter(is_allowed)
-            .ok_or(PeerError::BadMessage);
-        match kind.and_then(|kind| self.dispatch_message(self.clocks(now), id, kind, bytes)) {
+        let kind = MessageKind::of(bytes);
+        let result = match kind {
+            Some(kind) if is_allowed(kind) => {
+                self.dispatch_message(self.clocks(now), id, kind, bytes)
+            }
+            _ => Err(PeerError::BadMessage),
+        };
+        match result {
             Ok(0) => {}
-            Ok(posts) => {
+            Ok(extra_tokens) => {
                 if let Some(entry) = self.links.touch(id) {
-                    entry.rate_limited_until = entry
-                        .rate_limit
-                        .consume(now, u32::try_from(posts).unwrap_or(u32::MAX));
+                    let tokens = u32::try_from(extra_tokens).unwrap_or(u32::MAX);
+                    entry.rate_limited_until = entry.rate_limit.consume(now, tokens);
                 }
             }
-            Err(error) => return self.remove_link(now, id, error.into(), true),
+            Err(error) => {
+                debug!(link = ?id, ?kind, len = bytes.len(), %error, "rejecting message");
+                self.terminate_link(now, id, error.into());
+                return;
+            }
         }
         self.work.join_state_changed |= is_applying;
     }

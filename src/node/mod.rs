@@ -1,44 +1,42 @@
-//! The node: one bot, all its links, one ordered stream of outputs.
+//! [`Node`], the sans-IO state machine of one bot, with its configuration, inputs and outputs.
 //!
-//! Methods `handle_…` tell what happened; plain verbs are host requests; [`Node::poll`] says what
-//! to do, until it is idle. Every input is processed at once, so two inputs without a poll between
-//! them are fine; polling is needed for progress, not for correctness. The same inputs give the
-//! same outputs, byte for byte.
+//! A host creates a [`Node`] from a [`Config`], reports what happens through the node's methods,
+//! and executes the [`Action`]s that [`Node::poll`] returns. The documentation of [`Node`] has a
+//! complete example, and the [host guide](crate::manual::host) lists the host's obligations.
 //!
-//! Every method that changes the node is recorded as an [`Input`]. `links.rs` takes what comes by a
-//! link, and `upkeep.rs` looks after the links. `machines/mod.rs` is the router: it decodes
-//! messages for their machines, and carries out what machines ask for. `drain.rs` is the loop that
-//! runs it, with the deadlines, the writes and the outputs. The other files of `machines/` have the
-//! host's methods, machine by machine.
+//! # Source layout
 //!
-//! # A post's way
-//! From the stream to the disk:
-//! 1. `node/links.rs`: [`Node::handle_bytes`] calls `read_link`, which gives the bytes to their
-//!    link.
-//! 2. `protocol/link/mod.rs`: `Link::step` waits for a whole frame, and gives it to `take_record`.
-//! 3. `protocol/link/records.rs`: `Opener::open` decrypts it, and `Plaintext::decode` finds a
-//!    message inside.
-//! 4. `node/links.rs` again: `on_message` charges the link's budget, and reads the message's kind
-//!    from its first number.
-//! 5. `node/machines/mod.rs`: `hear` chooses decoder and machine by that kind.
-//! 6. `protocol/live/message.rs`: `Post::decode` reads the post.
-//! 7. `protocol/live/mod.rs`: `handle_post` has it checked, and counts it against its author's
-//!    limit.
-//! 8. `protocol/live/feeds.rs`: `PostSequencer::judge` is that check. `ReorderBuffer::take` queues
-//!    the post in its author's order.
-//! 9. `node/drain.rs`: `settle` ends every input. It calls `Live::persist_cursors`, and the host
-//!    gets an [`Action::Persist`] with the author's *mark*, the id of its last post taken. So no
-//!    post is shown twice, also after a crash.
+//! | file | content |
+//! | --- | --- |
+//! | `config.rs`, `start.rs` | [`Config`], and the construction of a node from it and from stored state |
+//! | `io.rs` | [`Input`], [`Output`], [`Action`] and [`Event`] |
+//! | `links.rs` | Accepting, dialling, admitting peers, and reading from links |
+//! | `flow_control.rs` | Backpressure, link timers, and closing links |
+//! | `router.rs` | Passes messages to the state machines and executes their actions |
+//! | `propagate.rs` | Passes state, such as the member list, from one state machine to another |
+//! | `drain.rs` | The loop that runs the router, the output queue, writes and deadlines |
+//! | `machines/` | The host API of each state machine, and a guide to adding one |
 //!
-//! From the disk to the event, through the same files:
-//! 1. [`Node::persisted`] calls `Live::persisted`, which takes the post from
-//!    `ReorderBuffer::written` and queues a `BroadcastAction::Post`.
-//! 2. The loop, `drain`, calls the router's `act`, and `on_broadcast_action` makes an
-//!    [`Event::Post`] of it. [`Node::poll`] gives that out.
+//! # Life of an inbound post
 //!
-//! These eight files call helpers that pass nothing on by themselves: `wire` for frames, CBOR and
-//! kinds, `crypto`, and `live/records.rs` for a mark's bytes. The copy for other bots branches off
-//! in `handle_post`, into `live/spread/`.
+//! From the stream to storage:
+//!
+//! 1. [`Node::handle_bytes`] passes the bytes to their link. `Link::step` reassembles a frame,
+//!    decrypts it and returns the message inside.
+//! 2. `on_message` in `links.rs` charges the link's rate limit and reads the message kind.
+//! 3. `dispatch_message` in `router.rs` decodes the post and calls `Broadcast::handle_post`, which
+//!    verifies it, forwards it with Plumtree and puts it in the author's reorder buffer.
+//! 4. `settle` in `drain.rs`, which ends every input, calls `Broadcast::persist_cursors`. The host
+//!    receives an [`Action::Persist`] with the author's delivery cursor.
+//!
+//! From storage to the application:
+//!
+//! 1. [`Node::handle_persisted`] notifies the broadcast state machine, which releases the post.
+//! 2. `on_broadcast_action` in `router.rs` queues an [`Event::Post`], and [`Node::poll`] returns
+//!    it.
+//!
+//! Because the cursor is durable before the post is delivered, no post is delivered twice, even
+//! after a crash (rule P-7 of the [wire protocol](crate::manual::protocol)).
 
 mod config;
 mod drain;
@@ -61,13 +59,13 @@ use zeroize::Zeroizing;
 
 pub use crate::ids::LinkId;
 pub use crate::protocol::broadcast::PublishError;
-pub use crate::protocol::join::{InviteWishError, JoinState, Origin};
-pub use crate::protocol::ledger::RestoreError;
+pub use crate::protocol::join::{CreateInvitationError, JoinState, Origin};
+pub use crate::protocol::ledger::{GovernanceError, RestoreError};
 pub use crate::protocol::link_table::{AcceptError, DialError, Limits, LinkInfo, OutputQueueFull};
 pub use crate::storage::StorageItem;
 pub use config::Config;
 use drain::{Outbox, PendingWork};
-pub use io::*;
+pub use io::{Action, Event, Input, Output, PersistId, Stats};
 use machines::{MachineId, Machines};
 pub use monitor::{Direction, Monitor};
 
@@ -75,54 +73,157 @@ use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::macros::redacted_debug;
 use crate::protocol::heads::BotInfo;
-use crate::protocol::link::{ChallengeCache, CloseCode, HandshakeConfig};
+use crate::protocol::link::{Capabilities, ChallengeCache, CloseCode, HandshakeConfig};
 use crate::protocol::link_table::LinkTable;
 use crate::time::{Instant, UnixMillis, WallClock};
 use crate::util::token_bucket::TokenBucket;
 
-/// One bot of a community.
+/// The protocol state of one bot: its links, broadcast, HEAD gossip, overlay, membership, shared
+/// data and commands.
+///
+/// A node performs no I/O and reads no clock. The host, which is your code, drives it in a loop:
+///
+/// 1. Report what happened with a `handle_*` method, or make a request such as
+///    [`publish`](Self::publish). The node processes each input immediately.
+/// 2. Call [`poll`](Self::poll) and execute each [`Action`], in order, until the node returns
+///    [`Output::Idle`].
+/// 3. Wait for the next input. If the deadline in [`Output::Idle`] passes, call
+///    [`handle_timeout`](Self::handle_timeout).
+///
+/// Polling is needed for progress, not for correctness, so several inputs may be passed between two
+/// polls. A node is deterministic: the same configuration, seed and inputs produce the same
+/// outputs, byte for byte.
+///
+/// Every input takes `now`, the host's monotonic clock. If `now` is earlier than in a previous
+/// input, the node uses the previous value.
+///
+/// An invalid request returns an error and changes nothing. A protocol violation by a peer closes
+/// that peer's link and emits [`Event::LinkDown`]. Neither causes a panic.
+///
+/// # Methods by topic
+///
+/// | topic | inputs | accessors |
+/// | --- | --- | --- |
+/// | Lifecycle | [`new`](Self::new), [`restore`](Self::restore), [`shut_down`](Self::shut_down) | [`id`](Self::id), [`stats`](Self::stats) |
+/// | Time | [`handle_timeout`](Self::handle_timeout), [`set_wall_clock`](Self::set_wall_clock) | |
+/// | Streams | [`handle_accepted`](Self::handle_accepted), [`handle_dialled`](Self::handle_dialled), [`handle_bytes`](Self::handle_bytes), [`handle_written`](Self::handle_written), [`handle_disconnected`](Self::handle_disconnected) | |
+/// | Storage | [`handle_persisted`](Self::handle_persisted), [`handle_loaded`](Self::handle_loaded) | |
+/// | Links | [`dial`](Self::dial), [`disconnect`](Self::disconnect), [`close`](Self::close), [`add_peer_address`](Self::add_peer_address) | [`links`](Self::links), [`overlay`](Self::overlay) |
+/// | Broadcast | [`publish`](Self::publish) | [`pending_posts`](Self::pending_posts) |
+/// | HEAD gossip | [`set_info`](Self::set_info) | [`heads`](Self::heads) |
+/// | Shared data | [`put`](Self::put), [`delete`](Self::delete), [`load_blob`](Self::load_blob), [`synchronise`](Self::synchronise), [`set_override`](Self::set_override) | [`data`](Self::data), [`data_status`](Self::data_status) |
+/// | Commands | [`register_command`](Self::register_command), [`grant`](Self::grant), [`call`](Self::call), [`respond`](Self::respond) | [`commands`](Self::commands) |
+/// | Membership | [`invite`](Self::invite), [`sponsor`](Self::sponsor), [`propose`](Self::propose), [`vote`](Self::vote), [`set_members`](Self::set_members) | [`ledger`](Self::ledger), [`health`](Self::health), [`join_state`](Self::join_state) |
+///
+/// # Examples
+///
+/// Ann dials Bob and sends him a post. In place of a socket, the bytes that one node sends are
+/// passed straight to the other.
+///
+/// ```
+/// use interbot::{
+///     Action, ChannelBinding, CommunityId, Config, Event, Identity, Instant, Node, Output,
+///     UnixMillis,
+/// };
+///
+/// // Outside of an example, all four seeds must come from the system's random generator.
+/// let ann = Identity::from_seed([1; 32]);
+/// let bob = Identity::from_seed([2; 32]);
+/// let community = CommunityId::from_name("example");
+/// let config = Config::new(community, [ann.id(), bob.id()], UnixMillis(1_700_000_000_000));
+/// let now = Instant::ZERO;
+/// let mut nodes = [
+///     Node::new(config.clone(), &ann, [3; 32], now),
+///     Node::new(config, &bob, [4; 32], now),
+/// ];
+///
+/// nodes[0].dial(now, bob.id(), "bob.example:7700")?;
+/// nodes[0].publish(now, b"hello")?;
+///
+/// // The id of the link at each end.
+/// let mut links = Vec::new();
+/// let mut received = Vec::new();
+/// for (local, remote) in [(0, 1), (1, 0)].repeat(5) {
+///     while let Output::Do(action) = nodes[local].poll() {
+///         match action {
+///             Action::Dial { link, .. } => {
+///                 let accepted = nodes[remote].handle_accepted(now, ChannelBinding::None)?;
+///                 nodes[local].handle_dialled(now, link, ChannelBinding::None);
+///                 links = vec![link, accepted];
+///             }
+///             Action::Send { link, bytes } => {
+///                 nodes[remote].handle_bytes(now, links[remote], &bytes)?;
+///                 nodes[local].handle_written(now, link, bytes.len());
+///             }
+///             // A real host makes the item durable first.
+///             Action::Persist { id, .. } => nodes[local].handle_persisted(now, id),
+///             Action::Notify(Event::Post { post, .. }) => {
+///                 received.push((post.id().author, post.body()));
+///             }
+///             // A real host handles every action.
+///             _ => {}
+///         }
+///     }
+/// }
+/// assert_eq!(received, [(ann.id(), "hello".into())]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub struct Node {
+    /// The identity key and the parameters that this bot presents in handshakes.
     handshake_config: Arc<HandshakeConfig>,
     limits: Limits,
+    /// The current members. With a ledger, the set is empty unless this bot is one of them.
     members: Arc<BTreeSet<BotId>>,
+    /// The latest time that the host has passed in.
     now: Instant,
     wall_clock: WallClock,
     random: Random,
     links: LinkTable,
+    /// Limits the rate of inbound handshakes (L-17).
     handshake_limiter: TokenBucket,
+    /// The challenge strings that this bot recently sent to any server (L-24).
     sent_challenges: ChallengeCache,
+    /// The challenge strings that each member recently sent to this bot (L-24).
     received_challenges: BTreeMap<BotId, ChallengeCache>,
+    /// The key with which entries of `received_challenges` are hashed.
     challenge_cache_key: Zeroizing<[u8; 32]>,
     machines: Machines,
     work: PendingWork,
     outbox: Outbox,
+    /// The number of the latest [`Action::Persist`].
     last_persist_id: u64,
     completed_handshakes: u64,
-    /// Whether the host was refused and waits for `Ready`.
+    /// `true` if `publish` has failed with `Busy` and [`Event::PublishReady`] is still owed.
     publish_refused: bool,
-    /// Members that take this bot for a stranger: it asks them as one whether it was removed.
+    /// Peers that refused this bot as an unknown member. They are dialled as by an applicant, to
+    /// read their ledger and learn whether this bot was removed.
     rejected_by: BTreeSet<BotId>,
-    /// The host's own card, to which the offers are added.
+    /// The bot info that the host supplied, without the registered commands.
     info: BotInfo,
     monitors: Vec<Arc<dyn Monitor>>,
 }
 
 impl Node {
-    /// Sends own posts that nobody has asked for yet, as far as the links' windows have room;
-    /// closes all links with `going away`, and dials nobody any more. The next start needs only
-    /// what was stored by then.
+    /// Shuts the node down gracefully.
+    ///
+    /// The node pushes its recent posts to all neighbours as far as the send windows allow,
+    /// persists its address book, closes every link with [`CloseCode::GoingAway`] and stops
+    /// dialling. Poll until the node is idle before dropping it. The next start needs only the
+    /// stored state.
+    ///
+    /// To avoid losing recent posts and blobs, first wait a few seconds for
+    /// [`pending_posts`](Self::pending_posts) and [`pending_blobs`](Self::pending_blobs) to reach
+    /// 0.
     pub fn shut_down(&mut self, now: Instant) {
         let now = self.begin_input(now, |_| Input::ShutDown);
         self.work.is_shutting_down = true;
         self.links.targets.clear();
+        // S-2: push own posts over lazy links too, because this bot cannot answer a GRAFT later.
         self.machines.broadcast.flush_own_posts();
         self.drain(now);
-        // It would look for others; whom it knows is for the next start.
-        if let Some((key, value)) = self
-            .machines
-            .overlay
-            .take()
-            .and_then(|overlay| overlay.into_storage_item())
+        // Remove the overlay, which would otherwise dial replacements for the links closed below.
+        if let Some(overlay) = self.machines.overlay.take()
+            && let Some((key, value)) = overlay.into_storage_item()
         {
             self.persist(key, value);
         }
@@ -133,27 +234,30 @@ impl Node {
         self.settle(now);
     }
 
-    /// Tells what people's clocks show now: the ledger measures its windows by it, and shared data
-    /// are dated by it. Between two calls it goes on with the host's clock.
+    /// Sets the wall clock, which timestamps shared data and measures voting periods.
+    ///
+    /// Between two calls, the node advances the wall clock by the elapsed monotonic time. Call this
+    /// method about once a minute, and immediately after the system clock was set or the computer
+    /// was suspended.
     pub fn set_wall_clock(&mut self, now: Instant, wall: UnixMillis) {
         let now = self.begin_input(now, |_| Input::SetWallClock(wall));
         self.wall_clock = WallClock {
             sampled_at: now,
             sample: wall,
         };
-        MachineId::ALL
-            .iter()
-            .for_each(|id| self.dispatch_timeout(self.clocks(now), *id));
+        for &id in MachineId::ALL {
+            self.dispatch_timeout(self.clocks(now), id);
+        }
         self.settle(now);
     }
 
-    /// This bot's id.
+    /// Returns this bot's id, which is its public identity key.
     #[must_use]
     pub fn id(&self) -> BotId {
         self.handshake_config.id()
     }
 
-    /// Counters.
+    /// Returns the node's traffic counters since its start.
     #[must_use]
     pub fn stats(&self) -> Stats {
         Stats {
@@ -163,15 +267,24 @@ impl Node {
         }
     }
 
-    /// The node's clock never goes back, whatever the host says, and stops before the end, where
-    /// the deadlines are that never come.
+    /// Advances the node's monotonic clock to `now` and returns the clamped value.
+    ///
+    /// The clock never decreases. It also stays below the maximum `Instant`, so that a deadline
+    /// which saturated there never fires.
     fn advance_clock(&mut self, now: Instant) -> Instant {
         self.now = self.now.max(now).min(Instant::from_nanos(u64::MAX - 1));
-        // Whoever reads the table sees ages as they are.
+        // Keep the ages that `Node::heads` reports current.
         self.machines.heads.advance_time(self.clocks(self.now));
         self.now
     }
 
+    /// Returns `true` if this bot is configured not to accept inbound links.
+    fn is_client_only(&self) -> bool {
+        let capabilities = self.handshake_config.params().capabilities;
+        capabilities.contains(Capabilities::CLIENT_ONLY)
+    }
+
+    /// Fails if the host has let [`Limits::max_queued_outputs`] outputs accumulate.
     fn check_output_capacity(&self) -> Result<(), OutputQueueFull> {
         if self.outbox.len() < self.limits.max_queued_outputs {
             Ok(())

@@ -1,4 +1,4 @@
-//! Observers of a node.
+//! Hooks for observing a node.
 
 use core::fmt;
 
@@ -13,12 +13,41 @@ use crate::ids::LinkId;
 use crate::storage::StorageItem;
 use crate::time::Instant;
 
-/// Hears all that a node is told and answers, in order, and may stand between it and its crypto. A recorder and a tracer are such.
+/// An observer of all inputs, outputs and messages of a [`Node`], in the order in which they occur.
 ///
-/// Each watches one start of one node. It is called inside the node's methods: one that is slow makes the node slow.
+/// Add monitors to [`Config::monitors`], one instance per node. The hooks are called synchronously
+/// from the node's methods, so a slow monitor slows the node down. Every hook does nothing by
+/// default.
+///
+/// # Examples
+///
+/// ```
+/// use std::sync::Arc;
+/// use std::sync::atomic::{AtomicUsize, Ordering};
+///
+/// use interbot::node::Monitor;
+/// use interbot::{CommunityId, Config, Identity, Input, Instant, Node, UnixMillis};
+///
+/// #[derive(Debug, Default)]
+/// struct InputCounter(AtomicUsize);
+///
+/// impl Monitor for InputCounter {
+///     fn on_input(&self, _now: Instant, _input: &Input) {
+///         self.0.fetch_add(1, Ordering::Relaxed);
+///     }
+/// }
+///
+/// let counter = Arc::new(InputCounter::default());
+/// let mut config = Config::new(CommunityId::from_name("example"), [], UnixMillis(1 << 40));
+/// config.monitors.push(counter.clone());
+/// let mut node = Node::new(config, &Identity::from_seed([1; 32]), [2; 32], Instant::ZERO);
+/// node.handle_timeout(Instant::from_millis(10));
+/// assert_eq!(counter.0.load(Ordering::Relaxed), 1);
+/// ```
 pub trait Monitor: fmt::Debug + Send + Sync {
-    /// A node starts with this configuration and these records, if any. It is given these providers of crypto, and uses from now on what is
-    /// returned.
+    /// Called when a node starts, with its stored state if it is being restored.
+    ///
+    /// The node uses the crypto providers that this hook returns, so a monitor can wrap them.
     fn on_start(
         &self,
         _node: BotId,
@@ -30,17 +59,19 @@ pub trait Monitor: fmt::Debug + Send + Sync {
         providers
     }
 
-    /// An input, before it is worked off. Bytes that no link takes are left out.
+    /// Called before the node processes an input. [`Input::Bytes`] is empty if the node is going to
+    /// ignore or reject the bytes.
     fn on_input(&self, _now: Instant, _input: &Input) {}
 
-    /// What the last input came to, where it can be refused.
+    /// Called after a fallible input has been processed, with its return value or error.
     fn on_result(&self, _result: Result<&dyn fmt::Debug, &dyn fmt::Display>) {}
 
-    /// What the node said when it was polled.
+    /// Called with each result of [`Node::poll`].
     fn on_output(&self, _output: &Output) {}
 
-    /// A message that this bot read, or wrote, inside the sealed records of an open link. Some hold what only members may read, or the token
-    /// of an invitation that is still good.
+    /// Called with the plaintext of each message that is received or queued on an open link.
+    ///
+    /// Treat the plaintext as secret: it can contain members-only data and valid invitation tokens.
     fn on_message(
         &self,
         _link: LinkId,
@@ -50,24 +81,29 @@ pub trait Monitor: fmt::Debug + Send + Sync {
     ) {
     }
 
-    /// The host reads something before the next input, and what that takes of crypto is none of the node's work.
+    /// Called when the host obtains read access to the ledger.
+    ///
+    /// From then until the next input, any use of the crypto providers is caused by the host and
+    /// not by the node.
     fn on_inspect(&self) {}
 
-    /// The node is dropped.
+    /// Called when the node is dropped.
     fn on_drop(&self) {}
 }
 
 impl Drop for Node {
     fn drop(&mut self) {
-        self.monitors.iter().for_each(|monitor| monitor.on_drop());
+        for monitor in &self.monitors {
+            monitor.on_drop();
+        }
     }
 }
 
-/// Where a message goes.
+/// The direction of a message, from the local bot's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// To this bot.
+    /// The message was received from the peer.
     Inbound,
-    /// To the peer; it waits for room on the link.
+    /// The message was added to the link's send queue.
     Outbound,
 }

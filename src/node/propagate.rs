@@ -1,6 +1,8 @@
-//! What one machine is told of another's state: who is a member, how joining goes, and what HEADs
-//! and cards say. The router calls these when that state has changed, and so do the few methods of
-//! the host that concern two machines.
+//! Propagation of state between state machines: the member list, the progress of joining, and the
+//! contents of HEADs and bot info.
+//!
+//! State machines never call each other. The router calls the functions in this module when one of
+//! them has changed, and so do the few host methods that involve two state machines.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -15,54 +17,31 @@ use crate::protocol::commands::CommandName;
 use crate::protocol::data::Members;
 use crate::protocol::data::replica::SyncState;
 use crate::protocol::heads::{BotInfo, CommandInfo, Epoch, Freshness, HeadEntry};
-use crate::protocol::ledger::{Application, Ask, Place, Presence, StatementId, WishError};
-use crate::protocol::link::{Capabilities, CloseCode, PeerParams};
+use crate::protocol::ledger::{Application, Ask, GovernanceError, Place, Presence, StatementId};
+use crate::protocol::link::{CloseCode, PeerParams};
 use crate::protocol::link_table::LinkEntry;
 use crate::protocol::overlay::{Contact, MAX_ADDRESS_LEN};
 use crate::time::{Instant, Now};
 
 impl Node {
-    // ---- members ----
-
-    /// Whether the members are those of a ledger, also while its genesis is fetched.
+    /// Returns `true` if membership is decided by a ledger, even if an applicant is still fetching
+    /// the genesis.
     pub(super) const fn has_ledger(&self) -> bool {
         self.machines.ledger.is_some() || self.machines.applicant.is_some()
     }
 
-    /// At the start, and when the members are others or the ledger is one height on: links with
-    /// others are closed, and all machines hear whose word counts.
+    /// Applies the current member list: closes links with non-members and passes the list to every
+    /// state machine.
+    ///
+    /// Called at startup, after each committed block, and after [`Node::set_members`].
     pub(super) fn propagate_members(&mut self, now: Instant) {
-        let (own_id, clocks) = (self.id(), self.clocks(now));
-        let mut epoch = Epoch::default();
-        if let Some(ledger) = &self.machines.ledger {
-            // Nobody, before this bot is one of them.
-            let members = ledger
-                .state()
-                .members()
-                .filter(|_| ledger.state().get(&own_id).is_some());
-            self.members = Arc::new(members.map(|(key, _)| *key).collect());
-            let Place { height, header } = ledger.state().place();
-            let epoch_height = u32::try_from(height.0).unwrap_or(u32::MAX);
-            epoch = Epoch {
-                height: epoch_height,
-                id: core::array::from_fn(|at| header.0[at]),
-            };
-            // From now on this bot says on its links where it stands.
-            let params = PeerParams {
-                epoch_height,
-                epoch_id: header.0,
-                ..self.handshake_config.params().clone()
-            };
-            self.handshake_config = Arc::new(
-                self.handshake_config
-                    .with_params(params)
-                    .expect("no more than before"),
-            );
-        }
+        let clocks = self.clocks(now);
+        let mut epoch = self.adopt_ledger_state().unwrap_or_default();
         self.disconnect_non_members(now);
         let mut members = (*self.members).clone();
         if !self.has_ledger() {
-            members.insert(own_id);
+            // A fixed list may omit this bot, but all members must compute the same epoch.
+            members.insert(self.id());
             epoch = Epoch::of_list(&members);
         }
         let Machines {
@@ -75,29 +54,56 @@ impl Node {
             ..
         } = &mut self.machines;
         if let Some(data) = data {
-            let all = match ledger {
-                // Also of those who were, up to the height that took them out.
+            let authors = match ledger {
                 Some(ledger) => {
-                    let current = Members::new(ledger.state().members().map(|(key, _)| *key));
-                    ledger
-                        .former_members()
-                        .fold(current, |all, (principal, until)| {
-                            all.with_former(principal, until)
-                        })
+                    let mut authors = Members::new(ledger.state().members().map(|(key, _)| *key));
+                    // The entries of a former member remain valid up to its removal.
+                    for (member, until) in ledger.former_members() {
+                        authors = authors.with_former(member, until);
+                    }
+                    authors
                 }
                 None => Members::new(members.iter().copied()),
             };
-            data.set_members(clocks, all);
+            data.set_members(clocks, authors);
         }
         broadcast.set_members(self.members.clone());
         commands.set_members(clocks, members.iter().copied());
         heads.set_members(clocks, epoch, members.iter().copied().collect());
-        overlay
-            .iter_mut()
-            .for_each(|overlay| overlay.set_members(now, Arc::new(members.clone())));
+        if let Some(overlay) = overlay {
+            overlay.set_members(now, Arc::new(members));
+        }
     }
 
-    /// Closes links with whoever is no member, and forgets what concerns them.
+    /// Updates the member list and the handshake parameters from the ledger's latest block.
+    ///
+    /// Returns the epoch of that block, or `None` if the node has no ledger.
+    fn adopt_ledger_state(&mut self) -> Option<Epoch> {
+        let state = self.machines.ledger.as_ref()?.state();
+        // A bot that is not a member itself has no member links with any peer.
+        self.members = if state.get(&self.id()).is_some() {
+            Arc::new(state.members().map(|(key, _)| *key).collect())
+        } else {
+            Arc::default()
+        };
+        // L-60: future handshakes announce the latest block.
+        let Place { height, header } = state.place();
+        let epoch_height = u32::try_from(height.0).unwrap_or(u32::MAX);
+        let params = PeerParams {
+            epoch_height,
+            epoch_id: header.0,
+            ..self.handshake_config.params().clone()
+        };
+        let config = self.handshake_config.with_params(params);
+        self.handshake_config = Arc::new(config.expect("the credentials are unchanged"));
+        Some(Epoch {
+            height: epoch_height,
+            id: core::array::from_fn(|index| header.0[index]),
+        })
+    }
+
+    /// Closes the member links of peers that are no longer members, and discards their dial targets
+    /// and per-peer state.
     pub(super) fn disconnect_non_members(&mut self, now: Instant) {
         let inviter = self
             .machines
@@ -105,18 +111,19 @@ impl Node {
             .as_ref()
             .map(|applicant| applicant.inviter());
         let (members, ledger) = (&self.members, self.machines.ledger.as_ref());
-        let is_further = |peer: &BotId| ledger.is_some_and(|ledger| ledger.is_further(peer));
-        // A peer at a later height may be a member again: this bot keeps the link to read that
-        // height.
-        let goes = |peer: &BotId| !members.contains(peer) && !is_further(peer);
+        let is_ahead = |peer: &BotId| ledger.is_some_and(|ledger| ledger.is_further(peer));
+        // A peer whose ledger is ahead may have been admitted again. Keep its link to fetch the
+        // newer blocks.
+        let must_leave = |peer: &BotId| !members.contains(peer) && !is_ahead(peer);
         self.links
             .targets
-            .retain(|peer, _| !goes(peer) || Some(*peer) == inviter);
-        let is_members = |entry: &LinkEntry| entry.applicant.is_none() && entry.link().is_some();
-        for id in self
-            .links
-            .ids_where(|entry| is_members(entry) && entry.peer().as_ref().is_some_and(goes))
-        {
+            .retain(|peer, _| !must_leave(peer) || Some(*peer) == inviter);
+        let is_member_link =
+            |entry: &LinkEntry| entry.applicant.is_none() && entry.link().is_some();
+        let links = self.links.ids_where(|entry| {
+            is_member_link(entry) && entry.peer().as_ref().is_some_and(must_leave)
+        });
+        for id in links {
             self.close_link(now, id, CloseCode::UnknownMember);
         }
         let members = &self.members;
@@ -125,27 +132,26 @@ impl Node {
         self.links.departed.retain(|peer, _| members.contains(peer));
     }
 
-    // ---- joining ----
-
-    /// A link between an applicant and a member is open; the peer says that it stands at this
-    /// height.
-    pub(super) fn notify_applicant_link_up(&mut self, now: Now, link: &OpenLink, height: u32) {
+    /// Announces an open applicant link to the ledger and, if this bot is the applicant, to its
+    /// application. `peer_height` is the ledger height that the peer announced in the handshake.
+    pub(super) fn notify_applicant_link_up(&mut self, now: Now, link: &OpenLink, peer_height: u32) {
         let Machines {
             ledger, applicant, ..
         } = &mut self.machines;
-        ledger
-            .iter_mut()
-            .for_each(|ledger| ledger.handle_link_up(now.wall, link.id, link.peer));
+        if let Some(ledger) = ledger {
+            ledger.handle_link_up(now.wall, link.id, link.peer);
+        }
         if let Some(applicant) = applicant
-            .as_mut()
-            .filter(|it| link.is_outbound && link.peer == it.inviter())
+            && link.is_outbound
+            && link.peer == applicant.inviter()
         {
-            applicant.handle_link_up(link.id, height, ledger.as_deref());
+            applicant.handle_link_up(link.id, peer_height, ledger.as_deref());
         }
         self.work.join_state_changed |= link.is_outbound;
     }
 
-    /// What an applicant, and a member that lets others apply, make of the ledger now.
+    /// Lets this bot's own application, and the applications that it sponsors, react to the current
+    /// ledger.
     pub(super) fn propagate_join_state(&mut self) {
         let Machines {
             ledger,
@@ -153,114 +159,114 @@ impl Node {
             admissions,
             ..
         } = &mut self.machines;
-        applicant
-            .iter_mut()
-            .for_each(|applicant| applicant.follow(ledger.as_deref()));
-        ledger.iter().for_each(|ledger| admissions.follow(ledger));
+        if let Some(applicant) = applicant {
+            applicant.follow(ledger.as_deref());
+        }
+        if let Some(ledger) = ledger {
+            admissions.follow(ledger);
+        }
     }
 
+    /// Proposes an applicant's admission in the ledger, and reports the outcome to the state
+    /// machine that serves applicants.
     pub(super) fn propose_admission(
         &mut self,
         now: Instant,
         application: Application,
         reason: Bytes,
-    ) -> Result<StatementId, WishError> {
+    ) -> Result<StatementId, GovernanceError> {
         let wall = self.wall_clock.at(now);
         let Machines {
             ledger, admissions, ..
         } = &mut self.machines;
-        let ledger = ledger.as_mut().ok_or(WishError::NoLedger)?;
+        let ledger = ledger.as_mut().ok_or(GovernanceError::NoLedger)?;
         let applicant = application.key;
         let result = ledger.propose(wall, Ask::Admit(application), reason.clone());
         admissions.handle_asked(applicant, reason, result, ledger);
         result
     }
 
-    /// Takes this bot's question back; an applicant for whom it was asked hears of it.
-    pub(super) fn withdraw_own_proposal(&mut self, now: Instant) -> Result<(), WishError> {
+    /// Withdraws this bot's open proposal. If it was an admission, the applicant is notified.
+    pub(super) fn withdraw_own_proposal(&mut self, now: Instant) -> Result<(), GovernanceError> {
         let (own_id, wall) = (self.id(), self.wall_clock.at(now));
-        let ledger = self.machines.ledger.as_mut().ok_or(WishError::NoLedger)?;
-        let open = ledger
+        let ledger = self
+            .machines
+            .ledger
+            .as_mut()
+            .ok_or(GovernanceError::NoLedger)?;
+        let proposal = ledger
             .questions()
             .into_iter()
-            .find(|open| open.author == own_id);
+            .find(|proposal| proposal.author == own_id);
         ledger.withdraw(wall)?;
-        if let Some(open) = open {
-            self.machines.admissions.handle_withdrawn(open.id);
+        if let Some(proposal) = proposal {
+            self.machines.admissions.handle_withdrawn(proposal.id);
             self.work.join_state_changed = true;
         }
         Ok(())
     }
 
-    // ---- HEADs and cards ----
-
-    /// When this bot started, by its HEADs.
+    /// Returns this bot's incarnation number, which HEAD gossip maintains (H-2).
     pub(super) fn incarnation(&self) -> u64 {
         self.machines.heads.version().incarnation
     }
 
-    /// Where the shared data stand, for the next HEAD: the beginning of their root, by which bots
-    /// see that they have the same, and whether this bot has all; zeros without data.
+    /// Passes the root hash prefix and the sync state of the shared data to HEAD gossip, for this
+    /// bot's next HEAD.
     pub(super) fn propagate_data_root(&mut self, now: Instant) {
         let clocks = self.clocks(now);
-        let Machines { heads, data, .. } = &mut self.machines;
-        let status = data.as_mut().map(|data| data.status());
-        let root = status.as_ref().map_or([0; 16], |status| {
-            core::array::from_fn(|at| status.root.0[at])
-        });
-        let is_synchronised =
-            status.is_some_and(|status| matches!(status.state, SyncState::Synchronised { .. }));
-        heads.set_data(clocks, root, is_synchronised);
+        let (root, is_synchronised) = match &mut self.machines.data {
+            Some(data) => {
+                let status = data.status();
+                let root = core::array::from_fn(|index| status.root.0[index]);
+                (root, matches!(status.state, SyncState::Synchronised { .. }))
+            }
+            // P-17: a bot without shared data announces a root of zeros.
+            None => ([0; 16], false),
+        };
+        self.machines.heads.set_data(clocks, root, is_synchronised);
     }
 
+    /// Updates the number of free inbound link slots that this bot announces in its HEAD.
     pub(super) fn update_free_slots(&mut self, now: Instant) {
         let clocks = self.clocks(now);
-        let free = match &self.machines.overlay {
-            _ if self
-                .handshake_config
-                .params()
-                .capabilities
-                .contains(Capabilities::CLIENT_ONLY) =>
-            {
-                0
-            }
-            Some(overlay) => overlay.free_slots().into(),
-            None => self
-                .limits
-                .max_inbound_links
-                .saturating_sub(self.links.inbound_links()),
+        let free = if self.is_client_only() {
+            0
+        } else if let Some(overlay) = &self.machines.overlay {
+            overlay.free_slots().into()
+        } else {
+            let used = self.links.inbound_links();
+            self.limits.max_inbound_links.saturating_sub(used)
         };
-        self.machines
-            .heads
-            .set_free_slots(clocks, u8::try_from(free).unwrap_or(u8::MAX));
+        let free = u8::try_from(free).unwrap_or(u8::MAX);
+        self.machines.heads.set_free_slots(clocks, free);
     }
 
-    /// The host's card with what this bot offers.
+    /// Returns the host's bot info with the registered commands filled in.
     pub(super) fn info_with_commands(&self) -> BotInfo {
-        let offers = self.machines.commands.registered_commands();
-        let offers = offers.map(|(name, help)| CommandInfo {
+        let commands = self.machines.commands.registered_commands();
+        let commands = commands.map(|(name, help)| CommandInfo {
             name: name.as_str().into(),
             help: help.as_str().into(),
         });
         BotInfo {
-            commands: offers.collect(),
+            commands: commands.collect(),
             ..self.info.clone()
         }
     }
 
-    /// Tells everybody; without room for the offers the host's own card is shown.
+    /// Advertises this bot's info through HEAD gossip. The registered commands are omitted if they
+    /// do not fit.
     pub(super) fn publish_info(&mut self, now: Instant) {
         let clocks = self.clocks(now);
-        if let Ok(info) = self
-            .info_with_commands()
-            .to_bytes()
-            .or_else(|_| self.info.to_bytes())
-        {
+        let encoded = self.info_with_commands().to_bytes();
+        if let Ok(info) = encoded.or_else(|_| self.info.to_bytes()) {
             self.machines.heads.set_info_bytes(clocks, info);
         }
     }
 
-    /// A member's card is another one: it says where it takes links, and what it offers.
+    /// Passes a member's new bot info on: its address to the overlay, and its command names to the
+    /// command state machine.
     pub(super) fn propagate_member_info(&mut self, now: Instant, member: &BotId) {
         let contact = self.contact(member);
         let Machines {
@@ -276,11 +282,12 @@ impl Node {
         let names = info
             .commands
             .iter()
-            .filter_map(|offer| CommandName::new(&offer.name).ok());
+            .filter_map(|command| CommandName::new(&command.name).ok());
         commands.set_remote_commands(*member, names);
     }
 
-    /// Where a member takes links, by its card.
+    /// Returns a member's first usable address and its free slots, or `None` if its bot info is
+    /// unknown or has no such address.
     fn contact(&self, member: &BotId) -> Option<Contact> {
         let heads = &self.machines.heads;
         let (info, entry) = (heads.info(member)?, heads.get(member)?);
@@ -295,7 +302,9 @@ impl Node {
         })
     }
 
-    pub(super) fn dial_silent_member(&mut self, now: Instant, turn: usize) {
+    /// Dials a member from which no HEAD has arrived for an hour, to repair a possible partition
+    /// (N-6). `rotation` selects among the candidates in round-robin order.
+    pub(super) fn dial_silent_member(&mut self, now: Instant, rotation: usize) {
         let is_silent = |entry: &HeadEntry| entry.freshness() == Freshness::Silent;
         let silent: Vec<BotId> = self
             .machines
@@ -304,7 +313,7 @@ impl Node {
             .filter(is_silent)
             .map(|entry| entry.head.author())
             .collect();
-        let Some(member) = silent.get(turn % silent.len().max(1)) else {
+        let Some(member) = silent.get(rotation % silent.len().max(1)) else {
             return;
         };
         if let Some(Contact { id, address, .. }) = self.contact(member) {
@@ -312,30 +321,30 @@ impl Node {
         }
     }
 
-    /// How a member does: by its link, or by its last HEAD, unless that is older than the end of
-    /// its link.
+    /// Returns whether a member appears to be online and, if so, the offset of its wall clock.
+    ///
+    /// A member is online if it has an open link with this bot, or if its latest HEAD is fresh and
+    /// arrived after its last link with this bot was closed.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn presence(&self, member: &BotId) -> Presence {
-        let seen = self.machines.heads.get(member);
+        let latest = self.machines.heads.get(member);
         let is_linked = self
             .links
             .iter()
             .any(|(_, entry)| entry.is_open() && entry.peer() == Some(*member));
-        let gone_for = self
-            .links
-            .departed
-            .get(member)
-            .map(|at| self.now.since(*at));
-        let is_there = |seen: &HeadEntry| {
-            seen.freshness() == Freshness::Fresh && gone_for.is_none_or(|gone| seen.age < gone)
-        };
-        if *member != self.id() && !is_linked && !seen.as_ref().is_some_and(is_there) {
+        let departed_at = self.links.departed.get(member);
+        let has_recent_head = latest.as_ref().is_some_and(|entry| {
+            entry.freshness() == Freshness::Fresh
+                && departed_at.is_none_or(|at| entry.age < self.now.since(*at))
+        });
+        if *member != self.id() && !is_linked && !has_recent_head {
             return Presence::Away;
         }
-        let own_id = self.wall_clock.at(self.now).0 / 1000;
-        let theirs = seen.map(|seen| seen.head.time().0 / 1000 + seen.age.as_secs());
-        Presence::There {
-            ahead_secs: theirs.map_or(0, |theirs| theirs.cast_signed() - own_id.cast_signed()),
-        }
+        let local_secs = self.wall_clock.at(self.now).0 / 1000;
+        let ahead_secs = latest.map_or(0, |entry| {
+            let remote_secs = entry.head.time().0 / 1000 + entry.age.as_secs();
+            remote_secs.cast_signed() - local_secs.cast_signed()
+        });
+        Presence::There { ahead_secs }
     }
 }

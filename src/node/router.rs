@@ -1,4 +1,8 @@
-//! The router.
+//! The router, which connects the state machines to the links, to the host and to each other.
+//!
+//! [`Node::dispatch_message`] decodes an inbound message and passes it to its state machine.
+//! [`Node::poll_machine`] takes the next action of a state machine and turns it into a message, an
+//! output, or an input of another state machine. `machines/README.md` explains how to add one.
 
 use alloc::boxed::Box;
 
@@ -7,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 use super::machines::{MachineId, Machines};
 use super::{Action, Event, Node};
 use crate::ids::LinkId;
+use crate::macros::{debug, trace};
 use crate::protocol::broadcast::{
     BroadcastAction, Envelope, PlumtreeAction, PlumtreeMessage, Post, PostVerdict,
 };
@@ -18,27 +23,33 @@ use crate::protocol::join::{AdmissionAction, ApplicantAction, JoinMessage};
 use crate::protocol::ledger::{LedgerAction, LedgerEvent, LedgerMessage, Refusal};
 use crate::protocol::link::{CloseCode, PeerError};
 use crate::protocol::overlay::{DisconnectReason, OverlayAction, OverlayMessage};
-use crate::time::Now;
+use crate::time::{Instant, Now};
 use crate::wire::MessageKind;
 
-// A link's budget (`Limits::posts`) is counted in posts. Each message costs one, and these cost
-// more.
-/// Bytes of a message about the ledger that cost one post: a statement and its signature have some
-/// 200.
+/// The bytes of a ledger message that cost one extra token of the link's rate limit (P-9). This is
+/// about one signed statement.
 const LEDGER_BYTES_PER_TOKEN: usize = 200;
-/// Bytes of HEADs that cost one post: a signature to check.
+/// The bytes of a HEAD message that cost one extra token of the link's rate limit (P-9). This is
+/// about one signed HEAD.
 const HEAD_BYTES_PER_TOKEN: usize = 140;
-/// Bytes of a message about data that cost one post.
+/// The bytes of a data message that cost one extra token of the link's rate limit (P-9).
 const DATA_BYTES_PER_TOKEN: usize = 1024;
-/// A question that makes this bot look through all that it holds: it has few bytes, and is seldom
-/// asked in good faith.
+/// The extra rate-limit tokens for a small request that makes the receiver scan a whole table
+/// (P-9).
 const SCAN_REQUEST_TOKENS: usize = 50;
-/// A message about neighbours: some hundred a second are far more than an honest one has to say.
+/// The extra rate-limit tokens for an overlay message (N-8). This allows a few hundred per second,
+/// far more than an honest peer sends.
 const OVERLAY_MESSAGE_TOKENS: usize = 20;
 
 impl Node {
-    /// Decodes a member's message, and hands it to its machine. Says how many posts it costs
-    /// besides the first, or why the link is to be closed.
+    /// Decodes a message and passes it to its state machine.
+    ///
+    /// Returns the number of rate-limit tokens that the message costs in addition to the first
+    /// (P-9).
+    ///
+    /// # Errors
+    ///
+    /// Returns the protocol violation for which the link must be closed.
     pub(super) fn dispatch_message(
         &mut self,
         now: Now,
@@ -59,6 +70,7 @@ impl Node {
         match kind {
             MessageKind::Post => {
                 match broadcast.handle_post(now.instant, link, decoded(Post::decode(bytes))?) {
+                    // P-6: only an invalid signature closes the link.
                     PostVerdict::Forged => Err(PeerError::BadSignature),
                     PostVerdict::New | PostVerdict::Duplicate | PostVerdict::NonMember => Ok(0),
                 }
@@ -76,7 +88,7 @@ impl Node {
             }
             MessageKind::Ledger => {
                 let message = decoded(LedgerMessage::decode(bytes))?;
-                let is_search = matches!(
+                let is_scan = matches!(
                     message,
                     LedgerMessage::Have { .. } | LedgerMessage::AskCertificates { .. }
                 );
@@ -84,15 +96,19 @@ impl Node {
                     (Some(ledger), _) => match ledger.handle_message(now.wall, link, message) {
                         Err(Refusal::Forged) => return Err(PeerError::BadSignature),
                         Err(Refusal::Layout) => return Err(PeerError::BadMessage),
-                        // What counts for another place, or comes late, is nobody's fault.
-                        Ok(()) | Err(_) => {}
+                        // An honest peer can send a message that is late or refers to another
+                        // block.
+                        Err(refusal) => trace!(?link, ?refusal, "dropping ledger message"),
+                        Ok(()) => {}
                     },
-                    // Heights that come behind the genesis are asked for again.
+                    // The applicant needs only the genesis here, and requests later blocks again
+                    // once it has a ledger.
                     (None, Some(applicant)) => applicant.handle_message(&message),
+                    // P-16: ledger messages are invalid in a community without a ledger.
                     (None, None) => return Err(PeerError::BadMessage),
                 }
-                Ok(bytes.len() / LEDGER_BYTES_PER_TOKEN
-                    + if is_search { SCAN_REQUEST_TOKENS } else { 0 })
+                let scan_tokens = if is_scan { SCAN_REQUEST_TOKENS } else { 0 };
+                Ok(bytes.len() / LEDGER_BYTES_PER_TOKEN + scan_tokens)
             }
             MessageKind::Apply => {
                 let ledger = ledger.as_deref().ok_or(PeerError::BadMessage)?;
@@ -104,138 +120,144 @@ impl Node {
                 let JoinMessage::Receipt(receipt) = decoded(JoinMessage::decode(bytes))? else {
                     return Err(PeerError::BadMessage);
                 };
-                applicant
-                    .iter_mut()
-                    .for_each(|applicant| applicant.handle_receipt(receipt));
+                if let Some(applicant) = applicant {
+                    applicant.handle_receipt(receipt);
+                }
                 Ok(0)
             }
             MessageKind::Head => {
                 let message = decoded(HeadMessage::decode(bytes))?;
-                let more = match &message {
+                let request_tokens = match &message {
                     HeadMessage::Digest { .. }
                     | HeadMessage::Buckets { .. }
                     | HeadMessage::Summaries { .. } => SCAN_REQUEST_TOKENS,
-                    HeadMessage::GetHeads(names) => names.len(),
-                    HeadMessage::GetInfo(cards) => 2 * cards.len(),
+                    HeadMessage::GetHeads(authors) => authors.len(),
+                    HeadMessage::GetInfo(hashes) => 2 * hashes.len(),
                     _ => 0,
                 };
                 heads
                     .handle_message(now, link, message)
                     .map_err(|_| PeerError::BadSignature)?;
-                Ok(bytes.len() / HEAD_BYTES_PER_TOKEN + more)
+                Ok(bytes.len() / HEAD_BYTES_PER_TOKEN + request_tokens)
             }
             MessageKind::Overlay => {
                 let message = decoded(OverlayMessage::decode(bytes))?;
-                // A bot that dials only whom it is told to has no use for it.
                 if let Some(overlay) = overlay {
+                    // N-1: a heartbeat with an invalid signature closes the link.
                     if !overlay.verify(&message) {
                         return Err(PeerError::BadSignature);
                     }
                     overlay.handle_message(now.instant, link, message);
+                } else {
+                    // P-16: a bot without an overlay ignores overlay messages.
+                    trace!(?link, "dropping overlay message: overlay is disabled");
                 }
                 Ok(OVERLAY_MESSAGE_TOKENS)
             }
             MessageKind::Data => {
                 let message = decoded(DataMessage::decode(bytes))?;
-                match data
-                    .as_mut()
-                    .map(|data| data.handle_message(now, link, message))
-                {
-                    Some(Err(DataMessageError::InvalidSignature)) => Err(PeerError::BadSignature),
-                    Some(Err(DataMessageError::Malformed)) => Err(PeerError::BadMessage),
-                    // What counts for nobody, is too much at once, or comes to a bot that shares no
-                    // data, closes nothing.
-                    Some(Ok(()) | Err(_)) | None => Ok(bytes.len() / DATA_BYTES_PER_TOKEN),
+                let tokens = bytes.len() / DATA_BYTES_PER_TOKEN;
+                let Some(data) = data else {
+                    // P-16: a bot without shared data ignores data messages.
+                    trace!(?link, "dropping data message: shared data is disabled");
+                    return Ok(tokens);
+                };
+                match data.handle_message(now, link, message) {
+                    Err(DataMessageError::InvalidSignature) => Err(PeerError::BadSignature),
+                    Err(DataMessageError::Malformed) => Err(PeerError::BadMessage),
+                    // A message that the replica merely drops is not the peer's fault.
+                    Ok(()) | Err(_) => Ok(tokens),
                 }
             }
-            // Commands come inside letters, and clusters have links of their own.
+            // Commands travel only inside envelopes, and clusters use separate links.
             MessageKind::Command | MessageKind::Cluster => Err(PeerError::BadMessage),
         }
     }
 
-    /// Tells a machine the time, and first what it is to know of the others by then.
+    /// Calls `handle_timeout` on one state machine, after refreshing the state that its timers
+    /// depend on.
     pub(super) fn dispatch_timeout(&mut self, now: Now, id: MachineId) {
         self.work.last_timeouts[id as usize] = now.instant;
         match id {
-            // A former member keeps its link only while the ledger waits for the later height that
-            // it claims.
+            // A former member keeps its link only while the ledger waits for the later block that
+            // it claims to have.
             MachineId::Ledger => self.disconnect_non_members(now.instant),
-            // The next HEAD says where the data stand.
+            // The next HEAD must carry the current data root.
             MachineId::Heads => self.propagate_data_root(now.instant),
             _ => {}
         }
-        self.machines
-            .get(id)
-            .into_iter()
-            .for_each(|machine| machine.handle_timeout(now));
+        if let Some(machine) = self.machines.get(id) {
+            machine.handle_timeout(now);
+        }
     }
 
-    /// Carries out the next thing that a machine asks for; whether there was one.
+    /// Executes the next action of one state machine. Returns `false` if the state machine has
+    /// none, or is disabled or throttled.
     pub(super) fn poll_machine(&mut self, now: Now, id: MachineId) -> bool {
-        let Machines {
-            ledger,
-            applicant,
-            admissions,
-            broadcast,
-            heads,
-            overlay,
-            commands,
-            data,
-            ..
-        } = &mut self.machines;
-        let result = match id {
-            MachineId::Ledger => ledger
-                .as_mut()
-                .and_then(|it| it.poll())
-                .map(|action| self.on_ledger_action(action)),
-            MachineId::Applicant => applicant
-                .as_mut()
-                .and_then(|it| it.poll())
-                .map(|action| self.on_applicant_action(now, action)),
-            MachineId::Admissions => admissions
-                .poll()
-                .map(|action| self.on_admission_action(now, action)),
-            MachineId::Broadcast => broadcast
-                .poll()
-                .map(|action| self.on_broadcast_action(now, action)),
-            MachineId::Heads => heads.poll().map(|action| self.on_head_action(now, action)),
-            MachineId::Overlay => overlay
-                .as_mut()
-                .and_then(|it| it.poll())
-                .map(|action| self.on_overlay_action(now, action)),
-            MachineId::Commands => commands
-                .poll()
-                .map(|action| self.on_command_action(now, action)),
-            // Data may have thousands of records to delete at once. They leave half of the outbox
-            // to the others, unless the node shuts down.
-            MachineId::Data
-                if self.outbox.len() >= self.limits.max_queued_outputs / 2
-                    && !self.work.is_shutting_down =>
-            {
-                self.work.is_deferred = true;
-                None
-            }
-            MachineId::Data => data
-                .as_mut()
-                .and_then(|it| it.poll())
-                .map(|action| self.on_data_action(action)),
-        };
-        result.is_some()
+        self.try_poll_machine(now, id).is_some()
     }
 
+    /// Implements [`Node::poll_machine`], returning `None` if no action was executed.
+    fn try_poll_machine(&mut self, now: Now, id: MachineId) -> Option<()> {
+        match id {
+            MachineId::Ledger => {
+                let action = self.machines.ledger.as_mut()?.poll()?;
+                self.on_ledger_action(action);
+            }
+            MachineId::Applicant => {
+                let action = self.machines.applicant.as_mut()?.poll()?;
+                self.on_applicant_action(now, action);
+            }
+            MachineId::Admissions => {
+                let action = self.machines.admissions.poll()?;
+                self.on_admission_action(now.instant, action);
+            }
+            MachineId::Broadcast => {
+                let action = self.machines.broadcast.poll()?;
+                self.on_broadcast_action(now, action);
+            }
+            MachineId::Heads => {
+                let action = self.machines.heads.poll()?;
+                self.on_head_action(now.instant, action);
+            }
+            MachineId::Overlay => {
+                let action = self.machines.overlay.as_mut()?.poll()?;
+                self.on_overlay_action(now.instant, action);
+            }
+            MachineId::Commands => {
+                let action = self.machines.commands.poll()?;
+                self.on_command_action(now, action);
+            }
+            MachineId::Data => {
+                // Garbage collection can delete thousands of storage items at once. Leave half of
+                // the output queue to the other state machines, except during shutdown.
+                let is_crowded = self.outbox.len() >= self.limits.max_queued_outputs / 2;
+                if is_crowded && !self.work.is_shutting_down {
+                    self.work.is_deferred = true;
+                    return None;
+                }
+                let action = self.machines.data.as_mut()?.poll()?;
+                self.on_data_action(action);
+            }
+        }
+        Some(())
+    }
+
+    /// Executes an action of the ledger, and passes committed blocks to the two sides of joining.
     fn on_ledger_action(&mut self, action: LedgerAction) {
         match action {
-            LedgerAction::HasMessages(link) => drop(self.work.links.insert(link)),
+            LedgerAction::HasMessages(link) => {
+                self.work.links.insert(link);
+            }
             LedgerAction::Persist { write, key, value } => {
                 self.persist_tracked(MachineId::Ledger, write, key, value)
             }
             LedgerAction::Notify(event) => {
                 if let LedgerEvent::Height(header) = &event {
                     self.work.members_changed = true;
-                    self.machines
-                        .applicant
-                        .iter_mut()
-                        .for_each(|applicant| applicant.handle_height(header));
+                    if let Some(applicant) = &mut self.machines.applicant {
+                        applicant.handle_height(header);
+                    }
                     self.machines.admissions.handle_height(header);
                 }
                 self.outbox.notify(Event::Ledger(Box::new(event)));
@@ -243,6 +265,7 @@ impl Node {
         }
     }
 
+    /// Executes an action of this bot's own application for membership.
     fn on_applicant_action(&mut self, Now { instant: now, wall }: Now, action: ApplicantAction) {
         let Some(applicant) = &mut self.machines.applicant else {
             return;
@@ -250,16 +273,19 @@ impl Node {
         let inviter = applicant.inviter();
         match action {
             ApplicantAction::Send { link, bytes } => self.send(now, link, bytes),
-            ApplicantAction::Persist { key, value } => drop(self.persist(key, value)),
+            ApplicantAction::Persist { key, value } => {
+                self.persist(key, value);
+            }
             ApplicantAction::Begin(genesis) => {
                 let mut seed = [0; 32];
                 self.random.fill(&mut seed);
                 self.machines.ledger = Some(Box::new(applicant.begin_ledger(&genesis, seed, wall)));
                 self.work.members_changed = true;
+                // The new ledger has to learn of the link with the inviter, which is already open.
                 let links = self.links.ids_where(|entry| entry.is_applying_to(inviter));
-                links
-                    .into_iter()
-                    .for_each(|link| self.notify_link_up(now, link));
+                for link in links {
+                    self.notify_link_up(now, link);
+                }
             }
             ApplicantAction::Notify(state) => self.outbox.notify(Event::JoinProgress(state)),
             ApplicantAction::Leave => {
@@ -276,16 +302,20 @@ impl Node {
         }
     }
 
-    fn on_admission_action(&mut self, Now { instant: now, .. }: Now, action: AdmissionAction) {
+    /// Executes an action of the state machine that serves applicants.
+    fn on_admission_action(&mut self, now: Instant, action: AdmissionAction) {
         match action {
             AdmissionAction::Send { link, message } => {
                 self.send_encoded(now, link, |out| message.encode(out))
             }
-            AdmissionAction::Persist { key, value } => drop(self.persist(key, value)),
+            AdmissionAction::Persist { key, value } => {
+                self.persist(key, value);
+            }
             AdmissionAction::Ask {
                 application,
                 words: reason,
             } => {
+                // `propose_admission` reports the outcome back to the state machine.
                 let _ = self.propose_admission(now, application, reason);
             }
             AdmissionAction::Applied {
@@ -297,72 +327,84 @@ impl Node {
         }
     }
 
-    fn on_broadcast_action(&mut self, clocks: Now, action: BroadcastAction) {
-        let (
-            now,
-            Machines {
-                heads,
-                overlay,
-                commands,
-                ..
-            },
-        ) = (clocks.instant, &mut self.machines);
-        let overlay = overlay.iter_mut();
+    /// Executes an action of the broadcast state machine.
+    fn on_broadcast_action(&mut self, now: Now, action: BroadcastAction) {
         match action {
-            BroadcastAction::HasMessages(link) => drop(self.work.links.insert(link)),
+            BroadcastAction::HasMessages(link) => {
+                self.work.links.insert(link);
+            }
             BroadcastAction::Persist { write, key, value } => {
                 self.persist_tracked(MachineId::Broadcast, write, key, value)
             }
             BroadcastAction::Published(id) => self.outbox.notify(Event::Published { id }),
             BroadcastAction::Post(post, link) => self.outbox.notify(Event::Post { post, link }),
-            // It can only be about commands; its author wrote it, and not the neighbour that
-            // brought it.
-            BroadcastAction::Envelope { from, body } => {
-                CommandMessage::decode(&body)
-                    .into_iter()
-                    .for_each(|it| commands.handle_message(clocks, from, it));
-            }
-            BroadcastAction::Activity { is_local: is_own } => {
-                overlay.for_each(|it| it.handle_broadcast(now, is_own))
-            }
-            BroadcastAction::Plumtree(action) => match action {
-                PlumtreeAction::Forward { link, bytes } => self.send(now, link, bytes),
-                PlumtreeAction::Send { link, message } => {
-                    self.send_encoded(now, link, |out| message.encode(out))
-                }
-                PlumtreeAction::ModeChanged { link, is_eager } => {
-                    heads.set_eager(clocks, link, is_eager);
-                    overlay.for_each(|it| it.handle_mode_changed(link, is_eager));
-                }
-                PlumtreeAction::BacklogAnnounced {
-                    link,
-                    has_missing: has_news,
-                } => overlay.for_each(|it| it.handle_backlog_announced(now, link, has_news)),
-                PlumtreeAction::SoleSource { link } => {
-                    overlay.for_each(|it| it.handle_sole_source(now, link))
-                }
-                PlumtreeAction::Withholding {
-                    link,
-                    offences: times,
-                } => overlay.for_each(|it| it.handle_withholding(now, link, times)),
+            BroadcastAction::Envelope { from, body } => match CommandMessage::decode(&body) {
+                Ok(message) => self.machines.commands.handle_message(now, from, message),
+                // K-8: the author is at fault, not the neighbour that relayed the envelope, so the
+                // link stays open.
+                Err(_) => debug!(%from, len = body.len(), "dropping envelope with malformed body"),
             },
+            BroadcastAction::Activity { is_local } => {
+                if let Some(overlay) = &mut self.machines.overlay {
+                    overlay.handle_broadcast(now.instant, is_local);
+                }
+            }
+            BroadcastAction::Plumtree(action) => self.on_plumtree_action(now, action),
         }
     }
 
-    fn on_head_action(&mut self, Now { instant: now, .. }: Now, action: HeadAction) {
+    /// Sends a Plumtree message, or passes one of Plumtree's observations about a link to HEAD
+    /// gossip and the overlay.
+    fn on_plumtree_action(&mut self, now: Now, action: PlumtreeAction) {
         match action {
-            HeadAction::HasMessages(link) => drop(self.work.links.insert(link)),
-            HeadAction::DigestMismatch(link) => self
-                .machines
-                .overlay
-                .iter_mut()
-                .for_each(|it| it.handle_backlog_announced(now, link, true)),
+            PlumtreeAction::Forward { link, bytes } => self.send(now.instant, link, bytes),
+            PlumtreeAction::Send { link, message } => {
+                self.send_encoded(now.instant, link, |out| message.encode(out))
+            }
+            PlumtreeAction::ModeChanged { link, is_eager } => {
+                // H-7: HEADs are forwarded over the eager links.
+                self.machines.heads.set_eager(now, link, is_eager);
+                if let Some(overlay) = &mut self.machines.overlay {
+                    overlay.handle_mode_changed(link, is_eager);
+                }
+            }
+            PlumtreeAction::BacklogAnnounced { link, has_missing } => {
+                if let Some(overlay) = &mut self.machines.overlay {
+                    overlay.handle_backlog_announced(now.instant, link, has_missing);
+                }
+            }
+            PlumtreeAction::SoleSource { link } => {
+                if let Some(overlay) = &mut self.machines.overlay {
+                    overlay.handle_sole_source(now.instant, link);
+                }
+            }
+            PlumtreeAction::Withholding { link, offences } => {
+                if let Some(overlay) = &mut self.machines.overlay {
+                    overlay.handle_withholding(now.instant, link, offences);
+                }
+            }
+        }
+    }
+
+    /// Executes an action of HEAD gossip.
+    fn on_head_action(&mut self, now: Instant, action: HeadAction) {
+        match action {
+            HeadAction::HasMessages(link) => {
+                self.work.links.insert(link);
+            }
+            HeadAction::DigestMismatch(link) => {
+                // N-6: a differing HEAD digest also shows that the peer has something new.
+                if let Some(overlay) = &mut self.machines.overlay {
+                    overlay.handle_backlog_announced(now, link, true);
+                }
+            }
             HeadAction::Persist { write, key, value } => {
                 self.persist_tracked(MachineId::Heads, write, key, value)
             }
             HeadAction::Notify(event) => {
                 match &event {
                     HeadEvent::InfoAvailable { member } => self.propagate_member_info(now, member),
+                    // H-13, S-9: posts in the backlog may already have been delivered.
                     HeadEvent::RollbackDetected { .. } => self.machines.broadcast.skip_backlog(now),
                     _ => {}
                 }
@@ -371,40 +413,34 @@ impl Node {
         }
     }
 
-    fn on_overlay_action(&mut self, Now { instant: now, .. }: Now, action: OverlayAction) {
+    /// Executes an action of the overlay.
+    fn on_overlay_action(&mut self, now: Instant, action: OverlayAction) {
         match action {
             OverlayAction::Dial { peer, address } => self.dial_once(now, peer, address),
-            OverlayAction::DialSilent { rotation: turn } => self.dial_silent_member(now, turn),
-            OverlayAction::Close {
-                link,
-                reason: DisconnectReason::Withholding,
-            } => {
-                self.remove_link(now, link, PeerError::Withholding.into(), true);
-            }
-            OverlayAction::Close {
-                link,
-                reason: error,
-            } => {
-                self.close_link(
-                    now,
-                    link,
-                    if error == DisconnectReason::Full {
-                        CloseCode::Full
-                    } else {
-                        CloseCode::OtherBranch
-                    },
-                );
-            }
+            OverlayAction::DialSilent { rotation } => self.dial_silent_member(now, rotation),
+            OverlayAction::Close { link, reason } => match reason {
+                // S-6, L-53: the peer is not informed of its misbehaviour.
+                DisconnectReason::Withholding => {
+                    self.terminate_link(now, link, PeerError::Withholding.into())
+                }
+                DisconnectReason::Full => self.close_link(now, link, CloseCode::Full),
+                DisconnectReason::DiscoveryDone => {
+                    self.close_link(now, link, CloseCode::OtherBranch)
+                }
+            },
             OverlayAction::Send { link, message } => {
                 self.send_encoded(now, link, |out| message.encode(out))
             }
             OverlayAction::SetEager { link, is_eager } => {
                 self.machines.broadcast.set_eager(now, link, is_eager)
             }
-            OverlayAction::Persist { key, value } => drop(self.persist(key, value)),
+            OverlayAction::Persist { key, value } => {
+                self.persist(key, value);
+            }
         }
     }
 
+    /// Executes an action of the command state machine, whose messages are sent in envelopes.
     fn on_command_action(&mut self, now: Now, action: CommandAction) {
         match action {
             CommandAction::Send { to, message } => {
@@ -421,9 +457,12 @@ impl Node {
         }
     }
 
+    /// Executes an action of the shared data replica.
     fn on_data_action(&mut self, action: DataAction) {
         match action {
-            DataAction::HasMessages(link) => drop(self.work.links.insert(link)),
+            DataAction::HasMessages(link) => {
+                self.work.links.insert(link);
+            }
             DataAction::Persist { write, key, value } => {
                 self.persist_tracked(MachineId::Data, write, key, value)
             }
@@ -436,7 +475,7 @@ impl Node {
     }
 }
 
-/// What cannot be decoded closes its link.
+/// Maps a decoding error to the protocol violation that closes the link (P-1).
 fn decoded<M, E>(message: Result<M, E>) -> Result<M, PeerError> {
     message.map_err(|_| PeerError::BadMessage)
 }

@@ -1,4 +1,4 @@
-//! Starts a node from its configuration and its stored records.
+//! Construction of a node from its configuration and stored state.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -22,23 +22,26 @@ use crate::storage::{StorageItem, StoredState};
 use crate::time::{Instant, Now, WallClock};
 use crate::util::token_bucket::TokenBucket;
 
-/// What machines begin with.
+/// The resources from which the state machines are initialised.
 pub(super) struct StartContext<'a> {
     pub(super) identity: &'a Identity,
     pub(super) crypto: CryptoProviders,
     pub(super) now: Now,
+    /// The storage items that no state machine has claimed yet.
     pub(super) stored: StoredState,
-    /// From which each draws a seed.
+    /// The host's random seed, from which each state machine derives its own.
     pub(super) seed: &'a Zeroizing<[u8; 32]>,
-    /// Keys of records that cannot be read, and without which the bot goes on.
+    /// The keys of corrupted storage items that the node can do without.
     pub(super) corrupted_keys: Vec<String>,
 }
 
 impl StartContext<'_> {
+    /// Derives an independent random generator from the host's seed and the label `purpose`.
     fn random(&self, purpose: &str) -> Random {
         Random::derive(self.seed, purpose).observed_by(&self.crypto.links)
     }
 
+    /// Derives an independent 32-byte seed from the host's seed and the label `purpose`.
     pub(super) fn seed(&self, purpose: &str) -> [u8; 32] {
         let mut seed = [0; 32];
         self.random(purpose).fill(&mut seed);
@@ -47,21 +50,65 @@ impl StartContext<'_> {
 }
 
 impl Node {
-    /// Starts a bot that has no records. `seed` is 32 bytes from the system's generator, new at every start.
-    /// With [`Config::remembered`] there is nothing to go on from, and nobody is a member: that is for [`Node::restore`].
+    /// Starts a node that has no stored state.
+    ///
+    /// `seed` must be 32 fresh bytes from the system's random generator at every start, because all
+    /// ephemeral keys are derived from it. `now` is the host's monotonic clock.
+    ///
+    /// The new node already has actions queued, so poll it before waiting for input. To restart a
+    /// bot, use [`Node::restore`]; a configuration from [`Config::from_storage`] would give a node
+    /// without any members here.
     #[must_use]
     pub fn new(mut config: Config, identity: &Identity, seed: [u8; 32], now: Instant) -> Self {
         config
             .ledger
             .take_if(|origin| matches!(origin, Origin::Records { .. }));
         Self::start(config, identity, seed, now, None)
-            .expect("without records there are none to refuse")
+            .expect("only stored state can make the start fail")
     }
 
-    /// Starts a bot with the records that the host stored for it, in any order.
+    /// Starts a node from the storage items that earlier runs have persisted, given in any order.
+    ///
+    /// `seed` must be 32 fresh bytes from the system's random generator at every start. `now` is
+    /// the host's monotonic clock, whose origin may differ from that of earlier runs.
     ///
     /// # Errors
-    /// [`RestoreError`] when a record is damaged or another bot's.
+    ///
+    /// Returns an error if an essential item is corrupted or missing, or if the items belong to
+    /// another bot or community. Corrupted items that are not essential are reported by
+    /// [`Event::StorageCorrupted`] instead.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::collections::BTreeMap;
+    ///
+    /// use interbot::{Action, CommunityId, Config, Identity, Instant, Node, Output, UnixMillis};
+    ///
+    /// let identity = Identity::from_seed([1; 32]);
+    /// let config = Config::new(CommunityId::from_name("example"), [], UnixMillis(1 << 40));
+    /// let now = Instant::ZERO;
+    ///
+    /// let mut node = Node::new(config.clone(), &identity, [2; 32], now);
+    /// assert_eq!(node.publish(now, b"first")?.seq, 1);
+    /// let mut storage = BTreeMap::new();
+    /// while let Output::Do(action) = node.poll() {
+    ///     if let Action::Persist { id, item } = action {
+    ///         if item.value.is_empty() {
+    ///             storage.remove(&item.key);
+    ///         } else {
+    ///             storage.insert(item.key.clone(), item);
+    ///         }
+    ///         node.handle_persisted(now, id);
+    ///     }
+    /// }
+    /// drop(node);
+    ///
+    /// // The restarted bot continues its sequence numbers.
+    /// let mut node = Node::restore(config, &identity, [3; 32], now, storage.into_values())?;
+    /// assert_eq!(node.publish(now, b"second")?.seq, 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn restore(
         config: Config,
         identity: &Identity,
@@ -78,6 +125,8 @@ impl Node {
         )
     }
 
+    /// Initialises all state machines and queues the node's first actions. `items` is `None` on a
+    /// first start.
     fn start(
         mut config: Config,
         identity: &Identity,
@@ -92,6 +141,7 @@ impl Node {
             crypto = monitor.on_start(identity.id(), now, &config, items.as_deref(), crypto);
         }
         let params = PeerParams {
+            // L-20: undefined capability bits are sent as 0.
             capabilities: config.capabilities.known(),
             ..PeerParams::default()
         };
@@ -119,7 +169,7 @@ impl Node {
         };
         let machines = Machines::init(&mut config, &mut start)?;
         let mut node = Self {
-            handshake_config: Arc::new(handshake_config.expect("there are no credentials yet")),
+            handshake_config: Arc::new(handshake_config.expect("empty credentials fit")),
             handshake_limiter: TokenBucket::new(config.limits.handshake_rate, now),
             limits: config.limits,
             members: config.members,
@@ -150,6 +200,7 @@ impl Node {
         node.publish_capabilities(now);
         node.publish_info(now);
         if node.machines.heads.is_rollback_detected() {
+            // S-9: after a rollback, posts in the backlog may already have been delivered.
             node.machines.broadcast.skip_backlog(now);
         }
         node.work.join_state_changed = true;

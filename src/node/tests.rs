@@ -1,4 +1,4 @@
-//! What only the crate itself can play; whole nodes are tested in `tests/`.
+//! Node tests that need crate-private constructors. All other node tests are in `tests/it`.
 
 use curve25519_dalek::constants::{ED25519_BASEPOINT_POINT, EIGHT_TORSION};
 
@@ -8,19 +8,20 @@ use crate::identity::{CommunityId, Identity};
 use crate::protocol::join::saved::Trusting;
 use crate::protocol::link::{ChannelBinding, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams};
 
-/// Whom a node names when it refuses a stranger whose signature holds.
+/// Connects as `non_member` to a node that accepts every signature, and returns the peer that the
+/// node reports when it refuses the link.
 fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
-    let (own_id, community, now) = (
+    let (identity, community, now) = (
         Identity::from_seed([1; 32]),
         CommunityId::from_name("x"),
         Instant::ZERO,
     );
-    let mut config = Config::new(community, [own_id.id()], UnixMillis(1_700_000_000_000));
+    let mut config = Config::new(community, [identity.id()], UnixMillis(1_700_000_000_000));
     config.crypto = Arc::new(Trusting);
-    let mut node = Node::new(config, &own_id, [2; 32], now);
+    let mut node = Node::new(config, &identity, [2; 32], now);
     let id = node
         .handle_accepted(now, ChannelBinding::None)
-        .expect("there is room");
+        .expect("a handshake slot is free");
     let handshake_config = HandshakeConfig::new(
         Arc::new(RustCrypto),
         &Identity::without_secret(non_member),
@@ -28,8 +29,8 @@ fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
         false,
         PeerParams::default(),
     );
-    let (handshake_config, strings) = (
-        Arc::new(handshake_config.expect("no credentials")),
+    let (handshake_config, challenges) = (
+        Arc::new(handshake_config.expect("empty credentials fit")),
         &mut ChallengeCache::default(),
     );
     let mut link = Link::dial(
@@ -38,13 +39,13 @@ fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
         [3; 32],
         ChannelBinding::None,
         LinkKind::Applicant,
-        own_id.id(),
-        strings,
+        identity.id(),
+        challenges,
         LinkTimeouts::default(),
     );
     for _ in 0..2 {
         node.handle_bytes(now, id, &link.take_output())
-            .expect("it was drained");
+            .expect("the output queue has room");
         while let Output::Do(action) = node.poll() {
             match action {
                 Action::Send { bytes, .. } => {
@@ -61,19 +62,23 @@ fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
             }
         }
     }
-    panic!("the link stays");
+    panic!("the link was not closed");
 }
 
 #[test]
 fn mixed_order_key_is_not_reported_as_peer_id() {
-    let [whole, mixed] = [0, 4].map(|at| {
-        BotId::from_bytes_unchecked((ED25519_BASEPOINT_POINT + EIGHT_TORSION[at]).compress().0)
+    let [prime_order, mixed_order] = [0, 4].map(|torsion| {
+        BotId::from_bytes_unchecked(
+            (ED25519_BASEPOINT_POINT + EIGHT_TORSION[torsion])
+                .compress()
+                .0,
+        )
     });
     assert_eq!(
         [
-            reported_peer_after_refusal(whole),
-            reported_peer_after_refusal(mixed)
+            reported_peer_after_refusal(prime_order),
+            reported_peer_after_refusal(mixed_order)
         ],
-        [Some(whole), None]
+        [Some(prime_order), None]
     );
 }

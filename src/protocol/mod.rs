@@ -1,15 +1,28 @@
-//! The protocol between bots: a state machine each for links, joining, posts, HEADs, neighbours, shared data, commands, votes, and networks of
-//! clusters. Each can be used and tested alone.
+//! The protocol state machines: links, broadcast, HEAD gossip, overlay, membership, shared data and
+//! commands.
 //!
-//! They are alike. `handle_link_up`, `handle_link_down`, `handle_message` and `handle_tick` tell what happened, and when by the clock that the
-//! machine goes by: the host's (`Instant`), people's (`UnixMillis`), or both (`Now`). `persisted` tells which writes are durable. Afterwards
-//! `poll` says what to do until it has nothing more, and `wake_at` when to tell the time again. Where a machine says `HasMessages` of a link,
-//! `next_message` gives them once the link has room. A promise is sent only after its write is durable. A machine without timers or records, such
-//! as the two of joining, lacks those methods; one link is driven by `step`, and is told the time like a node, by `handle_timeout`. [`live`] writes
-//! down once for all posts of one input, when `persist_cursors` is called after it.
+//! Each state machine is sans-IO and can be used and tested on its own. They never call each other;
+//! the router in `node/router.rs` connects them. `node/machines/README.md` explains how to add one.
 //!
-//! A machine's `message.rs` has its messages and their `decode`. The router in `node/machines/mod.rs` calls it, and carries out what the
-//! machines ask for; `README.md` there says how to add one.
+//! # Conventions
+//!
+//! | method | purpose |
+//! | --- | --- |
+//! | `handle_link_up`, `handle_link_down` | Report that a link has opened or closed. |
+//! | `handle_message` | Passes in a decoded message. The codec is in the module's `message.rs`. |
+//! | `handle_timeout` | Fires the timers that are due. |
+//! | `handle_persisted` | Reports that a write, and all earlier ones, are durable. |
+//! | `poll` | Returns the next action. Call it after each input until it returns `None`. |
+//! | `wake_at` | Returns the next deadline. |
+//! | `next_message` | Returns a link's next message. Call it after a `HasMessages` action, whenever the link has room. |
+//!
+//! An input takes the clock that the state machine needs: monotonic (`Instant`), wall clock
+//! (`UnixMillis`) or both (`Now`). A message that depends on a write is released only after that
+//! write is durable. A state machine without timers or storage omits the corresponding methods.
+//!
+//! There are three exceptions. A [`link`] is driven by `step`. [`broadcast`] batches its writes, so
+//! `persist_cursors` must be called after each input. The [`ledger`] calls its timer and storage
+//! inputs `handle_tick` and `persisted`.
 
 pub mod broadcast;
 pub mod commands;
@@ -29,40 +42,43 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::time::{Instant, Now};
 
-/// What a node tells and asks all its machines alike. Each passes it on to its own method of that name, with the clock and the facts that it
-/// needs, and leaves out what it has no use for. Messages and actions have a type for each machine, so the router calls `handle_message` and `poll`.
+/// The inputs that the node delivers to all its state machines in the same way.
+///
+/// An implementation forwards each call to the inherent method for that input, and omits the calls
+/// that it does not need. Messages and actions have a different type in each state machine, so the
+/// router calls `handle_message` and `poll` directly.
 pub(crate) trait StateMachine {
-    /// A link with a member is open; the ledger also hears of those with applicants.
+    /// Reports that a link with a member has opened.
     fn handle_link_up(&mut self, _now: Now, _link: &OpenLink) {}
 
-    /// A link is closed, perhaps one that it never heard of.
+    /// Reports that a link has closed. The link may never have been reported as open.
     fn handle_link_down(&mut self, _now: Now, _link: LinkId) {}
 
-    /// Writes its next message for a link that has room; whether there was one.
+    /// Appends the next message for a link to `out`. Returns `false` if there is none.
     fn next_message(&mut self, _now: Now, _link: LinkId, _out: &mut BytesMut) -> bool {
         false
     }
 
-    /// When it wants to be told the time.
+    /// Returns the time at which `handle_timeout` must be called, or `None` if no timer is armed.
     fn wake_at(&self, _now: Now) -> Option<Instant> {
         None
     }
 
-    /// Tells it the time, sometimes before its deadline.
+    /// Fires the timers that are due. The node may call this before the deadline.
     fn handle_timeout(&mut self, _now: Now) {}
 
-    /// This write of its own, and all before it, are durable.
+    /// Reports that the state machine's write number `write`, and all earlier ones, are durable.
     fn handle_persisted(&mut self, _now: Now, _write: u64) {}
 }
 
-/// An open link, as machines hear of it.
+/// The properties of a newly opened link, as reported to the state machines.
 pub(crate) struct OpenLink {
     pub(crate) id: LinkId,
     pub(crate) peer: BotId,
-    /// Whether this bot dialled.
+    /// `true` if this bot dialled the link.
     pub(crate) is_outbound: bool,
-    /// Whether the host wants it, whatever happens.
+    /// `true` if the host requested a link with this peer, so that the overlay must not close it.
     pub(crate) is_pinned: bool,
-    /// How long its first answer took.
+    /// The round-trip time that was measured during the handshake.
     pub(crate) round_trip: Duration,
 }

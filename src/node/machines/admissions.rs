@@ -1,4 +1,4 @@
-//! Joining in the node, the inviter's side: invitations and applicants.
+//! The host API for the inviter's side of joining: invitations and applicants.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -8,11 +8,12 @@ use bytes::Bytes;
 use crate::identity::BotId;
 use crate::node::start::StartContext;
 use crate::node::{Input, Node, RestoreError};
-use crate::protocol::join::{Admissions, Invitation, InviteWishError, Token};
-use crate::protocol::ledger::{Application, StatementId, WishError};
-use crate::protocol::link::Capabilities;
+use crate::protocol::join::{Admissions, CreateInvitationError, Invitation, Token};
+use crate::protocol::ledger::{Application, GovernanceError, StatementId};
+
 use crate::time::Instant;
 
+/// Creates the state machine that serves applicants, and restores the open invitations.
 pub(super) fn init(start: &mut StartContext<'_>) -> Result<Box<Admissions>, RestoreError> {
     let mut admissions = Admissions::new(start.identity.id(), start.crypto.links.clone());
     for (key, value) in start.stored.take(b"join/") {
@@ -24,32 +25,40 @@ pub(super) fn init(start: &mut StartContext<'_>) -> Result<Box<Admissions>, Rest
 }
 
 impl Node {
-    /// Makes an invitation for one newcomer, who dials this bot at one of these addresses.
+    /// Creates a single-use invitation with which one bot can apply for membership.
     ///
-    /// It carries the newest height as a checkpoint. The line may be shown once its record is durable, which is
-    /// when [`Node::persisted`] was told the last write so far.
+    /// The invitee dials this bot at `address` or `second_address`, each of the form `host:port`.
+    /// The invitation expires after `lifetime`. It contains the ledger's latest block as a
+    /// checkpoint, so that the invitee can verify the chain that it downloads.
+    ///
+    /// An invitation is a secret. Show it only once it is durable, that is, once
+    /// [`Node::handle_persisted`] has confirmed every write that was requested up to this call.
     ///
     /// # Errors
-    /// [`InviteWishError`].
+    ///
+    /// Returns an error if this bot is client-only or not a member of a community with a ledger, if
+    /// an address is invalid, if `lifetime` is too short, or if too many invitations are open.
     pub fn invite(
         &mut self,
         now: Instant,
         address: &str,
         second_address: Option<&str>,
         lifetime: Duration,
-    ) -> Result<Invitation, InviteWishError> {
+    ) -> Result<Invitation, CreateInvitationError> {
         let now = self.begin_input(now, |_| {
             Input::Invite(address.into(), second_address.map(Into::into), lifetime)
         });
-        let is_client_only = self
-            .handshake_config
-            .params()
-            .capabilities
-            .contains(Capabilities::CLIENT_ONLY);
-        let token = Token::from_bytes(*self.random.secret().first_chunk().expect("16 of 32 bytes"));
+
+        let token = Token::from_bytes(
+            *self
+                .random
+                .secret()
+                .first_chunk()
+                .expect("a secret is longer than a token"),
+        );
         let wall = self.wall_clock.at(now);
-        let result = if is_client_only {
-            Err(InviteWishError::ClientOnly)
+        let result = if self.is_client_only() {
+            Err(CreateInvitationError::ClientOnly)
         } else {
             self.machines.admissions.invite(
                 wall,
@@ -60,51 +69,55 @@ impl Node {
                 self.machines.ledger.as_deref(),
             )
         };
-        // The line lets somebody in: a recording has its end only.
+        // The invitation is a secret, so monitors see only its expiry time.
         let _ = self.finish_input(now, result.as_ref().map(Invitation::expires_at));
         result
     }
 
-    /// Who asked this bot to speak for it, came without an invitation, and waits for the owner.
+    /// Returns the applicants without a valid invitation that are waiting for [`Node::sponsor`] or
+    /// [`Node::decline_applicant`].
     pub fn applicants(&self) -> impl Iterator<Item = &Application> {
         self.machines.admissions.applicants()
     }
 
-    /// Asks the members to admit somebody who waits; as with [`Node::propose`] it takes this bot's last question back.
+    /// Proposes the admission of a waiting applicant, and returns the id of the proposal.
+    ///
+    /// `reason` is UTF-8 text of at most 2,048 bytes for the voters. As with [`Node::propose`], the
+    /// new proposal replaces this bot's open proposal, if there is one.
     ///
     /// # Errors
-    /// [`WishError`]; the applicant goes on waiting.
+    ///
+    /// Returns an error if `applicant` is not among [`Node::applicants`], or if [`Node::propose`]
+    /// would fail. The applicant then keeps waiting.
     pub fn sponsor(
         &mut self,
         now: Instant,
         applicant: BotId,
         reason: impl Into<Bytes>,
-    ) -> Result<StatementId, WishError> {
+    ) -> Result<StatementId, GovernanceError> {
         let reason = reason.into();
         let now = self.begin_input(now, |_| Input::Sponsor(applicant, reason.clone()));
         let application = self
             .applicants()
             .find(|application| application.key == applicant)
             .cloned();
-        let unknown = if self.has_ledger() {
-            WishError::NoSuchApplicant(applicant)
-        } else {
-            WishError::NoLedger
+        let result = match application {
+            Some(application) => self.propose_admission(now, application, reason),
+            None if self.has_ledger() => Err(GovernanceError::NoSuchApplicant(applicant)),
+            None => Err(GovernanceError::NoLedger),
         };
-        let application = application.ok_or(unknown);
-        let result =
-            application.and_then(|application| self.propose_admission(now, application, reason));
         self.finish_input(now, result)
     }
 
-    /// Does not speak for somebody who waits, and tells it so.
+    /// Declines to sponsor a waiting applicant, and notifies the applicant.
     pub fn decline_applicant(&mut self, now: Instant, applicant: BotId) {
         let now = self.begin_input(now, |_| Input::DeclineApplicant(applicant));
         self.machines.admissions.dismiss(applicant);
         self.settle(now);
     }
 
-    /// Whether this bot is a member of a community that votes.
+    /// Returns `true` if this bot is a member according to its ledger, and the ledger has not
+    /// forked.
     pub(in crate::node) fn accepts_applicants(&self) -> bool {
         let ledger = self.machines.ledger.as_deref();
         ledger.is_some_and(|ledger| {

@@ -1,4 +1,4 @@
-//! Joining in the node, the applicant's side.
+//! The applicant's side of joining: its host API, and the management of the link with the inviter.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -12,20 +12,21 @@ use crate::protocol::link_table::{DialState, DialTarget, LinkEntry};
 use crate::time::Instant;
 
 impl Node {
-    /// How far this bot has come on its way into the community; nothing once it is a member, which
-    /// [`Event::Joining`](crate::Event::Joining) tells.
+    /// Returns the state of this bot's application for membership, or `None` if it is not applying
+    /// or has been admitted.
+    ///
+    /// [`Event::JoinProgress`](crate::Event::JoinProgress) reports every change, including the
+    /// admission.
     #[must_use]
     pub fn join_state(&self) -> Option<JoinState> {
-        Some(
-            self.machines
-                .applicant
-                .as_ref()?
-                .state(self.machines.ledger.as_deref()),
-        )
+        let applicant = self.machines.applicant.as_ref()?;
+        Some(applicant.state(self.machines.ledger.as_deref()))
     }
 
-    /// Whether the inviter did not take this bot's invitation: it was used, is over, or is none of
-    /// the inviter's. Its owner is asked instead, see [`JoinState::WaitsForSponsor`].
+    /// Returns `true` if the inviter rejected this bot's invitation as used, expired or unknown.
+    ///
+    /// The application then waits for the inviter's owner to decide; see
+    /// [`JoinState::WaitsForSponsor`].
     #[must_use]
     pub fn is_invitation_rejected(&self) -> bool {
         self.machines
@@ -34,7 +35,7 @@ impl Node {
             .is_some_and(|applicant| applicant.is_uninvited())
     }
 
-    /// Wishes for a link with the inviter.
+    /// Adds the inviter as a dial target, if this bot is an applicant.
     pub(in crate::node) fn dial_inviter(&mut self, now: Instant) {
         let Some(applicant) = &self.machines.applicant else {
             return;
@@ -48,15 +49,16 @@ impl Node {
         self.links.targets.entry(inviter).or_insert(target);
     }
 
-    /// The kind of link with which this bot dials a peer.
+    /// Returns the role in which this bot dials `peer`: as an applicant if it is joining through
+    /// that peer or was refused by it, and otherwise as a member.
     pub(in crate::node) fn outbound_link_kind(&self, peer: &BotId) -> LinkKind {
         let applicant = self
             .machines
             .applicant
             .as_ref()
             .filter(|applicant| applicant.inviter() == *peer);
-        let is_joining =
-            applicant.is_some_and(|it| !it.has_read() || !self.members.contains(&self.id()));
+        let is_joining = applicant
+            .is_some_and(|applicant| !applicant.has_read() || !self.members.contains(&self.id()));
         if is_joining || self.rejected_by.contains(peer) {
             LinkKind::Applicant
         } else {
@@ -64,31 +66,27 @@ impl Node {
         }
     }
 
-    /// What this bot says about itself on a link that it dials: an applicant shows its invitation,
-    /// by the token's hash.
+    /// Returns the handshake configuration for an outbound link. On an applicant link, the hash of
+    /// the invitation token is added as credentials.
     pub(in crate::node) fn handshake_config_for(&self, kind: LinkKind) -> Arc<HandshakeConfig> {
-        let applicant = self
-            .machines
-            .applicant
-            .as_ref()
-            .filter(|_| kind == LinkKind::Applicant);
-        match applicant {
-            Some(applicant) => {
+        match &self.machines.applicant {
+            Some(applicant) if kind == LinkKind::Applicant => {
                 let params = PeerParams {
                     credentials: applicant.credentials(),
                     ..self.handshake_config.params().clone()
                 };
-                Arc::new(
-                    self.handshake_config
-                        .with_params(params)
-                        .expect("a hash fits"),
-                )
+                let config = self.handshake_config.with_params(params);
+                Arc::new(config.expect("a token hash fits the credentials"))
             }
-            None => self.handshake_config.clone(),
+            _ => self.handshake_config.clone(),
         }
     }
 
-    /// A link with the inviter ended: the next attempt goes to its next address, or waits for news.
+    /// Schedules the next dial after a link with the inviter has closed. Does nothing for other
+    /// peers.
+    ///
+    /// The next dial uses the address that the application selects. If the link had opened, it
+    /// waits for the polling interval instead of a backoff.
     pub(in crate::node) fn on_inviter_link_down(
         &mut self,
         now: Instant,
@@ -106,29 +104,28 @@ impl Node {
         };
         let (was_open, was_applicant_link) = (entry.opened_at.is_some(), entry.applicant.is_some());
         applicant.handle_link_down(id, was_open, was_applicant_link);
-        let (address, pause) = (
-            applicant.address(),
-            Applicant::pause(self.machines.ledger.as_deref()),
-        );
+        let address = applicant.address();
+        let poll_interval = Applicant::pause(self.machines.ledger.as_deref());
         let Some(target) = self.links.targets.get_mut(&peer) else {
             return;
         };
         target.address = address;
         if was_open && was_applicant_link {
-            // All went well: there was no more to say.
+            // Applicant links are short-lived by design, so this is not a failure.
             target.failures = 0;
-            target.state = DialState::Waiting(now + pause);
+            target.state = DialState::Waiting(now + poll_interval);
         }
     }
 
+    /// Closes the links on which this bot is applying to `inviter`.
     pub(in crate::node) fn close_applicant_links(&mut self, now: Instant, inviter: BotId) {
         let links = self.links.ids_where(|entry| entry.is_applying_to(inviter));
-        links
-            .into_iter()
-            .for_each(|id| self.close_link(now, id, CloseCode::GoingAway));
+        for id in links {
+            self.close_link(now, id, CloseCode::GoingAway);
+        }
     }
 
-    /// Dials those at whom it applied as what this bot has become.
+    /// Replaces this bot's outbound applicant links with member links, once it has been admitted.
     pub(in crate::node) fn redial_as_member(&mut self, now: Instant) {
         let inviters = self
             .links

@@ -1,4 +1,4 @@
-//! Posts and letters in the node: the host publishes them, as fast as links and the disk allow.
+//! The host API for broadcast: publishing posts, subject to backpressure from links and storage.
 
 use alloc::boxed::Box;
 
@@ -9,6 +9,7 @@ use crate::node::{Config, Event, Input, Node, RestoreError};
 use crate::protocol::broadcast::{Broadcast, MAX_POST_BODY, PostId, PublishError};
 use crate::time::Instant;
 
+/// Creates the broadcast state machine, and restores its post counter and delivery cursors.
 pub(super) fn init(
     config: &Config,
     start: &mut StartContext<'_>,
@@ -30,18 +31,47 @@ pub(super) fn init(
 }
 
 impl Node {
-    /// Signs a post and sends it to every linked bot, which pass it on; it leaves once its number is durable.
+    /// Signs a post and broadcasts it to all members that are online, and returns its id.
     ///
-    /// Posts are live: bots that link up within two minutes still get them, later ones do not.
+    /// The post is sent once its sequence number is durable, which [`Event::Published`] reports.
+    /// Other members receive it as [`Event::Post`]. Posts are not stored: a member that connects
+    /// within two minutes still receives the post, but a later one does not. Use [`Node::put`] for
+    /// data that must last.
     ///
     /// # Errors
-    /// [`PublishError`].
+    ///
+    /// - [`PublishError::TooLong`] if `body` is longer than 64,512 bytes.
+    /// - [`PublishError::Busy`] if a link is congested, storage or polling is behind, or this bot
+    ///   has reached its rate limit. Retry after [`Event::PublishReady`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use interbot::{Action, CommunityId, Config, Event, Identity, Instant, Node};
+    /// # use interbot::{Output, UnixMillis};
+    /// # let config = Config::new(CommunityId::from_name("example"), [], UnixMillis(1 << 40));
+    /// # let now = Instant::ZERO;
+    /// # let mut node = Node::new(config, &Identity::from_seed([1; 32]), [2; 32], now);
+    /// let post = node.publish(now, b"hello")?;
+    ///
+    /// let mut published = None;
+    /// while let Output::Do(action) = node.poll() {
+    ///     match action {
+    ///         Action::Persist { id, .. } => node.handle_persisted(now, id),
+    ///         Action::Notify(Event::Published { id }) => published = Some(id),
+    ///         _ => {}
+    ///     }
+    /// }
+    /// assert_eq!(published, Some(post));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn publish(&mut self, now: Instant, body: &[u8]) -> Result<PostId, PublishError> {
         let now = self.begin_input(now, |_| Input::Publish(Bytes::copy_from_slice(body)));
         let id = self.try_publish(now, body);
         self.finish_input(now, id)
     }
 
+    /// Checks the size limit and backpressure, then passes the post to the broadcast state machine.
     fn try_publish(&mut self, now: Instant, body: &[u8]) -> Result<PostId, PublishError> {
         if body.len() > MAX_POST_BODY {
             return Err(PublishError::TooLong(body.len()));
@@ -54,13 +84,17 @@ impl Node {
         Ok(self.machines.broadcast.publish(now, body, incarnation))
     }
 
-    /// How many of this bot's posts have left over no link yet: none was open, or they still wait to be written. Before
-    /// [`Node::shut_down`], give them some seconds; the next peer gets them.
+    /// Returns the number of this bot's posts that have not been written to any link yet.
+    ///
+    /// Such posts are sent on the next link that opens. Wait a few seconds for the count to reach 0
+    /// before calling [`Node::shut_down`].
     #[must_use]
     pub fn pending_posts(&self) -> usize {
         self.machines.broadcast.pending_posts()
     }
 
+    /// Returns `true` if storage, the output queue, a congested link (P-10) or the author rate
+    /// limit (P-15) prevents publishing.
     fn is_publish_blocked(&self) -> bool {
         let (posts, bytes) = self.machines.broadcast.unpersisted_posts();
         posts >= self.limits.max_unpersisted_posts
@@ -74,7 +108,8 @@ impl Node {
                 .is_some()
     }
 
-    /// Tells a host whose post was refused that it may try again.
+    /// Emits [`Event::PublishReady`] if `publish` has failed with `Busy` and is no longer blocked.
+    /// Returns `true` if the event was emitted.
     pub(in crate::node) fn notify_publish_ready(&mut self) -> bool {
         let ready = self.publish_refused && !self.is_publish_blocked();
         if ready {

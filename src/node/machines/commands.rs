@@ -1,4 +1,4 @@
-//! Commands in the node: what this bot offers and calls.
+//! The host API for commands, which are at-most-once remote procedure calls between members.
 
 use alloc::boxed::Box;
 
@@ -11,18 +11,53 @@ use crate::protocol::commands::{
 use crate::protocol::heads::{BotInfoError, CommandInfo};
 use crate::time::Instant;
 
+/// Creates the command state machine, and restores its deduplication table.
 pub(super) fn init(start: &mut StartContext<'_>) -> Box<Commands> {
     let (seed, items) = (start.seed("commands"), start.stored.take(b"command/"));
-    let (commands, damaged) = Commands::restore(start.identity.id(), seed, start.now, items);
-    start.corrupted_keys.extend(damaged);
+    let (commands, corrupted) = Commands::restore(start.identity.id(), seed, start.now, items);
+    start.corrupted_keys.extend(corrupted);
     Box::new(commands)
 }
 
 impl Node {
-    /// Offers a command to the other members, with a line of help. Nobody may run it until that is [allowed](Self::allow).
+    /// Registers a command and advertises it to all members, with one line of help text.
+    ///
+    /// No member can call the command until [`Node::grant`] permits it. Calls arrive as
+    /// [`CommandEvent::Invocation`](crate::CommandEvent::Invocation). Registrations are not
+    /// persisted, so repeat them at every start.
     ///
     /// # Errors
-    /// [`BotInfoError`] when the others cannot hear of it, or their card has no room for it; then it is not offered.
+    ///
+    /// Returns an error if the command does not fit into this bot's advertised info. The command is
+    /// then not registered.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use interbot::{CommunityId, Config, Identity, Instant, Node, UnixMillis};
+    /// use interbot::{CommandEvent, CommandName, CommandScope, Event, HandlerResult, Principal};
+    /// # let config = Config::new(CommunityId::from_name("example"), [], UnixMillis(1 << 40));
+    /// # let now = Instant::ZERO;
+    /// # let mut node = Node::new(config, &Identity::from_seed([1; 32]), [2; 32], now);
+    ///
+    /// let echo = CommandName::new("echo")?;
+    /// node.register_command(now, echo.clone(), "returns its arguments")?;
+    /// node.grant(now, Principal::AnyMember, CommandScope::Named(echo));
+    ///
+    /// // Call this for every `Action::Notify`.
+    /// fn on_event(node: &mut Node, now: Instant, event: Event) {
+    ///     if let Event::Command(event) = event
+    ///         && let CommandEvent::Invocation(call) = *event
+    ///     {
+    ///         let result = HandlerResult::Done(call.arguments);
+    ///         if let Err(error) = node.respond(now, &call.id, result) {
+    ///             eprintln!("cannot respond: {error}");
+    ///         }
+    ///     }
+    /// }
+    /// # on_event(&mut node, now, Event::PublishReady);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn register_command(
         &mut self,
         now: Instant,
@@ -34,6 +69,7 @@ impl Node {
         self.finish_input(now, result)
     }
 
+    /// Registers a command if the bot info still fits its size limit with the command added.
     fn try_register_command(
         &mut self,
         now: Instant,
@@ -41,7 +77,8 @@ impl Node {
         help: &str,
     ) -> Result<(), BotInfoError> {
         let mut info = self.info_with_commands();
-        info.commands.retain(|offer| offer.name != name.as_str());
+        info.commands
+            .retain(|command| command.name != name.as_str());
         info.commands.push(CommandInfo {
             name: name.as_str().into(),
             help: ShortText::new(help).as_str().into(),
@@ -52,7 +89,8 @@ impl Node {
         Ok(())
     }
 
-    /// Offers a command no longer.
+    /// Removes a registered command and stops advertising it. Does nothing if no command has this
+    /// name.
     pub fn unregister_command(&mut self, now: Instant, name: &str) {
         let now = self.begin_input(now, |_| Input::UnregisterCommand(name.into()));
         self.machines.commands.unregister_command(name);
@@ -60,22 +98,32 @@ impl Node {
         self.settle(now);
     }
 
-    /// Lets others run commands. At each start nobody may run any.
+    /// Permits `principal` to call the commands in `scope`. Grants are not persisted, so every
+    /// start begins with none.
     pub fn grant(&mut self, now: Instant, principal: Principal, scope: CommandScope) {
         self.begin_input(now, |_| Input::Grant(principal, scope.clone()));
         self.machines.commands.grant(principal, scope);
     }
 
-    /// Revokes a right that the same arguments gave.
+    /// Removes the grant that [`Node::grant`] added with the same arguments.
+    ///
+    /// This does not deny access: a member that is covered by another grant can still call the
+    /// command.
     pub fn revoke(&mut self, now: Instant, principal: Principal, scope: CommandScope) {
         self.begin_input(now, |_| Input::Revoke(principal, scope.clone()));
         self.machines.commands.revoke(principal, scope);
     }
 
-    /// Has others run a command; the answers come as [`CommandEvent`](crate::protocol::commands::CommandEvent)s.
+    /// Calls a command on one member, on all members, or on any one member that has registered it.
+    ///
+    /// The node retransmits the call until it has a final status or times out, and each bot
+    /// executes it at most once. Progress and results arrive as
+    /// [`CommandEvent`](crate::CommandEvent)s with the returned id.
     ///
     /// # Errors
-    /// [`CallError`]; nothing is changed.
+    ///
+    /// Returns an error if the arguments exceed 16 KiB, the timeout is out of range, no member
+    /// matches the target, or too many calls are pending.
     pub fn call(&mut self, now: Instant, request: CallRequest) -> Result<CallId, CallError> {
         let now = self.begin_input(now, |_| Input::Call(request.clone()));
         let clocks = self.clocks(now);
@@ -83,10 +131,15 @@ impl Node {
         self.finish_input(now, result)
     }
 
-    /// Ends a run that [`CommandEvent::Run`](crate::protocol::commands::CommandEvent::Run) began; the caller hears of it once it is durable.
+    /// Completes a call that arrived as
+    /// [`CommandEvent::Invocation`](crate::CommandEvent::Invocation).
+    ///
+    /// The result is sent to the caller once it is durable.
     ///
     /// # Errors
-    /// [`RespondError`]; nothing is changed.
+    ///
+    /// Returns an error if the invocation is unknown, already completed or past its deadline, or if
+    /// the result exceeds 16 KiB.
     pub fn respond(
         &mut self,
         now: Instant,
@@ -99,7 +152,7 @@ impl Node {
         self.finish_input(now, result)
     }
 
-    /// Commands, to be read: what this bot offers, and what others do.
+    /// Returns read access to the commands that this bot and the other members have registered.
     #[must_use]
     pub fn commands(&self) -> &Commands {
         &self.machines.commands

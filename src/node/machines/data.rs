@@ -1,4 +1,4 @@
-//! Shared data in the node: the owner's reads and writes.
+//! The host API for shared data, the replicated key-value store.
 
 use alloc::boxed::Box;
 
@@ -12,11 +12,12 @@ use crate::protocol::data::store::WriteError;
 use crate::protocol::data::{EntryStore, LocalPolicy, Replica, ValueHash};
 use crate::time::{Instant, Now, UnixMillis};
 
+/// Creates the replica and restores its entries. Returns `None` if shared data is disabled.
 pub(super) fn init(config: &mut Config, start: &mut StartContext<'_>) -> Option<Box<Replica>> {
     let (namespaces, community) = (config.namespaces.take()?, config.community);
     let (seed, items) = (start.seed("data"), start.stored.take(b"data/"));
     let crypto = start.crypto.other.clone();
-    let (data, damaged) = Replica::restore(
+    let (data, corrupted) = Replica::restore(
         crypto,
         start.identity,
         community,
@@ -25,16 +26,42 @@ pub(super) fn init(config: &mut Config, start: &mut StartContext<'_>) -> Option<
         start.now,
         items,
     );
-    start.corrupted_keys.extend(damaged);
+    start.corrupted_keys.extend(corrupted);
     Some(Box::new(data))
 }
 
 impl Node {
-    /// Puts a value of at most [`MAX_VALUE`](crate::protocol::data::MAX_VALUE) bytes under one of this bot's keys, or of everybody's where the
-    /// namespace says so. It leaves once it is durable, and every other bot has it a moment later.
+    /// Writes `value` under `key` in a namespace of the shared data.
+    ///
+    /// The key is 1 to 128 bytes of text, and the value at most 65,024 bytes. The namespace's
+    /// [`MergePolicy`](crate::MergePolicy) decides how the write combines with those of other
+    /// members. If `expiry` is set, the entry disappears at that wall clock time.
+    ///
+    /// The write is visible in [`Node::data`] immediately, and is replicated once it is durable.
     ///
     /// # Errors
-    /// [`WriteError`]; nothing is changed.
+    ///
+    /// Returns an error if the namespace is not declared, the key or value is invalid, this bot is
+    /// not a member, or a quota would be exceeded. [`WriteError`] lists all cases.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use interbot::{CommunityId, Config, Identity, Instant, Node, UnixMillis};
+    /// use interbot::{MergePolicy, Namespaces, Quota};
+    /// # let identity = Identity::from_seed([1; 32]);
+    /// # let (now, wall_clock) = (Instant::ZERO, UnixMillis(1_700_000_000_000));
+    /// # let config = Config::new(CommunityId::from_name("example"), [identity.id()], wall_clock);
+    ///
+    /// let policy = MergePolicy::LastWriterWins;
+    /// let namespaces = Namespaces::default().declare("facts", policy, Quota::default())?;
+    /// let mut node = Node::new(config.with_namespaces(namespaces), &identity, [2; 32], now);
+    ///
+    /// node.put(now, "facts", "motd", "Welcome!", None)?;
+    /// let data = node.data().expect("shared data is enabled");
+    /// assert!(data.get(wall_clock, "facts", None, "motd").is_some());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn put(
         &mut self,
         now: Instant,
@@ -53,17 +80,21 @@ impl Node {
         self.finish_input(now, result.unwrap_or(Err(WriteError::UnknownNamespace)))
     }
 
-    /// Takes away what is under a key, everywhere.
+    /// Deletes `key` from a namespace of the shared data, by replicating a tombstone.
     ///
     /// # Errors
-    /// [`WriteError`]; nothing is changed.
+    ///
+    /// Returns an error if the namespace is not declared, there is no value under the key, or this
+    /// bot may not write. [`WriteError`] lists all cases.
     pub fn delete(&mut self, now: Instant, namespace: &str, key: &str) -> Result<(), WriteError> {
         let now = self.begin_input(now, |_| Input::Delete(namespace.into(), key.into()));
         let result = self.with_replica(now, |replica, now| replica.delete(now, namespace, key));
         self.finish_input(now, result.unwrap_or(Err(WriteError::UnknownNamespace)))
     }
 
-    /// Says what this bot makes of a namespace; the others do not hear of it. It holds until the bot stops.
+    /// Sets whether this bot applies, only reports, or ignores the entries of a namespace.
+    ///
+    /// The policy is local: it is neither replicated nor persisted.
     pub fn set_local_policy(&mut self, now: Instant, namespace: &str, policy: LocalPolicy) {
         let now = self.begin_input(now, |_| Input::SetLocalPolicy(namespace.into(), policy));
         self.with_replica(now, |replica, now| {
@@ -72,8 +103,12 @@ impl Node {
         self.settle(now);
     }
 
-    /// How many long values this bot has put within the last 30 s and no neighbour has fetched yet, as long as there is one who might: before
-    /// [`Node::shut_down`], give them some seconds, or the others read them only when this bot is back.
+    /// Returns the number of blobs that this bot wrote in the last 30 s and that no neighbour has
+    /// fetched yet.
+    ///
+    /// Returns 0 if no neighbour replicates data. Wait a few seconds for the count to reach 0
+    /// before calling [`Node::shut_down`]; otherwise the blobs are unavailable until this bot is
+    /// back.
     #[must_use]
     pub fn pending_blobs(&self) -> usize {
         self.machines
@@ -82,21 +117,26 @@ impl Node {
             .map_or(0, |data| data.pending_blobs())
     }
 
-    /// Checks now, and not in some minutes, whether data is missing.
+    /// Checks immediately whether the replica is missing any entries, instead of waiting for the
+    /// periodic check.
     pub fn synchronise(&mut self, now: Instant) {
         let now = self.begin_input(now, |_| Input::Synchronise);
         self.with_replica(now, |replica, now| replica.sync(now));
         self.settle(now);
     }
 
-    /// Asks for a value that is not inside its entry; it comes as [`DataEvent::Value`](crate::DataEvent::Value).
+    /// Requests the contents of a blob, which is a value of more than 32 bytes.
+    ///
+    /// The blob is read from storage or fetched from a neighbour, and arrives as
+    /// [`DataEvent::Blob`](crate::DataEvent::Blob).
     pub fn load_blob(&mut self, now: Instant, value: ValueHash) {
         let now = self.begin_input(now, |_| Input::LoadBlob(value));
         self.with_replica(now, |replica, now| replica.load_blob(now, value));
         self.settle(now);
     }
 
-    /// Hands over the record that an [`Action::Load`](crate::Action::Load) asked for; nothing when there is none.
+    /// Passes the result of an [`Action::Load`](crate::Action::Load) to the node. `value` is `None`
+    /// if no item is stored under `key`.
     pub fn handle_loaded(&mut self, now: Instant, key: &Bytes, value: Option<Bytes>) {
         let now = self.begin_input(now, |_| Input::Loaded(key.clone(), value.clone()));
         self.with_replica(now, |replica, now| {
@@ -105,11 +145,15 @@ impl Node {
         self.settle(now);
     }
 
-    /// Puts a value of the owner's over whatever the community has under a key, here alone; with nothing in place of the value
-    /// the key is hidden.
+    /// Overrides the replicated value of `key` on this bot only, until [`Node::clear_override`] is
+    /// called.
+    ///
+    /// A `value` of `None` hides the key. `author` selects whose value is overridden in a
+    /// per-author namespace.
     ///
     /// # Errors
-    /// [`WriteError`]; nothing is changed.
+    ///
+    /// Returns an error if the namespace is not declared, or if the key or value is invalid.
     pub fn set_override(
         &mut self,
         now: Instant,
@@ -127,7 +171,8 @@ impl Node {
         self.finish_input(now, result.unwrap_or(Err(WriteError::UnknownNamespace)))
     }
 
-    /// Takes the owner's value away again.
+    /// Removes the override that [`Node::set_override`] set, so that the replicated value applies
+    /// again.
     pub fn clear_override(
         &mut self,
         now: Instant,
@@ -144,19 +189,21 @@ impl Node {
         self.settle(now);
     }
 
-    /// The shared data, to be read; nothing in a bot that shares none.
+    /// Returns read access to the local replica of the shared data, or `None` if shared data is
+    /// disabled.
     #[must_use]
     pub fn data(&self) -> Option<&EntryStore> {
         Some(self.machines.data.as_ref()?.store())
     }
 
-    /// Whether this bot has everything, and how much that is; nothing in a bot that shares no data.
+    /// Returns the sync state, size and root hash of the local replica, or `None` if shared data is
+    /// disabled.
     #[must_use]
     pub fn data_status(&mut self) -> Option<DataStatus> {
         Some(self.machines.data.as_mut()?.status())
     }
 
-    /// Gives the shared data an input.
+    /// Calls `input` with the replica and both clocks. Returns `None` if shared data is disabled.
     fn with_replica<R>(
         &mut self,
         now: Instant,

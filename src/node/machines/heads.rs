@@ -1,4 +1,4 @@
-//! HEADs in the node: this bot's own status reports, and those of others.
+//! The host API for HEAD gossip, which spreads each member's signed status and bot info.
 
 use alloc::boxed::Box;
 
@@ -7,15 +7,12 @@ use crate::node::{Config, Input, Node};
 use crate::protocol::heads::{BotInfo, BotInfoError, Heads};
 use crate::time::Instant;
 
+/// Creates the HEAD gossip state machine. A corrupted storage item is treated as missing.
 pub(super) fn init(config: &Config, start: &mut StartContext<'_>) -> Box<Heads> {
-    // A damaged one is as good as none.
     let items = start.stored.take(Heads::STORAGE_KEY);
-    let (crypto, item) = (
-        start.crypto.other.clone(),
-        items.first().map(|(_, value)| value),
-    );
+    let item = items.first().map(|(_, value)| value);
     Box::new(Heads::new(
-        crypto,
+        start.crypto.other.clone(),
         start.identity,
         config.community,
         start.seed("heads"),
@@ -25,36 +22,39 @@ pub(super) fn init(config: &Config, start: &mut StartContext<'_>) -> Box<Heads> 
 }
 
 impl Node {
-    /// What every member said of itself last, to be read, with ages as of the latest input.
+    /// Returns read access to the latest HEAD (signed status) and bot info of every member. Ages
+    /// are as of the node's latest input.
     #[must_use]
     pub fn heads(&self) -> &Heads {
         &self.machines.heads
     }
 
-    /// Tells everybody something else about this bot.
+    /// Replaces the software version, addresses and features that this bot advertises to all
+    /// members.
+    ///
+    /// The list of commands in `info` is replaced by the commands from [`Node::register_command`].
     ///
     /// # Errors
-    /// [`BotInfoError`]; the old card stays.
+    ///
+    /// Returns an error if a text or list in `info`, or its total size, exceeds the protocol's
+    /// limits. The previous info then stays in effect.
     pub fn set_info(&mut self, now: Instant, info: &BotInfo) -> Result<(), BotInfoError> {
         let now = self.begin_input(now, |_| Input::SetInfo(info.clone()));
-        let result = info.to_bytes().map(|_| {
+        let result = info.to_bytes().map(|_encoded| ());
+        if result.is_ok() {
             self.info = info.clone();
             self.publish_info(now);
-        });
+        }
         self.finish_input(now, result)
     }
 
-    /// At the start: what this bot can do, and that it has room.
+    /// Sets the capabilities and free link slots for this bot's first HEAD.
     pub(in crate::node) fn publish_capabilities(&mut self, now: Instant) {
-        let (clocks, [.., capabilities]) = (
-            self.clocks(now),
-            self.handshake_config
-                .params()
-                .capabilities
-                .bits()
-                .to_be_bytes(),
-        );
-        self.machines.heads.set_capabilities(clocks, capabilities);
+        let clocks = self.clocks(now);
+        // A HEAD has room for only the low byte of the capabilities.
+        let capabilities = self.handshake_config.params().capabilities;
+        let [.., low_byte] = capabilities.bits().to_be_bytes();
+        self.machines.heads.set_capabilities(clocks, low_byte);
         self.update_free_slots(now);
     }
 }

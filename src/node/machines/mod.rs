@@ -22,7 +22,7 @@ use crate::protocol::join::{Admissions, Applicant};
 use crate::protocol::ledger::Ledger;
 use crate::protocol::overlay::Overlay;
 
-/// Names a machine.
+/// Identifies one of the node's state machines.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum MachineId {
     Ledger,
@@ -36,7 +36,7 @@ pub(super) enum MachineId {
 }
 
 impl MachineId {
-    /// All of them, the most urgent first.
+    /// All state machines, in descending order of priority for polling and sending.
     pub(super) const ALL: &[Self] = &[
         Self::Ledger,
         Self::Applicant,
@@ -49,37 +49,40 @@ impl MachineId {
     ];
 }
 
-/// What a node is made of, besides its links.
+/// The protocol state machines of a node, except for its links.
 pub(super) struct Machines {
-    /// Nothing when the members stay who they are, and while an applicant fetches the genesis.
+    /// The membership ledger. `None` if the member list is fixed, or while an applicant fetches the
+    /// genesis.
     pub(super) ledger: Option<Box<Ledger>>,
-    /// This bot's way into the community; nothing for a member.
+    /// This bot's own application for membership. `None` if it is not applying.
     pub(super) applicant: Option<Box<Applicant>>,
+    /// The invitations that this bot has issued, and the applicants that it serves.
     pub(super) admissions: Box<Admissions>,
     pub(super) broadcast: Box<Broadcast>,
     pub(super) heads: Box<Heads>,
-    /// Nothing in a bot that dials only whom it is told to.
+    /// Neighbour selection. `None` if the overlay is disabled.
     pub(super) overlay: Option<Box<Overlay>>,
     pub(super) commands: Box<Commands>,
-    /// Nothing in a bot that shares no data.
+    /// The replica of the shared data. `None` if shared data is disabled.
     pub(super) data: Option<Box<Replica>>,
 }
 
 impl Machines {
+    /// Creates all state machines. Each one takes its own settings from `config` and its own
+    /// storage items from `start`.
     pub(super) fn init(
         config: &mut Config,
         start: &mut StartContext<'_>,
     ) -> Result<Self, RestoreError> {
         let (ledger, applicant) = match config.ledger.take() {
             Some(origin) => {
-                let (community, seed, wall) =
-                    (config.community, start.seed("ledger"), start.now.wall);
+                let seed = start.seed("ledger");
                 origin.begin(
-                    community,
+                    config.community,
                     start.identity,
                     &start.crypto,
                     seed,
-                    wall,
+                    start.now.wall,
                     &mut start.stored,
                 )?
             }
@@ -103,14 +106,16 @@ impl Machines {
         })
     }
 
-    /// Tells all that this bot has.
-    pub(super) fn for_each(&mut self, mut notify: impl FnMut(&mut dyn StateMachine)) {
-        MachineId::ALL
-            .iter()
-            .for_each(|id| self.get(*id).into_iter().for_each(&mut notify));
+    /// Calls `notify` on every enabled state machine, in priority order.
+    pub(super) fn notify_all(&mut self, mut notify: impl FnMut(&mut dyn StateMachine)) {
+        for &id in MachineId::ALL {
+            if let Some(machine) = self.get(id) {
+                notify(machine);
+            }
+        }
     }
 
-    /// A machine, if this bot has it.
+    /// Returns the state machine `id`, or `None` if it is disabled.
     pub(super) fn get(&mut self, id: MachineId) -> Option<&mut dyn StateMachine> {
         Some(match id {
             MachineId::Ledger => self.ledger.as_deref_mut()?,

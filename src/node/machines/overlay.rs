@@ -1,71 +1,81 @@
-//! Neighbours in the node: whom this bot dials by itself, and whom it lets go.
+//! The host API for the overlay, and the dials that the overlay requests.
 
 use alloc::boxed::Box;
 use alloc::string::String;
 
 use crate::identity::BotId;
+use crate::macros::trace;
 use crate::node::start::StartContext;
 use crate::node::{Action, Config, Input, Node};
 use crate::protocol::overlay::{Contact, MAX_ADDRESS_LEN, Overlay};
 use crate::time::Instant;
 
+/// Creates the overlay and restores its address book. Returns `None` if the overlay is disabled.
 pub(super) fn init(config: &mut Config, start: &mut StartContext<'_>) -> Option<Box<Overlay>> {
-    let (own_id, wanted) = (start.identity.id(), config.overlay.take()?);
-    let overlay = Overlay::new(own_id, wanted, start.seed("neighbours"), start.now.instant);
+    let (own_id, settings) = (start.identity.id(), config.overlay.take()?);
+    let overlay = Overlay::new(
+        own_id,
+        settings,
+        start.seed("neighbours"),
+        start.now.instant,
+    );
     let mut overlay =
         overlay.with_signing(start.identity, config.community, start.crypto.other.clone());
     overlay.init_heartbeat_counter(start.now.wall);
-    start
-        .stored
-        .take(b"overlay/")
-        .iter()
-        .for_each(|(key, value)| overlay.restore(key, value));
+    for (key, value) in start.stored.take(b"overlay/") {
+        overlay.restore(&key, &value);
+    }
     Some(Box::new(overlay))
 }
 
 impl Node {
-    /// Whom this bot is linked with and why, to be read; nothing in a bot that dials only whom it
-    /// is told to.
+    /// Returns read access to this bot's neighbours and their roles, or `None` if the overlay is
+    /// disabled.
     #[must_use]
     pub fn overlay(&self) -> Option<&Overlay> {
         self.machines.overlay.as_deref()
     }
 
-    /// Tells where a member takes links: a bot that [finds its neighbours
-    /// itself](crate::Config::with_overlay) needs one address to begin with. Others have no use for
-    /// it, and whoever is no member is passed over: a newcomer is told again once it is one.
+    /// Adds a member's address to the overlay's address book.
+    ///
+    /// The [overlay](crate::Config::with_overlay) needs one address to bootstrap from, and learns
+    /// further ones from its peers. The call is ignored if the overlay is disabled, if `address` is
+    /// not 1 to 260 bytes long, or if `peer` is not a member. An applicant should therefore repeat
+    /// it after its admission.
     pub fn add_peer_address(&mut self, now: Instant, peer: BotId, address: impl Into<String>) {
         let address = address.into();
         let now = self.begin_input(now, |_| Input::AddPeerAddress(peer, address.clone()));
-        if (1..=MAX_ADDRESS_LEN).contains(&address.len()) {
+        if (1..=MAX_ADDRESS_LEN).contains(&address.len())
+            && let Some(overlay) = &mut self.machines.overlay
+        {
             let contact = Contact {
                 id: peer,
                 address,
                 free_slots: 1,
             };
-            self.machines
-                .overlay
-                .iter_mut()
-                .for_each(|overlay| overlay.add_contact(now, contact.clone()));
+            overlay.add_contact(now, contact);
         }
         self.settle(now);
     }
 
-    /// Opens a link, and does not try again when that fails: the machine knows whom to ask next.
+    /// Dials a peer for the overlay, without retrying on failure.
+    ///
+    /// The dial is reported as failed at once if the peer is a dial target, penalised, not a
+    /// member, or already linked.
     pub(in crate::node) fn dial_once(&mut self, now: Instant, peer: BotId, address: String) {
-        let is_needless = self.links.targets.contains_key(&peer)
+        let is_skipped = self.links.targets.contains_key(&peer)
             || self.links.penalties.remaining(now, &peer).is_some()
             || !self.members.contains(&peer)
             || self
                 .links
                 .iter()
                 .any(|(_, entry)| entry.applicant.is_none() && entry.peer() == Some(peer));
-        if is_needless {
-            return self
-                .machines
-                .overlay
-                .iter_mut()
-                .for_each(|overlay| overlay.handle_dial_failed(now, peer));
+        if is_skipped {
+            trace!(%peer, "skipping overlay dial");
+            if let Some(overlay) = &mut self.machines.overlay {
+                overlay.handle_dial_failed(now, peer);
+            }
+            return;
         }
         let link = self.links.dial(now, peer, &self.limits, &mut self.random);
         self.outbox.push(Action::Dial {

@@ -1,8 +1,9 @@
 //! The ledger: a community admits and removes members by vote, and nobody owns it.
 //!
-//! Members sign questions and ballots. As soon as enough say yes, or a week is over, the voters agree on what was answered, in two steps
-//! and by a quorum. Votes are counted in `next.rs`: [`LedgerState::next`] is a pure function of the listed bytes. So every
-//! bot comes to the same members, and can prove it. The [manual](crate::manual::ledger) has every byte and every rule.
+//! Members sign questions and ballots. As soon as enough say yes, or a week is over, the voters
+//! agree on what was answered, in two steps and by a quorum. Votes are counted in `next.rs`:
+//! [`LedgerState::next`] is a pure function of the listed bytes. So every bot comes to the same
+//! members, and can prove it. The [manual](crate::manual::ledger) has every byte and every rule.
 
 mod application;
 mod certificate;
@@ -38,7 +39,7 @@ pub(crate) use machine::Assembly;
 use machine::Weakness;
 pub use machine::{
     Fork, Journal, Ledger, LedgerAction, LedgerEvent, LedgerMessage, MAX_FRAME, Question, Refusal,
-    RestoreError, Whole, WishError,
+    RestoreError, Whole, WishError, WishError as GovernanceError,
 };
 pub use next::Tally;
 pub use proof::{Explanation, MAX_PROOF, Proof, ProofError};

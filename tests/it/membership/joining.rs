@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use interbot::node::{InviteWishError, RestoreError};
+use interbot::node::RestoreError;
+use interbot::protocol::join::InviteWishError;
 use interbot::protocol::ledger::{Ask, Journal, Vote, WishError};
 use interbot::{CloseCode, CloseReason, Config, Event, Invitation, JoinState, Node, StorageItem};
 
@@ -437,7 +438,8 @@ fn records_of_another_community_and_none_at_all_are_refused() {
         Ok(())
     );
     assert_eq!(town.height(0), 0);
-    // A founder without records cannot know what it promised; alone it has nobody to ask, and goes on.
+    // A founder without records cannot know what it promised; alone it has nobody to ask, and goes
+    // on.
     town.amend(0, 2);
 }
 
