@@ -1,4 +1,4 @@
-//! What stands in a recording.
+//! The items of which a recording consists.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -12,28 +12,32 @@ use crate::node::{Config, Input, StorageItem};
 use crate::protocol::join::Applicant;
 use crate::time::Instant;
 
-/// Something that happened, in order.
+/// One event in a recording. Entries are stored in the order in which they occurred.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum RecordingEntry {
+    /// An input to the node, with the host's monotonic time.
     Input(Instant, Input),
+    /// A response of the crypto provider or random generator while an input was processed.
     Crypto(CryptoResponse),
-    /// What an input that can be refused came to.
+    /// The formatted return value or error of a fallible input.
     Result(String),
-    /// A polled output.
+    /// A one-line summary of a polled output.
     Output(String),
 }
 
-/// What a node was started with.
+/// The arguments with which the recorded node was started, without secrets.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RecordedStart {
     pub(crate) node: BotId,
     pub(crate) now: Instant,
     pub(crate) config: Config,
-    /// Nothing when it was not started from records.
+    /// The stored state, or `None` if the node was started with `Node::new`.
     pub(crate) items: Option<Vec<StorageItem>>,
 }
 
 impl RecordedStart {
+    /// Captures the arguments of a node's start, redacting invitation tokens and, where possible,
+    /// the community id.
     pub(super) fn new(
         node: BotId,
         now: Instant,
@@ -46,7 +50,8 @@ impl RecordedStart {
         }
         let mut config = config.clone();
         if config.ledger.is_none() && config.namespaces.is_none() {
-            // Then it is in no output, and its tags are answered by the recording.
+            // The id then affects only handshakes and signatures, whose checks are replayed from
+            // the recording.
             config.community = CommunityId::from_bytes([0; 32]);
         }
         Self {
@@ -58,42 +63,46 @@ impl RecordedStart {
     }
 }
 
-/// What crypto or chance is asked for.
+/// A kind of request to the crypto provider or the random generator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum CryptoRequest {
-    /// Something that is drawn, or follows from a secret.
-    #[error("a draw")]
+    /// Generation of a random value that is not secret, such as a challenge or jitter.
+    #[error("random value")]
     Random,
-    #[error("an ephemeral key")]
+    /// Generation of an ephemeral X25519 key. The public key is recorded.
+    #[error("ephemeral key")]
     EphemeralKey,
-    /// Whether an exchange gives a secret.
-    #[error("an exchange")]
+    /// An X25519 key agreement. Only its success is recorded.
+    #[error("key agreement")]
     Agree,
-    #[error("a check of a signature")]
+    /// Verification of a signature.
+    #[error("signature verification")]
     Verify,
-    /// Whether something equals a secret, or what follows from one.
-    #[error("a comparison with a secret")]
+    /// Comparison of a value with a secret, or with a value derived from one.
+    #[error("comparison with a secret")]
     Compare,
-    #[error("an opening of what is sealed")]
+    /// AEAD decryption. The redacted plaintext is recorded.
+    #[error("decryption")]
     Open,
-    /// A signature of the ledger's.
-    #[error("a signature")]
+    /// Creation of a signature other than for a handshake or a post.
+    #[error("signature")]
     Sign,
 }
 
-/// What crypto or chance said.
+/// The recorded outcome of a [`CryptoRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CryptoResponse {
     pub(crate) request: CryptoRequest,
-    /// Nothing for a no, and no bytes for a yes.
+    /// The bytes that the operation produced. Empty for a successful check, and `None` for a failed
+    /// operation.
     pub(crate) output: Option<Bytes>,
 }
 
 impl fmt::Display for CryptoResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.output {
-            None => write!(f, "{}: no", self.request),
-            Some(bytes) if bytes.is_empty() => write!(f, "{}: yes", self.request),
+            None => write!(f, "{}: failed", self.request),
+            Some(bytes) if bytes.is_empty() => write!(f, "{}: succeeded", self.request),
             Some(bytes) => write!(f, "{}: {} bytes", self.request, bytes.len()),
         }
     }

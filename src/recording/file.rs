@@ -1,4 +1,4 @@
-//! The file: a CBOR sequence (RFC 8742), written item by item and read back.
+//! The recording file format, a CBOR sequence (RFC 8742) that is written one item at a time.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -12,17 +12,18 @@ use super::entry::{RecordedStart, RecordingEntry};
 use super::{SCHEMA, Writer};
 use crate::identity::BotId;
 
-/// What the first item begins with.
-const MAGIC: &str = "interbot tape";
+/// The string that identifies a file as a recording.
+const MAGIC: &str = "interbot recording";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Writes what stands before the entries.
+/// Writes and flushes the file header and the node's start.
 pub(super) fn write_header(out: &mut Writer, start: &RecordedStart) -> io::Result<()> {
     write_item(out, &(MAGIC, SCHEMA, VERSION))?;
     write_item(out, start)?;
     io::Write::flush(out)
 }
 
+/// Appends one CBOR item to a recording.
 pub(super) fn write_item(out: &mut Writer, item: &impl Serialize) -> io::Result<()> {
     ciborium::into_writer(item, out).map_err(|error| match error {
         ciborium::ser::Error::Io(error) => error,
@@ -30,34 +31,34 @@ pub(super) fn write_item(out: &mut Writer, item: &impl Serialize) -> io::Result<
     })
 }
 
-/// Why a recording cannot be read.
+/// An error from [`Recording::read`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordingError {
-    /// It is something else.
-    #[error("this is no recording of a node")]
+    /// The bytes do not begin with a complete recording header.
+    #[error("not an interbot recording")]
     NotARecording,
-    /// It was written by a version with another format.
-    #[error(
-        "interbot {version} wrote this recording with schema {schema}, this is {VERSION} with schema {SCHEMA}: replay it with that version"
-    )]
+    /// The recording uses another version of the file format. Replay it with the version of this
+    /// crate that wrote it.
+    #[error("unsupported recording schema {schema} from interbot {version} (expected {SCHEMA})")]
     Schema {
-        /// Its schema.
+        /// The schema number in the recording's header.
         schema: u16,
-        /// The version that wrote it.
+        /// The version of this crate that wrote the recording.
         version: String,
     },
-    /// An entry says nothing that this version knows: it was altered.
-    #[error("byte {offset} of the recording is not understood: {reason}")]
+    /// An item cannot be decoded, so the file is corrupted.
+    #[error("malformed recording item at byte {offset}: {reason}")]
     Malformed {
-        /// Where the entry begins.
+        /// The byte offset at which the item begins.
         offset: usize,
-        /// What is wrong with it.
+        /// The decoder's error message.
         reason: String,
     },
 }
 
-/// A recording that was read: some three times as large as its file.
+/// A parsed recording, ready to be replayed. It occupies about three times the size of its file in
+/// memory.
 #[derive(Clone, Debug)]
 pub struct Recording {
     pub(crate) start: Box<RecordedStart>,
@@ -65,37 +66,46 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Reads a recording as far as it goes: an entry that a crash or a copy cut off is left out.
+    /// Parses a recording. An incomplete last entry, as left by a crash, is ignored.
     ///
     /// # Errors
-    /// [`RecordingError`].
+    ///
+    /// Returns an error if `bytes` are not a recording, use another schema, or contain a malformed
+    /// item.
     pub fn read(bytes: &[u8]) -> Result<Self, RecordingError> {
         let mut rest = bytes;
-        let Ok(Some((name, schema, version))) = next::<(String, u16, String)>(bytes, &mut rest)
+        let Ok(Some((magic, schema, version))) =
+            read_item::<(String, u16, String)>(bytes, &mut rest)
         else {
             return Err(RecordingError::NotARecording);
         };
-        if name != MAGIC {
+        if magic != MAGIC {
             return Err(RecordingError::NotARecording);
         }
         if schema != SCHEMA {
             return Err(RecordingError::Schema { schema, version });
         }
-        let start = next(bytes, &mut rest)?.ok_or(RecordingError::NotARecording)?;
-        let entries =
-            core::iter::from_fn(|| next(bytes, &mut rest).transpose()).collect::<Result<_, _>>()?;
+        let start = read_item(bytes, &mut rest)?.ok_or(RecordingError::NotARecording)?;
+        let mut entries = Vec::new();
+        while let Some(entry) = read_item(bytes, &mut rest)? {
+            entries.push(entry);
+        }
         Ok(Self { start, entries })
     }
 
-    /// The bot that was recorded.
+    /// Returns the id of the recorded bot.
     #[must_use]
     pub const fn node(&self) -> BotId {
         self.start.node
     }
 }
 
-/// The next item; nothing at the end.
-fn next<T: DeserializeOwned>(bytes: &[u8], rest: &mut &[u8]) -> Result<Option<T>, RecordingError> {
+/// Decodes the next item from `rest`, which is a suffix of `bytes`. Returns `None` if the input
+/// ends before the item does.
+fn read_item<T: DeserializeOwned>(
+    bytes: &[u8],
+    rest: &mut &[u8],
+) -> Result<Option<T>, RecordingError> {
     let offset = bytes.len() - rest.len();
     match ciborium::from_reader(rest) {
         Ok(item) => Ok(Some(item)),

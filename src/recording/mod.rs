@@ -1,58 +1,80 @@
-//! A flight recorder: everything a node is told, and what it answered, in one file that can be replayed.
+//! A flight recorder: logs all inputs and outputs of a node to a file that can be replayed
+//! deterministically.
 //!
-//! One line of the host turns it on; the node does not notice, whatever happens to the file:
+//! Add a [`Recorder`] to the node's monitors. Recording does not change the node's behaviour, even
+//! if writing fails.
 //!
 //! ```
 //! use std::sync::Arc;
+//!
 //! use interbot::recording::Recorder;
 //! use interbot::{CommunityId, Config, Identity, Instant, Node, UnixMillis};
 //!
 //! let ann = Identity::from_seed([1; 32]);
-//! let mut config = Config::new(CommunityId::from_name("example"), vec![ann.id()], UnixMillis(1_700_000_000_000));
+//! let community = CommunityId::from_name("example");
+//! let mut config = Config::new(community, [ann.id()], UnixMillis(1_700_000_000_000));
 //! # let file = Vec::new();
 //! config.monitors.push(Arc::new(Recorder::new(file)));
 //! let node = Node::new(config, &ann, [3; 32], Instant::ZERO);
 //! ```
 //!
-//! # What is in the file
-//! Every call that changes the node, with its time; what it returned; every output that was polled, as a line of text; and what crypto and
-//! chance said: public keys, verdicts, opened plaintexts, draws that go out on a link. **Never a key**: no seed, no secret, no shared
-//! secret, no channel binding, and no community id, unless there is a ledger or shared data (below). What arrives sealed is there as it
-//! came. Of a post there is no body, and of its signature, with which a guess at the body could be proved, only the eight bytes by which
-//! neighbours name it. Ids, addresses, sizes, times, and what members call and answer, are in the file.
+//! # Replay
 //!
-//! # What of a ledger
-//! The recording of a node with a ledger has **all of the ledger**: the records it started from, questions, ballots, applications with
-//! their words, and the signatures under them, its own ones too. All members hold them anyway, they are what the node hashes, stores and
-//! sends, and without them nothing could be replayed. The signatures are those of the ledger alone, never of links or posts.
+//! This is record-and-replay debugging, with one twist: the recording holds no keys. The recorder
+//! wraps the node's crypto provider and logs its responses, such as verification results, decrypted
+//! plaintexts and public random values. A replay (`sim::replay`, feature `sim`) passes the same
+//! inputs to a new node, serves its crypto requests from the log, and stops at the first output
+//! that differs.
 //!
-//! So **it has the community's id** too: every name in a ledger is a hash over it, and the genesis and the certificates, which
-//! are in there, give it away. Whoever has such a recording can tell which bots are the community's and ask to be let in, as
-//! with an invitation that was used; no more.
+//! # Privacy
 //!
-//! # What of shared data
-//! The recording of a node that shares data has **all of them**, and the community's id: every name of an entry is a hash over it.
+//! A recording contains every [`Input`] with its time and result, and a one-line summary of every
+//! output. That includes bot ids, addresses, sizes, timing, inbound ciphertext, and the arguments
+//! and results of commands.
 //!
-//! **No token of an invitation** is in a recording, spent or not, at neither end. In an invitation's line, in the record of it,
-//! and in what an applicant shows, the token is zeros; the hash of the record in a line is that of the record with zeros. The
-//! inviter's tokens are named by the hash that its own records have, which lets nobody in. Whether a token fitted is recorded as an answer.
+//! A recording never contains:
 //!
-//! What the host reads between inputs, as an explanation of a decision, is no part of a recording, and can be read in a replay.
+//! - **Secrets:** identity keys, seeds, shared secrets, traffic keys or channel bindings.
+//! - **Post bodies.** A post's signature could confirm a guess at its body, so only the first 8
+//!   bytes, which are its message id, are kept.
+//! - **Invitation tokens,** used or not, at either end. Tokens are replaced by zeros in
+//!   invitations, storage items and messages. The inviter's token hashes are kept, because they do
+//!   not grant admission.
 //!
-//! # Replays
-//! A replay (`sim::replay`, with the feature `sim`) gives a node the same inputs and lets the recording answer in place of
-//! crypto and chance, so that it needs no key and finds the first output that differs.
+//! What else it contains depends on the node's configuration:
 //!
-//! # The format, schema 8
-//! A CBOR sequence (RFC 8742) of items as serde writes them: `["interbot tape", schema, version of the crate]`, the node's start, and then
-//! entries: an [`Input`] with its time, what crypto or chance said while it was worked off, what it came to, a polled output as a line.
+//! - **With a ledger,** it contains the whole ledger: the stored state, proposals, votes,
+//!   applications with their reasons, and their signatures, including this bot's. Every member
+//!   holds this data, and a replay needs it. Signatures that this bot makes for handshakes and
+//!   posts are not recorded.
+//! - **With shared data,** it contains all entries.
+//! - **With either,** it contains the community id, which can be derived from that data anyway. The
+//!   id lets its holder recognise the community's bots and apply for membership, but not join.
+//!   Otherwise the community id is replaced by zeros.
 //!
-//! Whatever changes what stands there is a new schema, and recordings of another one are refused; a new input, or a new kind of answer, is
-//! none.
+//! Reads by the host between two inputs, such as the explanation of a ledger decision, are not
+//! recorded. They can be repeated on the replayed node.
+//!
+//! # File format
+//!
+//! A recording is a CBOR sequence (RFC 8742) of serde-encoded items, conventionally stored in a
+//! `*.rec` file:
+//!
+//! 1. The header `["interbot recording", schema, crate version]`, where `schema` is [`SCHEMA`].
+//! 2. The node's id, start time, configuration and stored state.
+//! 3. Any number of entries: an input with its time, a crypto response, the result of an input, or
+//!    a polled output.
+//!
+//! [`Recording::read`] rejects other schemas. Adding an input or a kind of crypto response does not
+//! change the schema number; any other change does.
 
 #![cfg_attr(
     not(feature = "sim"),
-    allow(dead_code, unused_imports, reason = "only the laboratory plays")
+    allow(
+        dead_code,
+        unused_imports,
+        reason = "only the simulator replays recordings"
+    )
 )]
 
 mod entry;
@@ -84,116 +106,125 @@ use crate::identity::BotId;
 use crate::node::{Config, Input, Monitor, Output, StorageItem};
 use crate::time::Instant;
 
-/// The format's version.
-pub const SCHEMA: u16 = 8;
+/// The version of the recording file format.
+pub const SCHEMA: u16 = 9;
 
-/// Why a recorder stopped; the node goes on without it.
+/// The reason why a [`Recorder`] has stopped. The node keeps running without it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecorderError {
-    /// The writer failed.
-    #[error("the recording stopped, because it could not be written: {0}")]
+    /// The underlying writer returned an error of this kind.
+    #[error("failed to write the recording: {0}")]
     Write(io::ErrorKind),
-    /// Another node was started with the same recorder.
-    #[error("a recorder records one start of one node: make a new one for each")]
+    /// A second node was started with the same recorder. Create a new recorder for every start of a
+    /// node.
+    #[error("recorder was already used by another node")]
     AlreadyUsed,
 }
 
-/// Records one node, from its start until it is dropped; a clone is the same recorder.
+/// A [`Monitor`] that records one node from its start until it is dropped. Clones share the same
+/// recording.
 #[derive(Clone)]
 pub struct Recorder(Arc<Mutex<RecorderInner>>);
 
 type Writer = BufWriter<Box<dyn Write + Send>>;
 
+/// The state that all clones of a [`Recorder`] share.
 struct RecorderInner {
     state: RecorderState,
     error: Option<RecorderError>,
-    /// Whether the host looks at something, which is no input: nothing is noted or answered then.
+    /// `true` while the host reads the ledger between two inputs. Crypto requests are neither
+    /// recorded nor replayed during that time.
     is_inspecting: bool,
 }
 
+/// The lifecycle state of a [`Recorder`].
 enum RecorderState {
-    /// No node was started yet.
+    /// No node has been started with this recorder yet.
     Ready(Writer),
+    /// A node is running and being recorded.
     Recording(Writer),
-    /// It answers from a recording instead.
+    /// Crypto requests are served from a recording, and nothing is written.
     Replaying(Player),
-    /// The writer failed, or another node was started.
+    /// Recording has stopped with a [`RecorderError`].
     Stopped,
 }
 
-/// The answers to one input, in order, and what that came to.
+/// The replay state for one input.
 #[derive(Default)]
 struct Player {
+    /// The recorded crypto responses that the node has not requested yet, in order.
     responses: VecDeque<CryptoResponse>,
+    /// The first request that did not match the recording.
     mismatch: Option<ResponseMismatch>,
+    /// The formatted result of the input, if it is fallible.
     result: Option<String>,
 }
 
-/// A node that asked for something else than it did when it was recorded.
+/// A difference between the crypto requests of a replayed node and those in the recording.
 pub(crate) struct ResponseMismatch {
-    /// Nothing when the answers were used up.
+    /// A description of the next recorded response, or `None` if there was none left.
     pub(crate) recorded: Option<String>,
+    /// A description of the node's request. Empty if `has_unused_responses` is set.
     pub(crate) requested: String,
-    /// Whether all that was asked fitted, and answers are left.
+    /// `true` if all requests matched, but the node made fewer than were recorded.
     pub(crate) has_unused_responses: bool,
 }
 
 impl Recorder {
-    /// Records to `writer`.
+    /// Creates a recorder that writes to `writer`.
     ///
-    /// It is called inside the node's methods: before an input is worked off, and when the node is idle. A file needs no buffer of its
-    /// own; a writer that is slow makes the node slow.
+    /// Output is buffered, and is flushed before each input is processed and whenever the node
+    /// becomes idle. Writes happen inside the node's methods, so a slow writer slows the node down.
     #[must_use]
     pub fn new(writer: impl Write + Send + 'static) -> Self {
         Self::with_state(RecorderState::Ready(BufWriter::new(Box::new(writer))))
     }
 
-    /// Why the recording stopped or was not begun, if so.
+    /// Returns the error that stopped the recording, or `None` if there was none.
     #[must_use]
     pub fn error(&self) -> Option<RecorderError> {
         self.lock().error.clone()
     }
 
-    /// One that answers from a recording instead.
+    /// Creates a recorder in replay mode, which serves crypto requests from
+    /// [`Self::load_responses`].
     pub(crate) fn player() -> Self {
         Self::with_state(RecorderState::Replaying(Player::default()))
     }
 
-    fn with_state(mode: RecorderState) -> Self {
+    fn with_state(state: RecorderState) -> Self {
         Self(Arc::new(Mutex::new(RecorderInner {
-            state: mode,
+            state,
             error: None,
             is_inspecting: false,
         })))
     }
 
     fn lock(&self) -> MutexGuard<'_, RecorderInner> {
-        // Nothing is left half done by a panic: what is shared is a buffer and a queue.
+        // Poisoning is harmless here: a panic cannot leave the buffer or the queue inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the recording says, if it is one that is played: nothing for a no, or `len` bytes.
+    /// Returns the recorded response to a request whose output has `len` bytes.
+    ///
+    /// The outer `Option` is `None` if the recorder is not replaying or the request does not match.
+    /// The inner one is `None` if the recorded operation failed.
     fn replayed_response(&self, request: CryptoRequest, len: usize) -> Option<Option<Bytes>> {
-        let mut shared = self.lock();
-        let RecorderInner {
-            state: mode,
-            is_inspecting,
-            ..
-        } = &mut *shared;
-        match mode {
-            RecorderState::Replaying(player) if !*is_inspecting => {
+        let inner = &mut *self.lock();
+        match &mut inner.state {
+            RecorderState::Replaying(player) if !inner.is_inspecting => {
                 player.next(request, len).map(|response| response.output)
             }
             _ => None,
         }
     }
 
-    /// Notes what was said.
+    /// Appends a crypto response to the recording.
     fn record_response(&self, request: CryptoRequest, output: Option<Bytes>) {
-        let mut shared = self.lock();
-        if !shared.is_inspecting {
-            shared.write(|writer| {
+        let mut inner = self.lock();
+        if !inner.is_inspecting {
+            inner.write(|writer| {
                 file::write_item(
                     writer,
                     &RecordingEntry::Crypto(CryptoResponse { request, output }),
@@ -202,7 +233,7 @@ impl Recorder {
         }
     }
 
-    /// Bytes that are said, or were.
+    /// Records `bytes` or, during a replay, overwrites them with the recorded bytes.
     fn record_or_replay_bytes(&self, request: CryptoRequest, bytes: &mut [u8]) {
         match self.replayed_response(request, bytes.len()) {
             Some(Some(output)) => bytes.copy_from_slice(&output),
@@ -211,27 +242,25 @@ impl Recorder {
         }
     }
 
-    /// A yes or a no.
+    /// Evaluates and records a boolean check or, during a replay, returns its recorded result.
     fn record_or_replay_verdict(
         &self,
         request: CryptoRequest,
-        verdict: impl FnOnce() -> bool,
+        check: impl FnOnce() -> bool,
     ) -> bool {
-        self.replayed_response(request, 0).map_or_else(
-            || {
-                let verdict = verdict();
-                self.record_response(request, verdict.then(Bytes::new));
-                verdict
-            },
-            |output| output.is_some(),
-        )
+        if let Some(output) = self.replayed_response(request, 0) {
+            return output.is_some();
+        }
+        let verdict = check();
+        self.record_response(request, verdict.then(Bytes::new));
+        verdict
     }
 
-    /// Gives the answers to the next input.
+    /// Sets the recorded crypto responses for the next replayed input.
     pub(crate) fn load_responses(&self, responses: Vec<CryptoResponse>) {
-        let mut shared = self.lock();
-        shared.is_inspecting = false;
-        if let RecorderState::Replaying(player) = &mut shared.state {
+        let mut inner = self.lock();
+        inner.is_inspecting = false;
+        if let RecorderState::Replaying(player) = &mut inner.state {
             *player = Player {
                 responses: responses.into(),
                 ..Player::default()
@@ -239,7 +268,7 @@ impl Recorder {
         }
     }
 
-    /// What the input came to, if it can be refused.
+    /// Returns the formatted result of the replayed input, or `None` if the input is infallible.
     pub(crate) fn take_result(&self) -> Option<String> {
         if let RecorderState::Replaying(player) = &mut self.lock().state {
             player.result.take()
@@ -248,12 +277,13 @@ impl Recorder {
         }
     }
 
-    /// What did not fit since the last [`Self::load`].
+    /// Returns the first difference between the node's crypto requests and the responses from
+    /// [`Self::load_responses`], if any.
     pub(crate) fn take_mismatch(&self) -> Option<ResponseMismatch> {
         let RecorderState::Replaying(player) = &mut self.lock().state else {
             return None;
         };
-        let left = |response: &CryptoResponse| ResponseMismatch {
+        let unused = |response: &CryptoResponse| ResponseMismatch {
             recorded: Some(response.to_string()),
             requested: String::new(),
             has_unused_responses: true,
@@ -261,7 +291,7 @@ impl Recorder {
         player
             .mismatch
             .take()
-            .or_else(|| player.responses.front().map(left))
+            .or_else(|| player.responses.front().map(unused))
     }
 }
 
@@ -274,22 +304,22 @@ impl Monitor for Recorder {
         items: Option<&[StorageItem]>,
         providers: CryptoProviders,
     ) -> CryptoProviders {
-        let mut shared = self.lock();
-        match core::mem::replace(&mut shared.state, RecorderState::Stopped) {
+        let mut inner = self.lock();
+        match core::mem::replace(&mut inner.state, RecorderState::Stopped) {
             RecorderState::Ready(writer) => {
-                shared.state = RecorderState::Recording(writer);
-                shared.write(|writer| {
+                inner.state = RecorderState::Recording(writer);
+                inner.write(|writer| {
                     file::write_header(writer, &RecordedStart::new(node, now, config, items))
                 });
             }
-            RecorderState::Replaying(player) => shared.state = RecorderState::Replaying(player),
+            RecorderState::Replaying(player) => inner.state = RecorderState::Replaying(player),
             RecorderState::Recording(_) | RecorderState::Stopped => {
-                shared.error.get_or_insert(RecorderError::AlreadyUsed);
+                inner.error.get_or_insert(RecorderError::AlreadyUsed);
             }
         }
-        let wrap = |inner, records_signatures| {
+        let wrap = |provider, records_signatures| {
             Arc::new(RecordingCrypto {
-                inner,
+                inner: provider,
                 recorder: self.clone(),
                 records_signatures,
             })
@@ -301,10 +331,11 @@ impl Monitor for Recorder {
     }
 
     fn on_input(&self, now: Instant, input: &Input) {
-        let mut shared = self.lock();
-        shared.is_inspecting = false;
-        // It stands in the file before it is worked off, so that one which brings the node down is there.
-        shared.write(|writer| {
+        let mut inner = self.lock();
+        inner.is_inspecting = false;
+        // Flush before the input is processed, so that an input which crashes the node is in the
+        // file.
+        inner.write(|writer| {
             file::write_item(
                 writer,
                 &RecordingEntry::Input(now, redact::redact_input(input.clone())),
@@ -318,10 +349,10 @@ impl Monitor for Recorder {
             Ok(value) => format!("returned {value:?}"),
             Err(error) => format!("refused: {error}"),
         };
-        let mut shared = self.lock();
-        match &mut shared.state {
+        let mut inner = self.lock();
+        match &mut inner.state {
             RecorderState::Replaying(player) => player.result = Some(line),
-            _ => shared.write(|writer| file::write_item(writer, &RecordingEntry::Result(line))),
+            _ => inner.write(|writer| file::write_item(writer, &RecordingEntry::Result(line))),
         }
     }
 
@@ -354,29 +385,31 @@ impl fmt::Debug for Recorder {
 }
 
 impl Player {
+    /// Pops the next recorded response if it matches the request. Otherwise notes the mismatch and
+    /// returns `None`, as it does for all later requests.
     fn next(&mut self, request: CryptoRequest, len: usize) -> Option<CryptoResponse> {
         if self.mismatch.is_some() {
             return None;
         }
         let recorded = self.responses.pop_front();
-        let fits = |response: &CryptoResponse| {
+        let is_match = |response: &CryptoResponse| {
             response.request == request
                 && response
                     .output
                     .as_ref()
                     .is_none_or(|output| output.len() == len)
         };
-        if recorded.as_ref().is_some_and(fits) {
+        if recorded.as_ref().is_some_and(is_match) {
             return recorded;
         }
-        let asked = if len > 0 {
-            format!("{request} of {len} bytes")
+        let requested = if len > 0 {
+            format!("{request} ({len} bytes)")
         } else {
             request.to_string()
         };
         self.mismatch = Some(ResponseMismatch {
             recorded: recorded.as_ref().map(ToString::to_string),
-            requested: asked,
+            requested,
             has_unused_responses: false,
         });
         None
@@ -384,6 +417,7 @@ impl Player {
 }
 
 impl RecorderInner {
+    /// Runs `write` if a recording is in progress, and stops the recording if it fails.
     fn write(&mut self, write: impl FnOnce(&mut Writer) -> io::Result<()>) {
         if let RecorderState::Recording(writer) = &mut self.state
             && let Err(error) = write(writer)

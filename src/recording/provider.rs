@@ -1,4 +1,4 @@
-//! The crypto provider of a node that is recorded.
+//! The crypto provider wrapper that records responses, or replays them.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -10,19 +10,23 @@ use zeroize::Zeroizing;
 use super::{CryptoRequest, Recorder, redact};
 use crate::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, Signer, TAG_LEN};
 
-/// Notes what another provider says, or says what the recording has; what is secret passes by.
+/// Wraps a crypto provider and records its non-secret results, or substitutes the recorded ones
+/// during a replay.
 #[derive(Clone)]
 pub(crate) struct RecordingCrypto {
     pub(crate) inner: Arc<dyn CryptoProvider>,
     pub(crate) recorder: Recorder,
-    /// Whether signatures are recorded: the ledger's are, for they are hashed, stored, and public in the community. Those of
-    /// links and posts are not: nobody shall prove with a recording what it was that a post said.
+    /// `true` if the signatures that this provider creates are recorded.
+    ///
+    /// Signatures of ledger statements, HEADs and entries are recorded, because they are hashed,
+    /// stored, and known to all members. Those of handshakes and posts are not, so that a recording
+    /// cannot prove the content of a post.
     pub(crate) records_signatures: bool,
 }
 
 impl fmt::Debug for RecordingCrypto {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Taped").field(&self.inner).finish()
+        f.debug_tuple("RecordingCrypto").field(&self.inner).finish()
     }
 }
 
@@ -76,6 +80,7 @@ impl CryptoProvider for RecordingCrypto {
     }
 }
 
+/// A signer whose signatures are recorded or replayed.
 struct RecordingSigner {
     inner: Box<dyn Signer>,
     recorder: Recorder,
@@ -90,6 +95,7 @@ impl Signer for RecordingSigner {
     }
 }
 
+/// An ephemeral key whose public half and agreement verdict are recorded or replayed.
 struct RecordingEphemeral {
     inner: Box<dyn Ephemeral>,
     public: [u8; 32],
@@ -103,13 +109,14 @@ impl Ephemeral for RecordingEphemeral {
 
     fn agree(self: Box<Self>, peer: &[u8; 32]) -> Option<Zeroizing<[u8; 32]>> {
         let shared = self.inner.agree(peer);
-        let is_good = self
+        let succeeded = self
             .recorder
             .record_or_replay_verdict(CryptoRequest::Agree, || shared.is_some());
-        shared.filter(|_| is_good)
+        shared.filter(|_| succeeded)
     }
 }
 
+/// An AEAD whose decrypted plaintexts are recorded, after redaction, or replayed.
 struct RecordingAead {
     inner: Box<dyn Aead>,
     recorder: Recorder,
@@ -126,7 +133,7 @@ impl Aead for RecordingAead {
         associated: &[u8],
         sealed: &'a mut [u8],
     ) -> Option<&'a mut [u8]> {
-        // The recorded text must have this length. If it has another one, the node opens something else than it did then.
+        // A recorded plaintext of another length means that the replay has diverged.
         let len = sealed.len().saturating_sub(TAG_LEN);
         if let Some(text) = self.recorder.replayed_response(CryptoRequest::Open, len) {
             let out = &mut sealed[..len];

@@ -1,4 +1,4 @@
-//! What is left out of a recording: secrets, what posts say, and tokens of invitations.
+//! Redaction of secrets, post bodies and invitation tokens from a recording.
 
 use bytes::Bytes;
 
@@ -8,11 +8,16 @@ use crate::protocol::join::{JoinMessage, Token};
 use crate::protocol::link::ChannelBinding;
 use crate::wire::{FrameKind, MessageKind};
 
-/// The first byte of a record that holds a message.
+/// The first plaintext byte of a link record that carries a message.
 const MESSAGE_RECORD_KIND: u8 = 16;
+/// The length of an Ed25519 signature.
+const SIGNATURE_LEN: usize = 64;
+/// The length of the CBOR header in front of a signature.
+const SIGNATURE_HEADER_LEN: usize = 2;
 
+/// Replaces the channel binding or post body in an input with zeros of the same length.
 pub(super) fn redact_input(input: Input) -> Input {
-    let hidden = |binding| {
+    let redacted = |binding| {
         if binding == ChannelBinding::None {
             binding
         } else {
@@ -20,15 +25,16 @@ pub(super) fn redact_input(input: Input) -> Input {
         }
     };
     match input {
-        Input::Accepted(binding) => Input::Accepted(hidden(binding)),
-        Input::Dialled(link, binding) => Input::Dialled(link, hidden(binding)),
+        Input::Accepted(binding) => Input::Accepted(redacted(binding)),
+        Input::Dialled(link, binding) => Input::Dialled(link, redacted(binding)),
         Input::Publish(body) => Input::Publish(alloc::vec![0; body.len()].into()),
         input => input,
     }
 }
 
-/// Zeroes what is left out of a record's plaintext. A message of such a kind that does not decode is zeroed whole; it does not decode
-/// afterwards, either.
+/// Zeroes the post body, post signature or invitation token in the plaintext of a link record.
+///
+/// A malformed post or join message is zeroed completely, which keeps it malformed for the replay.
 pub(super) fn redact_plaintext(associated: &[u8], text: &mut [u8]) {
     let is_record = associated.last() == Some(&(FrameKind::Record as u8));
     let Some((&mut MESSAGE_RECORD_KIND, message)) = text.split_first_mut().filter(|_| is_record)
@@ -38,7 +44,7 @@ pub(super) fn redact_plaintext(associated: &[u8], text: &mut [u8]) {
     match MessageKind::of(message) {
         Some(MessageKind::Apply | MessageKind::Receipt) => {
             match JoinMessage::decode(&Bytes::copy_from_slice(message)) {
-                // The token may be good still. It is the last item, and these its last bytes.
+                // The token, which may still be valid, is at the end of the message.
                 Ok(JoinMessage::Apply { .. }) => {
                     let start = message.len() - Token::LEN;
                     message[start..].fill(0);
@@ -48,12 +54,12 @@ pub(super) fn redact_plaintext(associated: &[u8], text: &mut [u8]) {
             }
         }
         Some(MessageKind::Post) => match Post::decode(&Bytes::copy_from_slice(message)) {
-            // The last items are the post, which ends with its body, and 64 bytes of signature with a head of two. The signature would
-            // prove a guess, and its first bytes are the post's name.
+            // The message ends with the body and the signature. The start of the signature is the
+            // message id and must stay; the rest could confirm a guess at the body.
             Ok(post) => {
-                let (rest, signature) = message.split_at_mut(message.len() - 64);
+                let (rest, signature) = message.split_at_mut(message.len() - SIGNATURE_LEN);
                 signature[MessageId::LEN..].fill(0);
-                let end = rest.len() - 2;
+                let end = rest.len() - SIGNATURE_HEADER_LEN;
                 rest[end - post.body().len()..end].fill(0);
             }
             Err(_) => message.fill(0),

@@ -1,4 +1,4 @@
-//! What only shows when chance repeats itself: a tape answers in its place.
+//! Tests that use the replay mode to force the output of the random generator.
 
 use alloc::vec::Vec;
 
@@ -8,6 +8,8 @@ use crate::node::Node;
 use crate::protocol::link::ChannelBinding;
 use crate::time::UnixMillis;
 
+/// L-24: both dials are given the same 32 random characters. The first goes on to its ephemeral
+/// key, and the second asks for more random bytes.
 #[test]
 fn challenge_already_sent_to_another_server_is_regenerated() {
     let identity = |seed| Identity::from_seed([seed; 32]);
@@ -20,12 +22,12 @@ fn challenge_already_sent_to_another_server_is_regenerated() {
     );
     config.monitors.push(Arc::new(player.clone()));
     let mut node = Node::new(config, &identity(1), [9; 32], Instant::ZERO);
-    let asked: Vec<String> = members[1..]
+    let next_requests: Vec<String> = members[1..]
         .iter()
         .map(|peer| {
             node.dial(Instant::ZERO, *peer, "somewhere")
-                .expect("a member");
-            let link = node.links().last().expect("a dial").link;
+                .expect("the peer is a member");
+            let link = node.links().last().expect("the dial has a link").link;
             player.load_responses(
                 (0..32)
                     .map(|byte| CryptoResponse {
@@ -37,9 +39,12 @@ fn challenge_already_sent_to_another_server_is_regenerated() {
             node.handle_dialled(Instant::ZERO, link, ChannelBinding::None);
             player
                 .take_mismatch()
-                .expect("more is asked for than the 32 characters")
+                .expect("the node makes a request after the 32 characters")
                 .requested
         })
         .collect();
-    assert_eq!(asked, ["an ephemeral key of 32 bytes", "a draw of 1 bytes"]);
+    assert_eq!(
+        next_requests,
+        ["ephemeral key (32 bytes)", "random value (1 bytes)"]
+    );
 }

@@ -1,4 +1,4 @@
-//! Inputs and outputs as lines: what a replay compares, and people read.
+//! One-line summaries of inputs and outputs, which a replay compares and displays.
 
 use alloc::format;
 use alloc::string::String;
@@ -7,10 +7,10 @@ use crate::crypto::sha256;
 use crate::node::{Action, Input, Output};
 use crate::protocol::join::Applicant;
 
-/// Most letters of an input's line.
+/// The number of characters after which the summary of an input is truncated.
 const MAX_LINE_CHARS: usize = 120;
 
-/// One line for an input, of what is long the beginning.
+/// Summarises an input in one line, truncated to [`MAX_LINE_CHARS`].
 pub(crate) fn input_line(input: &Input) -> String {
     let mut line = match input {
         Input::Bytes(link, bytes) => format!("Bytes({link:?}, {} bytes)", bytes.len()),
@@ -23,7 +23,10 @@ pub(crate) fn input_line(input: &Input) -> String {
     line
 }
 
-/// One line for one output. It has everything that a replay can know: no sealed bytes, no bodies of posts, and of records a hash.
+/// Summarises an output in one line.
+///
+/// The summary contains only what a replay can reproduce: the length of ciphertext, no post bodies,
+/// and a hash of each storage item.
 pub(crate) fn output_line(output: &Output) -> String {
     match output {
         Output::Do(Action::Send { link, bytes }) => {

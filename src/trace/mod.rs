@@ -1,60 +1,73 @@
-//! What a node did, as small events for tools: one schema, no payloads.
+//! Structured trace events that describe what a node does, for logs and analysis tools.
 //!
-//! A [`Tracer`] watches a node and hands each event on at once. An event has names, numbers, kinds and sizes, never the body of a post, a
-//! key, or an address.
+//! The idea is that of qlog for QUIC: one versioned schema, written as JSON lines. A [`Tracer`]
+//! observes a node and passes each event to a callback as it occurs. Events contain ids, counters,
+//! kinds and sizes, but never a post body, a secret key or an address.
 //!
 //! ```
 //! use std::sync::{Arc, mpsc};
-//! use interbot::trace::Tracer;
+//!
+//! use interbot::trace::{TraceKind, Tracer};
 //! use interbot::{CommunityId, Config, Identity, Instant, Node, UnixMillis};
 //!
-//! let (ann, bob) = (Identity::from_seed([1; 32]), Identity::from_seed([2; 32]));
-//! let mut config = Config::new(CommunityId::from_name("example"), vec![bob.id()], UnixMillis(1_700_000_000_000));
-//! let (to, events) = mpsc::channel();
-//! config.monitors.push(Arc::new(Tracer::new(move |event| drop(to.send(event)))));
+//! let ann = Identity::from_seed([1; 32]);
+//! let community = CommunityId::from_name("example");
+//! let mut config = Config::new(community, [ann.id()], UnixMillis(1_700_000_000_000));
+//! let (sender, events) = mpsc::channel();
+//! config.monitors.push(Arc::new(Tracer::new(move |event| {
+//!     let _ = sender.send(event);
+//! })));
 //! let mut node = Node::new(config, &ann, [3; 32], Instant::ZERO);
-//! assert!(node.dial(Instant::from_millis(5), ann.id(), "my own address").is_err());
 //!
-//! let mut lines = String::new();
-//! events.try_iter().for_each(|event| event.to_json_line(&mut lines));
-//! assert!(lines.starts_with(r#"{"schema":1,"node":"bot1"#) && lines.contains(r#""t_mono":5000000,"t_wall":1700000000005,"kind":"refused""#));
+//! // A bot cannot dial itself.
+//! assert!(node.dial(Instant::from_millis(5), ann.id(), "ann.example:7700").is_err());
+//!
+//! assert_eq!(events.try_recv()?.kind, TraceKind::Started);
+//! let mut line = String::new();
+//! events.try_recv()?.to_json_line(&mut line);
+//! assert!(line.starts_with(r#"{"schema":2,"node":"bot1"#));
+//! assert!(line.contains(r#""t_mono":5000000,"t_wall":1700000000005,"kind":"refused""#));
+//! # Ok::<(), mpsc::TryRecvError>(())
 //! ```
 //!
-//! # The schema, version 1
-//! | member | type | meaning |
-//! | --- | --- | --- |
-//! | `schema` | number | [`SCHEMA`] |
-//! | `node` | text | the bot's id, whole |
-//! | `t_mono` | number | nanoseconds on the host's clock, since its origin |
-//! | `t_wall` | number | milliseconds since the Unix epoch, by the [wall clock](crate::node::Node::set_wall_clock) |
-//! | `kind` | text | see below |
-//! | `peer` | text or null | the id of the bot at the other end; before the link is up, the one that is expected there |
-//! | `span` | number or null | the link's number: all events of one link have it |
-//! | `fields` | object | see below |
+//! # Schema
 //!
-//! A field that says nothing of an event is null. Events are in the order in which the node was
-//! told something, did it, and was polled.
+//! Each event is a JSON object with these keys:
+//!
+//! | key | type | meaning |
+//! | --- | --- | --- |
+//! | `schema` | number | The schema version, [`SCHEMA`]. |
+//! | `node` | string | The id of the traced bot. |
+//! | `t_mono` | number | The host's monotonic clock, in nanoseconds. |
+//! | `t_wall` | number | The [wall clock](crate::node::Node::set_wall_clock), in milliseconds since the Unix epoch. |
+//! | `kind` | string | The kind of event; see the next table. |
+//! | `peer` | string or null | The id of the remote bot. Before a dialled link is open, this is the expected peer. |
+//! | `link` | number or null | The id of the link that the event concerns. |
+//! | `fields` | object | Data that depends on the kind. A field that does not apply is null or absent. |
+//!
+//! Events for inputs and messages are emitted while the input is processed, and events for actions
+//! when the host polls them.
 //!
 //! | kind | when | fields |
 //! | --- | --- | --- |
-//! | `started` | the node starts | `members` |
-//! | `dial` | the host is asked to open a stream | |
-//! | `dialled` | it is open | `bound` (to a TLS session) |
-//! | `refused` | an input was refused, and changed nothing | `input` (its name in [`Input`]), `reason` |
-//! | `bytes_in`, `bytes_out` | bytes of a link came; are to be written | `bytes` |
-//! | `message_in`, `message_out` | a message came inside them; waits to be sealed | `message` ([`MessageKind`]), `bytes`; of a post also `origin`, `boot`, `post_seq` |
-//! | `link_up` | a link is open | `side` (`client`, `server`), `suite`, `bound` |
-//! | `closed` | a link, open or not yet, is closed | `reason`, `retry_at` (on the host's clock; null when it is not dialled again) |
-//! | `published` | an own post is durable, and leaves | `boot`, `post_seq` |
-//! | `persist` | the host is asked to store a record | `write`, `key`, `bytes` |
-//! | `persisted` | it is durable | `write` |
-//! | `pause`, `resume` | the host is asked to stop, to go on reading a link | |
-//! | `ready` | publishing was refused and is possible again | |
-//! | `shut_down` | the host asked for it | |
-//! | `ledger` | something happened in the ledger, or on the way into it | `what` ([the event's name](crate::protocol::ledger::LedgerEvent::name); `applied`, when somebody asks this bot's owner to speak for it, who is the `peer`; `joining`), `height` (of `height`), `state` (of `joining`: [the state's name](crate::node::JoinState::name)) |
-//! | `data` | something happened to the shared data | `what` ([the event's name](crate::protocol::data::DataEvent::name); `damaged`, when records cannot be read), `state` (of `state`: [the state's name](crate::protocol::data::replica::SyncState::name)) |
-//! | `head` | something was heard of a member, who is the `peer` | `what` ([the event's name](crate::protocol::heads::HeadEvent::name)) |
-//! | `command` | somebody calls a command of this bot, or answers a call of its own, who is the `peer` | `what` ([the event's name](crate::protocol::commands::CommandEvent::name)) |
+//! | `started` | The node starts. | `members` (size of the fixed member list) |
+//! | `dial` | The host is asked to open a stream. | |
+//! | `dialled` | The host reports that the stream is open. | `channel_bound` |
+//! | `refused` | An input failed and changed nothing. | `input` (its variant in [`Input`]), `reason` |
+//! | `bytes_in`, `bytes_out` | Bytes were received, or are to be sent. | `bytes` |
+//! | `message_in`, `message_out` | A message was decrypted, or was queued for sending. | `message` (its kind), `bytes`; for a post also `author`, `incarnation`, `post_seq` |
+//! | `link_up` | A link has opened. | `side` (`client` or `server`), `suite`, `channel_bound` |
+//! | `link_down` | A link was closed or could not be established. | `reason`, `retry_at` (monotonic clock; null if there is no redial) |
+//! | `published` | A local post is durable and is being sent. | `incarnation`, `post_seq` |
+//! | `persist` | The host is asked to write a storage item. | `write`, `key`, `bytes` |
+//! | `persisted` | The host reports that a write is durable. | `write` |
+//! | `pause`, `resume` | The host is asked to stop or resume reading a link. | |
+//! | `publish_ready` | A `publish` that failed with `Busy` can be retried. | |
+//! | `shut_down` | The host shuts the node down. | |
+//! | `ledger` | The ledger or an application for membership has changed. | `event` (the [ledger event](crate::LedgerEvent::name), `join_requested` by the `peer`, or `join_progress`), `height` (of a committed block), `state` (the [join state](crate::JoinState::name)) |
+//! | `data` | The shared data has changed. | `event` (the [data event](crate::DataEvent::name), or `storage_corrupted`), `state` (the [sync state](crate::SyncState::name)) |
+//! | `head` | HEAD gossip has news about the `peer`. | `event` (the [HEAD event](crate::HeadEvent::name)) |
+//! | `command` | The `peer` has called a command or responded to a call. | `event` (the [command event](crate::CommandEvent::name)) |
 
 mod tracer;
 
@@ -71,58 +84,58 @@ use crate::ids::LinkId;
 use crate::node::Input;
 use crate::time::Instant;
 pub use crate::time::UnixMillis;
-#[cfg(doc)]
-use crate::wire::MessageKind;
 
-/// The schema's version: it grows when a kind, a member or a field changes its meaning or goes away, not when one is added.
-pub const SCHEMA: u32 = 1;
+/// The version of the trace schema. It increases when a kind, key or field is removed or changes
+/// its meaning, but not when one is added.
+pub const SCHEMA: u32 = 2;
 
-/// What happened; the fields of each are in the [table](self). It is written as there.
+/// The kind of a [`TraceEvent`]. The [module documentation](self) lists the serialised name and the
+/// fields of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum TraceKind {
-    /// The node starts.
+    /// The node has started.
     Started,
     /// The host is asked to open a stream.
     Dial,
-    /// That stream is open.
+    /// The host has reported that a dialled stream is open.
     Dialled,
-    /// An input was refused and changed nothing.
+    /// An input has failed and changed nothing.
     Refused,
-    /// Bytes of a link came.
+    /// Bytes were received on a link.
     BytesIn,
-    /// Bytes are to be written to a link.
+    /// The host is asked to write bytes to a link.
     BytesOut,
-    /// A message came inside the bytes.
+    /// A message was received and decrypted.
     MessageIn,
-    /// A message waits to be sealed.
+    /// A message was added to a link's send queue.
     MessageOut,
-    /// A link is open.
+    /// A link has opened.
     LinkUp,
-    /// A link, open or not yet, is closed.
+    /// A link was closed or could not be established.
     LinkDown,
-    /// An own post is durable, and leaves.
+    /// A local post is durable and is being sent.
     Published,
-    /// The host is asked to store a record.
+    /// The host is asked to write a storage item.
     Persist,
-    /// That record is durable.
+    /// The host has reported that a write is durable.
     Persisted,
     /// The host is asked to stop reading a link.
     Pause,
-    /// The host is asked to read it again.
+    /// The host is asked to resume reading a link.
     Resume,
-    /// Publishing is possible again.
+    /// A `publish` that failed with `Busy` can be retried.
     PublishReady,
-    /// The host asked for an end of everything.
+    /// The host has shut the node down.
     ShutDown,
-    /// Something happened in the ledger, or on the way into it.
+    /// The ledger or an application for membership has changed.
     Ledger,
-    /// Something happened to the shared data.
+    /// The shared data or its sync state has changed.
     Data,
-    /// Something was heard of a member.
+    /// HEAD gossip has news about a member.
     Head,
-    /// Somebody calls a command of this bot, or answers a call of its own.
+    /// A member has called a command of this bot, or responded to one of its calls.
     Command,
 }
 
@@ -132,28 +145,28 @@ impl fmt::Display for TraceKind {
     }
 }
 
-/// One thing that a node did or was told.
+/// One event in the trace of a node. The [module documentation](self) describes the schema.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct TraceEvent {
-    /// Whose event it is.
+    /// The id of the traced bot.
     pub node: BotId,
-    /// When, on the host's clock.
+    /// The time of the event on the host's monotonic clock.
     pub t_mono: Instant,
-    /// When, for people.
+    /// The time of the event on the wall clock.
     pub t_wall: UnixMillis,
-    /// What.
+    /// The kind of event, which determines the contents of `fields`.
     pub kind: TraceKind,
-    /// The bot at the other end.
+    /// The remote bot that the event concerns, if any.
     pub peer: Option<BotId>,
-    /// The link.
+    /// The link that the event concerns, if any.
     pub link: Option<LinkId>,
-    /// What else is to be said: an object.
+    /// A JSON object with the data that is specific to the kind of event.
     pub fields: Value,
 }
 
 impl TraceEvent {
-    /// Writes the event as one line of JSON with its line feed at the end of `out`.
+    /// Appends the event to `out` as one line of JSON, including the line feed.
     pub fn to_json_line(&self, out: &mut String) {
         #[derive(Serialize)]
         struct JsonLine<'a> {
@@ -165,17 +178,19 @@ impl TraceEvent {
             schema: SCHEMA,
             event: self,
         });
-        out.push_str(&line.expect("numbers and texts have their JSON"));
+        out.push_str(&line.expect("a trace event always serialises to JSON"));
         out.push('\n');
     }
 }
 
-/// Hands an event to the current [`tracing`] subscriber: target `interbot`, the members as key/values, the fields as JSON; bytes at level `TRACE`, messages
-/// and writes at `DEBUG`, links and the ledger at `INFO`, what was refused at `WARN`.
+/// Forwards a trace event to the current [`tracing`] subscriber, with the target `interbot`.
+///
+/// The level is `TRACE` for bytes, `DEBUG` for messages and writes, `WARN` for failed inputs, and
+/// `INFO` for all other events. `fields` is formatted as JSON.
 #[cfg(feature = "tracing")]
 #[cfg_attr(docsrs, doc(cfg(feature = "tracing")))]
 pub fn emit(event: &TraceEvent) {
-    macro_rules! at {
+    macro_rules! emit_at {
         ($level:ident) => {
             tracing::event!(
                 target: "interbot",
@@ -191,14 +206,14 @@ pub fn emit(event: &TraceEvent) {
         };
     }
     match event.kind {
-        TraceKind::BytesIn | TraceKind::BytesOut => at!(TRACE),
+        TraceKind::BytesIn | TraceKind::BytesOut => emit_at!(TRACE),
         TraceKind::MessageIn
         | TraceKind::MessageOut
         | TraceKind::Published
         | TraceKind::Persist
-        | TraceKind::Persisted => at!(DEBUG),
-        TraceKind::Refused => at!(WARN),
-        _ => at!(INFO),
+        | TraceKind::Persisted => emit_at!(DEBUG),
+        TraceKind::Refused => emit_at!(WARN),
+        _ => emit_at!(INFO),
     }
 }
 
@@ -206,13 +221,16 @@ pub fn emit(event: &TraceEvent) {
 mod tests {
     use super::*;
 
-    /// The kind's name as it is written.
-    fn snake_case(kind: &str) -> String {
-        let letters = kind.char_indices().flat_map(|(at, character)| {
-            let gap = (at > 0 && character.is_ascii_uppercase()).then_some('_');
-            gap.into_iter().chain([character.to_ascii_lowercase()])
-        });
-        letters.collect()
+    /// Converts a variant name to `snake_case`, as serde does.
+    fn snake_case(variant: &str) -> String {
+        let mut name = String::new();
+        for character in variant.chars() {
+            if character.is_ascii_uppercase() && !name.is_empty() {
+                name.push('_');
+            }
+            name.push(character.to_ascii_lowercase());
+        }
+        name
     }
 
     #[test]
@@ -220,7 +238,7 @@ mod tests {
         let source = include_str!("mod.rs");
         let (_, kinds) = source
             .split_once("pub enum TraceKind {\n")
-            .expect("it is here");
+            .expect("this file declares the enum");
         let kinds = kinds
             .lines()
             .take_while(|line| *line != "}")
@@ -230,12 +248,12 @@ mod tests {
         for kind in kinds.filter(|kind| !kind.starts_with("//")) {
             let rows = source.lines().filter(|line| line.starts_with("//! | `"));
             let name = alloc::format!("`{}`", snake_case(kind));
-            let first = |row: &str| {
+            let names_kind = |row: &str| {
                 row.split(" | ")
                     .nth(1)
                     .is_some_and(|cell| cell.contains(&name))
             };
-            assert_eq!(rows.filter(|row| first(row)).count(), 1, "{kind}");
+            assert_eq!(rows.filter(|row| names_kind(row)).count(), 1, "{kind}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Makes events of what a node is told, says, and reads and writes on its links.
+//! The monitor that converts a node's inputs, outputs and messages into trace events.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -13,8 +13,7 @@ use super::{TraceEvent, TraceKind};
 use crate::crypto::CryptoProviders;
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::node::{Action, Event, Input, Output};
-use crate::node::{Config, Direction, Monitor};
+use crate::node::{Action, Config, Direction, Event, Input, Monitor, Output};
 use crate::protocol::broadcast::{Post, PostId};
 use crate::protocol::data::DataEvent;
 use crate::protocol::link::ChannelBinding;
@@ -22,39 +21,42 @@ use crate::storage::StorageItem;
 use crate::time::{Instant, WallClock};
 use crate::wire::MessageKind;
 
-/// A [`Monitor`] that hands each event to a function: one for each node, also when that starts again.
+/// A [`Monitor`] that passes a [`TraceEvent`] to a callback for everything that a node does. Use
+/// one tracer per bot; it can be reused when that bot restarts.
 pub struct Tracer(Mutex<TracerState>);
 
 struct TracerState {
     sink: Box<dyn FnMut(TraceEvent) + Send>,
-    /// Nothing before the node starts.
+    /// The id of the traced bot, or `None` until the node has started.
     node: Option<BotId>,
     now: Instant,
     wall: WallClock,
+    /// The latest input, which is named in the event if it fails.
     input: Option<Input>,
 }
 
 impl Tracer {
-    /// Traces to this function, which is called inside the node's methods.
+    /// Creates a tracer that passes each event to `sink`, synchronously from within the node's
+    /// methods.
     #[must_use]
     pub fn new(sink: impl FnMut(TraceEvent) + Send + 'static) -> Self {
-        let (sink, wall) = (Box::new(sink), WallClock::default());
         Self(Mutex::new(TracerState {
-            sink,
+            sink: Box::new(sink),
             node: None,
             now: Instant::ZERO,
-            wall,
+            wall: WallClock::default(),
             input: None,
         }))
     }
 
     fn lock(&self) -> MutexGuard<'_, TracerState> {
-        // Nothing is left half done by a panic of the function.
+        // Poisoning is harmless here: a panic in the sink cannot leave the state inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl TracerState {
+    /// Timestamps an event and passes it to the sink.
     fn emit(&mut self, kind: TraceKind, peer: Option<BotId>, link: Option<LinkId>, fields: Value) {
         let Some(node) = self.node else { return };
         let (t_mono, t_wall) = (self.now, self.wall.at(self.now));
@@ -80,7 +82,8 @@ impl Monitor for Tracer {
         providers: CryptoProviders,
     ) -> CryptoProviders {
         let mut state = self.lock();
-        (state.node, state.now) = (Some(node), now);
+        state.node = Some(node);
+        state.now = now;
         state.wall = WallClock {
             sampled_at: now,
             sample: config.wall_clock,
@@ -102,7 +105,7 @@ impl Monitor for Tracer {
             Input::Dialled(link, binding) => (
                 TraceKind::Dialled,
                 Some(*link),
-                json!({ "bound": *binding != ChannelBinding::None }),
+                json!({ "channel_bound": *binding != ChannelBinding::None }),
             ),
             Input::Bytes(link, bytes) => (
                 TraceKind::BytesIn,
@@ -112,10 +115,11 @@ impl Monitor for Tracer {
             Input::Persisted(id) => (TraceKind::Persisted, None, json!({ "write": id.0 })),
             Input::ShutDown => (TraceKind::ShutDown, None, json!({})),
             Input::SetWallClock(wall) => {
-                return state.wall = WallClock {
+                state.wall = WallClock {
                     sampled_at: state.now,
                     sample: *wall,
                 };
+                return;
             }
             _ => return,
         };
@@ -125,6 +129,7 @@ impl Monitor for Tracer {
     fn on_result(&self, result: Result<&dyn fmt::Debug, &dyn fmt::Display>) {
         let mut state = self.lock();
         if let (Err(reason), Some(input)) = (result, &state.input) {
+            // Keep only the variant name, because the arguments may be private.
             let name = format!("{input:?}")
                 .chars()
                 .take_while(|character| character.is_alphanumeric())
@@ -152,13 +157,12 @@ impl Monitor for Tracer {
         if kind == Some(MessageKind::Post)
             && let Ok(post) = Post::decode(message)
         {
-            fields["origin"] = json!(post.id().author);
+            fields["author"] = json!(post.id().author);
             add_post_id(&mut fields, post.id());
         }
-        let kind = if direction == Direction::Inbound {
-            TraceKind::MessageIn
-        } else {
-            TraceKind::MessageOut
+        let kind = match direction {
+            Direction::Inbound => TraceKind::MessageIn,
+            Direction::Outbound => TraceKind::MessageOut,
         };
         self.lock().emit(kind, peer, Some(link), fields);
     }
@@ -170,19 +174,21 @@ impl fmt::Debug for Tracer {
     }
 }
 
-/// A value without data, by its name.
+/// Returns the name of a unit enum variant in lower case.
 fn lowercase_name(value: impl fmt::Debug) -> String {
     format!("{value:?}").to_lowercase()
 }
 
+/// Adds the incarnation and sequence number of a post to an event's fields.
 fn add_post_id(fields: &mut Value, id: PostId) {
-    fields["boot"] = json!(id.incarnation);
+    fields["incarnation"] = json!(id.incarnation);
     fields["post_seq"] = json!(id.seq);
 }
 
+/// The kind, peer, link and fields of a trace event.
 type EventParts = (TraceKind, Option<BotId>, Option<LinkId>, Value);
 
-/// What the host is told to do.
+/// Describes an action as a trace event, or returns `None` if the action is not traced.
 fn action_parts(action: &Action) -> Option<EventParts> {
     Some(match action {
         Action::Dial { link, peer, .. } => (TraceKind::Dial, Some(*peer), Some(*link), json!({})),
@@ -194,13 +200,13 @@ fn action_parts(action: &Action) -> Option<EventParts> {
         ),
         Action::PauseReading { link } => (TraceKind::Pause, None, Some(*link), json!({})),
         Action::ResumeReading { link } => (TraceKind::Resume, None, Some(*link), json!({})),
-        Action::Persist { id, item: record } => {
-            let key = String::from_utf8_lossy(&record.key);
+        Action::Persist { id, item } => {
+            let key = String::from_utf8_lossy(&item.key);
             (
                 TraceKind::Persist,
                 None,
                 None,
-                json!({ "write": id.0, "key": key, "bytes": record.value.len() }),
+                json!({ "write": id.0, "key": key, "bytes": item.value.len() }),
             )
         }
         Action::Notify(event) => return event_parts(event),
@@ -208,6 +214,7 @@ fn action_parts(action: &Action) -> Option<EventParts> {
     })
 }
 
+/// Describes an application event as a trace event, or returns `None` if it is not traced.
 fn event_parts(event: &Event) -> Option<EventParts> {
     Some(match event {
         Event::LinkUp {
@@ -215,11 +222,10 @@ fn event_parts(event: &Event) -> Option<EventParts> {
             peer,
             side,
             suite,
-            channel_bound: bound,
+            channel_bound,
             ..
         } => {
-            let fields =
-                json!({ "side": lowercase_name(side), "suite": suite.to_string(), "bound": bound });
+            let fields = json!({ "side": lowercase_name(side), "suite": suite.to_string(), "channel_bound": channel_bound });
             (TraceKind::LinkUp, Some(*peer), Some(*link), fields)
         }
         Event::LinkDown {
@@ -249,23 +255,26 @@ fn event_parts(event: &Event) -> Option<EventParts> {
                 TraceKind::Data,
                 None,
                 None,
-                json!({ "what": event.name(), "state": state }),
+                json!({ "event": event.name(), "state": state }),
             )
         }
-        Event::StorageCorrupted { .. } => {
-            (TraceKind::Data, None, None, json!({ "what": "damaged" }))
-        }
+        Event::StorageCorrupted { .. } => (
+            TraceKind::Data,
+            None,
+            None,
+            json!({ "event": "storage_corrupted" }),
+        ),
         Event::Head(event) => (
             TraceKind::Head,
             Some(event.member()),
             None,
-            json!({ "what": event.name() }),
+            json!({ "event": event.name() }),
         ),
         Event::Command(event) => (
             TraceKind::Command,
             event.peer(),
             None,
-            json!({ "what": event.name() }),
+            json!({ "event": event.name() }),
         ),
         Event::Ledger(event) => {
             let height = event.height().map(|height| height.0);
@@ -273,20 +282,20 @@ fn event_parts(event: &Event) -> Option<EventParts> {
                 TraceKind::Ledger,
                 None,
                 None,
-                json!({ "what": event.name(), "height": height }),
+                json!({ "event": event.name(), "height": height }),
             )
         }
         Event::JoinRequested { applicant, .. } => (
             TraceKind::Ledger,
             Some(*applicant),
             None,
-            json!({ "what": "applied" }),
+            json!({ "event": "join_requested" }),
         ),
         Event::JoinProgress(state) => (
             TraceKind::Ledger,
             None,
             None,
-            json!({ "what": "joining", "state": state.name() }),
+            json!({ "event": "join_progress", "state": state.name() }),
         ),
         _ => return None,
     })
