@@ -86,7 +86,7 @@ fn note(event: &TraceEvent, link: Option<u64>) -> String {
     let mut parts: Vec<String> = [event.kind.to_string().replace('_', " ")].into();
     parts.extend(link.map(|link| format!("link {link}")));
     for name in [
-        "reason", "message", "suite", "post_seq", "members", "what", "state", "height",
+        "reason", "message", "suite", "post_seq", "members", "event", "state", "height",
     ] {
         match &event.fields[name] {
             Value::Null => {}
