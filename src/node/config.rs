@@ -19,11 +19,52 @@ use crate::protocol::link_table::Limits;
 use crate::protocol::overlay::OverlayConfig;
 use crate::time::UnixMillis;
 
-/// The id of the community. The handshake succeeds only between bots with the same id.
+/// The configuration of a [`Node`](super::Node).
+///
+/// Choose the constructor by how the community decides on its members:
+///
+/// | membership | first start | restart |
+/// | --- | --- | --- |
+/// | Fixed list | [`Config::new`] | [`Config::new`] |
+/// | Voted, as a founder | [`Config::from_genesis`] | [`Config::from_storage`] |
+/// | Voted, as an applicant | [`Config::from_invitation`] | [`Config::from_storage`] |
+///
+/// Links, broadcast, HEAD gossip and commands are always enabled. Shared data and the overlay are
+/// enabled by [`with_namespaces`](Self::with_namespaces) and [`with_overlay`](Self::with_overlay).
+/// All other settings are public fields.
+///
+/// # Serialisation
+///
+/// With the feature `serde`, the crypto provider and the monitors are skipped, and the token of an
+/// invitation is replaced by zeros.
+///
+/// Deserialisation verifies the founders' signatures in a genesis with [`RustCrypto`], and checks
+/// that [`community`](Self::community) is the community of the ledger.
+///
+/// # Examples
+///
+/// ```
+/// use interbot::{
+///     CommunityId, Config, Identity, MergePolicy, Namespaces, OverlayConfig, Quota, UnixMillis,
+/// };
+///
+/// let members = [1, 2, 3].map(|seed| Identity::from_seed([seed; 32]).id());
+/// let wall_clock = UnixMillis(1_700_000_000_000);
+/// let policy = MergePolicy::LastWriterWins;
+/// let namespaces = Namespaces::default().declare("facts", policy, Quota::default())?;
+///
+/// let mut config = Config::new(CommunityId::from_name("example"), members, wall_clock)
+///     .with_namespaces(namespaces)
+///     .with_overlay(OverlayConfig::default());
+/// config.limits.max_inbound_links = 64;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(try_from = "UncheckedConfig"))]
 #[non_exhaustive]
 pub struct Config {
+    /// The id of the community. The handshake succeeds only between bots with the same id.
     pub community: CommunityId,
     /// The fixed member list, which may include this bot. Empty if [`ledger`](Self::ledger) is set.
     ///
@@ -47,7 +88,7 @@ pub struct Config {
     /// [`Node::dial`](super::Node::dial).
     pub overlay: Option<OverlayConfig>,
     /// The cryptographic primitives. Defaults to [`RustCrypto`].
-    #[cfg_attr(feature = "serde", serde(skip, default = "default_crypto"))]
+    #[cfg_attr(feature = "serde", serde(skip))]
     pub crypto: Arc<dyn CryptoProvider>,
     /// Prefer AES-256-GCM to ChaCha20-Poly1305. Set this if the CPU has AES instructions. Defaults
     /// to `false`.
@@ -181,5 +222,50 @@ impl Config {
             ledger: Some(origin.clone()),
             ..Self::new(origin.community(), [], wall_clock)
         }
+    }
+}
+
+/// The deserialised fields of a [`Config`], before they are checked against each other.
+#[cfg(feature = "serde")]
+#[derive(serde::Deserialize)]
+struct UncheckedConfig {
+    community: CommunityId,
+    members: Arc<BTreeSet<BotId>>,
+    wall_clock: UnixMillis,
+    ledger: Option<Origin>,
+    namespaces: Option<Namespaces>,
+    info: BotInfo,
+    overlay: Option<OverlayConfig>,
+    prefer_aes: bool,
+    capabilities: Capabilities,
+    limits: Limits,
+}
+
+#[cfg(feature = "serde")]
+impl TryFrom<UncheckedConfig> for Config {
+    type Error = &'static str;
+
+    fn try_from(fields: UncheckedConfig) -> Result<Self, Self::Error> {
+        // The community id is the hash of the genesis. Without this check, a correctly signed
+        // genesis of other founders could be passed off under this community's id.
+        if let Some(origin) = &fields.ledger
+            && origin.community() != fields.community
+        {
+            return Err("community id does not match the ledger's community");
+        }
+        Ok(Self {
+            community: fields.community,
+            members: fields.members,
+            wall_clock: fields.wall_clock,
+            ledger: fields.ledger,
+            namespaces: fields.namespaces,
+            info: fields.info,
+            overlay: fields.overlay,
+            crypto: default_crypto(),
+            prefer_aes: fields.prefer_aes,
+            capabilities: fields.capabilities,
+            limits: fields.limits,
+            monitors: Vec::new(),
+        })
     }
 }

@@ -5,8 +5,8 @@ use curve25519_dalek::constants::{ED25519_BASEPOINT_POINT, EIGHT_TORSION};
 use super::*;
 use crate::crypto::RustCrypto;
 use crate::identity::{CommunityId, Identity};
-use crate::protocol::join::saved::Trusting;
 use crate::protocol::link::{ChannelBinding, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams};
+use crate::recording::SkipVerification;
 
 /// Connects as `non_member` to a node that accepts every signature, and returns the peer that the
 /// node reports when it refuses the link.
@@ -17,7 +17,7 @@ fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
         Instant::ZERO,
     );
     let mut config = Config::new(community, [identity.id()], UnixMillis(1_700_000_000_000));
-    config.crypto = Arc::new(Trusting);
+    config.crypto = Arc::new(SkipVerification);
     let mut node = Node::new(config, &identity, [2; 32], now);
     let id = node
         .handle_accepted(now, ChannelBinding::None)

@@ -1,5 +1,6 @@
 //! The items of which a recording consists.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -7,9 +8,11 @@ use core::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::SkipVerification;
 use crate::identity::{BotId, CommunityId};
 use crate::node::{Config, Input, StorageItem};
-use crate::protocol::join::Applicant;
+use crate::protocol::join::{Applicant, Origin};
+use crate::protocol::ledger::{Genesis, GenesisError, Journal};
 use crate::time::Instant;
 
 /// One event in a recording. Entries are stored in the order in which they occurred.
@@ -31,6 +34,11 @@ pub(crate) struct RecordedStart {
     pub(crate) node: BotId,
     pub(crate) now: Instant,
     pub(crate) config: Config,
+    /// A founder's genesis while it is detached from `config`, which it is in the file.
+    ///
+    /// Deserialising a `Config` verifies its genesis with the default provider. That would reject
+    /// recordings of nodes with another provider, such as those of the simulator.
+    genesis: Option<(Bytes, Journal)>,
     /// The stored state, or `None` if the node was started with `Node::new`.
     pub(crate) items: Option<Vec<StorageItem>>,
 }
@@ -54,12 +62,31 @@ impl RecordedStart {
             // the recording.
             config.community = CommunityId::from_bytes([0; 32]);
         }
+        let genesis = match config.ledger.take() {
+            Some(Origin::Genesis { genesis, journal }) => {
+                Some((genesis.to_bytes().into(), journal))
+            }
+            other => {
+                config.ledger = other;
+                None
+            }
+        };
         Self {
             node,
             now,
             config,
+            genesis,
             items,
         }
+    }
+
+    /// Moves a recorded genesis back into the configuration, without verifying its signatures.
+    pub(super) fn attach_genesis(&mut self) -> Result<(), GenesisError> {
+        if let Some((bytes, journal)) = self.genesis.take() {
+            let genesis = Box::new(Genesis::from_bytes(&bytes, &SkipVerification)?);
+            self.config.ledger = Some(Origin::Genesis { genesis, journal });
+        }
+        Ok(())
     }
 }
 

@@ -1,6 +1,7 @@
 //! The recording file format, a CBOR sequence (RFC 8742) that is written one item at a time.
 
 use alloc::boxed::Box;
+use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use std::io;
@@ -85,7 +86,15 @@ impl Recording {
         if schema != SCHEMA {
             return Err(RecordingError::Schema { schema, version });
         }
-        let start = read_item(bytes, &mut rest)?.ok_or(RecordingError::NotARecording)?;
+        let offset = bytes.len() - rest.len();
+        let mut start: Box<RecordedStart> =
+            read_item(bytes, &mut rest)?.ok_or(RecordingError::NotARecording)?;
+        start
+            .attach_genesis()
+            .map_err(|error| RecordingError::Malformed {
+                offset,
+                reason: format!("invalid genesis: {error}"),
+            })?;
         let mut entries = Vec::new();
         while let Some(entry) = read_item(bytes, &mut rest)? {
             entries.push(entry);

@@ -26,6 +26,10 @@
 //! inputs to a new node, serves its crypto requests from the log, and stops at the first output
 //! that differs.
 //!
+//! A replay believes the recording. It verifies no signature, not even those of the genesis,
+//! because the recorded node may have used another crypto provider. Treat a recording as a
+//! debugging aid and not as evidence.
+//!
 //! # Privacy
 //!
 //! A recording contains every [`Input`] with its time and result, and a one-line summary of every
@@ -99,6 +103,7 @@ use bytes::Bytes;
 pub(crate) use entry::{CryptoRequest, CryptoResponse, RecordedStart, RecordingEntry};
 pub use file::{Recording, RecordingError};
 use provider::RecordingCrypto;
+pub(crate) use provider::SkipVerification;
 pub(crate) use text::{input_line, output_line};
 
 use crate::crypto::CryptoProviders;

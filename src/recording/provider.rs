@@ -8,7 +8,7 @@ use bytes::Bytes;
 use zeroize::Zeroizing;
 
 use super::{CryptoRequest, Recorder, redact};
-use crate::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, Signer, TAG_LEN};
+use crate::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer, TAG_LEN};
 
 /// Wraps a crypto provider and records its non-secret results, or substitutes the recorded ones
 /// during a replay.
@@ -148,5 +148,27 @@ impl Aead for RecordingAead {
         });
         self.recorder.record_response(CryptoRequest::Open, output);
         opened
+    }
+}
+
+/// A provider that accepts every signature. It must never be given to a node that has peers.
+#[derive(Debug)]
+pub(crate) struct SkipVerification;
+
+impl CryptoProvider for SkipVerification {
+    fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
+        RustCrypto.ephemeral(secret)
+    }
+
+    fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
+        RustCrypto.signer(seed)
+    }
+
+    fn verify(&self, _: &[u8; 32], _: &[u8], _: &[u8; 64]) -> bool {
+        true
+    }
+
+    fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
+        RustCrypto.aead(suite, key)
     }
 }

@@ -12,7 +12,7 @@ mod invitation;
 mod message;
 mod origin;
 #[cfg(feature = "serde")]
-pub(crate) mod saved;
+mod saved;
 #[cfg(test)]
 mod tests;
 mod tokens;

@@ -1,23 +1,23 @@
-//! How an origin is written into a recording: without what lets anybody in.
+//! The serialised form of an [`Origin`], which omits the token of an invitation.
 
 use alloc::boxed::Box;
+use alloc::format;
 use alloc::string::{String, ToString};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use zeroize::Zeroizing;
 
 use super::Origin;
-use crate::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use crate::identity::CommunityId;
 use crate::protocol::ledger::{Genesis, Journal};
 
-/// From what a ledger was started.
+/// The serde representation of an [`Origin`].
 #[derive(Serialize, Deserialize)]
 pub(super) enum SavedOrigin {
     Records(CommunityId),
-    Genesis(Bytes, Journal),
-    /// The line has a token of zeros.
+    /// Deserialising a [`Genesis`] verifies the signatures of all founders.
+    Genesis(Box<Genesis>, Journal),
+    /// The invitation with its token replaced by zeros, and the applicant's reason.
     Invitation(String, Bytes),
 }
 
@@ -25,9 +25,7 @@ impl From<Origin> for SavedOrigin {
     fn from(origin: Origin) -> Self {
         match origin {
             Origin::Records { community } => Self::Records(community),
-            Origin::Genesis { genesis, journal } => {
-                Self::Genesis(genesis.to_bytes().into(), journal)
-            }
+            Origin::Genesis { genesis, journal } => Self::Genesis(genesis, journal),
             Origin::Invitation { invitation, words } => {
                 Self::Invitation(invitation.without_token().to_string(), words)
             }
@@ -36,42 +34,21 @@ impl From<Origin> for SavedOrigin {
 }
 
 impl TryFrom<SavedOrigin> for Origin {
-    type Error = &'static str;
+    type Error = String;
 
     fn try_from(saved: SavedOrigin) -> Result<Self, Self::Error> {
-        const NONE: &str = "no ledger begins like this";
         Ok(match saved {
             SavedOrigin::Records(community) => Self::Records { community },
-            SavedOrigin::Genesis(genesis, journal) => {
-                let genesis = Box::new(Genesis::from_bytes(&genesis, &Trusting).map_err(|_| NONE)?);
-                Self::Genesis { genesis, journal }
+            SavedOrigin::Genesis(genesis, journal) => Self::Genesis { genesis, journal },
+            SavedOrigin::Invitation(text, words) => {
+                let invitation = text
+                    .parse()
+                    .map_err(|error| format!("invalid invitation: {error}"))?;
+                Self::Invitation {
+                    invitation: Box::new(invitation),
+                    words,
+                }
             }
-            SavedOrigin::Invitation(line, words) => Self::Invitation {
-                invitation: Box::new(line.parse().map_err(|_| NONE)?),
-                words,
-            },
         })
-    }
-}
-
-/// Takes every signature: what is read from a recording was checked before, by whatever provider there was.
-#[derive(Debug)]
-pub(crate) struct Trusting;
-
-impl CryptoProvider for Trusting {
-    fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
-        RustCrypto.ephemeral(secret)
-    }
-
-    fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
-        RustCrypto.signer(seed)
-    }
-
-    fn verify(&self, _: &[u8; 32], _: &[u8], _: &[u8; 64]) -> bool {
-        true
-    }
-
-    fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
-        RustCrypto.aead(suite, key)
     }
 }

@@ -69,7 +69,8 @@ struct MembershipScenario {
     proposal: StatementId,
 }
 
-/// Four founders; 4 is invited; 5 comes with the same line and is spoken for by an owner; 2 loses its power, and 3 its disk.
+/// Four founders; 4 is invited; 5 comes with the same line and is spoken for by an owner; 2 loses
+/// its power, and 3 its disk.
 fn run_scenario() -> MembershipScenario {
     let (mut network, runs) = recorded_network(4);
     network.everybody_says(Vote::Yes);
@@ -270,7 +271,8 @@ fn truncated_ledger_recording_replays_up_to_truncation() {
     }
 }
 
-/// A bot that founds a community alone, and one that it invites; both from the start until both are members.
+/// A bot that founds a community alone, and one that it invites; both from the start until both are
+/// members.
 pub(crate) fn founder_and_applicant() -> [Vec<u8>; 2] {
     let (mut network, runs) = recorded_network(1);
     network.everybody_says(Vote::Yes);
@@ -436,10 +438,7 @@ fn recording_with_undecodable_genesis_is_malformed() {
     // The text's length.
     bytes[index - 1] ^= 1;
     let error = Recording::read(&bytes).expect_err("no genesis");
-    assert!(
-        error.to_string().contains("no ledger begins like this"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("invalid genesis"), "{error}");
 }
 
 #[test]

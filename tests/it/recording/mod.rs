@@ -2,7 +2,7 @@
 
 mod corruption;
 mod golden;
-mod harness;
+pub(crate) mod harness;
 mod ledger;
 mod network;
 mod random;
