@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::monitor::Monitor;
-use crate::crypto::{CryptoProvider, RustCrypto};
+use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, CommunityId};
 use crate::protocol::data::Namespaces;
 use crate::protocol::heads::{BotInfo, BotInfoError};
@@ -38,8 +38,8 @@ use crate::time::UnixMillis;
 /// With the feature `serde`, the crypto provider and the monitors are skipped, and the token of an
 /// invitation is replaced by zeros.
 ///
-/// Deserialisation verifies the founders' signatures in a genesis with [`RustCrypto`], and checks
-/// that [`community`](Self::community) is the community of the ledger.
+/// Deserialisation verifies the founders' signatures in a genesis with the default provider, and
+/// checks that [`community`](Self::community) is the community of the ledger.
 ///
 /// # Examples
 ///
@@ -87,7 +87,8 @@ pub struct Config {
     /// The overlay settings, or `None` if the node dials only the peers that are passed to
     /// [`Node::dial`](super::Node::dial).
     pub overlay: Option<OverlayConfig>,
-    /// The cryptographic primitives. Defaults to [`RustCrypto`].
+    /// The cryptographic primitives. Defaults to [`RustCrypto`](crate::crypto::RustCrypto), with a
+    /// cache of public keys if the feature `std` is enabled.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub crypto: Arc<dyn CryptoProvider>,
     /// Prefer AES-256-GCM to ChaCha20-Poly1305. Set this if the CPU has AES instructions. Defaults
@@ -105,7 +106,11 @@ pub struct Config {
 }
 
 fn default_crypto() -> Arc<dyn CryptoProvider> {
-    Arc::new(RustCrypto)
+    #[cfg(feature = "std")]
+    let provider = crate::crypto::CachingRustCrypto::default();
+    #[cfg(not(feature = "std"))]
+    let provider = crate::crypto::RustCrypto;
+    Arc::new(provider)
 }
 
 impl Config {

@@ -1,22 +1,27 @@
-//! The same seed and inputs give the same bytes: twice, in two processes, and with nothing in the
-//! core that could differ.
+//! Determinism: the same seed and inputs produce the same bytes in every run and process, and the
+//! sans-IO crates use nothing that could change that.
 
-use std::path::{Path, PathBuf};
+use std::cell::RefCell;
+use std::path::Path;
 use std::process::Command;
+use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use interbot::crypto::RustCrypto;
 use interbot::protocol::ledger::Vote;
+use interbot::recording::Recorder;
 use interbot::sim::Network;
 use interbot::trace::{TraceEvent, Tracer};
 use interbot::{CommunityId, Config};
 use sha2::{Digest, Sha256};
 
-use crate::membership::{Town, rules};
+use crate::membership::{VotingNetwork, rules};
+use crate::modules::{SANS_IO_SOURCES, source_files};
+use crate::recording::harness::MemoryFile;
 
-/// A busy run with faults, real crypto, and pieces cut at random; all that the bots put out,
-/// hashed.
+/// Returns the hash of all outputs of a simulation with faults, real cryptography and randomly
+/// split reads.
 fn transcript() -> String {
     let mut net = Network::new(77);
     net.set_crypto(RustCrypto);
@@ -27,7 +32,7 @@ fn transcript() -> String {
     net.run_for(Duration::from_secs(3));
     for n in 0..40u8 {
         net.publish(bots[usize::from(n) % 6], &[n; 300])
-            .expect("nothing is busy");
+            .expect("publishing is not blocked");
         net.run_for(Duration::from_millis(7));
     }
     net.partition(&[&bots[..2]]);
@@ -46,8 +51,7 @@ fn transcript() -> String {
         .collect()
 }
 
-/// The traces of a small run with posts, a fault, a restart and a link that stays down, as lines of
-/// JSON.
+/// Returns the JSON trace of a small simulation with posts, a partition and a restart.
 fn traces() -> String {
     let mut net = Network::new(78);
     let config = Config::new(
@@ -55,12 +59,12 @@ fn traces() -> String {
         (0..4).map(|index| Network::identity_of(index).id()),
         Network::START_TIME,
     );
-    let (to, events) = mpsc::channel::<TraceEvent>();
+    let (sender, events) = mpsc::channel::<TraceEvent>();
     let bots = [0; 4].map(|_| {
-        let (mut config, to) = (config.clone(), to.clone());
-        config
-            .monitors
-            .push(Arc::new(Tracer::new(move |event| drop(to.send(event)))));
+        let (mut config, sender) = (config.clone(), sender.clone());
+        config.monitors.push(Arc::new(Tracer::new(move |event| {
+            let _ = sender.send(event);
+        })));
         net.add_bot(config)
     });
     for index in 1..4 {
@@ -69,7 +73,7 @@ fn traces() -> String {
     net.run_for(Duration::from_secs(3));
     for n in 0..8u8 {
         net.publish(bots[usize::from(n) % 4], &[n; 300])
-            .expect("nothing is busy");
+            .expect("publishing is not blocked");
         net.run_for(Duration::from_millis(7));
     }
     net.partition(&[&bots[..2]]);
@@ -80,22 +84,26 @@ fn traces() -> String {
     net.dial(bots[3], bots[1]);
     net.run_for(Duration::from_secs(60));
     let mut lines = String::new();
-    events
-        .try_iter()
-        .for_each(|event| event.to_json_line(&mut lines));
+    for event in events.try_iter() {
+        event.to_json_line(&mut lines);
+    }
     lines
 }
 
-/// Three founders and a fourth bot that they admit: what is on their disks, and all that happened
-/// to them, as their recorders wrote it down.
+/// Lets three founders admit a fourth bot. Returns the bots' stored state, events and recordings,
+/// as text with hashes.
 fn admission() -> String {
-    let recordings = recorded::Recordings::default();
-    let all = recordings.clone();
-    let mut network =
-        Town::found_configured(rules(), 3, Box::new(move |_, config| all.record(config)));
-    network.everybody_says(Vote::Yes);
-    let line = network.invite(1);
-    let applicant = network.invited(&line);
+    let files = Rc::<RefCell<Vec<MemoryFile>>>::default();
+    let all_files = files.clone();
+    let attach_recorder = move |_, config: &mut Config| {
+        let file = MemoryFile::default();
+        config.monitors.push(Arc::new(Recorder::new(file.clone())));
+        all_files.borrow_mut().push(file);
+    };
+    let mut network = VotingNetwork::found_configured(rules(), 3, Box::new(attach_recorder));
+    network.set_default_vote(Vote::Yes);
+    let invitation = network.invite(1);
+    let applicant = network.invited(&invitation);
     assert!(network.run_until(400, |network| {
         (0..4).all(|index| network.is_member(index, applicant))
     }));
@@ -110,57 +118,20 @@ fn admission() -> String {
         }
         lines += &format!("bot {index} {:?}\n", bot.events);
     }
+    // Dropping the nodes flushes their recordings.
     drop(network);
-    recordings.describe(&mut lines);
+    for file in files.borrow().iter() {
+        let bytes = file.bytes();
+        lines += &format!(
+            "recording of {} bytes: {:x?}\n",
+            bytes.len(),
+            Sha256::digest(&bytes)
+        );
+    }
     lines
 }
 
-mod recorded {
-    use std::io::{self, Write};
-    use std::sync::{Arc, Mutex};
-
-    use interbot::Config;
-    use interbot::recording::Recorder;
-    use sha2::{Digest, Sha256};
-
-    #[derive(Clone, Default)]
-    struct MemoryFile(Arc<Mutex<Vec<u8>>>);
-
-    impl Write for MemoryFile {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().expect("no panic").write(bytes)
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
-    /// What the bots were told and what they answered, whole.
-    #[derive(Clone, Default)]
-    pub(crate) struct Recordings(Arc<Mutex<Vec<MemoryFile>>>);
-
-    impl Recordings {
-        pub(crate) fn record(&self, config: &mut Config) {
-            let file = MemoryFile::default();
-            config.monitors.push(Arc::new(Recorder::new(file.clone())));
-            self.0.lock().expect("no panic").push(file);
-        }
-
-        pub(crate) fn describe(&self, lines: &mut String) {
-            for file in &*self.0.lock().expect("no panic") {
-                let bytes = file.0.lock().expect("no panic");
-                *lines += &format!(
-                    "recording of {} bytes: {:x?}\n",
-                    bytes.len(),
-                    Sha256::digest(&**bytes)
-                );
-            }
-        }
-    }
-}
-
-/// All that must be the same.
+/// Returns all output that must be identical between runs.
 fn deterministic_output() -> String {
     format!("transcript {}\n{}{}", transcript(), admission(), traces())
 }
@@ -183,7 +154,7 @@ fn two_processes_produce_identical_output() {
     let expected = deterministic_output();
     assert!(
         expected.contains("bot 3, ledger/self: "),
-        "the newcomer has a ledger"
+        "the applicant has a ledger"
     );
     assert!(
         expected.lines().count() > 300,
@@ -191,37 +162,29 @@ fn two_processes_produce_identical_output() {
         expected.lines().count()
     );
     assert_same(&expected, &deterministic_output());
-    // Each process draws hash seeds and addresses of its own.
+    // Each process has its own hash seeds and address space layout.
     for _ in 0..2 {
-        let child = Command::new(std::env::current_exe().expect("this test"))
+        let child = Command::new(std::env::current_exe().expect("the test binary has a path"))
             .args([
                 "--exact",
-                "determinism::two_processes_give_the_same_bytes_and_traces",
+                "determinism::two_processes_produce_identical_output",
                 "--nocapture",
             ])
             .env(CHILD, "1")
             .output()
-            .expect("it runs again");
-        let out = String::from_utf8(child.stdout).expect("a text");
+            .expect("the child process starts");
+        let out = String::from_utf8(child.stdout).expect("the text is UTF-8");
         assert_same(
             &expected,
-            out.split(SEPARATOR).nth(1).expect("what it said"),
+            out.split(SEPARATOR)
+                .nth(1)
+                .expect("the child prints its output"),
         );
     }
 }
 
-fn sources(directory: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(directory).expect("a folder").flatten() {
-        let path = entry.path();
-        if path.is_dir() {
-            sources(&path, found);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            found.push(path);
-        }
-    }
-}
-
-/// What nothing may reach for.
+/// Names that sans-IO code must not use: clocks, randomness, unordered collections, thread-locals
+/// and terminal output.
 const BANNED: [&str; 14] = [
     "SystemTime",
     "UNIX_EPOCH",
@@ -239,28 +202,27 @@ const BANNED: [&str; 14] = [
     "dbg!",
 ];
 
-/// The lines that may name the standard library. The core has none: it is `no_std`, and its tests
-/// do not count.
+/// The only lines outside of tests that may use `std` or a banned name, by file.
 const STD_ALLOWLIST: [(&str, &[&str]); 8] = [
-    // What a host's clock showed is converted, and no clock is read.
+    // Converts a time that the host has read. No clock is read here.
     (
         "src/time.rs",
         &[
             "impl From<std::time::SystemTime> for UnixMillis {",
             "fn from(time: std::time::SystemTime) -> Self {",
-            "let since = time.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();",
+            ".duration_since(std::time::UNIX_EPOCH)",
         ],
     ),
-    // The recorder writes to where the host says.
+    // The recorder writes to a sink that the host provides.
     (
-        "src/tape/mod.rs",
+        "src/recording/mod.rs",
         &[
             "use std::io::{self, BufWriter, Write};",
             "use std::sync::{Mutex, MutexGuard, PoisonError};",
         ],
     ),
-    ("src/tape/file.rs", &["use std::io;"]),
-    // Where events go is the host's.
+    ("src/recording/file.rs", &["use std::io;"]),
+    // The tracer passes events to a callback that the host provides.
     (
         "src/trace/tracer.rs",
         &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
@@ -271,12 +233,12 @@ const STD_ALLOWLIST: [(&str, &[&str]); 8] = [
         "src/crypto/key_cache.rs",
         &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
     ),
-    // A run that panics is a failure of its checks.
+    // The simulator reports a panic as a violated invariant.
     (
         "src/sim/runner.rs",
         &["use std::panic::{AssertUnwindSafe, catch_unwind};"],
     ),
-    // What the recorder writes to, in a simulated network.
+    // The simulator keeps recordings in memory.
     (
         "src/sim/recordings.rs",
         &[
@@ -286,37 +248,41 @@ const STD_ALLOWLIST: [(&str, &[&str]); 8] = [
     ),
 ];
 
-/// Whether a name stands in a line by itself; in quotes it is a feature's.
+/// Returns `true` if `line` contains `name` as a whole identifier. A quoted name, such as that of a
+/// feature, does not count.
 fn mentions(line: &str, name: &str) -> bool {
-    let is_part = |c: char| c.is_alphanumeric() || c == '_' || c == '"';
+    let is_identifier_char = |c: char| c.is_alphanumeric() || c == '_' || c == '"';
     line.match_indices(name).any(|(index, _)| {
         let (before, after) = (
             line[..index].chars().next_back(),
             line[index + name.len()..].chars().next(),
         );
-        !(before.is_some_and(is_part)
-            || after.is_some_and(is_part) && name.ends_with(char::is_alphanumeric))
+        !(before.is_some_and(is_identifier_char)
+            || after.is_some_and(is_identifier_char) && name.ends_with(char::is_alphanumeric))
     })
 }
 
-/// The code without its test module; what follows that stays, at its place.
+/// Replaces the inline test module of a file with blank lines, which preserves the line numbers.
 fn without_tests(text: &str) -> String {
     let Some((code, tests)) = text.split_once("#[cfg(test)]\nmod tests {\n") else {
         return text.into();
     };
-    let (tests, rest) = tests.split_once("\n}\n").expect("the module ends");
+    let (tests, rest) = tests
+        .split_once("\n}\n")
+        .expect("the test module is closed");
     format!("{code}{}{rest}", "\n".repeat(tests.lines().count() + 3))
 }
 
-/// Lines of code that use something banned: comments and test modules do not count.
+/// Returns the lines of a file that use `std` or a banned name, ignoring comments, tests and
+/// allowed lines.
 fn violations(path: &str, text: &str) -> Vec<String> {
     let allowed = STD_ALLOWLIST
         .iter()
         .find(|(file, _)| *file == path)
         .map_or(&[][..], |(_, lines)| lines);
-    let is_wrong = |line: &str| {
+    let is_violation = |line: &str| {
         !allowed.contains(&line)
-            && (mentions(line, "std") || BANNED.iter().any(|word| mentions(line, word)))
+            && (mentions(line, "std") || BANNED.iter().any(|name| mentions(line, name)))
     };
     let code = without_tests(text);
     let lines = code
@@ -325,7 +291,7 @@ fn violations(path: &str, text: &str) -> Vec<String> {
         .enumerate()
         .filter(|(_, line)| !line.starts_with("//"));
     lines
-        .filter(|(_, line)| is_wrong(line))
+        .filter(|(_, line)| is_violation(line))
         .map(|(number, line)| format!("{path}:{}: {line}", number + 1))
         .collect()
 }
@@ -372,57 +338,59 @@ fn sans_io_check_detects_planted_violations() {
         assert_eq!(violations("src/x.rs", line), [""; 0]);
     }
     let allowed = "use std::io::{self, BufWriter, Write};";
-    assert_eq!(violations("src/tape/mod.rs", allowed), [""; 0]);
+    assert_eq!(violations("src/recording/mod.rs", allowed), [""; 0]);
     assert_eq!(
-        violations("src/tape/shade.rs", allowed),
-        [format!("src/tape/shade.rs:1: {allowed}")]
+        violations("src/recording/redact.rs", allowed),
+        [format!("src/recording/redact.rs:1: {allowed}")]
     );
     let more = "use std::io::{self, Read, Write};";
     assert_eq!(
-        violations("src/tape/mod.rs", more),
-        [format!("src/tape/mod.rs:1: {more}")],
-        "a line is allowed, not a file"
+        violations("src/recording/mod.rs", more),
+        [format!("src/recording/mod.rs:1: {more}")],
+        "the allowlist applies to lines, not to whole files"
     );
 }
 
-/// Files that are no core: the ready host, the program on it, and what is only compiled for tests.
-fn is_test_only(path: &str) -> bool {
-    path.starts_with("src/host/")
-        || path.starts_with("src/bin/")
-        || path.ends_with("/tests.rs")
+/// Returns `true` for files that are not part of a sans-IO library: programs, and code that is
+/// compiled only for tests.
+fn is_exempt(path: &str) -> bool {
+    path.contains("/bin/")
         || path.contains("/tests/")
-        || ["src/vectors.rs", "src/protocol/link/vectors.rs"].contains(&path)
+        || path.ends_with("/tests.rs")
+        || path.ends_with("/vectors.rs")
+        || path == "src/sim/timeline/fixtures.rs"
 }
 
 #[test]
 fn core_uses_no_clock_randomness_threads_or_files() {
     let root = Path::new(crate::ROOT);
-    let mut files = Vec::new();
-    sources(&root.join("src"), &mut files);
-    assert!(files.len() > 40, "{} files", files.len());
-    let (mut wrong, mut unused) = (
-        Vec::new(),
-        STD_ALLOWLIST.map(|(file, lines)| (file, lines.to_vec())),
-    );
-    for file in files {
-        let path = file
-            .strip_prefix(root)
-            .expect("below it")
-            .to_str()
-            .expect("a text")
-            .replace('\\', "/");
-        if is_test_only(&path) {
-            continue;
-        }
-        let text = std::fs::read_to_string(&file).expect("a source");
-        wrong.extend(violations(&path, &text));
-        for (_, lines) in unused.iter_mut().filter(|(file, _)| *file == path) {
-            lines.retain(|line| !text.lines().any(|expected| expected.trim() == *line));
+    let mut found = Vec::new();
+    let mut unused = STD_ALLOWLIST.map(|(file, lines)| (file, lines.to_vec()));
+    for directory in SANS_IO_SOURCES {
+        let files = source_files(&root.join(directory));
+        assert!(
+            files.len() > 5,
+            "{directory} has only {} files",
+            files.len()
+        );
+        for file in files {
+            let path = file
+                .strip_prefix(root)
+                .expect("the file is in the repository");
+            let path = path.to_string_lossy().replace('\\', "/");
+            if is_exempt(&path) {
+                continue;
+            }
+            let text = std::fs::read_to_string(&file).expect("the file is readable");
+            found.extend(violations(&path, &text));
+            for (_, lines) in unused.iter_mut().filter(|(file, _)| *file == path) {
+                lines.retain(|allowed| !text.lines().any(|line| line.trim() == *allowed));
+            }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(found.is_empty(), "{}", found.join("\n"));
     assert!(
         unused.iter().all(|(_, lines)| lines.is_empty()),
-        "allowed and not there: {unused:?}"
+        "stale allowlist entries: {unused:?}"
     );
 }

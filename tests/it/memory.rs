@@ -1,5 +1,5 @@
-//! How much a node can be made to remember: what is left of it in memory after each attack, against
-//! what its limits allow.
+//! Memory bounds: after each attack, the heap that a node retains is compared with what its limits
+//! allow.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +41,7 @@ fn node() -> Node {
     )
 }
 
-/// Bytes that the node holds once the attack is over; the attacker's own are gone by then.
+/// Returns the heap bytes that a node retains after `attack`, excluding the attacker's own.
 fn retained_bytes(attack: impl FnOnce(&mut Node)) -> i64 {
     let mut kept = None;
     let counted = measure(|| {
@@ -53,7 +53,8 @@ fn retained_bytes(attack: impl FnOnce(&mut Node)) -> i64 {
     counted.bytes_current
 }
 
-/// Polls until idle; what was sent on this link. Whatever is sent on others counts as written.
+/// Polls until idle and returns the bytes sent on `link`, which are reported as written only if
+/// `reads` is set. Bytes on other links are always reported.
 fn drain(node: &mut Node, now: Instant, link: LinkId, reads: bool) -> Vec<u8> {
     let mut sent = Vec::new();
     while let Output::Do(action) = node.poll() {
@@ -72,7 +73,7 @@ fn drain(node: &mut Node, now: Instant, link: LinkId, reads: bool) -> Vec<u8> {
     sent
 }
 
-/// Neighbours may ask for what was said in the last two minutes.
+/// Advances time until the posts of the last two minutes have left the Plumtree cache.
 fn expire_post_cache(node: &mut Node, now: Instant) {
     for minute in 1..6 {
         node.handle_timeout(now + minute * Duration::from_secs(60));
@@ -91,7 +92,7 @@ fn dial_as(seed: u8, link_seed: u64) -> Link {
     let mut full = [seed; 32];
     full[..8].copy_from_slice(&link_seed.to_be_bytes());
     let (expect, challenges) = (identity(1).id(), &mut ChallengeCache::default());
-    let setup = Arc::new(setup.expect("no credentials"));
+    let setup = Arc::new(setup.expect("empty credentials fit"));
     Link::dial(
         setup,
         T0,
@@ -104,15 +105,16 @@ fn dial_as(seed: u8, link_seed: u64) -> Link {
     )
 }
 
-/// A link of this member that is open at both ends.
+/// Connects the member with this seed to the node, and returns both ends of the open link.
 fn connect(node: &mut Node, now: Instant, seed: u8, link_seed: u64) -> (LinkId, Link) {
     let id = node
         .handle_accepted(now, ChannelBinding::None)
-        .expect("a slot");
+        .expect("a handshake slot is free");
     let mut link = dial_as(seed, link_seed);
     while !link.is_open() {
         let bytes = link.take_output();
-        node.handle_bytes(now, id, &bytes).expect("drained");
+        node.handle_bytes(now, id, &bytes)
+            .expect("the output queue has room");
         let (back, mut steps) = (drain(node, now, id, true), Vec::new());
         let mut back = &back[..];
         while !matches!(steps.last(), Some(LinkStep::NeedMore | LinkStep::Closed(_))) {
@@ -142,17 +144,17 @@ fn encoded_post(posts: &mut PostSequencer, body: &[u8]) -> Bytes {
     posts.publish(body).message().clone()
 }
 
-/// Prints what was measured, and holds it to its bound from above and, so that the bound means
-/// something, from below.
+/// Asserts that `bytes` is at most `bound`, and more than a sixteenth of it so that the bound stays
+/// meaningful.
 fn assert_bound(name: &str, bytes: i64, bound: i64) {
     println!("{name}: {bytes} bytes, bound {bound}");
     assert!(
         bytes <= bound,
-        "{name}: {bytes} bytes are held, {bound} are allowed"
+        "{name}: {bytes} bytes are retained, but the bound is {bound}"
     );
     assert!(
         bytes * 16 > bound,
-        "{name}: {bytes} bytes are held, the bound of {bound} says nothing"
+        "{name}: the bound of {bound} is far above the {bytes} bytes retained"
     );
 }
 
@@ -164,29 +166,32 @@ fn half_open_flood_retains_memory_of_256_links() {
             let now = T0 + Duration::from_micros(n * 100);
             let link = node
                 .handle_accepted(now, ChannelBinding::None)
-                .expect("the oldest makes room");
+                .expect("the oldest handshake is evicted");
             node.handle_bytes(now, link, &hello[..hello.len() - 1])
-                .expect("drained");
+                .expect("the output queue has room");
             drain(node, now, link, true);
         }
     });
-    // 256 slots of a link with what it was sent of a CONNECT.
+    // 256 pending links, each with a partial CONNECT.
     assert_bound("half-open links", bytes, 256 * 2 * KIB);
 }
 
 #[test]
 fn stalled_peer_retains_at_most_window_and_queue() {
     let limits = Limits::default();
-    let bound = i64::try_from(limits.send_window_bytes + limits.queue_max_bytes).expect("small");
+    let bound = i64::try_from(limits.send_window_bytes + limits.queue_max_bytes)
+        .expect("the size fits an i64");
     let mut posts = sequencer(3, 1);
     let bytes = retained_bytes(|node| {
         let (stalled, _link) = connect(node, T0, 2, 1);
         let (sender, mut link) = connect(node, T0, 3, 2);
-        // A host that ignores the pause reads on, until the deaf link holds nearly what closes it.
+        // The host ignores the pause and keeps reading until the stalled link's queue is almost
+        // full.
         for _ in 0..105 {
             assert!(link.send(T0, &encoded_post(&mut posts, &[7; 10_000])));
             let bytes = link.take_output();
-            node.handle_bytes(T0, sender, &bytes).expect("drained");
+            node.handle_bytes(T0, sender, &bytes)
+                .expect("the output queue has room");
             let _ = drain(node, T0, stalled, false);
         }
         assert_eq!(node.links().count(), 2, "not closed yet");
@@ -198,13 +203,14 @@ fn stalled_peer_retains_at_most_window_and_queue() {
         for _ in 0..200 {
             assert!(link.send(T0, &encoded_post(&mut posts, &[7; 10_000])));
             let bytes = link.take_output();
-            node.handle_bytes(T0, sender, &bytes).expect("drained");
+            node.handle_bytes(T0, sender, &bytes)
+                .expect("the output queue has room");
             let _ = drain(node, T0, stalled, false);
         }
-        assert_eq!(node.links().count(), 1, "closed");
+        assert_eq!(node.links().count(), 1, "the link is closed");
         expire_post_cache(node, T0);
     });
-    assert_bound("after it was closed", after, 192 * KIB);
+    assert_bound("after the link was closed", after, 192 * KIB);
 }
 
 #[test]
@@ -217,7 +223,8 @@ fn incarnation_flood_retains_constant_memory() {
                 let now = T0 + Duration::from_millis(incarnation);
                 assert!(link.send(now, &encoded_post(&mut sequencer(2, incarnation), b"x")));
                 let sealed = link.take_output();
-                node.handle_bytes(now, id, &sealed).expect("drained");
+                node.handle_bytes(now, id, &sealed)
+                    .expect("the output queue has room");
                 let _ = drain(node, now, id, true);
             }
             expire_post_cache(node, T0 + Duration::from_millis(incarnations));
@@ -225,14 +232,14 @@ fn incarnation_flood_retains_constant_memory() {
     }
     assert_eq!(
         bytes[0], bytes[1],
-        "a thousand streams hold as much as twenty thousand"
+        "1,000 incarnations retain as much as 20,000"
     );
-    assert_bound("streams", bytes[1], 40 * KIB);
+    assert_bound("incarnations", bytes[1], 40 * KIB);
 }
 
 #[test]
 fn challenge_cache_of_member_is_bounded() {
-    // 1,024 hashes of 8 bytes, in a buffer that doubles.
+    // The cache holds 1,024 hashes of 8 bytes, in a buffer that grows by doubling.
     let bytes = retained_bytes(|node| {
         for n in 0..3_000 {
             let now = T0 + Duration::from_millis(n * 10);
@@ -241,7 +248,7 @@ fn challenge_cache_of_member_is_bounded() {
             let _ = drain(node, now, id, true);
         }
     });
-    assert_bound("strings", bytes, 2 * 8 * KIB + 32 * KIB);
+    assert_bound("challenge strings", bytes, 2 * 8 * KIB + 32 * KIB);
 }
 
 #[test]
@@ -251,11 +258,12 @@ fn authenticated_non_members_retain_no_memory() {
             for seed in non_members {
                 let id = node
                     .handle_accepted(T0, ChannelBinding::None)
-                    .expect("a slot");
+                    .expect("a handshake slot is free");
                 let mut link = dial_as(seed, 1);
                 for _ in 0..2 {
                     let bytes = link.take_output();
-                    node.handle_bytes(T0, id, &bytes).expect("drained");
+                    node.handle_bytes(T0, id, &bytes)
+                        .expect("the output queue has room");
                     let back = drain(node, T0, id, true);
                     let step = link.step(T0, &mut &back[..]);
                     assert_eq!(
@@ -264,42 +272,44 @@ fn authenticated_non_members_retain_no_memory() {
                         "{step:?}"
                     );
                 }
-                assert!(link.is_closed(), "told that it is no member");
+                assert!(link.is_closed(), "the non-member is refused");
             }
         })
     });
-    assert_eq!(bytes[0], bytes[1], "250 strangers leave as much as ten");
+    assert_eq!(bytes[0], bytes[1], "250 non-members retain as much as 10");
 }
 
 #[test]
 fn ping_flood_with_unread_echoes_closes_link() {
     let limits = Limits::default();
-    let max = i64::try_from(limits.send_window_bytes + limits.queue_max_bytes).expect("small");
+    let max = i64::try_from(limits.send_window_bytes + limits.queue_max_bytes)
+        .expect("the size fits an i64");
     let mut peak = 0;
     let bytes = retained_bytes(|node| {
         let (id, mut link) = connect(node, T0, 2, 1);
         let mut echo_bytes = 0i64;
         for n in 0..100_000u64 {
             let now = T0 + Duration::from_micros(n);
-            // A probe that is answered by nobody is asked once; one of each instant needs the last
-            // to be over.
+            // Only one probe can be outstanding, so the peer must process each echo before the
+            // next.
             link.probe(now);
             let sealed = link.take_output();
             if sealed.is_empty() {
                 let echo = drain(node, now, id, false);
-                echo_bytes += i64::try_from(echo.len()).expect("small");
+                echo_bytes += i64::try_from(echo.len()).expect("the size fits an i64");
                 let _ = link.step(now, &mut &echo[..]);
             } else {
-                node.handle_bytes(now, id, &sealed).expect("drained");
+                node.handle_bytes(now, id, &sealed)
+                    .expect("the output queue has room");
             }
             peak = peak.max(echo_bytes);
             if node.links().count() == 0 {
                 return;
             }
         }
-        panic!("the link was not closed after {echo_bytes} bytes of answers");
+        panic!("the link was not closed after {echo_bytes} bytes of echoes");
     });
-    assert!(peak <= max + KIB, "{peak} bytes of answers");
+    assert!(peak <= max + KIB, "{peak} bytes of echoes");
     // The crypto provider allocates its fixed-size key cache at the first handshake.
     let key_cache = 6 * KIB;
     assert_bound("after the flood", bytes, 16 * KIB + key_cache);

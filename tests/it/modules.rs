@@ -1,111 +1,124 @@
-//! How the library is built: which module knows which.
+//! Architecture checks on the source tree: module layering, unique type names, and isolation of the
+//! state machines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Where the library is. Programs below it are crates of their own.
-fn library_and_programs() -> (PathBuf, PathBuf) {
-    let src = Path::new(crate::ROOT).join("src");
-    (src.clone(), src.join("bin"))
-}
+/// The source directories of the sans-IO packages, relative to the repository root.
+pub(crate) const SANS_IO_SOURCES: [&str; 5] = [
+    "src",
+    "crates/interbot-cluster/src",
+    "crates/interbot-microblog/src",
+    "crates/interbot-ptpchat/src",
+    "crates/interbot-ws2p/src",
+];
 
-/// Modules by name, each with those that its files name, tests and comments apart.
-fn modules() -> BTreeMap<String, BTreeSet<String>> {
-    let (src, programs) = library_and_programs();
-    let mut folders = vec![src.clone()];
-    let mut modules: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    while let Some(folder) = folders.pop() {
-        for path in fs::read_dir(folder)
-            .expect("a folder")
-            .map(|entry| entry.expect("an entry").path())
-        {
-            if path.is_dir() {
-                folders.extend((path != programs).then_some(path));
-                continue;
-            }
-            let below = path
-                .strip_prefix(&src)
-                .expect("it lies there")
-                .with_extension("");
-            let names: Vec<&str> = below.iter().filter_map(|name| name.to_str()).collect();
-            let is_for_tests = names
-                .iter()
-                .any(|name| matches!(*name, "tests" | "vectors"));
-            if path.extension().is_none_or(|it| it != "rs") || is_for_tests || names == ["lib"] {
-                continue;
-            }
-            // What stands below `protocol` is known by its own name.
-            let at = usize::from(names[0] == "protocol" && names.len() > 2);
-            modules
-                .entry(names[at].into())
-                .or_default()
-                .extend(named(&fs::read_to_string(&path).expect("a text")));
+/// Returns all Rust files below `directory`.
+pub(crate) fn source_files(directory: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory).expect("the directory is readable") {
+        let path = entry.expect("the directory entry is readable").path();
+        if path.is_dir() {
+            files.extend(source_files(&path));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            files.push(path);
         }
     }
-    for (module, others) in &mut modules {
-        others.remove(module);
-    }
-    let all: BTreeSet<String> = modules.keys().cloned().collect();
-    modules
-        .values_mut()
-        .for_each(|others| others.retain(|other| all.contains(other)));
-    modules
+    files
 }
 
-/// The modules behind `crate::`, up to where a file's tests begin.
-fn named(text: &str) -> Vec<String> {
+fn read(path: &Path) -> String {
+    fs::read_to_string(path).expect("the file is readable")
+}
+
+/// Returns the identifier at the start of `text`.
+fn leading_identifier(text: &str) -> String {
+    text.chars()
+        .take_while(|c| c.is_alphanumeric() || *c == '_')
+        .collect()
+}
+
+/// Maps each module of the root crate to the other modules that it uses outside of tests.
+///
+/// The graph has one vertex for each top-level module and one for each submodule of `protocol`.
+fn module_graph() -> BTreeMap<String, BTreeSet<String>> {
+    let src = Path::new(crate::ROOT).join("src");
+    let mut graph: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for path in source_files(&src) {
+        let relative = path.strip_prefix(&src).expect("the file is in src");
+        let relative = relative.with_extension("");
+        let names: Vec<&str> = relative.iter().filter_map(|name| name.to_str()).collect();
+        let is_test = names
+            .iter()
+            .any(|name| matches!(*name, "tests" | "vectors"));
+        if is_test || names == ["lib"] {
+            continue;
+        }
+        let module = match names[..] {
+            ["protocol", submodule, _, ..] => submodule,
+            _ => names[0],
+        };
+        graph
+            .entry(module.into())
+            .or_default()
+            .extend(used_modules(&read(&path)));
+    }
+    let all: BTreeSet<String> = graph.keys().cloned().collect();
+    for (module, used) in &mut graph {
+        used.retain(|other| other != module && all.contains(other));
+    }
+    graph
+}
+
+/// Returns the modules that a file names after `crate::`, ignoring comments and its test module.
+fn used_modules(text: &str) -> Vec<String> {
     let lines: Vec<&str> = text.lines().collect();
-    let begins_tests =
-        |two: &[&str]| two[0] == "#[cfg(test)]" && two[1].contains("mod ") && two[1].ends_with('{');
+    let starts_tests = |pair: &[&str]| {
+        pair[0] == "#[cfg(test)]" && pair[1].contains("mod ") && pair[1].ends_with('{')
+    };
     let end = lines
         .windows(2)
-        .position(begins_tests)
+        .position(starts_tests)
         .unwrap_or(lines.len());
-    let lines = lines[..end]
-        .iter()
-        .filter(|line| !line.trim_start().starts_with("//"));
-    let is_part = |letter: char| letter.is_alphanumeric() || letter == '_';
-    let behind = |line: &str| -> Vec<String> {
-        let paths = line.split("crate::").skip(1);
-        let paths = paths.map(|path| {
-            path.strip_prefix("protocol::")
-                .filter(|it| it.starts_with(char::is_lowercase))
-                .unwrap_or(path)
-        });
-        paths
-            .map(|path| path.chars().take_while(|it| is_part(*it)).collect())
-            .collect()
-    };
-    let named: Vec<String> = lines.flat_map(|line| behind(line)).collect();
-    assert!(
-        named
-            .iter()
-            .all(|name| name.starts_with(char::is_lowercase)),
-        "the root's names hide their modules: {named:?}"
-    );
-    named
+    let mut modules = Vec::new();
+    for line in &lines[..end] {
+        if line.trim_start().starts_with("//") {
+            continue;
+        }
+        for path in line.split("crate::").skip(1) {
+            let name = match path.strip_prefix("protocol::") {
+                Some(rest) if rest.starts_with(char::is_lowercase) => leading_identifier(rest),
+                _ => leading_identifier(path),
+            };
+            // Exported macros, whose names start with `__`, can only live at the crate root.
+            assert!(
+                name.starts_with(char::is_lowercase) || name.starts_with("__"),
+                "an import from the crate root hides its module: {line}"
+            );
+            modules.push(name);
+        }
+    }
+    modules
 }
 
 #[test]
 fn module_graph_is_acyclic() {
-    let mut modules = modules();
+    let mut graph = module_graph();
     assert!(
-        modules["node"].contains("link") && modules["lab"].contains("node"),
-        "{modules:?}"
+        graph["node"].contains("link") && graph["sim"].contains("node"),
+        "{graph:?}"
     );
-    while !modules.is_empty() {
-        let free: Vec<String> = modules
+    while !graph.is_empty() {
+        let leaves: BTreeSet<String> = graph
             .iter()
-            .filter(|(_, others)| others.is_empty())
+            .filter(|(_, used)| used.is_empty())
             .map(|(module, _)| module.clone())
             .collect();
-        assert!(!free.is_empty(), "these go in circles: {modules:#?}");
-        for module in free {
-            modules.remove(&module);
-            modules
-                .values_mut()
-                .for_each(|others| others.retain(|other| *other != module));
+        assert!(!leaves.is_empty(), "cyclic dependencies: {graph:#?}");
+        graph.retain(|module, _| !leaves.contains(module));
+        for used in graph.values_mut() {
+            used.retain(|module| !leaves.contains(module));
         }
     }
 }
@@ -113,122 +126,104 @@ fn module_graph_is_acyclic() {
 #[test]
 fn no_module_imports_from_higher_layer() {
     let protocol = Path::new(crate::ROOT).join("src/protocol");
-    let floor = |module: &str| match module {
-        "host" | "lab" => 4,
-        "tape" | "trace" => 3,
+    let layer = |module: &str| match module {
+        "sim" => 4,
+        "recording" | "trace" => 3,
         "node" => 2,
-        "dialect" | "protocol" => 1,
+        "protocol" => 1,
         _ => u8::from(protocol.join(module).is_dir()),
     };
-    assert_eq!(["wire", "ledger"].map(floor), [0, 1]);
-    for (module, others) in modules() {
-        others
-            .iter()
-            .for_each(|other| assert!(floor(other) <= floor(&module), "{module} imports {other}"));
+    assert_eq!(["wire", "ledger"].map(layer), [0, 1]);
+    for (module, used) in module_graph() {
+        for other in used {
+            assert!(layer(&other) <= layer(&module), "{module} imports {other}");
+        }
     }
 }
 
+/// Within one package, a type name identifies one type, so that it can be searched for.
 #[test]
 fn type_names_are_unique() {
-    let mut places: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    let mut folders = vec![Path::new(crate::ROOT).join("src")];
-    while let Some(folder) = folders.pop() {
-        for path in fs::read_dir(folder)
-            .expect("a folder")
-            .map(|entry| entry.expect("an entry").path())
-        {
-            if path.is_dir() {
-                folders.push(path);
-            } else if path.extension().is_some_and(|it| it == "rs") {
-                for name in types(&fs::read_to_string(&path).expect("a text")) {
-                    places
-                        .entry(name)
-                        .or_default()
-                        .push(path.display().to_string());
-                }
+    let mut all_names = BTreeSet::new();
+    let mut duplicates = BTreeMap::new();
+    for directory in SANS_IO_SOURCES {
+        let mut files_by_name: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
+        for path in source_files(&Path::new(crate::ROOT).join(directory)) {
+            for name in declared_types(&read(&path)) {
+                files_by_name.entry(name).or_default().push(path.clone());
+            }
+        }
+        for (name, files) in files_by_name {
+            all_names.insert(name.clone());
+            if files.len() > 1 {
+                duplicates.insert((directory, name), files);
             }
         }
     }
-    assert!(
-        places.len() > 700
-            && ["Node", "KeyId"]
-                .iter()
-                .all(|name| places.contains_key(*name)),
-        "{}",
-        places.len()
-    );
-    places.retain(|_, places| places.len() > 1);
-    // The blocking handle has the name of the async one: a program uses one of them.
-    let handles = places.remove("Community").expect("there are two");
-    assert!(
-        handles.iter().all(|path| path.contains("/host/")) && handles.len() == 2,
-        "{handles:?}"
-    );
-    assert!(places.is_empty(), "{places:#?}");
+    // Guard against a scan that silently finds too little.
+    assert!(all_names.len() > 500, "only {} types", all_names.len());
+    assert!(all_names.contains("Node") && all_names.contains("TreeKey"));
+    assert!(duplicates.is_empty(), "{duplicates:#?}");
 }
 
-/// The types that a file declares, those of a trait's implementation apart.
-fn types(text: &str) -> Vec<String> {
-    let name = |text: &str| {
-        text.chars()
-            .take_while(|letter| letter.is_alphanumeric())
-            .collect::<String>()
-    };
+/// Returns the names of the types and traits that a file declares, excluding associated types.
+fn declared_types(text: &str) -> Vec<String> {
     let declared = text.lines().filter_map(|line| {
-        let is_inner = line.starts_with(' ');
+        let is_indented = line.starts_with(' ');
         let line = line.trim_start();
         let line = match line.strip_prefix("pub") {
             Some(rest) if rest.starts_with('(') => rest.split_once(") ")?.1,
             Some(rest) => rest.trim_start(),
             None => line,
         };
-        let (kind, rest) = line.split_once(' ')?;
-        (["struct", "enum", "trait"].contains(&kind) || kind == "type" && !is_inner)
-            .then(|| name(rest))
+        match line.split_once(' ')? {
+            ("struct" | "enum" | "trait", rest) => Some(leading_identifier(rest)),
+            ("type", rest) if !is_indented => Some(leading_identifier(rest)),
+            _ => None,
+        }
     });
-    // Hashes are declared by a macro, behind their comments and attributes.
-    let hashes = text.split("\nhash_id! {\n").skip(1).filter_map(|block| {
+    // In a `hash_id!` block, the name follows the comments and attributes.
+    let hash_ids = text.split("\nhash_id! {\n").skip(1).filter_map(|block| {
         block
             .lines()
             .map(str::trim_start)
             .find(|line| !line.starts_with("//") && !line.starts_with('#'))
-            .map(name)
+            .map(leading_identifier)
     });
-    declared.chain(hashes).collect()
+    // A declaration inside a macro definition has no literal name.
+    declared
+        .chain(hash_ids)
+        .filter(|name| !name.is_empty())
+        .collect()
 }
 
+/// Each file in `node/machines` may access only its own state machine. The two sides of joining may
+/// also read the ledger.
 #[test]
 fn state_machines_interact_only_through_router() {
-    let folder = Path::new(crate::ROOT).join("src/node/machines");
-    let mut seen = 0;
-    for path in fs::read_dir(folder)
-        .expect("a folder")
-        .map(|entry| entry.expect("an entry").path())
-    {
-        let own = path
+    let mut accesses = 0;
+    for path in source_files(&Path::new(crate::ROOT).join("src/node/machines")) {
+        let machine = path
             .file_stem()
             .and_then(|name| name.to_str())
-            .expect("a name");
-        if matches!(own, "README" | "mod" | "between") {
+            .expect("the file name is UTF-8");
+        if machine == "mod" {
             continue;
         }
-        let text: String = fs::read_to_string(&path)
-            .expect("a text")
-            .split_whitespace()
-            .collect();
+        let text: String = read(&path).split_whitespace().collect();
         assert!(
             !text.contains("Machines"),
-            "{own} takes all machines at once"
+            "{machine} uses the whole set of state machines"
         );
         for rest in text.split("self.machines").skip(1) {
-            let is_lent =
-                matches!(own, "admissions" | "applicant") && rest.starts_with(".ledger.as_deref()");
+            let reads_ledger = matches!(machine, "admissions" | "applicant")
+                && rest.starts_with(".ledger.as_deref()");
             assert!(
-                rest.starts_with(&format!(".{own}")) || is_lent,
-                "{own} names another machine: {rest:.40}"
+                rest.starts_with(&format!(".{machine}")) || reads_ledger,
+                "{machine} accesses another state machine: {rest:.40}"
             );
-            seen += 1;
+            accesses += 1;
         }
     }
-    assert!(seen > 20, "{seen}");
+    assert!(accesses > 20, "only {accesses} accesses were found");
 }

@@ -1,4 +1,4 @@
-//! Whole nodes in virtual time: links, posts, and what goes wrong.
+//! Whole nodes in the simulator: links, broadcast and commands under crashes, partitions and load.
 #![cfg(feature = "sim")]
 
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ use interbot::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A tree: everybody but the first dials the bot at half its place.
+/// Connects `count` bots as a binary tree, in which each bot dials its parent.
 fn tree(seed: u64, count: usize) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
     let bots = net.add_members("test", count);
@@ -55,7 +55,7 @@ fn posts_reach_every_bot_once_in_author_order() {
     for n in 0..30u32 {
         for author in [bots[0], bots[7], bots[14]] {
             net.publish(author, &n.to_be_bytes())
-                .expect("nothing is busy");
+                .expect("publishing is not blocked");
         }
         net.run_for(Duration::from_millis(7));
     }
@@ -85,12 +85,12 @@ fn broadcast_in_cycle_terminates() {
     };
     let before = sent(&net);
     net.publish(bots[0], b"round and round")
-        .expect("nothing is busy");
+        .expect("publishing is not blocked");
     net.run_for(SECOND);
     for bot in &bots[1..] {
         assert_eq!(net.posts(*bot).len(), 1);
     }
-    // Four copies: two from the author, one each way between the others.
+    // Four copies: two from the author, and one in each direction between the other two bots.
     assert!(sent(&net) - before < 4 * 220, "{}", sent(&net) - before);
     assert_eq!(
         bots.iter()
@@ -113,7 +113,8 @@ fn transcript_is_deterministic_despite_early_timeouts() {
         }
         net.run_for(3 * SECOND);
         for n in 0..50u8 {
-            net.publish(bots[3], &[n; 100]).expect("nothing is busy");
+            net.publish(bots[3], &[n; 100])
+                .expect("publishing is not blocked");
             net.run_for(Duration::from_millis(3));
         }
         net.run_for(SECOND);
@@ -122,7 +123,8 @@ fn transcript_is_deterministic_despite_early_timeouts() {
         net.restart(bots[1]);
         net.dial(bots[1], bots[0]);
         net.run_for(60 * SECOND);
-        net.publish(bots[4], b"after").expect("nothing is busy");
+        net.publish(bots[4], b"after")
+            .expect("publishing is not blocked");
         net.run_for(30 * SECOND);
         assert_eq!(net.posts(bots[6]).len(), 51);
         net.transcript()
@@ -142,19 +144,20 @@ fn links_time_out_in_partition_and_recover_after_heal() {
     net.run_for(60 * SECOND);
     assert!(close_reasons(&net, bots[0]).contains(&PeerError::IdleTimeout.into()));
     assert!(close_reasons(&net, bots[1]).contains(&PeerError::IdleTimeout.into()));
-    net.publish(bots[3], b"in here").expect("nothing is busy");
+    net.publish(bots[3], b"in here")
+        .expect("publishing is not blocked");
     net.run_for(SECOND);
     assert_eq!((net.posts(bots[4]).len(), net.posts(bots[6]).len()), (1, 0));
     net.heal();
     net.run_for(120 * SECOND);
     assert!(net.peers(bots[0]).contains(&net.id(bots[1])));
     net.publish(bots[3], b"everywhere")
-        .expect("nothing is busy");
+        .expect("publishing is not blocked");
     net.run_for(SECOND);
     assert_eq!(
         (net.posts(bots[4]).len(), net.posts(bots[6]).len()),
         (2, 2),
-        "what was said meanwhile comes too"
+        "the post from during the partition is delivered too"
     );
 }
 
@@ -166,7 +169,7 @@ fn idle_network_stays_linked_for_a_day() {
         assert_eq!(close_reasons(&net, *bot), []);
     }
     net.publish(bots[5], b"still here")
-        .expect("nothing is busy");
+        .expect("publishing is not blocked");
     net.run_for(SECOND);
     assert_eq!(net.posts(bots[3]).len(), 1);
 }
@@ -175,7 +178,8 @@ fn idle_network_stays_linked_for_a_day() {
 fn post_is_sent_only_after_sequence_number_is_durable() {
     let (mut net, bots) = tree(5, 3);
     net.set_disk_latency(10 * SECOND);
-    net.publish(bots[0], b"slow disk").expect("nothing is busy");
+    net.publish(bots[0], b"slow disk")
+        .expect("publishing is not blocked");
     net.set_disk_latency(Duration::from_millis(1));
     net.run_for(9 * SECOND);
     assert_eq!(net.posts(bots[1]), []);
@@ -191,7 +195,8 @@ fn post_ids_stay_unique_across_crashes() {
         let mut bodies = BTreeSet::new();
         for round in 0..4u8 {
             for n in 0..3u8 {
-                net.publish(bots[1], &[round, n]).expect("nothing is busy");
+                net.publish(bots[1], &[round, n])
+                    .expect("publishing is not blocked");
                 net.run_for(Duration::from_millis(2));
             }
             net.run_for(Duration::from_millis(crash_after));
@@ -226,7 +231,7 @@ fn restart_after_shutdown_keeps_cursors_and_sequence_number() {
     net.run_for(5 * SECOND);
     let send_posts = |net: &mut Network, posts: &[Post]| {
         net.with_adversary(adversary, |adversary, now| {
-            let (link, _) = adversary.links().next().expect("a link");
+            let (link, _) = adversary.links().next().expect("the adversary has a link");
             let mut send = |post: &Post| adversary.send(now, link, post);
             assert!(posts.iter().all(&mut send));
         });
@@ -235,8 +240,10 @@ fn restart_after_shutdown_keeps_cursors_and_sequence_number() {
     let adversary_post =
         net.with_adversary(adversary, |adversary, _| adversary.sign(b"theirs", false));
     send_posts(&mut net, std::slice::from_ref(&adversary_post));
-    net.publish(bots[0], b"one").expect("nothing is busy");
-    net.publish(bots[1], b"own").expect("nothing is busy");
+    net.publish(bots[0], b"one")
+        .expect("publishing is not blocked");
+    net.publish(bots[1], b"own")
+        .expect("publishing is not blocked");
     net.run_for(SECOND);
     let old = [net.posts(adversary), vec![adversary_post]].concat();
     assert_eq!(
@@ -258,10 +265,12 @@ fn restart_after_shutdown_keeps_cursors_and_sequence_number() {
     assert_eq!(
         net.posts(bots[1]).len(),
         2,
-        "no old post is handed over again"
+        "no old post is delivered again"
     );
     assert!(net.node(bots[1]).stats().broadcast.duplicates >= 3);
-    let again = net.publish(bots[1], b"own again").expect("nothing is busy");
+    let again = net
+        .publish(bots[1], b"own again")
+        .expect("publishing is not blocked");
     net.run_for(SECOND);
     assert_eq!(again.seq, 2);
     assert_eq!(seqs(&net, bots[0], net.id(bots[1])), [1, 2]);
@@ -340,7 +349,8 @@ fn simultaneous_dials_keep_link_dialled_by_lower_id() {
         if seed == 0 {
             assert_eq!(sides, (Side::Client, Side::Server));
         }
-        net.publish(bots[0], b"once").expect("nothing is busy");
+        net.publish(bots[0], b"once")
+            .expect("publishing is not blocked");
         net.run_for(SECOND);
         assert_eq!(net.posts(bots[1]).len(), 1);
     }
@@ -355,15 +365,17 @@ fn duplicate_link_is_refused_until_dead_link_times_out() {
     net.set_path(bots[1], bots[0], slow);
     net.dial(bots[1], bots[0]);
     net.run_for(5 * SECOND);
-    // The child restarts so fast that its parent has not noticed: its old stream is stuck behind a
-    // long post, not closed.
-    net.publish(bots[1], &[7; 60_000]).expect("nothing is busy");
+    // The client restarts before the server notices: the end of the old stream is stuck behind a
+    // long post.
+    net.publish(bots[1], &[7; 60_000])
+        .expect("publishing is not blocked");
     net.run_for(SECOND);
     net.crash(bots[1]);
     net.restart(bots[1]);
     net.set_path(bots[1], bots[0], PathConfig::default());
     net.dial(bots[1], bots[0]);
-    // A probe takes 10 s; without it the first one would stay until 25 s of silence have passed.
+    // The probe times out after 10 s. Without it, the old link would stay until its 25 s idle
+    // timeout.
     net.run_for(11 * SECOND);
     let refused = CloseReason::Local(CloseCode::AlreadyConnected);
     let (refusals, others): (Vec<_>, Vec<_>) = close_reasons(&net, bots[0])
@@ -375,8 +387,9 @@ fn duplicate_link_is_refused_until_dead_link_times_out() {
     );
     net.run_for(20 * SECOND);
     assert_eq!(net.peers(bots[0]), [net.id(bots[1])]);
-    net.publish(bots[1], b"back").expect("nothing is busy");
-    // The long post before it never left.
+    net.publish(bots[1], b"back")
+        .expect("publishing is not blocked");
+    // Wait out the reorder timeout, because the preceding long post was lost.
     net.run_for(5 * SECOND);
     assert_eq!(net.posts(bots[0]).len(), 1);
 }
@@ -441,8 +454,8 @@ fn stalled_peer_is_closed_without_loss_for_others() {
 fn bursty_reader_does_not_time_out() {
     let (mut net, bots) = tree(14, 3);
     let mut published = 0;
-    // Bot 1 reads in gulps, with eight seconds between them: answers to keepalives come late,
-    // behind all that is queued.
+    // Bot 1 reads for one second in nine, so keepalive responses are delayed behind the queued
+    // posts.
     for tick in 0..6000 {
         let is_reading = tick % 180 < 20;
         net.set_reads_paused(bots[1], bots[0], !is_reading);
@@ -470,7 +483,7 @@ fn bursty_reader_does_not_time_out() {
 fn saturated_slow_path_does_not_time_out() {
     for capacity_bytes in [16 * 1024, 128 * 1024] {
         let mut net = Network::new(5);
-        let bots = net.add_members("slow line", 2);
+        let bots = net.add_members("slow path", 2);
         let mut slow = PathConfig::default();
         slow.bytes_per_second = Some(8_000);
         slow.capacity_bytes = capacity_bytes;
@@ -567,8 +580,8 @@ fn backpressure_deadlock_in_ring_closes_one_link() {
             net.dial(bots[index], bots[(index + 1) % 6]);
         }
         net.run_for(5 * SECOND);
-        // Everybody's queues fill while nothing flows; then nobody reads because everybody's queues
-        // are full.
+        // Fill all send queues during a partition. After it heals, backpressure keeps every bot
+        // from reading.
         let alone: Vec<[BotRef; 1]> = bots.iter().map(|bot| [*bot]).collect();
         net.partition(&alone.iter().map(|bot| &bot[..]).collect::<Vec<_>>());
         let mut published = 0;
@@ -592,8 +605,7 @@ fn backpressure_deadlock_in_ring_closes_one_link() {
     }
 }
 
-/// Milliseconds until posts of the second bot are at the third, each through the first; the slowest
-/// of thirty.
+/// Returns the maximum latency of 30 posts from bot 1 through bot 0 to bot 2, in milliseconds.
 fn max_latency_millis(with_flooder: bool) -> u128 {
     let mut net = Network::new(21);
     net.set_crypto(InsecureCrypto);
@@ -611,19 +623,29 @@ fn max_latency_millis(with_flooder: bool) -> u128 {
             },
         ));
     }
-    (1..bots.len()).for_each(|published_at| net.dial(bots[published_at], bots[0]));
+    for index in 1..bots.len() {
+        net.dial(bots[index], bots[0]);
+    }
     net.run_for(10 * SECOND);
     let mut latencies = Vec::new();
     for number in 0..30_u8 {
         let published_at = net.now();
-        let id = net.publish(bots[1], &[number]).expect("nothing is busy");
+        let id = net
+            .publish(bots[1], &[number])
+            .expect("publishing is not blocked");
         net.run_for(Duration::from_millis(300));
         let delivery = net
             .events(bots[2])
             .iter()
             .rev()
             .find(|(_, event)| matches!(event, Event::Post { post, .. } if post.id() == id));
-        latencies.push(delivery.expect("it came").0.since(published_at).as_millis());
+        latencies.push(
+            delivery
+                .expect("the post is delivered")
+                .0
+                .since(published_at)
+                .as_millis(),
+        );
     }
     latencies.into_iter().max().unwrap_or_default()
 }
@@ -650,7 +672,9 @@ fn paused_members_stay_in_head_table_and_become_fresh_again() {
             Network::START_TIME,
         );
         let bots: Vec<BotRef> = (0..12).map(|_| net.add_bot(config.clone())).collect();
-        (1..12).for_each(|index| net.dial(bots[index], bots[(index - 1) / 2]));
+        for index in 1..12 {
+            net.dial(bots[index], bots[(index - 1) / 2]);
+        }
         net.run_for(20 * SECOND);
         let versions = |net: &Network, bot: BotRef| -> Vec<Option<HeadVersion>> {
             let heads = net.node(bot).heads();
@@ -664,9 +688,9 @@ fn paused_members_stay_in_head_table_and_become_fresh_again() {
             .filter(|index| (index * 7 + seed as usize).is_multiple_of(3))
             .map(|index| bots[index])
             .collect();
-        paused
-            .iter()
-            .for_each(|bot| net.pause(*bot, Duration::from_secs(20 * (seed + 1))));
+        for bot in paused {
+            net.pause(bot, Duration::from_secs(20 * (seed + 1)));
+        }
         for _ in 0..12 {
             net.run_for(100 * SECOND);
             for (bot, before) in bots.iter().zip(&before) {
@@ -690,12 +714,12 @@ fn paused_members_stay_in_head_table_and_become_fresh_again() {
         assert_eq!(
             bots.iter().map(fresh).collect::<Vec<_>>(),
             [12; 12],
-            "seed {seed}: all are back"
+            "seed {seed}: all HEADs are fresh again"
         );
     }
 }
 
-/// Bots that announce themselves, not linked yet.
+/// Creates `count` members without any links.
 fn unlinked(seed: u64, count: usize) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
     let all = (0..count).map(|index| Network::identity_of(index).id());
@@ -716,7 +740,8 @@ fn posts_are_delivered_at_most_once_in_order_across_receiver_crashes() {
         net.dial(bots[1], bots[0]);
         net.run_for(5 * SECOND);
         for number in 0..40 {
-            net.publish(bots[0], &[number]).expect("nothing is busy");
+            net.publish(bots[0], &[number])
+                .expect("publishing is not blocked");
             net.run_for(Duration::from_millis(3));
             if number % 10 == 9 {
                 net.run_for(Duration::from_millis(crash_after));
@@ -732,7 +757,8 @@ fn posts_are_delivered_at_most_once_in_order_across_receiver_crashes() {
             received.is_sorted_by(|one, next| one < next),
             "crash after {crash_after} ms: {received:?}"
         );
-        // What was written down when the power went, and not shown yet, is lost: a write's worth.
+        // A crash may lose the posts whose cursor was durable but that were not delivered yet: one
+        // write's worth.
         assert!(
             received.len() >= 40 - 3 * 4,
             "crash after {crash_after} ms: {received:?}"
@@ -744,17 +770,20 @@ fn posts_are_delivered_at_most_once_in_order_across_receiver_crashes() {
 fn missed_posts_are_delivered_before_new_ones() {
     for seed in 0..10 {
         let (mut net, bots) = unlinked(50 + seed, 4);
-        (1..4).for_each(|index| net.dial(bots[index], bots[index - 1]));
+        for index in 1..4 {
+            net.dial(bots[index], bots[index - 1]);
+        }
         net.run_for(10 * SECOND);
         let send_posts = |net: &mut Network, numbers: std::ops::Range<u8>, pause: u64| {
             for number in numbers {
-                net.publish(bots[0], &[number]).expect("nothing is busy");
+                net.publish(bots[0], &[number])
+                    .expect("publishing is not blocked");
                 net.run_for(Duration::from_millis(pause));
             }
         };
         send_posts(&mut net, 0..10, 50);
         net.crash(bots[3]);
-        // Its author starts anew meanwhile, too.
+        // The author restarts too while the receiver is down.
         send_posts(&mut net, 10..60, 500);
         net.stop(bots[0]);
         net.restart(bots[0]);
@@ -763,7 +792,7 @@ fn missed_posts_are_delivered_before_new_ones() {
         send_posts(&mut net, 60..100, 500);
         net.restart(bots[3]);
         net.dial(bots[3], bots[2]);
-        // Live from the first moment, while the rest is still asked for.
+        // New posts arrive while the backlog is still being fetched.
         send_posts(&mut net, 100..200, 10);
         net.run_for(10 * SECOND);
         assert_eq!(
@@ -784,12 +813,11 @@ fn replayed_post_is_not_redelivered_after_crash() {
     );
     let (author, reader) = (net.add_bot(config.clone()), net.add_bot(config.clone()));
     let relay = net.add_adversary(config, Attack::Replayer);
-    [author, reader]
-        .iter()
-        .for_each(|bot| net.dial(*bot, relay));
+    net.dial(author, relay);
+    net.dial(reader, relay);
     net.run_for(5 * SECOND);
     net.publish(author, b"the server moves today")
-        .expect("nothing is busy");
+        .expect("publishing is not blocked");
     net.run_for(5 * SECOND);
     net.crash(reader);
     net.run_for(3_600 * SECOND);
@@ -804,10 +832,11 @@ fn pending_posts_counts_posts_not_yet_written_to_any_link() {
     let (mut net, bots) = unlinked(8, 2);
     let pending = |net: &Network| net.node(bots[0]).pending_posts();
     for number in 0..3 {
-        net.publish(bots[0], &[number]).expect("nothing is busy");
+        net.publish(bots[0], &[number])
+            .expect("publishing is not blocked");
         net.run_for(SECOND);
     }
-    assert_eq!(pending(&net), 3, "nobody is linked");
+    assert_eq!(pending(&net), 3, "there is no link yet");
     net.dial(bots[0], bots[1]);
     net.run_for(5 * SECOND);
     assert_eq!((pending(&net), bodies(&net, bots[1])), (0, vec![0, 1, 2]));
@@ -819,10 +848,15 @@ fn pending_posts_counts_posts_not_yet_written_to_any_link() {
     net.restart(bots[1]);
     net.run_for(30 * SECOND);
     for body in [[9; 30_000], [10; 30_000]] {
-        net.publish(bots[0], &body).expect("nothing is busy");
+        net.publish(bots[0], &body)
+            .expect("publishing is not blocked");
         net.run_for(SECOND);
     }
-    assert_eq!(pending(&net), 1, "the line takes one after the other");
+    assert_eq!(
+        pending(&net),
+        1,
+        "the slow path has carried only the first post"
+    );
 }
 
 #[test]
@@ -835,7 +869,7 @@ fn head_age_advances_without_traffic() {
         let other = net.id(bots[1]);
         net.with_node(bots[0], |node, now| {
             node.handle_timeout(now);
-            node.heads().get(&other).expect("it was heard").age
+            node.heads().get(&other).expect("a HEAD was received").age
         })
     };
     let before = age(&mut net);
@@ -856,8 +890,10 @@ fn host_dial_and_overlay_dial_share_one_link() {
         net.add_bot(config.clone().with_overlay(overlay))
     });
     let first = net.id(bots[0]);
-    (1..3).for_each(|index| net.dial(bots[index], bots[0]));
-    // Until the others' addresses are on disk.
+    for index in 1..3 {
+        net.dial(bots[index], bots[0]);
+    }
+    // Wait until the address books have been persisted.
     net.run_for(120 * SECOND);
     for bot in &bots[1..] {
         net.crash(*bot);
@@ -890,11 +926,11 @@ fn member_evicted_from_address_book_is_found_through_bot_info() {
             endpoints: vec![address.to_string()],
             ..BotInfo::default()
         };
-        config.clone().with_info(&info).expect("a short card")
+        config.clone().with_info(&info).expect("the info fits")
     };
     let overlay = OverlayConfig::new(Topology::Hub, Some("0".to_string()), 3);
     let seeker = net.add_bot(at_address("0").with_overlay(overlay));
-    // It dials nobody.
+    // This bot has no overlay, so it never dials.
     let quiet = net.add_bot(at_address("1"));
     net.with_node(seeker, |node, now| node.add_peer_address(now, all[1], "1"));
     net.run_for(60 * SECOND);
@@ -903,9 +939,11 @@ fn member_evicted_from_address_book_is_found_through_bot_info() {
     net.partition(&[&[quiet]]);
     for _ in 0..120 {
         net.run_for(60 * SECOND);
-        // Each takes the place of somebody who does not answer.
+        // Flood the address book, so that the address of the unreachable member is evicted.
         net.with_node(seeker, |node, now| {
-            (2..100).for_each(|index| node.add_peer_address(now, all[index], "nowhere"))
+            for peer in &all[2..] {
+                node.add_peer_address(now, *peer, "nowhere");
+            }
         });
     }
     let before = handshakes(&net);
@@ -917,7 +955,7 @@ fn member_evicted_from_address_book_is_found_through_bot_info() {
 fn ping(target: CallTarget) -> CallRequest {
     CallRequest::new(
         target,
-        CommandName::new("ping").expect("a good name"),
+        CommandName::new("ping").expect("the name is valid"),
         &[0x18, 42][..],
     )
 }
@@ -925,12 +963,19 @@ fn ping(target: CallTarget) -> CallRequest {
 #[test]
 fn restarted_bot_receives_each_cached_post_at_most_once_more() {
     let (mut net, bots) = unlinked(5, 5);
-    let dial_all = |net: &mut Network| (0..4).for_each(|index| net.dial(bots[4], bots[index]));
-    (1..4).for_each(|index| net.dial(bots[index], bots[0]));
+    let dial_all = |net: &mut Network| {
+        for index in 0..4 {
+            net.dial(bots[4], bots[index]);
+        }
+    };
+    for index in 1..4 {
+        net.dial(bots[index], bots[0]);
+    }
     dial_all(&mut net);
     net.run_for(20 * SECOND);
     for number in 0..30_u8 {
-        net.publish(bots[0], &[number]).expect("nothing is busy");
+        net.publish(bots[0], &[number])
+            .expect("publishing is not blocked");
         net.run_for(SECOND);
     }
     net.stop(bots[4]);
@@ -942,7 +987,7 @@ fn restarted_bot_receives_each_cached_post_at_most_once_more() {
     assert_eq!((net.posts(bots[4]).len(), stats.missed), (30, 0));
     assert!(
         stats.duplicates <= 30,
-        "{} posts came again",
+        "{} duplicate posts",
         stats.duplicates
     );
 }
@@ -950,21 +995,21 @@ fn restarted_bot_receives_each_cached_post_at_most_once_more() {
 #[test]
 fn call_completes_although_relay_withholds_envelopes() {
     let (mut net, bots) = unlinked(6, 4);
-    // From the first to the last there are two ways, and HEADs come by the shorter one.
+    // There are two paths from bot 0 to bot 3. HEADs arrive over the faster one, through bot 1.
     for (from, to, millis) in [(0, 1, 5), (1, 3, 5), (0, 2, 80), (2, 3, 80)] {
-        let line = PathConfig::new(Latency::Fixed { ms: millis });
-        net.set_path(bots[from], bots[to], line);
-        net.set_path(bots[to], bots[from], line);
+        let path = PathConfig::new(Latency::Fixed { ms: millis });
+        net.set_path(bots[from], bots[to], path);
+        net.set_path(bots[to], bots[from], path);
         net.dial(bots[from], bots[to]);
     }
     net.run_for(20 * SECOND);
     net.with_node(bots[3], |node, now| {
         node.register_command(
             now,
-            CommandName::new("ping").expect("a good name"),
+            CommandName::new("ping").expect("the name is valid"),
             "answers",
         )
-        .expect("there is room");
+        .expect("no limit is reached");
         node.grant(now, Principal::AnyMember, CommandScope::All);
     });
     net.run_for(5 * SECOND);
@@ -973,7 +1018,7 @@ fn call_completes_although_relay_withholds_envelopes() {
     net.with_node(bots[0], |node, now| {
         node.call(now, ping(CallTarget::One(last)))
     })
-    .expect("a good call");
+    .expect("the call is valid");
     for _ in 0..20 {
         net.run_for(SECOND);
         let invocations: Vec<Invocation> = command_events(&net, bots[3])
@@ -987,7 +1032,7 @@ fn call_completes_although_relay_withholds_envelopes() {
             .collect();
         for invocation in invocations {
             let result = HandlerResult::Done(invocation.arguments.clone());
-            // The second time it is over.
+            // Responding to the same invocation in a later round fails, which is harmless.
             let _ = net.with_node(bots[3], |node, now| {
                 node.respond(now, &invocation.id, result)
             });
@@ -1004,7 +1049,7 @@ fn call_completes_although_relay_withholds_envelopes() {
     };
     assert!(
         command_events(&net, bots[0]).any(is_done),
-        "within 20 s, and before the link to the silent one ends"
+        "the call completes within 20 s, before the link to the paused relay times out"
     );
 }
 
@@ -1021,18 +1066,20 @@ fn command_events(net: &Network, bot: BotRef) -> impl Iterator<Item = &CommandEv
 #[test]
 fn broadcast_calls_are_rate_limited_at_first_hop() {
     let (mut net, bots) = unlinked(7, 3);
-    (1..3).for_each(|index| net.dial(bots[index], bots[0]));
+    for index in 1..3 {
+        net.dial(bots[index], bots[0]);
+    }
     net.run_for(20 * SECOND);
     for _ in 0..60 {
         net.with_node(bots[1], |node, now| node.call(now, ping(CallTarget::All)))
-            .expect("a good call");
+            .expect("the call is valid");
     }
     net.run_for(SECOND);
     let excess: Vec<u64> = bots
         .iter()
         .map(|bot| net.node(*bot).stats().broadcast.rate_limited)
         .collect();
-    assert_eq!(excess, [20, 0, 0], "the first neighbour passes on forty");
+    assert_eq!(excess, [20, 0, 0], "the first hop forwards only 40");
 }
 
 #[test]
@@ -1043,7 +1090,7 @@ fn bulk_import_replicates_within_an_hour() {
     let ids = (0..2).map(|index| Network::identity_of(index).id());
     let facts = Namespaces::default()
         .declare("facts", MergePolicy::LastWriterWins, Quota::default())
-        .expect("a good name");
+        .expect("the name is valid");
     let config = Config::new(CommunityId::from_name("test"), ids, Network::START_TIME)
         .with_namespaces(facts);
     let bots = [net.add_bot(config.clone()), net.add_bot(config)];
@@ -1053,11 +1100,11 @@ fn bulk_import_replicates_within_an_hour() {
         net.with_node(bots[0], |node, now| {
             node.put(now, "facts", &format!("fact{index}"), text, None)
         })
-        .expect("there is room");
+        .expect("no limit is reached");
         net.run_for(SECOND / 5);
     }
     net.run_for(60 * SECOND);
-    let data = net.node(bots[1]).data().expect("it shares data");
+    let data = net.node(bots[1]).data().expect("shared data is enabled");
     assert_eq!(data.list(UnixMillis(0), "facts").count(), 5_000);
 }
 
@@ -1073,9 +1120,9 @@ fn overlay_stops_dialling_after_shutdown() {
     );
     let config = config.with_overlay(OverlayConfig::new(Topology::Hub, None, 8));
     let mut node = Node::new(config, &Network::identity_of(0), [1; 32], Instant::ZERO);
-    all[1..]
-        .iter()
-        .for_each(|id| node.add_peer_address(Instant::ZERO, *id, format!("{id:?}")));
+    for id in &all[1..] {
+        node.add_peer_address(Instant::ZERO, *id, format!("{id:?}"));
+    }
     let dials = |node: &mut Node| {
         let actions = std::iter::from_fn(|| {
             if let Output::Do(action) = node.poll() {
@@ -1102,24 +1149,24 @@ fn backlog_published_while_isolated_is_delivered_completely() {
     net.crash(bots[1]);
     for second in 0..8_u32 {
         for number in 0..1_000 {
-            // As long as a line of a chat: all of them together do not fit a link's queue.
-            let line = format!("{:<60}", second * 1_000 + number);
-            net.publish(bots[0], line.as_bytes())
-                .expect("nothing is busy");
+            // Each post is as long as a chat message. Together they exceed a link's send queue.
+            let text = format!("{:<60}", second * 1_000 + number);
+            net.publish(bots[0], text.as_bytes())
+                .expect("publishing is not blocked");
         }
         net.run_for(2 * SECOND);
     }
     net.run_for(180 * SECOND);
     net.restart(bots[1]);
     net.dial(bots[1], bots[0]);
-    // Sooner than anybody would say anything else.
+    // The backlog must arrive without being triggered by other traffic.
     net.run_for(5 * SECOND);
     let number = |body: &[u8]| {
         std::str::from_utf8(body)
-            .expect("text")
+            .expect("the body is UTF-8")
             .trim()
             .parse()
-            .expect("a number")
+            .expect("the body is a number")
     };
     let received: Vec<u32> = net
         .posts(bots[1])
@@ -1136,7 +1183,7 @@ fn mass_garbage_collection_uses_at_most_half_of_output_queue() {
     let quota = Quota::new(3_000, 1 << 20, 6_000);
     let namespaces = Namespaces::default()
         .declare("own", MergePolicy::PerAuthor, quota)
-        .expect("a good name");
+        .expect("the name is valid");
     let mut config = Config::new(
         CommunityId::from_name("test"),
         [identity.id()],
@@ -1145,7 +1192,8 @@ fn mass_garbage_collection_uses_at_most_half_of_output_queue() {
     .with_namespaces(namespaces);
     config.limits.max_queued_outputs = 1_000;
     let mut node = Node::new(config, &identity, [9; 32], Instant::ZERO);
-    // Takes all that waits, and does it then; how much it was, and how many records went.
+    // Polls all queued actions before executing them. Returns their number and the number of
+    // deletions.
     let drain = |node: &mut Node, now| {
         let actions: Vec<Action> = std::iter::from_fn(|| match node.poll() {
             Output::Do(action) => Some(action),
@@ -1163,14 +1211,18 @@ fn mass_garbage_collection_uses_at_most_half_of_output_queue() {
     };
     for key in 0..3_000 {
         node.put(Instant::ZERO, "own", &key.to_string(), "x", None)
-            .expect("there is room");
+            .expect("no limit is reached");
         node.delete(Instant::ZERO, "own", &key.to_string())
-            .expect("it is there");
+            .expect("the key exists");
         while drain(&mut node, Instant::ZERO).0 > 0 {}
     }
-    assert_eq!(node.data().expect("it shares data").len(), 3_000);
+    assert_eq!(node.data().expect("shared data is enabled").len(), 3_000);
     node.set_wall_clock(Instant::ZERO, UnixMillis(START + 3 * 24 * 3_600 * 1000));
-    assert_eq!(node.data().expect("it shares data").len(), 1, "the floor");
+    assert_eq!(
+        node.data().expect("shared data is enabled").len(),
+        1,
+        "only the GC floor remains"
+    );
     let (mut now, mut deleted) = (Instant::ZERO, 0);
     while deleted < 3_000 {
         let (queued, newly_deleted) = drain(&mut node, now);

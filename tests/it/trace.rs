@@ -1,4 +1,4 @@
-//! The trace of a node: one fixed run, line by line, and what a host that never asks for it gets.
+//! Trace events: fixed runs compared with golden files, the schema, and the bridge to `tracing`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex};
@@ -14,9 +14,9 @@ use interbot::{
     Identity, Instant, LinkId, Namespaces, Node, Output, StorageItem,
 };
 
-use crate::membership::{Town, rules};
+use crate::membership::{VotingNetwork, rules};
 
-const SECRET: &[u8] = b"nobody but members reads this";
+const SECRET: &[u8] = b"members-only content";
 
 fn config() -> (Config, [Identity; 2]) {
     let identities = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
@@ -31,7 +31,7 @@ fn config() -> (Config, [Identity; 2]) {
     )
 }
 
-/// The events of some nodes, in the order of what happened.
+/// Collects the trace events of several nodes in chronological order.
 #[derive(Clone, Default)]
 struct Events(Arc<Mutex<Vec<TraceEvent>>>);
 
@@ -39,20 +39,20 @@ impl Events {
     fn attach(&self, config: &mut Config) {
         let all = self.clone();
         config.monitors = vec![Arc::new(Tracer::new(move |event| {
-            all.0.lock().expect("no panic").push(event)
+            all.0.lock().expect("the lock is not poisoned").push(event)
         }))];
     }
 
     fn take(&self) -> Vec<TraceEvent> {
-        core::mem::take(&mut self.0.lock().expect("no panic"))
+        core::mem::take(&mut self.0.lock().expect("the lock is not poisoned"))
     }
 }
 
-/// Two bots in one loop, as in the crate's documentation.
+/// Two nodes that are connected in memory.
 struct Pair {
     nodes: [Node; 2],
     links: [Option<LinkId>; 2],
-    /// What the first one wrote, the newest of each key.
+    /// The stored state of the first node.
     disk: BTreeMap<Bytes, StorageItem>,
     events: Events,
 }
@@ -73,7 +73,7 @@ impl Pair {
         }
     }
 
-    /// Works off what the two put out; each posts when its link is open.
+    /// Executes the pending actions of both nodes. Each node publishes a post when its link opens.
     fn round(&mut self, millis: u64) {
         let (
             now,
@@ -90,7 +90,7 @@ impl Pair {
                             Some(
                                 nodes[1]
                                     .handle_accepted(now, ChannelBinding::None)
-                                    .expect("a member asks"),
+                                    .expect("the request is accepted"),
                             ),
                         ];
                         nodes[0].handle_dialled(now, link, ChannelBinding::None);
@@ -99,7 +99,7 @@ impl Pair {
                         if let Some(other) = links[1 - index] {
                             nodes[1 - index]
                                 .handle_bytes(now, other, &bytes)
-                                .expect("drained");
+                                .expect("the output queue has room");
                         }
                         nodes[index].handle_written(now, link, bytes.len());
                     }
@@ -109,14 +109,16 @@ impl Pair {
                         }
                         nodes[index].handle_persisted(now, id);
                     }
-                    Action::Notify(Event::LinkUp { .. }) => drop(nodes[index].publish(now, SECRET)),
+                    Action::Notify(Event::LinkUp { .. }) => {
+                        let _ = nodes[index].publish(now, SECRET);
+                    }
                     Action::CloseLink { link } if links[index] == Some(link) => links[index] = None,
                     Action::Notify(Event::Command(event)) => {
                         if let CommandEvent::Invocation(invocation) = *event {
                             let result = HandlerResult::Done(invocation.arguments);
                             nodes[index]
                                 .respond(now, &invocation.id, result)
-                                .expect("it runs");
+                                .expect("the invocation is pending");
                         }
                     }
                     Action::Notify(_) | Action::CloseLink { .. } => {}
@@ -129,7 +131,7 @@ impl Pair {
     }
 }
 
-/// A link from its dial to its orderly end, and a post in each direction.
+/// Traces a link from its dial to a graceful shutdown, with one post in each direction.
 fn link_lifecycle() -> Vec<TraceEvent> {
     let (config, identities) = config();
     let mut pair = Pair::new(&config, &identities);
@@ -137,7 +139,7 @@ fn link_lifecycle() -> Vec<TraceEvent> {
     pair.nodes[1].set_wall_clock(Instant::ZERO, UnixMillis(1_700_000_000_000));
     pair.nodes[0]
         .dial(Instant::from_millis(1), ids[1], "bob's address")
-        .expect("a member");
+        .expect("the bot is a member");
     assert!(
         pair.nodes[0]
             .dial(Instant::from_millis(1), ids[0], "myself")
@@ -153,7 +155,7 @@ fn link_lifecycle() -> Vec<TraceEvent> {
     pair.events.take()
 }
 
-/// A start from records, a slow disk, and a loud peer.
+/// Traces a restart from stored state, slow storage, and a peer that exceeds its rate limit.
 fn backpressure() -> Vec<TraceEvent> {
     let (mut config, identities) = config();
     config.limits.max_unpersisted_posts = 1;
@@ -166,28 +168,36 @@ fn backpressure() -> Vec<TraceEvent> {
     let at = Instant::from_millis;
     pair.nodes[0]
         .dial(at(1), bob, "bob's address")
-        .expect("a member");
-    (2..8).for_each(|millis| pair.round(millis));
+        .expect("the bot is a member");
+    for millis in 2..8 {
+        pair.round(millis);
+    }
     pair.nodes[0].shut_down(at(8));
     pair.round(8);
-    // What went before is in the other golden trace, all but the numbers.
+    // The events so far are covered by `link_lifecycle`.
     pair.events.take();
     let items = core::mem::take(&mut pair.disk).into_values();
     pair.events.attach(&mut config);
-    pair.nodes[0] =
-        Node::restore(config, &identities[0], [5; 32], at(9), items).expect("its own records");
+    pair.nodes[0] = Node::restore(config, &identities[0], [5; 32], at(9), items)
+        .expect("the stored state is valid");
     pair.nodes[0]
         .dial(at(9), bob, "bob's address")
-        .expect("a member");
-    (10..20).for_each(|millis| pair.round(millis));
-    pair.nodes[0].publish(at(20), SECRET).expect("not busy");
+        .expect("the bot is a member");
+    for millis in 10..20 {
+        pair.round(millis);
+    }
+    pair.nodes[0]
+        .publish(at(20), SECRET)
+        .expect("publishing is not blocked");
     assert!(
         pair.nodes[0].publish(at(20), SECRET).is_err(),
-        "the disk is slow"
+        "the previous post is not durable yet"
     );
     for millis in 20..24 {
         pair.round(millis);
-        pair.nodes[0].publish(at(millis), SECRET).expect("not busy");
+        pair.nodes[0]
+            .publish(at(millis), SECRET)
+            .expect("publishing is not blocked");
     }
     pair.round(24);
     for _ in 0..3 {
@@ -199,25 +209,25 @@ fn backpressure() -> Vec<TraceEvent> {
             pair.round(next.as_nanos() / 1_000_000);
         }
     }
-    let link = pair.links[0].expect("it is open");
+    let link = pair.links[0].expect("the link is open");
     pair.nodes[0].handle_disconnected(at(20_000), link);
     pair.round(20_000);
     assert!(pair.nodes[0].dial(at(20_000), ann, "myself").is_err());
     pair.events.take()
 }
 
-/// A founder alone asks itself something and seals the height; then it invites somebody, who becomes a member. Its bytes and writes are
-/// left out: the other traces have such events.
+/// Traces a single founder that amends the rules and then admits an applicant. Byte and storage
+/// events are omitted, because other traces cover them.
 fn membership() -> Vec<TraceEvent> {
     static EVENTS: LazyLock<Vec<TraceEvent>> = LazyLock::new(|| {
         let (all, mut events) = (Events::default(), Vec::new());
         let watched = all.clone();
-        let mut network = Town::found_configured(
+        let mut network = VotingNetwork::found_configured(
             rules(),
             1,
             Box::new(move |_, config| watched.attach(config)),
         );
-        network.everybody_says(Vote::Yes);
+        network.set_default_vote(Vote::Yes);
         let shown = [
             TraceKind::Started,
             TraceKind::Refused,
@@ -225,20 +235,21 @@ fn membership() -> Vec<TraceEvent> {
             TraceKind::LinkDown,
             TraceKind::Ledger,
         ];
-        let mut run = |network: &mut Town, seconds, stop: fn(&mut Town) -> bool| {
-            for _ in 0..seconds {
-                events.extend(
-                    all.take()
-                        .into_iter()
-                        .filter(|event| shown.contains(&event.kind)),
-                );
-                if stop(network) {
-                    return;
+        let mut run =
+            |network: &mut VotingNetwork, seconds, stop: fn(&mut VotingNetwork) -> bool| {
+                for _ in 0..seconds {
+                    events.extend(
+                        all.take()
+                            .into_iter()
+                            .filter(|event| shown.contains(&event.kind)),
+                    );
+                    if stop(network) {
+                        return;
+                    }
+                    network.run(1);
                 }
-                network.run(1);
-            }
-            panic!("it never came to it");
-        };
+                panic!("the condition was never met");
+            };
         let amended = Rules {
             least: 2,
             ..rules()
@@ -247,13 +258,13 @@ fn membership() -> Vec<TraceEvent> {
             .do_at(0, |node, now| {
                 node.propose(now, Ask::Amend(amended), SECRET)
             })
-            .expect("a member asks");
+            .expect("the request is accepted");
         let lifetime = std::time::Duration::from_secs(60);
         assert!(
             network
                 .do_at(0, |node, now| node.invite(
                     now,
-                    "no address",
+                    "invalid address",
                     None,
                     lifetime
                 ))
@@ -272,31 +283,31 @@ fn membership() -> Vec<TraceEvent> {
     EVENTS.clone()
 }
 
-/// Two bots that share data find out that they have the same, and one puts something.
+/// Traces two replicas that synchronise, followed by a write to one of them.
 fn data_sync() -> Vec<TraceEvent> {
     let (config, identities) = config();
     let namespaces = Namespaces::default()
         .declare("notes", MergePolicy::PerAuthor, Quota::default())
-        .expect("a good name");
+        .expect("the name is valid");
     let config = config.with_namespaces(namespaces);
     let mut pair = Pair::new(&config, &identities);
     let (at, bob) = (Instant::from_millis, pair.nodes[1].id());
     pair.nodes[0]
         .dial(at(1), bob, "bob's address")
-        .expect("a member");
+        .expect("the bot is a member");
     for step in 1..500 {
         let now = at(10 * step);
-        pair.nodes
-            .iter_mut()
-            .for_each(|node| node.handle_timeout(now));
+        for node in &mut pair.nodes {
+            node.handle_timeout(now);
+        }
         if step == 400 {
             pair.nodes[0]
                 .put(now, "notes", "secret", SECRET, None)
-                .expect("a member");
+                .expect("the bot is a member");
         }
         pair.round(10 * step);
     }
-    // The links and the posts are in the other traces.
+    // Links and posts are covered by the other traces.
     pair.events
         .take()
         .into_iter()
@@ -304,35 +315,35 @@ fn data_sync() -> Vec<TraceEvent> {
         .collect()
 }
 
-/// Two bots hear of each other, and one runs a command on the other.
+/// Traces two bots that exchange HEADs, after which one calls a command on the other.
 fn command_call() -> Vec<TraceEvent> {
     let (config, identities) = config();
     let mut pair = Pair::new(&config, &identities);
     let (at, bob) = (Instant::from_millis, pair.nodes[1].id());
-    let name = || CommandName::new("secret").expect("a good name");
+    let name = || CommandName::new("secret").expect("the name is valid");
     pair.nodes[1]
-        .register_command(at(1), name(), "nobody's business")
-        .expect("there is room");
+        .register_command(at(1), name(), "private help text")
+        .expect("no limit is reached");
     pair.nodes[1].grant(at(1), Principal::AnyMember, CommandScope::All);
     pair.nodes[0]
         .dial(at(1), bob, "bob's address")
-        .expect("a member");
+        .expect("the bot is a member");
     for step in 1..300 {
         let now = at(10 * step);
-        pair.nodes
-            .iter_mut()
-            .for_each(|node| node.handle_timeout(now));
+        for node in &mut pair.nodes {
+            node.handle_timeout(now);
+        }
         if step == 200 {
             pair.nodes[0]
                 .call(
                     now,
                     CallRequest::new(CallTarget::One(bob), name(), &[0xf6][..]),
                 )
-                .expect("a good call");
+                .expect("the call is valid");
         }
         pair.round(10 * step);
     }
-    // The links and the posts are in the other traces.
+    // Links and posts are covered by the other traces.
     let shown = [TraceKind::Head, TraceKind::Command];
     pair.events
         .take()
@@ -343,7 +354,9 @@ fn command_call() -> Vec<TraceEvent> {
 
 fn lines(events: &[TraceEvent]) -> String {
     let mut out = String::new();
-    events.iter().for_each(|event| event.to_json_line(&mut out));
+    for event in events {
+        event.to_json_line(&mut out);
+    }
     out
 }
 
@@ -361,11 +374,11 @@ fn golden(name: &str, got: &str) -> String {
     golden
 }
 
-/// The names in the first column of the documentation's table.
+/// Returns the event kinds that are listed in the documentation of the `trace` module.
 fn kinds() -> impl Iterator<Item = &'static str> {
     let table = include_str!("../../src/trace/mod.rs")
         .split_once("//! | kind | when | fields |")
-        .expect("a table")
+        .expect("the documentation has the table")
         .1;
     let rows = table
         .lines()
@@ -378,11 +391,11 @@ fn kinds() -> impl Iterator<Item = &'static str> {
 
 #[test]
 fn golden_traces_match_and_cover_every_kind() {
-    let all = golden("trace.jsonl", &lines(&link_lifecycle()))
-        + &golden("pressed.jsonl", &lines(&backpressure()))
-        + &golden("council.jsonl", &lines(&membership()))
-        + &golden("sharing.jsonl", &lines(&data_sync()))
-        + &golden("calling.jsonl", &lines(&command_call()));
+    let all = golden("link_lifecycle.jsonl", &lines(&link_lifecycle()))
+        + &golden("backpressure.jsonl", &lines(&backpressure()))
+        + &golden("membership.jsonl", &lines(&membership()))
+        + &golden("data_sync.jsonl", &lines(&data_sync()))
+        + &golden("command_call.jsonl", &lines(&command_call()));
     for kind in kinds() {
         assert!(
             all.contains(&format!("\"kind\":\"{kind}\"")),
@@ -398,12 +411,12 @@ fn trace_lines_match_schema_and_omit_bodies_and_addresses() {
         + &lines(&membership())
         + &lines(&data_sync())
         + &lines(&command_call());
-    let secret = std::str::from_utf8(SECRET).expect("a text");
+    let secret = std::str::from_utf8(SECRET).expect("the text is UTF-8");
     assert!(
         !text.contains(secret) && !text.contains("bob's address") && !text.contains("bot0.example")
     );
     for line in text.lines() {
-        let json: serde_json::Value = serde_json::from_str(line).expect("a line of JSON");
+        let json: serde_json::Value = serde_json::from_str(line).expect("the line is JSON");
         assert_eq!(json["schema"], trace::SCHEMA);
         assert!(
             json["node"]
@@ -462,7 +475,7 @@ mod bridge {
             event.record(&mut line);
             self.0
                 .lock()
-                .expect("no panic")
+                .expect("the lock is not poisoned")
                 .push((*event.metadata().level(), line.0));
         }
 
@@ -483,15 +496,17 @@ mod bridge {
             [link_lifecycle(), backpressure(), membership()].concat(),
         );
         tracing::subscriber::with_default(collector.clone(), || {
-            events.iter().for_each(trace::emit)
+            for event in &events {
+                trace::emit(event);
+            }
         });
-        let got = collector.0.lock().expect("no panic");
+        let got = collector.0.lock().expect("the lock is not poisoned");
         assert_eq!(got.len(), events.len());
         for (event, (level, line)) in events.iter().zip(&*got) {
             assert_eq!(line["kind"], event.kind.to_string());
             assert_eq!(line["node"], event.node.to_string());
             assert_eq!(
-                line.get("span").cloned(),
+                line.get("link").cloned(),
                 event.link.map(|span| span.0.to_string())
             );
             assert_eq!(

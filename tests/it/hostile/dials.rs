@@ -1,13 +1,14 @@
-//! Who is met at a dialled address, and when it is dialled again.
+//! Outbound links: unexpected peers at a dialled address, retry-after hints and redial backoff.
 
 use super::*;
 
 #[test]
 fn dial_answered_by_wrong_member_closes_and_retries() {
     let mut node = node();
-    node.dial(T0, id(2), "somewhere").expect("a member");
+    node.dial(T0, id(2), "somewhere")
+        .expect("the bot is a member");
     let Output::Do(Action::Dial { link, .. }) = node.poll() else {
-        panic!("a dial")
+        panic!("the node dials")
     };
     node.handle_dialled(T0, link, ChannelBinding::None);
     let mut impostor = Link::accept(
@@ -17,13 +18,22 @@ fn dial_answered_by_wrong_member_closes_and_retries() {
         ChannelBinding::None,
         LinkTimeouts::default(),
     );
-    let sent = drain(&mut node, T0).sent.remove(&link).expect("CONNECT");
+    let sent = drain(&mut node, T0)
+        .sent
+        .remove(&link)
+        .expect("the node sends CONNECT");
     assert_eq!(impostor.step(T0, &mut &sent[..]), LinkStep::ConnectReceived);
-    impostor.send_connect_ack().expect("a good point");
+    impostor
+        .send_connect_ack()
+        .expect("the ephemeral key is valid");
     let bytes = impostor.take_output();
-    node.handle_bytes(T0, link, &bytes).expect("drained");
+    node.handle_bytes(T0, link, &bytes)
+        .expect("the output queue has room");
     let drained = drain(&mut node, T0);
-    assert!(drained.sent.is_empty(), "nothing about this bot is told");
+    assert!(
+        drained.sent.is_empty(),
+        "the node does not reveal its identity"
+    );
     let [
         Event::LinkDown {
             reason,
@@ -43,9 +53,10 @@ fn dial_answered_by_wrong_member_closes_and_retries() {
 fn dial_answered_by_non_member_or_own_key_reveals_nothing() {
     for (responder, error) in [(8, PeerError::WrongPeer), (1, PeerError::SelfConnection)] {
         let mut node = node();
-        node.dial(T0, id(2), "somewhere").expect("a member");
+        node.dial(T0, id(2), "somewhere")
+            .expect("the bot is a member");
         let Output::Do(Action::Dial { link, .. }) = node.poll() else {
-            panic!("a dial")
+            panic!("the node dials")
         };
         node.handle_dialled(T0, link, ChannelBinding::None);
         let mut other = Link::accept(
@@ -55,11 +66,17 @@ fn dial_answered_by_non_member_or_own_key_reveals_nothing() {
             ChannelBinding::None,
             LinkTimeouts::default(),
         );
-        let sent = drain(&mut node, T0).sent.remove(&link).expect("CONNECT");
+        let sent = drain(&mut node, T0)
+            .sent
+            .remove(&link)
+            .expect("the node sends CONNECT");
         assert_eq!(other.step(T0, &mut &sent[..]), LinkStep::ConnectReceived);
-        other.send_connect_ack().expect("a good point");
+        other
+            .send_connect_ack()
+            .expect("the ephemeral key is valid");
         let bytes = other.take_output();
-        node.handle_bytes(T0, link, &bytes).expect("drained");
+        node.handle_bytes(T0, link, &bytes)
+            .expect("the output queue has room");
         let drained = drain(&mut node, T0);
         assert!(drained.sent.is_empty() && drained.closed == [link]);
         assert_eq!(drained.reasons(), [error.into()]);
@@ -81,13 +98,15 @@ fn retry_at(drained: &Drained) -> Instant {
 #[test]
 fn authenticated_retry_after_is_honoured() {
     let mut node = node();
-    node.dial(T0, id(2), "somewhere").expect("a member");
+    node.dial(T0, id(2), "somewhere")
+        .expect("the bot is a member");
     let mut scripted = answer_dial(&mut node, T0, 5);
     scripted
         .link
         .refuse(T0, CloseCode::Full, Duration::from_secs(120));
     let bytes = scripted.link.take_output();
-    node.handle_bytes(T0, scripted.id, &bytes).expect("drained");
+    node.handle_bytes(T0, scripted.id, &bytes)
+        .expect("the output queue has room");
     assert_eq!(retry_at(&drain(&mut node, T0)), at(120_000));
 }
 
@@ -95,15 +114,17 @@ fn authenticated_retry_after_is_honoured() {
 fn unauthenticated_retry_after_is_capped_at_one_minute() {
     for (seconds, obeyed) in [(45, 45_000), (3_600, 60_000)] {
         let mut node = node();
-        node.dial(T0, id(2), "somewhere").expect("a member");
+        node.dial(T0, id(2), "somewhere")
+            .expect("the bot is a member");
         let Output::Do(Action::Dial { link, .. }) = node.poll() else {
-            panic!("a dial")
+            panic!("the node dials")
         };
         node.handle_dialled(T0, link, ChannelBinding::None);
         drain(&mut node, T0);
         let mut refusal = vec![0, 0, 0, 6, 4, 2];
         refusal.extend(u32::to_be_bytes(seconds));
-        node.handle_bytes(T0, link, &refusal).expect("drained");
+        node.handle_bytes(T0, link, &refusal)
+            .expect("the output queue has room");
         assert_eq!(retry_at(&drain(&mut node, T0)), at(obeyed));
     }
 }
@@ -111,11 +132,12 @@ fn unauthenticated_retry_after_is_capped_at_one_minute() {
 #[test]
 fn redial_backoff_doubles_and_resets_after_stable_link() {
     let mut node = node();
-    node.dial(T0, id(2), "somewhere").expect("a member");
+    node.dial(T0, id(2), "somewhere")
+        .expect("the bot is a member");
     let mut now = T0;
     for failure in 0..6u32 {
         let Output::Do(Action::Dial { link, .. }) = node.poll() else {
-            panic!("a dial")
+            panic!("the node dials")
         };
         node.handle_disconnected(now, link);
         let retry = retry_at(&drain(&mut node, now));
@@ -136,7 +158,7 @@ fn redial_backoff_doubles_and_resets_after_stable_link() {
         scripted.link.admit(now);
         let bytes = scripted.link.take_output();
         node.handle_bytes(now, scripted.id, &bytes)
-            .expect("drained");
+            .expect("the output queue has room");
         drain(&mut node, now);
         now = now + open_for;
         node.handle_disconnected(now, scripted.id);
@@ -155,7 +177,8 @@ fn redial_backoff_doubles_and_resets_after_stable_link() {
 fn dial_to_linked_peer_waits_until_link_closes() {
     let mut node = node();
     let scripted = connect(&mut node, 2);
-    node.dial(T0, id(2), "somewhere").expect("a member");
+    node.dial(T0, id(2), "somewhere")
+        .expect("the bot is a member");
     assert!(!matches!(node.poll(), Output::Do(_)));
     node.handle_disconnected(at(1), scripted.id);
     let retry = retry_at(&drain(&mut node, at(1)));

@@ -1,4 +1,4 @@
-//! Peers that do not read, or send more than they may.
+//! Flow control against peers that do not read, or that exceed their rate limits.
 
 use interbot::UnixMillis;
 use interbot::protocol::broadcast::{Envelope, EnvelopeSeq};
@@ -24,7 +24,7 @@ fn stalled_reader_is_closed_even_with_late_timers() {
                 .contains(&stalled_peer.id)
                 .then_some(tick * 4_000)
         });
-        // A span, forgiven once because its timer came late, and another.
+        // Two stall periods may pass, because the first late timer is ignored.
         assert!(
             closed.is_some_and(|ms| ms <= 40_000),
             "seed {seed}: {closed:?}"
@@ -88,7 +88,7 @@ fn author_rate_limit_does_not_affect_other_authors() {
     assert_eq!(send_posts(&mut node, T0, &mut sender, 8), 5);
     assert_eq!(send_posts(&mut node, T0, &mut calm, 1), 1);
     assert_eq!(node.stats().broadcast.rate_limited, 3);
-    // The next one waits for those that were dropped.
+    // The next post waits in the reorder buffer for those that were dropped.
     assert_eq!(send_posts(&mut node, at(10_000), &mut sender, 1), 0);
     node.handle_timeout(at(13_000));
     assert!(matches!(
@@ -122,7 +122,11 @@ fn envelopes_count_towards_author_rate_limit() {
         assert!(scripted.link.send(T0, envelope.message()));
     }
     exchange(&mut node, &mut scripted, T0);
-    assert_eq!(node.stats().broadcast.rate_limited, 5, "each counts as ten");
+    assert_eq!(
+        node.stats().broadcast.rate_limited,
+        5,
+        "each envelope counts as ten posts"
+    );
 }
 
 #[test]
@@ -131,9 +135,9 @@ fn forged_signature_bans_peer_for_ten_then_twenty_minutes() {
     let mut forge = |now, link_seed| {
         let (mut scripted, _, steps) = connect_at(&mut node, 2, link_seed, now);
         let is_linked = has_opened(&steps);
-        // Signed by somebody else than its author.
-        let mut post = encoded(&author(3, 1).publish(b"never said"));
-        *post.last_mut().expect("a signature") ^= 1;
+        // Corrupt the signature.
+        let mut post = encoded(&author(3, 1).publish(b"forged"));
+        *post.last_mut().expect("the post ends with a signature") ^= 1;
         if is_linked {
             assert!(scripted.link.send(now, &post));
             assert_eq!(
@@ -163,7 +167,7 @@ fn publish_is_rate_limited_until_publish_ready() {
     assert_eq!(
         send_posts(T0, &[7; 4 * 1024]),
         (10, false),
-        "each counts as five"
+        "each 4 KiB post counts as five"
     );
     assert_eq!(send_posts(at(9_999), b""), (0, false));
     node.handle_timeout(at(10_000));
@@ -225,7 +229,7 @@ fn paused_link_does_not_time_out() {
     assert_eq!(
         reasons,
         [PeerError::IdleTimeout.into()],
-        "judged again once it is read"
+        "the keepalive resumes with reading"
     );
 }
 
@@ -243,8 +247,9 @@ fn unread_link_is_closed_when_send_queue_overflows() {
                 .send(T0, &encoded(&sequencer.publish(&[7; 10_000])))
         );
         let bytes = sender.link.take_output();
-        node.handle_bytes(T0, sender.id, &bytes).expect("drained");
-        // A host that ignores the pause, and never reports anything as written on the deaf link.
+        node.handle_bytes(T0, sender.id, &bytes)
+            .expect("the output queue has room");
+        // The host ignores the pause, and never reports a write on the stalled link.
         while let Output::Do(action) = node.poll() {
             match action {
                 Action::Persist { id, .. } => node.handle_persisted(T0, id),
@@ -256,12 +261,12 @@ fn unread_link_is_closed_when_send_queue_overflows() {
             }
         }
     }
-    let (n, link, reason) = stalled.expect("closed");
+    let (n, link, reason) = stalled.expect("the link is closed");
     assert_eq!(
         (link, reason, events),
         (stalled_peer.id, PeerError::Stalled.into(), 200)
     );
-    // 32 KiB on their way and 1 MiB waiting, in posts of some 10 kB.
+    // The 32 KiB send window and the 1 MiB queue hold this many posts of about 10 kB.
     assert!((105..=115).contains(&n), "{n}");
 }
 
@@ -278,7 +283,8 @@ fn slow_reader_is_kept_while_it_makes_progress() {
                 .send(T0, &encoded(&sequencer.publish(&[7; 10_000])))
         );
         let bytes = sender.link.take_output();
-        node.handle_bytes(T0, sender.id, &bytes).expect("drained");
+        node.handle_bytes(T0, sender.id, &bytes)
+            .expect("the output queue has room");
     }
     let mut collect = |node: &mut Node| {
         let mut closed = Vec::new();
@@ -292,12 +298,12 @@ fn slow_reader_is_kept_while_it_makes_progress() {
         closed
     };
     assert_eq!(collect(&mut node), []);
-    // 16 KiB in each ten seconds keep it; its keepalive is quiet meanwhile because the client side is the other's.
+    // Writing 16 KiB every ten seconds is enough. The backlog suspends the keepalive.
     for second in 1..=40 {
         if second % 10 == 9 {
             node.handle_written(at(second * 1000), slow.id, 16 * 1024);
             node.handle_bytes(at(second * 1000), sender.id, &[])
-                .expect("drained");
+                .expect("the output queue has room");
         }
         node.handle_timeout(at(second * 1000));
         assert!(
@@ -305,7 +311,7 @@ fn slow_reader_is_kept_while_it_makes_progress() {
             "second {second}"
         );
     }
-    // A byte less, in two spans of at most fifteen seconds each, is too little for one of them.
+    // One byte less is too little for one of the next two stall periods of at most 15 s each.
     node.handle_written(at(40_001), slow.id, 16 * 1024 - 1);
     let closed: Vec<_> = (41..=70)
         .flat_map(|second| {
@@ -332,8 +338,9 @@ fn reading_resumes_only_below_low_watermark() {
         assert!(sender.link.send(T0, &message));
     }
     let bytes = sender.link.take_output();
-    node.handle_bytes(T0, sender.id, &bytes).expect("drained");
-    // A record is longer by a header, its inner kind and a tag.
+    node.handle_bytes(T0, sender.id, &bytes)
+        .expect("the output queue has room");
+    // A record adds a frame header, the inner kind and an AEAD tag to the message.
     let record_len = 5 + 1 + message_len + 16;
     let (mut paused, mut resumed, mut sealed) = (Vec::new(), Vec::new(), 0);
     while resumed.is_empty() {
@@ -353,7 +360,7 @@ fn reading_resumes_only_below_low_watermark() {
     assert_eq!((paused, resumed), (vec![sender.id], vec![sender.id]));
     assert!(
         queued < 8 * 1024 && queued + message_len >= 8 * 1024,
-        "{queued} bytes wait"
+        "{queued} bytes are queued"
     );
 }
 
@@ -379,7 +386,7 @@ fn posts_delayed_by_slow_storage_fit_send_queues() {
             }
         };
         poll_all(&mut node, &mut last);
-        node.handle_persisted(T0, last.expect("writes"));
+        node.handle_persisted(T0, last.expect("the posts were persisted"));
         poll_all(&mut node, &mut last);
         assert!(
             accepted > 0 && (ready || accepted == max),
@@ -393,7 +400,8 @@ fn local_suspend_with_queued_messages_closes_no_link() {
     let mut node = node();
     let slow = connect(&mut node, 2);
     for _ in 0..4 {
-        node.publish(T0, &[7; 20_000]).expect("nothing is busy");
+        node.publish(T0, &[7; 20_000])
+            .expect("publishing is not blocked");
         while let Output::Do(action) = node.poll() {
             if let Action::Persist { id, .. } = action {
                 node.handle_persisted(T0, id);

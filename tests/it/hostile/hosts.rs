@@ -1,4 +1,4 @@
-//! What a host may do wrong, and clocks that it may have.
+//! Hosts that misuse the API or have faulty clocks.
 
 use super::*;
 
@@ -30,9 +30,9 @@ fn dial_fails_while_output_queue_is_full() {
 #[test]
 fn unknown_capability_bits_are_sent_as_zero() {
     let mut node = node_with(|config| config.capabilities = Capabilities::from_bits(u32::MAX));
-    node.dial(T0, id(2), "here").expect("a member");
+    node.dial(T0, id(2), "here").expect("the bot is a member");
     let Output::Do(Action::Dial { link, .. }) = node.poll() else {
-        panic!("a dial")
+        panic!("the node dials")
     };
     node.handle_dialled(T0, link, ChannelBinding::None);
     let mut server = Link::accept(
@@ -47,12 +47,14 @@ fn unknown_capability_bits_are_sent_as_zero() {
         let bytes = drain(&mut node, T0)
             .sent
             .remove(&link)
-            .expect("the client speaks");
+            .expect("the client sends a handshake message");
         let mut input = &bytes[..];
         loop {
             match server.step(T0, &mut input) {
                 LinkStep::NeedMore => break,
-                LinkStep::ConnectReceived => server.send_connect_ack().expect("a good key"),
+                LinkStep::ConnectReceived => server
+                    .send_connect_ack()
+                    .expect("the ephemeral key is valid"),
                 step => {
                     steps.push(step);
                     break;
@@ -60,10 +62,10 @@ fn unknown_capability_bits_are_sent_as_zero() {
             }
         }
         node.handle_bytes(T0, link, &server.take_output())
-            .expect("drained");
+            .expect("the output queue has room");
     }
     assert_eq!(steps, [LinkStep::PeerAuthenticated]);
-    let params = &server.peer().expect("proved").params;
+    let params = &server.peer().expect("the peer has authenticated").params;
     assert_eq!(params.capabilities.bits(), 3);
 }
 
@@ -103,12 +105,12 @@ fn invalid_host_requests_fail_without_side_effects() {
     let mut node = node();
     assert_eq!(node.dial(T0, id(1), "me"), Err(DialError::SelfConnection));
     assert_eq!(
-        node.dial(T0, id(8), "stranger"),
+        node.dial(T0, id(8), "non-member"),
         Err(DialError::NotAMember(id(8)))
     );
     let error = node
-        .dial(T0, id(8), "stranger")
-        .expect_err("no member")
+        .dial(T0, id(8), "non-member")
+        .expect_err("the peer is not a member")
         .to_string();
     assert!(error.ends_with(": not a member"), "{error}");
     assert_eq!(
@@ -141,7 +143,7 @@ fn input_for_closed_link_is_ignored() {
         [CloseReason::Local(CloseCode::GoingAway)]
     );
     node.handle_bytes(T0, scripted.id, b"late")
-        .expect("drained");
+        .expect("the output queue has room");
     node.handle_written(T0, scripted.id, 1_000_000);
     node.handle_disconnected(T0, scripted.id);
     node.handle_dialled(T0, scripted.id, ChannelBinding::None);
@@ -152,14 +154,14 @@ fn input_for_closed_link_is_ignored() {
 #[test]
 fn publish_ready_is_emitted_after_output_queue_drains() {
     let mut node = node_with(|config| config.limits.max_queued_outputs = 1);
-    node.publish(T0, b"one").expect("nothing is busy");
+    node.publish(T0, b"one").expect("publishing is not blocked");
     assert_eq!(node.publish(T0, b"two"), Err(PublishError::Busy));
     let persist = |output| matches!(output, Output::Do(Action::Persist { .. }));
     assert!(persist(node.poll()));
     assert_eq!(node.poll(), Output::Do(Action::Notify(Event::PublishReady)));
     assert_eq!(node.publish(T0, b"two").map(|id| id.seq), Ok(2));
     assert!(persist(node.poll()));
-    assert!(is_idle(&mut node), "nobody was refused since");
+    assert!(is_idle(&mut node), "no publish has failed since");
 }
 
 #[test]
@@ -172,8 +174,9 @@ fn extreme_timeouts_do_not_panic() {
         config.capabilities = Capabilities::MOBILE;
     });
     connect(&mut node, 2);
-    node.dial(T0, id(3), "nowhere").expect("a member");
-    let dialled = node.links().last().expect("a dial").link;
+    node.dial(T0, id(3), "nowhere")
+        .expect("the bot is a member");
+    let dialled = node.links().last().expect("the node dials").link;
     node.handle_disconnected(T0, dialled);
     drain(&mut node, T0);
     assert!(node.publish(T0, b"still here").is_ok());
@@ -183,7 +186,8 @@ fn extreme_timeouts_do_not_panic() {
 fn clock_at_maximum_does_not_busy_loop() {
     let end = Instant::from_nanos(u64::MAX);
     let mut node = node();
-    node.dial(end, id(2), "nowhere").expect("a member");
+    node.dial(end, id(2), "nowhere")
+        .expect("the bot is a member");
     for _ in 0..100 {
         let Output::Do(Action::Dial { link, .. }) = node.poll() else {
             break;
@@ -191,7 +195,7 @@ fn clock_at_maximum_does_not_busy_loop() {
         node.handle_disconnected(end, link);
         node.handle_timeout(end);
         let Output::Do(Action::Notify(Event::LinkDown { .. })) = node.poll() else {
-            panic!("one event")
+            panic!("the failed dial emits LinkDown")
         };
     }
     assert_eq!(node.poll(), Output::Idle { wake_at: Some(end) });
@@ -199,12 +203,13 @@ fn clock_at_maximum_does_not_busy_loop() {
 
 #[test]
 fn clock_going_backwards_is_clamped() {
-    // All that a node puts out while its host's clock says `then`, after it said ten seconds.
+    // Returns all outputs of a node whose host passes the time `earlier` after it has passed 10 s.
     let run = |earlier: Instant| {
         let mut node = node();
         let (mut member, other) = (connect(&mut node, 2), connect(&mut node, 3));
-        node.dial(T0, id(4), "nowhere").expect("a member");
-        let dial = node.links().last().expect("a dial").link;
+        node.dial(T0, id(4), "nowhere")
+            .expect("the bot is a member");
+        let dial = node.links().last().expect("the node dials").link;
         drain(&mut node, T0);
         node.handle_timeout(at(10_000));
         let mut outputs = Vec::new();
@@ -232,12 +237,13 @@ fn clock_going_backwards_is_clamped() {
                 .send(at(10_000), &encoded(&author(2, 1).publish(b"hello")))
         );
         node.handle_bytes(earlier, member.id, &member.link.take_output())
-            .expect("drained");
+            .expect("the output queue has room");
         collect_outputs(&mut node);
-        node.publish(earlier, b"mine").expect("nothing is busy");
+        node.publish(earlier, b"mine")
+            .expect("publishing is not blocked");
         collect_outputs(&mut node);
         node.handle_accepted(earlier, ChannelBinding::None)
-            .expect("a slot");
+            .expect("a handshake slot is free");
         collect_outputs(&mut node);
         node.handle_disconnected(earlier, dial);
         collect_outputs(&mut node);
@@ -252,7 +258,7 @@ fn clock_going_backwards_is_clamped() {
         .iter()
         .filter(|output| matches!(output, Output::Do(Action::CloseLink { .. })))
         .count();
-    assert_eq!(closings, 1, "only what the host closed");
+    assert_eq!(closings, 1, "only the link that the host closed is closed");
     for earlier in [Instant::ZERO, T0, at(9_999)] {
         assert_eq!(run(earlier), still, "{earlier:?}");
     }

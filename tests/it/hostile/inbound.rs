@@ -1,4 +1,4 @@
-//! Streams that somebody opens: floods, strangers, second links, and what members may not send.
+//! Inbound links: handshake floods, non-members, duplicate links and invalid messages.
 
 use super::*;
 
@@ -11,8 +11,9 @@ fn half_open_flood_is_capped_and_spares_open_links() {
         let now = at(n / 10);
         let link = node
             .handle_accepted(now, ChannelBinding::None)
-            .expect("the oldest makes room");
-        node.handle_bytes(now, link, &[0, 0]).expect("drained");
+            .expect("the oldest handshake is evicted");
+        node.handle_bytes(now, link, &[0, 0])
+            .expect("the output queue has room");
         let drained = drain(&mut node, now);
         assert!(
             drained
@@ -48,15 +49,16 @@ fn silent_streams_are_evicted_before_started_handshakes() {
     let under_way = |node: &mut Node, link_seed| {
         let link = node
             .handle_accepted(T0, ChannelBinding::None)
-            .expect("the oldest makes room");
+            .expect("the oldest handshake is evicted");
         let hello = dial_as(2, LinkKind::Member, link_seed).take_output();
-        node.handle_bytes(T0, link, &hello).expect("drained");
+        node.handle_bytes(T0, link, &hello)
+            .expect("the output queue has room");
         (link, drain(node, T0).closed)
     };
     let (first, _) = under_way(&mut node, 0);
     let silent = node
         .handle_accepted(T0, ChannelBinding::None)
-        .expect("a slot");
+        .expect("a handshake slot is free");
     let (second, _) = under_way(&mut node, 1);
     let (third, closed) = under_way(&mut node, 2);
     assert_eq!(closed, [silent]);
@@ -74,11 +76,12 @@ fn replayed_connect_flood_does_not_lock_out_members() {
         if ms % 6 == 0 {
             let link = node
                 .handle_accepted(now, ChannelBinding::None)
-                .expect("the oldest makes room");
-            node.handle_bytes(now, link, &recorded).expect("drained");
+                .expect("the oldest handshake is evicted");
+            node.handle_bytes(now, link, &recorded)
+                .expect("the output queue has room");
         }
         if ms % 10_000 == 5_000 {
-            let seed = u8::try_from(ms / 10_000).expect("few");
+            let seed = u8::try_from(ms / 10_000).expect("the seed fits a byte");
             let (member, _, steps) = connect_at(&mut node, 3, 100 + seed, now);
             assert!(has_opened(&steps), "at {ms} ms");
             node.close(now, member.id, CloseCode::GoingAway);
@@ -103,16 +106,17 @@ fn oldest_silent_stream_is_evicted_first() {
     let mut slots = [0, 1, 2]
         .map(|_| {
             node.handle_accepted(T0, ChannelBinding::None)
-                .expect("a slot")
+                .expect("a handshake slot is free")
         })
         .to_vec();
     let hello = dial_as(2, LinkKind::Member, 1).take_output();
-    node.handle_bytes(T0, slots[0], &hello).expect("drained");
+    node.handle_bytes(T0, slots[0], &hello)
+        .expect("the output queue has room");
     drain(&mut node, T0);
     for oldest in 1..=3 {
         slots.push(
             node.handle_accepted(T0, ChannelBinding::None)
-                .expect("the oldest makes room"),
+                .expect("the oldest handshake is evicted"),
         );
         assert_eq!(drain(&mut node, T0).closed, [slots[oldest]]);
     }
@@ -130,9 +134,10 @@ fn handshake_flood_is_rejected_in_cleartext_before_signing() {
     for link_seed in 0..10 {
         let link = node
             .handle_accepted(T0, ChannelBinding::None)
-            .expect("a slot");
+            .expect("a handshake slot is free");
         let hello = dial_as(2, LinkKind::Member, link_seed).take_output();
-        node.handle_bytes(T0, link, &hello).expect("drained");
+        node.handle_bytes(T0, link, &hello)
+            .expect("the output queue has room");
         let drained = drain(&mut node, T0);
         if drained.sent[&link] == [0, 0, 0, 6, 4, 2, 0, 0, 0, 1] {
             assert_eq!(drained.reasons(), [CloseReason::Local(CloseCode::Full)]);
@@ -147,11 +152,11 @@ fn slow_handshake_times_out_after_five_seconds() {
     let mut node = node();
     let link = node
         .handle_accepted(T0, ChannelBinding::None)
-        .expect("a slot");
+        .expect("a handshake slot is free");
     let hello = dial_as(2, LinkKind::Member, 1).take_output();
     for second in 0..5 {
         node.handle_bytes(at(second * 1000), link, &hello[second as usize..][..1])
-            .expect("drained");
+            .expect("the output queue has room");
         node.handle_timeout(at(second * 1000));
         assert_eq!(drain(&mut node, T0).closed, []);
     }
@@ -178,7 +183,7 @@ fn non_members_and_applicants_are_refused_without_ledger() {
         let mut node = node();
         let at = node
             .handle_accepted(T0, ChannelBinding::None)
-            .expect("a slot");
+            .expect("a handshake slot is free");
         let mut scripted = ScriptedPeer {
             link: dial_as(seed, kind, 1),
             id: at,
@@ -201,7 +206,8 @@ fn reused_challenge_closes_link_without_response() {
     let (first, ..) = connect_at(&mut node, 2, 77, T0);
     node.handle_disconnected(T0, first.id);
     drain(&mut node, T0);
-    // The same seed draws the same string; the server's half differs, so this is no replay.
+    // The same seed gives the same challenge string. The server's ephemeral key differs, so the
+    // handshake itself is not a replay.
     let (_, drained, steps) = connect_at(&mut node, 2, 77, T0);
     assert_eq!(
         (drained.reasons(), steps),
@@ -225,7 +231,8 @@ fn duplicate_link_is_refused_and_existing_link_is_probed() {
             vec![LinkStep::Closed(expected)]
         )
     );
-    // The first one answers the probe and stays; when it does not, it goes within ten seconds.
+    // The first link stays if it answers the probe, and is closed within ten seconds if it does
+    // not.
     exchange(&mut node, &mut first, T0);
     node.handle_timeout(at(9_000));
     assert_eq!(drain(&mut node, at(9_000)).closed, []);
@@ -254,9 +261,10 @@ fn duplicate_link_gets_already_connected_even_when_full() {
 
 #[test]
 fn link_dialled_by_higher_id_is_closed_as_replaced() {
-    assert!(id(2) < id(1), "the peer's dial stays");
+    assert!(id(2) < id(1), "the peer must have the lower id");
     let mut node = node();
-    node.dial(T0, id(2), "somewhere").expect("a member");
+    node.dial(T0, id(2), "somewhere")
+        .expect("the bot is a member");
     let mut ours = answer_dial(&mut node, T0, 5);
     ours.link.admit(T0);
     exchange(&mut node, &mut ours, T0);
@@ -291,7 +299,7 @@ fn inbound_link_over_limit_is_refused_as_full() {
 fn invalid_message_closes_only_its_own_link() {
     let good = encoded(&author(2, 1).publish(b"x"));
     let mut forged = good.clone();
-    *forged.last_mut().expect("bytes") ^= 1;
+    *forged.last_mut().expect("the post is not empty") ^= 1;
     for (message, error) in [
         (&b""[..], PeerError::BadMessage),
         (b"\x80", PeerError::BadMessage),
@@ -319,7 +327,7 @@ fn non_member_and_own_posts_are_dropped_and_counted() {
     let mut node = node();
     let mut scripted = connect(&mut node, 2);
     for post in [
-        author(8, 1).publish(b"from a stranger"),
+        author(8, 1).publish(b"from a non-member"),
         author(1, 1).publish(b"in my name"),
     ] {
         assert!(scripted.link.send(T0, &encoded(&post)));
@@ -337,17 +345,18 @@ fn non_member_and_own_posts_are_dropped_and_counted() {
 
 #[test]
 fn crossing_dials_leave_one_link_per_peer() {
-    // Some peer with a lower id than ours, so that its own dial is the one that stays.
+    // Give the peer the lower id, so that the link which it dials wins (L-54).
     let (ours, peer) = if id(1) > id(2) { (1, 2) } else { (2, 1) };
     let mut node = started(config(&[1, 2]), ours, 9);
-    node.dial(T0, id(peer), "somewhere").expect("a member");
+    node.dial(T0, id(peer), "somewhere")
+        .expect("the bot is a member");
     let Output::Do(Action::Dial { link: dialled, .. }) = node.poll() else {
-        panic!("a dial")
+        panic!("the node dials")
     };
     let link_in = |node: &mut Node, link_seed| {
         let at = node
             .handle_accepted(T0, ChannelBinding::None)
-            .expect("a slot");
+            .expect("a handshake slot is free");
         let (expect, challenges) = (id(ours), &mut ChallengeCache::default());
         let link = Link::dial(
             handshake_config(peer),
@@ -364,15 +373,11 @@ fn crossing_dials_leave_one_link_per_peer() {
     };
     let (drained, steps) = link_in(&mut node, 1);
     assert!(has_opened(&steps));
-    assert_eq!(
-        drained.closed,
-        [dialled],
-        "a dial under way has become needless"
-    );
+    assert_eq!(drained.closed, [dialled], "the pending dial is redundant");
     let is_redundant_dial = |event: &Event| matches!(event, Event::LinkDown { link, retry_at: None, .. } if *link == dialled);
     assert!(
         drained.events.iter().any(is_redundant_dial),
-        "and is not tried again: {:?}",
+        "the redundant dial is not retried: {:?}",
         drained.events
     );
     node.handle_dialled(T0, dialled, ChannelBinding::None);

@@ -1,4 +1,5 @@
-//! Hostile peers against a whole node: each ends in a typed reason or a refused command, and nobody else notices.
+//! Misbehaving peers and hosts against a whole node. Each case must end in a typed close reason or
+//! error, without affecting other links.
 
 mod dials;
 mod flow_control;
@@ -50,7 +51,7 @@ fn node_with(change: impl FnOnce(&mut Config)) -> Node {
     started(config, 1, 9)
 }
 
-/// A node that has written down what it starts with.
+/// Starts a node and confirms its initial writes.
 fn started(config: Config, bot: u8, seed: u8) -> Node {
     let mut node = Node::new(config, &identity(bot), [seed; 32], T0);
     drain(&mut node, T0);
@@ -61,7 +62,7 @@ fn node() -> Node {
     node_with(|_| {})
 }
 
-/// What a node did since the last look.
+/// The actions that one call of [`drain`] collected.
 #[derive(Debug, Default)]
 struct Drained {
     sent: BTreeMap<LinkId, Vec<u8>>,
@@ -86,7 +87,10 @@ fn drain(node: &mut Node, now: Instant) -> Drained {
     while let Output::Do(action) = node.poll() {
         match action {
             Action::Send { link, bytes } => {
-                assert!(!drained.closed.contains(&link), "nothing follows a close");
+                assert!(
+                    !drained.closed.contains(&link),
+                    "nothing is sent after CloseLink"
+                );
                 node.handle_written(now, link, bytes.len());
                 drained
                     .sent
@@ -98,7 +102,7 @@ fn drain(node: &mut Node, now: Instant) -> Drained {
             Action::PauseReading { link } => drained.paused.push(link),
             Action::ResumeReading { link } => drained.resumed.push(link),
             Action::Persist { id, .. } => node.handle_persisted(now, id),
-            // They have tests of their own.
+            // HEAD events are covered by the tests of HEAD gossip.
             Action::Notify(Event::Head(_)) => {}
             Action::Notify(event) => drained.events.push(event),
             Action::Dial { .. } | Action::Load { .. } => {}
@@ -107,7 +111,7 @@ fn drain(node: &mut Node, now: Instant) -> Drained {
     drained
 }
 
-/// A peer with a real key that speaks the link's own words, and then whatever the test wants.
+/// A peer with a real key that performs the handshake, and then sends what the test dictates.
 struct ScriptedPeer {
     link: Link,
     id: LinkId,
@@ -123,7 +127,7 @@ fn handshake_config(seed: u8) -> Arc<HandshakeConfig> {
             false,
             PeerParams::default(),
         )
-        .expect("no credentials"),
+        .expect("empty credentials fit"),
     )
 }
 
@@ -141,7 +145,7 @@ fn dial_as(seed: u8, kind: LinkKind, link_seed: u8) -> Link {
     )
 }
 
-/// Passes bytes between a puppet and the node until both are quiet.
+/// Passes bytes between a scripted peer and the node until neither has any more to send.
 fn exchange(
     node: &mut Node,
     scripted: &mut ScriptedPeer,
@@ -151,7 +155,7 @@ fn exchange(
     loop {
         let bytes = scripted.link.take_output();
         node.handle_bytes(now, scripted.id, &bytes)
-            .expect("drained");
+            .expect("the output queue has room");
         let mut drained = drain(node, now);
         let back = drained.sent.remove(&scripted.id).unwrap_or_default();
         all.events.append(&mut drained.events);
@@ -181,7 +185,7 @@ fn connect_at(
 ) -> (ScriptedPeer, Drained, Vec<LinkStep>) {
     let at = node
         .handle_accepted(now, ChannelBinding::None)
-        .expect("a slot");
+        .expect("a handshake slot is free");
     let mut scripted = ScriptedPeer {
         link: dial_as(seed, LinkKind::Member, link_seed),
         id: at,
@@ -196,7 +200,7 @@ fn connect(node: &mut Node, seed: u8) -> ScriptedPeer {
     scripted
 }
 
-/// Whether a link opened; what the node has to say comes behind it.
+/// Returns `true` if `steps` show that a link opened and then received only messages.
 fn has_opened(steps: &[LinkStep]) -> bool {
     steps.first() == Some(&LinkStep::Open)
         && steps[1..]
@@ -228,10 +232,10 @@ fn encoded(post: &Post) -> Vec<u8> {
     post.message().to_vec()
 }
 
-/// A node that dialled bot 2, and the stream's other end; the node's CONNECT is answered.
+/// Answers the node's pending dial as bot 2, up to the point where bot 2 must admit or refuse it.
 fn answer_dial(node: &mut Node, now: Instant, link_seed: u8) -> ScriptedPeer {
     let Output::Do(Action::Dial { link: at, .. }) = node.poll() else {
-        panic!("a dial")
+        panic!("the node dials")
     };
     node.handle_dialled(now, at, ChannelBinding::None);
     let mut link = Link::accept(
@@ -242,13 +246,19 @@ fn answer_dial(node: &mut Node, now: Instant, link_seed: u8) -> ScriptedPeer {
         LinkTimeouts::default(),
     );
     for _ in 0..2 {
-        let sent = drain(node, now).sent.remove(&at).expect("the node's turn");
+        let sent = drain(node, now)
+            .sent
+            .remove(&at)
+            .expect("the node sends a handshake message");
         match link.step(now, &mut &sent[..]) {
-            LinkStep::ConnectReceived => link.send_connect_ack().expect("a good point"),
+            LinkStep::ConnectReceived => {
+                link.send_connect_ack().expect("the ephemeral key is valid")
+            }
             step => assert_eq!(step, LinkStep::PeerAuthenticated),
         }
         let bytes = link.take_output();
-        node.handle_bytes(now, at, &bytes).expect("drained");
+        node.handle_bytes(now, at, &bytes)
+            .expect("the output queue has room");
     }
     ScriptedPeer { link, id: at }
 }

@@ -52,7 +52,8 @@ pub(crate) struct Town {
     streams: BTreeMap<(usize, LinkId), (usize, LinkId)>,
     /// Bots that nobody reaches.
     pub(crate) away: BTreeSet<usize>,
-    /// Streams of whom a test plays: what the bot at the other end sent on them, and whether it closed them.
+    /// Streams of whom a test plays: what the bot at the other end sent on them, and whether it
+    /// closed them.
     pub(crate) outside: BTreeMap<(usize, LinkId), Outside>,
     /// Of these, those that take nothing.
     pub(crate) stuck: BTreeSet<(usize, LinkId)>,
@@ -91,6 +92,9 @@ pub(crate) fn address(number: usize) -> String {
 pub(crate) fn rules() -> Rules {
     Rules::preset(Preset::Village).with_vote_window(Duration::from_secs(168))
 }
+
+/// A network of whole nodes with a ledger, for the tests outside this module.
+pub(crate) type VotingNetwork = Town;
 
 impl Town {
     /// Founders, all linked with the first.
@@ -480,6 +484,11 @@ impl Town {
         self.bots
             .iter_mut()
             .for_each(|bot| bot.habit = Some(answer));
+    }
+
+    /// Makes every bot cast `vote` on all future proposals.
+    pub(crate) fn set_default_vote(&mut self, vote: Vote) {
+        self.everybody_says(vote);
     }
 
     /// Everybody answers what is open, and all that follows.

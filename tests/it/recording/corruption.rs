@@ -1,4 +1,4 @@
-//! Recordings that are cut, altered, of another version, or something else; writers that fail.
+//! Truncated, corrupted and foreign recordings, and writers that fail.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -16,26 +16,26 @@ fn recorded() -> Vec<u8> {
     record(None, handshake_and_posts)
 }
 
-/// The items of a recording: what it is, the node's start, and the entries.
+/// Splits a recording into its CBOR items: the header, the node's start, and the entries.
 pub(crate) fn items(mut bytes: &[u8]) -> Vec<Value> {
     std::iter::from_fn(|| ciborium::from_reader(&mut bytes).ok()).collect()
 }
 
-/// Puts a recording together again.
+/// Reassembles a recording from its CBOR items.
 pub(crate) fn joined(items: &[Value]) -> Vec<u8> {
     let mut out = Vec::new();
-    items
-        .iter()
-        .for_each(|item| ciborium::into_writer(item, &mut out).expect("memory"));
+    for item in items {
+        ciborium::into_writer(item, &mut out).expect("writing to memory succeeds");
+    }
     out
 }
 
-/// A variant of an enum that holds something.
+/// Returns the serde encoding of an enum variant with data.
 fn variant(name: &str, item: impl Into<Value>) -> Value {
     Value::Map(vec![(name.into(), item.into())])
 }
 
-/// Whether an entry is of this kind.
+/// Returns `true` if `entry` is the enum variant named `kind`.
 pub(crate) fn is_kind(entry: &Value, kind: &str) -> bool {
     entry
         .as_map()
@@ -53,12 +53,16 @@ fn altered_output_line_causes_divergence() {
             text(entry).filter(|line| line.starts_with("Post { "))?,
         ))
     };
-    let (index, old) = all.iter().enumerate().find_map(line).expect("a post came");
-    let new = old.replace("Post", "Letter");
+    let (index, old) = all
+        .iter()
+        .enumerate()
+        .find_map(line)
+        .expect("the recording contains a post");
+    let new = old.replace("Post", "Envelope");
     all[index] = variant("Output", new.clone());
-    let changed = Recording::read(&joined(&all)).expect("good entries");
+    let changed = Recording::read(&joined(&all)).expect("the entries are well-formed");
     let ReplayOutcome::Diverged(divergence) = Replay::new(changed).run() else {
-        panic!("no difference")
+        panic!("the replay did not diverge")
     };
     assert_eq!((&divergence.expected, &divergence.actual), (&new, &old));
     assert_eq!(
@@ -74,23 +78,24 @@ fn altered_output_line_causes_divergence() {
 #[test]
 fn missing_extra_or_wrong_crypto_response_causes_divergence() {
     let all = items(&recorded());
-    // At the very end a missing one may be the host's crash.
+    // Skip the last input, where a missing response looks like a crash of the host.
     let last = all
         .iter()
         .rposition(|entry| is_kind(entry, "Input"))
-        .expect("inputs");
+        .expect("the recording has inputs");
     let responses: Vec<usize> = (0..last)
-        .filter(|index| is_kind(&all[*index], "Answer"))
+        .filter(|index| is_kind(&all[*index], "Crypto"))
         .collect();
     assert!(responses.len() > 8);
     for index in responses {
-        // An exchange went well; where it did, a tag was good.
-        let [agreed, tag] = ["Agree", "Compare"].map(|to| {
+        // Substitute a successful key agreement, or a successful comparison if that is the
+        // original.
+        let [agreed, tag] = ["Agree", "Compare"].map(|request| {
             let yes = vec![
-                ("to".into(), to.into()),
-                ("said".into(), Value::Bytes(vec![])),
+                ("request".into(), request.into()),
+                ("output".into(), Value::Bytes(vec![])),
             ];
-            variant("Answer", Value::Map(yes))
+            variant("Crypto", Value::Map(yes))
         });
         let other = if agreed == all[index] { tag } else { agreed };
         let (mut without, mut twice, mut instead) = (all.clone(), all.clone(), all.clone());
@@ -98,7 +103,8 @@ fn missing_extra_or_wrong_crypto_response_causes_divergence() {
         twice.insert(index, other.clone());
         instead[index] = other;
         for changed in [without, twice, instead] {
-            let recording = Recording::read(&joined(&changed)).expect("good entries");
+            let recording =
+                Recording::read(&joined(&changed)).expect("the entries are well-formed");
             let outcome = Replay::new(recording).run();
             assert!(
                 matches!(outcome, ReplayOutcome::Diverged(_)),
@@ -111,7 +117,7 @@ fn missing_extra_or_wrong_crypto_response_causes_divergence() {
 #[test]
 fn truncated_recording_replays_up_to_truncation() {
     let bytes = recorded();
-    // Replays are dear: a sample of all places.
+    // Replays are slow, so sample the truncation points.
     for cut in (0..bytes.len()).step_by(37) {
         match Recording::read(&bytes[..cut]) {
             Ok(recording) => {
@@ -131,14 +137,22 @@ fn truncated_recording_replays_up_to_truncation() {
 
 #[test]
 fn foreign_file_and_other_schema_are_reported() {
-    let error = |bytes: &[u8]| Recording::read(bytes).expect_err("none").to_string();
-    assert_eq!(error(b""), "this is no recording of a node");
-    assert_eq!(error(b"interval\n"), "this is no recording of a node");
+    let error = |bytes: &[u8]| {
+        Recording::read(bytes)
+            .expect_err("the bytes are rejected")
+            .to_string()
+    };
+    assert_eq!(error(b""), "not an interbot recording");
+    assert_eq!(error(b"interval\n"), "not an interbot recording");
     let version = env!("CARGO_PKG_VERSION");
     for schema in [1, 99] {
-        let name = Value::Array(vec!["interbot tape".into(), schema.into(), version.into()]);
+        let name = Value::Array(vec![
+            "interbot recording".into(),
+            schema.into(),
+            version.into(),
+        ]);
         let expected = format!(
-            "interbot {version} wrote this recording with schema {schema}, this is {version} with schema {SCHEMA}: replay it with that version"
+            "unsupported recording schema {schema} from interbot {version} (expected {SCHEMA})"
         );
         assert_eq!(error(&joined(&[name])), expected);
     }
@@ -150,15 +164,15 @@ fn invalid_entry_is_reported_as_malformed() {
     for invalid in [
         all[0].clone(),
         all[1].clone(),
-        "Nothing known".into(),
+        "UnknownEntry".into(),
         variant("Input", Value::Array(vec![1.into()])),
         variant("Input", Value::Array(vec![1.into(), "NoInput".into()])),
         variant("Input", Value::Array(vec![1.into(), variant("Timeout", 1)])),
-        variant("Answer", variant("Verify", 2)),
+        variant("Crypto", variant("Verify", 2)),
         variant("Output", Value::Bytes([0xff].into())),
     ] {
         let error = Recording::read(&joined(&[all[0].clone(), all[1].clone(), invalid]))
-            .expect_err("nonsense");
+            .expect_err("the entry is invalid");
         let begins = joined(&all[..2]).len();
         assert!(
             matches!(error, RecordingError::Malformed { offset, .. } if offset >= begins),
@@ -167,7 +181,7 @@ fn invalid_entry_is_reported_as_malformed() {
     }
 }
 
-/// Fails after some bytes.
+/// A writer that fails once this many bytes have been written.
 struct FullDisk(usize);
 
 impl Write for FullDisk {
@@ -189,7 +203,7 @@ fn outputs(config: Config) -> Vec<Output> {
     let mut outputs = Vec::new();
     for millis in 0..20 {
         node.publish(Instant::from_millis(millis), b"one of many")
-            .expect("not busy");
+            .expect("publishing is not blocked");
         outputs.push(node.poll());
     }
     outputs
@@ -219,7 +233,7 @@ fn recorder_refuses_second_node() {
     let second = Node::new(config, &identity(1), seed("other"), Instant::ZERO);
     assert_eq!(recorder.error(), Some(RecorderError::AlreadyUsed));
     drop((second, first));
-    let recording = Recording::read(&file.bytes()).expect("whole");
+    let recording = Recording::read(&file.bytes()).expect("the recording is valid");
     assert_eq!(
         Replay::new(recording).run(),
         ReplayOutcome::Identical {
@@ -234,12 +248,12 @@ fn recording_survives_host_panic() {
     let (config, file, _) = config();
     let node = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         let mut node = Node::new(config, &identity(1), seed("node"), Instant::ZERO);
-        node.publish(Instant::ZERO, b"the last words")
-            .expect("not busy");
+        node.publish(Instant::ZERO, b"last post")
+            .expect("publishing is not blocked");
         std::panic::resume_unwind(Box::new("the host's bug"));
     }));
     assert!(node.is_err());
-    let recording = Recording::read(&file.bytes()).expect("a beginning");
+    let recording = Recording::read(&file.bytes()).expect("the recording is readable");
     assert_eq!(
         Replay::new(recording).run(),
         ReplayOutcome::Identical {

@@ -1,5 +1,5 @@
-//! The folder of recordings: each must replay to the same outputs. A host's recording of a bug
-//! belongs there.
+//! The recordings in `tests/recordings`, each of which must replay identically. Add recordings of
+//! bugs there. `INTERBOT_WRITE_GOLDEN=1` regenerates those that are defined in this file.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,16 +17,15 @@ fn directory() -> PathBuf {
     [crate::ROOT, "tests", "recordings"].iter().collect()
 }
 
-/// Runs a scene and returns its recording.
+/// Runs a scenario on a node, restored from `stored` if that is given, and returns its recording.
 pub(crate) fn record(
     stored: Option<Vec<StorageItem>>,
     scenario: impl FnOnce(&mut Harness),
 ) -> Vec<u8> {
     let (config, file, recorder) = config();
     let node = match stored {
-        Some(stored) => {
-            Node::restore(config, &identity(1), seed("node"), T0, stored).expect("good records")
-        }
+        Some(stored) => Node::restore(config, &identity(1), seed("node"), T0, stored)
+            .expect("the stored state is valid"),
         None => Node::new(config, &identity(1), seed("node"), T0),
     };
     let mut harness = Harness::new(node, T0);
@@ -36,7 +35,7 @@ pub(crate) fn record(
     file.bytes()
 }
 
-/// A child, its posts and an own one, a keepalive, an orderly end.
+/// An inbound link, posts in both directions, a keepalive and a graceful shutdown.
 pub(crate) fn handshake_and_posts(harness: &mut Harness) {
     harness.connect_from(2);
     harness.exchange(64);
@@ -48,7 +47,7 @@ pub(crate) fn handshake_and_posts(harness: &mut Harness) {
     harness
         .node
         .publish(harness.now, b"a post of its own")
-        .expect("not busy");
+        .expect("publishing is not blocked");
     harness.exchange(4096);
     harness.wait(10_000);
     harness.exchange(4096);
@@ -65,22 +64,22 @@ fn bad_message(harness: &mut Harness) {
     harness.connect_from(2);
     harness.connect_from(3);
     harness.exchange(4096);
-    let good = message(&author(2, 1).publish(b"what it says is nobody's business"));
+    let good = message(&author(2, 1).publish(b"a private post body"));
     harness.send(&[&good[..], b"and more than that"].concat());
     harness.exchange(4096);
 }
 
-/// Two dials, one to an address where nobody is, over TLS.
+/// Two dials with TLS channel binding, one of them to an unreachable address.
 fn dials(harness: &mut Harness) {
     harness.binding = TLS;
     harness
         .node
         .dial(harness.now, id(3), "somewhere")
-        .expect("a member");
+        .expect("the bot is a member");
     harness
         .node
         .dial(harness.now, id(4), "nowhere")
-        .expect("a member");
+        .expect("the bot is a member");
     harness.exchange(4096);
     harness.node.disconnect(harness.now, id(3));
     for _ in 0..5 {
@@ -92,7 +91,7 @@ fn dials(harness: &mut Harness) {
 fn after_restart(harness: &mut Harness) {
     harness.connect_from(2);
     harness.exchange(4096);
-    // The first was seen in the life before.
+    // The first post was already delivered in the previous incarnation.
     let mut sequencer = author(2, 1);
     for body in [&b"again"[..], b"new"] {
         harness.send(&message(&sequencer.publish(body)));
@@ -100,13 +99,14 @@ fn after_restart(harness: &mut Harness) {
     harness
         .node
         .publish(harness.now, b"the numbers go on")
-        .expect("not busy");
+        .expect("publishing is not blocked");
     harness.exchange(4096);
 }
 
 fn stored_items() -> Vec<StorageItem> {
-    let mut node = Node::new(config().0, &identity(1), seed("the life before"), T0);
-    node.publish(T0, b"number one").expect("not busy");
+    let mut node = Node::new(config().0, &identity(1), seed("previous incarnation"), T0);
+    node.publish(T0, b"number one")
+        .expect("publishing is not blocked");
     let mut harness = Harness::new(node, T0);
     harness.connect_from(2);
     harness.exchange(4096);
@@ -123,27 +123,24 @@ fn golden_recordings_replay_identically() {
             ("founder", founder),
             ("applicant", applicant),
             ("handshake_and_posts", record(None, handshake_and_posts)),
-            ("refused_stranger", record(None, refused_non_member)),
+            ("refused_non_member", record(None, refused_non_member)),
             ("bad_message", record(None, bad_message)),
             ("dials", record(None, dials)),
-            (
-                "after_a_restart",
-                record(Some(stored_items()), after_restart),
-            ),
+            ("after_restart", record(Some(stored_items()), after_restart)),
         ] {
-            std::fs::write(directory().join(name).with_extension("tape"), bytes)
-                .expect("the folder is writable");
+            std::fs::write(directory().join(name).with_extension("rec"), bytes)
+                .expect("the directory is writable");
         }
     }
     let mut replayed = 0;
     for entry in
         std::fs::read_dir(directory()).expect("tests/recordings; INTERBOT_WRITE_GOLDEN=1 writes it")
     {
-        let path = entry.expect("a name").path();
-        if path.extension().is_none_or(|extension| extension != "tape") {
+        let path = entry.expect("the directory entry is readable").path();
+        if path.extension().is_none_or(|extension| extension != "rec") {
             continue;
         }
-        let bytes = std::fs::read(&path).expect("a file");
+        let bytes = std::fs::read(&path).expect("the file is readable");
         let recording =
             Recording::read(&bytes).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         match Replay::new(recording).run() {
@@ -160,14 +157,14 @@ fn golden_recordings_replay_identically() {
 #[test]
 fn replay_supports_stepping_and_yields_trace_events() {
     let bytes = record(None, handshake_and_posts);
-    let all = Replay::new(Recording::read(&bytes).expect("whole")).run();
-    let mut replay = Replay::new(Recording::read(&bytes).expect("whole"));
-    let start = replay.step().expect("a start");
+    let all = Replay::new(Recording::read(&bytes).expect("the recording is valid")).run();
+    let mut replay = Replay::new(Recording::read(&bytes).expect("the recording is valid"));
+    let start = replay.step().expect("the replay has a start");
     assert_eq!(
         (start.number, &*start.input, start.at, start.events.len()),
         (0, "start", T0, 1)
     );
-    let first = replay.step().expect("an input");
+    let first = replay.step().expect("the replay has an input");
     let expected = "       1  1.000000s  Accepted(None)\n            returned link#1\n            Persist(PersistId(1), b\"heads/incarnation\", 77 bytes, ";
     assert!(
         first.number == 1 && first.to_string().starts_with(expected) && first.divergence.is_none(),
@@ -205,11 +202,12 @@ fn replay_supports_stepping_and_yields_trace_events() {
 #[test]
 fn replay_with_lower_link_limit_diverges_at_link_up() {
     let bytes = record(None, handshake_and_posts);
-    let mut replay = Replay::with_config(Recording::read(&bytes).expect("whole"), |config| {
-        config.limits.max_inbound_links = 0
-    });
+    let mut replay = Replay::with_config(
+        Recording::read(&bytes).expect("the recording is valid"),
+        |config| config.limits.max_inbound_links = 0,
+    );
     let ReplayOutcome::Diverged(divergence) = replay.run() else {
-        panic!("no difference")
+        panic!("the replay did not diverge")
     };
     assert!(
         divergence

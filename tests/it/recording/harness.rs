@@ -1,4 +1,4 @@
-//! A recorded node among puppets: peers with real keys that speak the link's own words.
+//! A test host that runs one recorded node against scripted peers with real keys.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -19,11 +19,11 @@ use interbot::{
 use sha2::{Digest, Sha256};
 
 pub(crate) const COMMUNITY: &str = "recorded";
-/// Stands for 32 bytes that TLS exported.
+/// A channel binding that stands in for a TLS exporter value.
 pub(crate) const TLS: ChannelBinding =
     ChannelBinding::TlsExporter(*b"thirty-two bytes exported by TLS");
 
-/// 32 bytes that are nowhere by accident.
+/// Derives a seed from a label, such that its bytes cannot occur in a recording by accident.
 pub(crate) fn seed(of: &str) -> [u8; 32] {
     Sha256::digest(of).into()
 }
@@ -36,19 +36,22 @@ pub(crate) fn id(bot: u8) -> BotId {
     identity(bot).id()
 }
 
-/// A file in memory.
+/// An in-memory file. Clones share its contents.
 #[derive(Clone, Default)]
 pub(crate) struct MemoryFile(Arc<Mutex<Vec<u8>>>);
 
 impl MemoryFile {
     pub(crate) fn bytes(&self) -> Vec<u8> {
-        self.0.lock().expect("no panic").clone()
+        self.0.lock().expect("the lock is not poisoned").clone()
     }
 }
 
 impl Write for MemoryFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().expect("no panic").write(bytes)
+        self.0
+            .lock()
+            .expect("the lock is not poisoned")
+            .write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -56,7 +59,8 @@ impl Write for MemoryFile {
     }
 }
 
-/// Members 1 to 4; number 1 is recorded.
+/// Returns a configuration with members 1 to 4, its recorder, and the file that the recorder
+/// writes.
 pub(crate) fn config() -> (Config, MemoryFile, Recorder) {
     let (mut config, file) = (
         Config::new(
@@ -81,7 +85,7 @@ fn handshake_config(bot: u8) -> Arc<HandshakeConfig> {
             false,
             PeerParams::default(),
         )
-        .expect("no credentials"),
+        .expect("empty credentials fit"),
     )
 }
 
@@ -90,15 +94,15 @@ pub(crate) struct ScriptedPeer {
     pub(crate) id: LinkId,
 }
 
-/// The node, its puppets, and what the host does with every output.
+/// A node, its scripted peers, and the host that connects them.
 pub(crate) struct Harness {
     pub(crate) node: Node,
     pub(crate) peers: Vec<ScriptedPeer>,
     pub(crate) now: Instant,
     pub(crate) binding: ChannelBinding,
-    /// Whether writes are reported.
+    /// `true` if the host calls `handle_written` for the bytes that the node sends.
     pub(crate) reports_writes: bool,
-    /// What the node wrote, the newest of each key.
+    /// The stored state of the node.
     pub(crate) disk: BTreeMap<Bytes, StorageItem>,
     link_count: u64,
 }
@@ -118,13 +122,13 @@ impl Harness {
 
     fn link_seed(&mut self) -> [u8; 32] {
         self.link_count += 1;
-        seed(&format!("puppet {}", self.link_count))
+        seed(&format!("peer {}", self.link_count))
     }
 
-    /// A puppet dials the node.
+    /// Opens a stream from a new scripted peer with the identity of `bot` to the node.
     pub(crate) fn connect_from(&mut self, bot: u8) {
         let seed = self.link_seed();
-        let Ok(at) = self.node.handle_accepted(self.now, self.binding) else {
+        let Ok(index) = self.node.handle_accepted(self.now, self.binding) else {
             return;
         };
         let (expect, challenges) = (id(1), &mut ChallengeCache::default());
@@ -138,10 +142,10 @@ impl Harness {
             challenges,
             LinkTimeouts::default(),
         );
-        self.peers.push(ScriptedPeer { link, id: at });
+        self.peers.push(ScriptedPeer { link, id: index });
     }
 
-    /// Does what the node asks for; the number of outputs.
+    /// Executes the node's pending actions and returns their number.
     pub(crate) fn drain(&mut self) -> usize {
         let mut outputs = 0;
         while let Output::Do(action) = self.node.poll() {
@@ -151,8 +155,8 @@ impl Harness {
                     if self.reports_writes {
                         self.node.handle_written(self.now, link, bytes.len());
                     }
-                    if let Some(puppet) = self.peers.iter_mut().find(|puppet| puppet.id == link) {
-                        receive(puppet, self.now, &bytes);
+                    if let Some(peer) = self.peers.iter_mut().find(|peer| peer.id == link) {
+                        receive(peer, self.now, &bytes);
                     }
                 }
                 Action::Dial { link, peer, .. } => match (1..=4).find(|bot| id(*bot) == peer) {
@@ -171,10 +175,10 @@ impl Harness {
                         });
                         self.node.handle_dialled(self.now, link, self.binding);
                     }
-                    // Nobody is at number 4's address.
+                    // Bot 4 is unreachable.
                     _ => self.node.handle_disconnected(self.now, link),
                 },
-                Action::CloseLink { link } => self.peers.retain(|puppet| puppet.id != link),
+                Action::CloseLink { link } => self.peers.retain(|peer| peer.id != link),
                 Action::Persist { id, item } => {
                     self.disk.insert(item.key.clone(), item);
                     self.node.handle_persisted(self.now, id);
@@ -188,18 +192,19 @@ impl Harness {
         outputs
     }
 
-    /// Passes bytes, in pieces of at most `piece`, until everybody is quiet.
+    /// Passes bytes between the node and its peers, at most `chunk` bytes at a time, until all are
+    /// idle.
     pub(crate) fn exchange(&mut self, chunk: usize) {
         loop {
             let mut quiet = self.drain() == 0;
-            for at in 0..self.peers.len() {
-                let Some(peer) = self.peers.get_mut(at) else {
+            for index in 0..self.peers.len() {
+                let Some(peer) = self.peers.get_mut(index) else {
                     continue;
                 };
                 let (link, bytes) = (peer.id, peer.link.take_output());
                 for chunk in bytes.chunks(chunk) {
                     quiet = false;
-                    // A host that was refused drains and hands in the same bytes again.
+                    // If the output queue is full, drain it and pass the same bytes again.
                     while self.node.handle_bytes(self.now, link, chunk).is_err() {
                         self.drain();
                     }
@@ -216,7 +221,7 @@ impl Harness {
         self.node.handle_timeout(self.now);
     }
 
-    /// The first puppet sends a message.
+    /// Sends a message from the first scripted peer.
     pub(crate) fn send(&mut self, message: &[u8]) {
         if let Some(peer) = self.peers.first_mut() {
             let _ = peer.link.send(self.now, message);
@@ -228,7 +233,9 @@ fn receive(peer: &mut ScriptedPeer, now: Instant, mut bytes: &[u8]) {
     loop {
         match peer.link.step(now, &mut bytes) {
             LinkStep::NeedMore => return,
-            LinkStep::ConnectReceived => drop(peer.link.send_connect_ack()),
+            LinkStep::ConnectReceived => {
+                let _ = peer.link.send_connect_ack();
+            }
             LinkStep::PeerAuthenticated => peer.link.admit(now),
             LinkStep::Closed(_) => peer.link.close(now, CloseCode::GoingAway, Duration::ZERO),
             LinkStep::Open | LinkStep::Message(_) => {}

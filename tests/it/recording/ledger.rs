@@ -1,4 +1,4 @@
-//! Recordings of nodes with a ledger: a whole story, and every bot of it replays to the same.
+//! Recordings of nodes with a ledger, mostly from one long membership scenario.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -19,12 +19,12 @@ use proptest::prelude::*;
 
 use super::corruption::{is_kind, items, joined};
 use super::harness::MemoryFile;
-use crate::membership::{Town, id, identity, rules};
+use crate::membership::{VotingNetwork, id, identity, rules};
 
-/// What a bot posts in the story.
-const POST: &[u8] = b"what members say to each other";
+/// The body of the post that bot 0 publishes in the scenario.
+const POST: &[u8] = b"a members-only post body";
 
-/// One life of a bot, from its start to its end.
+/// The recording of one incarnation of a bot.
 struct RecordedRun {
     bot: usize,
     file: MemoryFile,
@@ -33,7 +33,7 @@ struct RecordedRun {
 
 type RecordedRuns = Rc<RefCell<Vec<RecordedRun>>>;
 
-fn recorded_network(founders: usize) -> (Town, RecordedRuns) {
+fn recorded_network(founders: usize) -> (VotingNetwork, RecordedRuns) {
     let runs = RecordedRuns::default();
     let keep = runs.clone();
     let configure = move |bot, config: &mut Config| {
@@ -47,15 +47,15 @@ fn recorded_network(founders: usize) -> (Town, RecordedRuns) {
         });
     };
     (
-        Town::found_configured(rules(), founders, Box::new(configure)),
+        VotingNetwork::found_configured(rules(), founders, Box::new(configure)),
         runs,
     )
 }
 
-/// A bot and the recording of one of its lives.
+/// Finished recordings, one per incarnation, each with the index of its bot.
 type BotRecordings = Vec<(usize, Vec<u8>)>;
 
-fn finish_recordings(network: Town, runs: &RecordedRuns) -> BotRecordings {
+fn finish_recordings(network: VotingNetwork, runs: &RecordedRuns) -> BotRecordings {
     drop(network);
     let runs = runs.borrow();
     assert!(runs.iter().all(|run| run.recorder.error().is_none()));
@@ -64,16 +64,18 @@ fn finish_recordings(network: Town, runs: &RecordedRuns) -> BotRecordings {
 
 struct MembershipScenario {
     recordings: BotRecordings,
-    /// One that was used, and one that is still good.
+    /// An invitation that was used, and one that is still valid.
     invitations: [Invitation; 2],
     proposal: StatementId,
+    /// The community's description in the genesis.
+    description: Bytes,
 }
 
-/// Four founders; 4 is invited; 5 comes with the same line and is spoken for by an owner; 2 loses
-/// its power, and 3 its disk.
+/// Runs the scenario: there are four founders, bot 4 is invited, bot 5 reuses that invitation and
+/// is sponsored, bot 2 crashes, and bot 3 loses its stored state.
 fn run_scenario() -> MembershipScenario {
     let (mut network, runs) = recorded_network(4);
-    network.everybody_says(Vote::Yes);
+    network.set_default_vote(Vote::Yes);
     let used = network.invite(0);
     let applicant = network.invited(&used);
     assert!(
@@ -82,7 +84,9 @@ fn run_scenario() -> MembershipScenario {
         "{:?}",
         network.states(applicant)
     );
-    network.do_at(0, |node, now| node.publish(now, POST).expect("not busy"));
+    network.do_at(0, |node, now| {
+        node.publish(now, POST).expect("publishing is not blocked")
+    });
     network.run(2);
 
     let unused = network.invite(1);
@@ -93,7 +97,7 @@ fn run_scenario() -> MembershipScenario {
     let proposed = network.do_at(0, |node, now| {
         node.sponsor(now, id(5), &b"I know who that is"[..])
     });
-    let proposal = proposed.expect("it waits");
+    let proposal = proposed.expect("the applicant is waiting");
     network.crash(2);
     network.run(20);
     network.restart(2);
@@ -115,13 +119,13 @@ fn run_scenario() -> MembershipScenario {
     network.dial(3, 0);
     network.run(30);
     assert!(network.is_member(3, 5));
-    // Reading is no input, and leaves nothing in a recording.
+    // Reading the ledger is not an input, and must leave no trace in the recording.
     let explained = network
         .node(0)
         .ledger()
-        .expect("a member")
+        .expect("the bot is a member")
         .explain(&proposal);
-    explained.expect("it was there");
+    explained.expect("the proposal was decided");
     let amended = Rules {
         least: 2,
         ..rules()
@@ -130,16 +134,17 @@ fn run_scenario() -> MembershipScenario {
         .do_at(1, |node, now| {
             node.propose(now, Ask::Amend(amended), &b"two will do"[..])
         })
-        .expect("a member asks");
+        .expect("the request is accepted");
     network
         .do_at(4, |node, now| {
             node.propose(now, Ask::Remove(id(4)), &b""[..])
         })
-        .expect("a member");
+        .expect("the bot is a member");
     assert!(network.run_until(400, |network| {
         (0..4).all(|index| !network.is_member(index, 4))
     }));
     MembershipScenario {
+        description: network.genesis.founding().text.clone(),
         recordings: finish_recordings(network, &runs),
         invitations: [used, unused],
         proposal,
@@ -149,19 +154,19 @@ fn run_scenario() -> MembershipScenario {
 static SCENARIO: LazyLock<MembershipScenario> = LazyLock::new(run_scenario);
 
 impl MembershipScenario {
-    /// The recording of a bot's first life.
+    /// Returns the recording of a bot's first incarnation.
     fn recording(&self, bot: usize) -> &[u8] {
         &self
             .recordings
             .iter()
             .find(|(of, _)| *of == bot)
-            .expect("it was recorded")
+            .expect("the bot was recorded")
             .1
     }
 }
 
 fn read(bytes: &[u8]) -> Recording {
-    Recording::read(bytes).expect("whole")
+    Recording::read(bytes).expect("the recording is valid")
 }
 
 #[test]
@@ -194,10 +199,12 @@ fn replayed_ledger_explains_decisions() {
     };
     assert!(ledger(&replay).is_some_and(|height| height > 0));
     assert!(matches!(replay.run(), ReplayOutcome::Identical { .. }));
-    let node = replay.node().expect("it was started");
-    let ledger = node.ledger().expect("a member");
+    let node = replay.node().expect("the node has started");
+    let ledger = node.ledger().expect("the bot is a member");
     assert!(ledger.state().get(&id(4)).is_none() && ledger.state().get(&id(5)).is_some());
-    let (_, explanation) = ledger.explain(&SCENARIO.proposal).expect("it was there");
+    let (_, explanation) = ledger
+        .explain(&SCENARIO.proposal)
+        .expect("the proposal was decided");
     assert!(
         explanation.to_string().contains("voters said yes"),
         "{explanation}"
@@ -212,7 +219,7 @@ fn contains(file: &[u8], needle: &[u8]) -> bool {
 fn ledger_recordings_contain_no_key_or_invitation_token() {
     for (bot, bytes) in &SCENARIO.recordings {
         for index in 0..6u8 {
-            // Keys, and what the nodes' chance comes from.
+            // The identity seeds and the random seeds of the nodes.
             for seed in [index + 1, index ^ 0x5a, index ^ 0x5a ^ 1 << 4] {
                 assert!(!contains(bytes, &[seed; 16]), "bot {bot}: seed {seed}");
             }
@@ -223,14 +230,15 @@ fn ledger_recordings_contain_no_key_or_invitation_token() {
                 !contains(bytes, &token[..8]) && !contains(bytes, &token[8..]),
                 "bot {bot}"
             );
-            // Of the line, the characters that stand for bytes 72 to 80: the token is 70 to 86.
+            // The characters that encode bytes 72 to 80 of the invitation. The token is bytes 70 to
+            // 86.
             assert!(
                 !contains(bytes, &line.as_bytes()[5 + 9 * 11..][..11]),
                 "bot {bot}"
             );
         }
     }
-    // The rest of the line is there.
+    // The rest of the invitation is recorded.
     let line = SCENARIO.invitations[0].to_string();
     assert!(contains(
         SCENARIO.recording(4),
@@ -251,7 +259,7 @@ fn ledger_recording_contains_proposals_but_no_post_bodies() {
 fn truncated_ledger_recording_replays_up_to_truncation() {
     for bot in [0, 4] {
         let bytes = SCENARIO.recording(bot);
-        // Replays are dear: a sample of all places, more where the ledger begins.
+        // Replays are slow, so sample the truncation points, more densely near the start.
         let cuts = (0..40_000)
             .step_by(1_999)
             .chain((0..bytes.len()).step_by(bytes.len() / 12 - 1));
@@ -271,11 +279,10 @@ fn truncated_ledger_recording_replays_up_to_truncation() {
     }
 }
 
-/// A bot that founds a community alone, and one that it invites; both from the start until both are
-/// members.
+/// Returns the recordings of a single founder and its invitee, up to the admission.
 pub(crate) fn founder_and_applicant() -> [Vec<u8>; 2] {
     let (mut network, runs) = recorded_network(1);
-    network.everybody_says(Vote::Yes);
+    network.set_default_vote(Vote::Yes);
     let invitation = network.invite(0);
     network.invited(&invitation);
     assert!(network.run_until(400, |network| {
@@ -283,26 +290,26 @@ pub(crate) fn founder_and_applicant() -> [Vec<u8>; 2] {
     }));
     let [founder, applicant] = finish_recordings(network, &runs)
         .try_into()
-        .expect("two bots");
+        .expect("there are two recordings");
     [founder.1, applicant.1]
 }
 
 fn diverges(bytes: &[u8], change: impl FnOnce(&mut Config)) -> Divergence {
     match Replay::with_config(read(bytes), change).run() {
         ReplayOutcome::Diverged(divergence) => *divergence,
-        same => panic!("no difference: {same}"),
+        same => panic!("the replay did not diverge: {same}"),
     }
 }
 
 fn origin(config: &mut Config) -> &mut Origin {
-    config.ledger.as_mut().expect("it has a ledger")
+    config.ledger.as_mut().expect("the config has a ledger")
 }
 
 #[test]
 fn replay_with_other_rules_or_clock_diverges_at_persist() {
     let other = diverges(SCENARIO.recording(0), |config| {
         let Origin::Genesis { genesis, .. } = origin(config) else {
-            panic!("a founder")
+            panic!("the bot is a founder")
         };
         let old = genesis.founding().clone();
         let founding = Founding {
@@ -366,7 +373,7 @@ fn replay_without_applicant_slots_diverges_at_applicant_link() {
 fn replay_with_lost_signing_history_diverges_at_persist() {
     let divergence = diverges(SCENARIO.recording(1), |config| {
         let Origin::Genesis { journal, .. } = origin(config) else {
-            panic!("a founder")
+            panic!("the bot is a founder")
         };
         *journal = Journal::Lost;
     });
@@ -397,47 +404,55 @@ fn altered_or_missing_signature_causes_divergence() {
         entry
             .as_map()
             .map(|items| items[0].1.clone())
-            .filter(|_| is_kind(entry, "Answer"))
+            .filter(|_| is_kind(entry, "Crypto"))
     };
     let is_signature = |entry: &Value| {
-        response(entry)
-            .is_some_and(|response| response.as_map().is_some_and(|it| it[0].1 == "Sign".into()))
+        response(entry).is_some_and(|response| {
+            response
+                .as_map()
+                .is_some_and(|fields| fields[0].1 == "Sign".into())
+        })
     };
-    // The first one is that of its HEAD, which is no record.
+    // Skip the first signature, which is that of a HEAD and is not persisted.
     let index = (0..all.len())
         .filter(|index| is_signature(&all[*index]))
         .nth(1)
-        .expect("it signed more");
+        .expect("the recording has a second signature");
     let changed = |change: &dyn Fn(&mut Vec<Value>)| {
         let mut all = all.clone();
         change(&mut all);
         diverges(&joined(&all), |_| {})
     };
     let altered = changed(&|all| {
-        let response = &mut all[index].as_map_mut().expect("an answer")[0].1;
-        *response.as_map_mut().expect("its parts")[1]
+        let response = &mut all[index]
+            .as_map_mut()
+            .expect("the entry is a crypto response")[0]
+            .1;
+        *response.as_map_mut().expect("the response is a map")[1]
             .1
             .as_bytes_mut()
-            .expect("64 bytes")
+            .expect("the signature is a byte string")
             .last_mut()
-            .expect("64") ^= 1;
+            .expect("the signature is not empty") ^= 1;
     });
     assert!(altered.expected.starts_with("Persist("), "{altered}");
-    let missing = changed(&|all| drop(all.remove(index)));
-    assert_eq!(missing.actual, "a signature of 64 bytes", "{missing}");
+    let missing = changed(&|all| {
+        all.remove(index);
+    });
+    assert_eq!(missing.actual, "signature (64 bytes)", "{missing}");
 }
 
 #[test]
 fn recording_with_undecodable_genesis_is_malformed() {
     let mut bytes = SCENARIO.recording(0).to_vec();
-    let text = b"a town";
+    let text = &SCENARIO.description[..];
     let index = bytes
         .windows(text.len())
         .position(|window| window == text)
-        .expect("what the genesis says");
-    // The text's length.
+        .expect("the recording contains the genesis");
+    // Corrupt the length prefix of the description.
     bytes[index - 1] ^= 1;
-    let error = Recording::read(&bytes).expect_err("no genesis");
+    let error = Recording::read(&bytes).expect_err("the genesis is malformed");
     assert!(error.to_string().contains("invalid genesis"), "{error}");
 }
 
@@ -474,7 +489,8 @@ fn failed_restore_replays_as_failed_restore() {
             }
         );
     }
-    // What is damaged may hold a token, and nobody can tell where: nothing of it is recorded.
+    // A corrupted item may contain a token at an unknown position, so none of its value is
+    // recorded.
     let (mut config, file) = (
         Config::from_storage(elsewhere, network.wall()),
         MemoryFile::default(),
@@ -482,7 +498,7 @@ fn failed_restore_replays_as_failed_restore() {
     config.monitors.push(Arc::new(Recorder::new(file.clone())));
     let corrupted = StorageItem {
         key: "join/applicant".into(),
-        value: "this may be a line with a token".into(),
+        value: "this may be an invitation with a token".into(),
     };
     let error = Node::restore(config, &identity(0), [9; 32], Instant::ZERO, [corrupted]).err();
     assert_eq!(error, Some(RestoreError::Damaged("join/applicant".into())));
@@ -495,7 +511,7 @@ fn applicant_restarted_with_new_invitation_replays_identically() {
     for is_same in [true, false] {
         let (mut network, runs) = recorded_network(2);
         network.away.insert(2);
-        // They differ in their tokens alone.
+        // The two invitations differ only in their tokens.
         let end = UnixMillis(network.wall().0 + 3_600_000);
         let [first, second] = [0, 0].map(|index| {
             let invitation = network.invite(index);
@@ -509,7 +525,7 @@ fn applicant_restarted_with_new_invitation_replays_identically() {
                 end,
                 newest,
             )
-            .expect("it fits")
+            .expect("the addresses fit")
         });
         assert!(first != second);
         let applicant = network.invited(&first);
@@ -561,7 +577,7 @@ fn expired_invitation_and_declined_applicant_replay_identically() {
     let (mut network, runs) = recorded_network(1);
     let invitation = network.do_at(0, |node, now| {
         assert!(
-            node.invite(now, "no address", None, Duration::from_secs(60))
+            node.invite(now, "invalid address", None, Duration::from_secs(60))
                 .is_err()
         );
         node.invite(
@@ -570,7 +586,7 @@ fn expired_invitation_and_declined_applicant_replay_identically() {
             Some("192.0.2.1:7"),
             Duration::from_secs(60),
         )
-        .expect("a member invites")
+        .expect("the invitation is valid")
     });
     network.run(120);
     let applicant = network.invited(&invitation);

@@ -1,4 +1,5 @@
-//! Recordings: what is in them, that they replay, and that damage and changes are found.
+//! The flight recorder: what a recording contains, that it replays, and that divergence is
+//! detected.
 
 mod corruption;
 mod golden;

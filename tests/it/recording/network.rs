@@ -1,19 +1,17 @@
-//! Recordings of nodes that find their neighbours and run commands on each other.
+//! Recordings of nodes that use the overlay, HEAD gossip and commands.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use interbot::protocol::commands::{
-    CallTarget, CommandScope, HandlerResult as Ended, Principal, ShortText,
-};
+use interbot::protocol::commands::{CallTarget, CommandScope, HandlerResult, Principal, ShortText};
 use interbot::protocol::overlay::Topology;
 use interbot::recording::{Recorder, Recording};
 use interbot::sim::replay::{Replay, ReplayOutcome};
 use interbot::{BotInfo, CallRequest, CommandEvent, CommandName, Config, Event, OverlayConfig};
 
 use super::harness::MemoryFile;
-use crate::membership::{Town, address, id, rules};
+use crate::membership::{VotingNetwork, address, id, rules};
 
 #[test]
 fn overlay_heads_and_commands_replay_identically() {
@@ -26,14 +24,14 @@ fn overlay_heads_and_commands_replay_identically() {
         config.monitors.push(Arc::new(Recorder::new(file.clone())));
         keep.borrow_mut().push(file);
     };
-    let mut network = Town::found_configured(rules(), 6, Box::new(configure));
-    let name = |text| CommandName::new(text).expect("a good name");
+    let mut network = VotingNetwork::found_configured(rules(), 6, Box::new(configure));
+    let name = |text| CommandName::new(text).expect("the name is valid");
     for bot in 0..6 {
         network.do_at(bot, |node, now| {
             node.register_command(now, name("ping"), "answers")
-                .expect("there is room");
-            node.register_command(now, name("pong"), "is taken back")
-                .expect("there is room");
+                .expect("no limit is reached");
+            node.register_command(now, name("pong"), "is unregistered again")
+                .expect("no limit is reached");
             node.unregister_command(now, "pong");
             node.grant(now, Principal::AnyMember, CommandScope::All);
             node.grant(
@@ -50,25 +48,27 @@ fn overlay_heads_and_commands_replay_identically() {
                 software: "recorded".into(),
                 ..BotInfo::default()
             };
-            node.set_info(now, &info).expect("short");
+            node.set_info(now, &info).expect("the info fits");
         });
     }
     network.run(30);
-    // More come than a link is eager for: they are told of, asked for by name, and come twice.
+    // Exercise Plumtree's lazy path: IHAVE, GRAFT and duplicates.
     for round in 0..20 {
         for bot in 0..6 {
             network
                 .do_at(bot, |node, now| node.publish(now, &[round]))
-                .expect("nothing is busy");
+                .expect("publishing is not blocked");
         }
         network.run(1);
     }
-    (1..6).for_each(|bot| network.do_at(bot, |node, now| node.disconnect(now, id(0))));
+    for bot in 1..6 {
+        network.do_at(bot, |node, now| node.disconnect(now, id(0)));
+    }
     for target in [CallTarget::All, CallTarget::Any, CallTarget::One(id(3))] {
         let request = CallRequest::new(target, name("ping"), &[0xf6][..]);
         network
             .do_at(1, |node, now| node.call(now, request))
-            .expect("a good call");
+            .expect("the call is valid");
         network.run(1);
         for bot in 0..6 {
             for event in std::mem::take(&mut network.bots[bot].events) {
@@ -76,13 +76,13 @@ fn overlay_heads_and_commands_replay_identically() {
                     && let CommandEvent::Invocation(run) = *event
                 {
                     let outcome = if bot == 2 {
-                        Ended::Failed(ShortText::new("no"))
+                        HandlerResult::Failed(ShortText::new("no"))
                     } else {
-                        Ended::Done(run.arguments)
+                        HandlerResult::Done(run.arguments)
                     };
                     network
                         .do_at(bot, |node, now| node.respond(now, &run.id, outcome))
-                        .expect("it runs");
+                        .expect("the invocation is pending");
                 }
             }
         }
@@ -93,12 +93,12 @@ fn overlay_heads_and_commands_replay_identically() {
     drop(network);
     let files = files.borrow();
     assert_eq!(files.len(), 7);
-    for (life, file) in files.iter().enumerate() {
-        match Replay::new(Recording::read(&file.bytes()).expect("whole")).run() {
+    for (index, file) in files.iter().enumerate() {
+        match Replay::new(Recording::read(&file.bytes()).expect("the recording is valid")).run() {
             ReplayOutcome::Identical { inputs, outputs } => {
-                assert!(inputs > 50 && outputs > inputs, "life {life}")
+                assert!(inputs > 50 && outputs > inputs, "recording {index}")
             }
-            diverged => panic!("life {life}: {diverged}"),
+            diverged => panic!("recording {index}: {diverged}"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Random small runs: recorded and replayed, they are always the same.
+//! Property test: every random sequence of inputs replays identically.
 
 use std::time::Duration;
 
@@ -63,8 +63,12 @@ fn apply(harness: &mut Harness, step: Step) {
     match step {
         Step::Connect(bot) => harness.connect_from(bot),
         Step::Exchange(chunk) => harness.exchange(chunk),
-        Step::Drain => drop(harness.drain()),
-        Step::Poll => drop(harness.node.poll()),
+        Step::Drain => {
+            harness.drain();
+        }
+        Step::Poll => {
+            let _ = harness.node.poll();
+        }
         Step::Wait(millis) => harness.wait(millis),
         Step::Post(bot, seq, len) => {
             harness.send(&message(&author(bot, seq).publish(&vec![b'p'; len])))
@@ -75,8 +79,12 @@ fn apply(harness: &mut Harness, step: Step) {
                 let _ = harness.node.handle_bytes(now, link, &bytes);
             }
         }
-        Step::Publish(len) => drop(harness.node.publish(now, &vec![b'o'; len])),
-        Step::Dial(bot) => drop(harness.node.dial(now, id(bot), format!("address {bot}"))),
+        Step::Publish(len) => {
+            let _ = harness.node.publish(now, &vec![b'o'; len]);
+        }
+        Step::Dial(bot) => {
+            let _ = harness.node.dial(now, id(bot), format!("address {bot}"));
+        }
         Step::Disconnect(bot) => harness.node.disconnect(now, id(bot)),
         Step::Close(code) => {
             let code = if code % 2 == 0 {
@@ -84,17 +92,19 @@ fn apply(harness: &mut Harness, step: Step) {
             } else {
                 CloseCode::Other(code)
             };
-            first
-                .into_iter()
-                .for_each(|link| harness.node.close(now, link, code));
+            if let Some(link) = first {
+                harness.node.close(now, link, code);
+            }
         }
-        Step::EndStream => first
-            .into_iter()
-            .for_each(|link| harness.node.handle_disconnected(now, link)),
+        Step::EndStream => {
+            if let Some(link) = first {
+                harness.node.handle_disconnected(now, link);
+            }
+        }
         Step::ReportWrites(reports) => harness.reports_writes = reports,
         Step::Bind(tls) => harness.binding = if tls { TLS } else { ChannelBinding::None },
         Step::WallClock(millis) => harness.node.set_wall_clock(now, UnixMillis(millis)),
-        // A host's clock that goes back.
+        // The host's monotonic clock goes backwards.
         Step::RewindClock(millis) => {
             harness.now = Instant::from_nanos(now.as_nanos().saturating_sub(millis * 1_000_000));
             harness.node.handle_timeout(harness.now);
@@ -122,14 +132,16 @@ proptest! {
         }
         let now = Instant::from_millis(1_000);
         let mut harness = Harness::new(Node::new(config, &identity(1), seed("node"), now), now);
-        steps.into_iter().for_each(|deed| apply(&mut harness, deed));
+        for step in steps {
+            apply(&mut harness, step);
+        }
         let (stats, links) = (harness.node.stats(), harness.node.links().count());
         drop(harness);
         prop_assert_eq!(recorder.error(), None);
-        let mut replay = Replay::new(Recording::read(&file.bytes()).expect("whole"));
+        let mut replay = Replay::new(Recording::read(&file.bytes()).expect("the recording is valid"));
         let outcome = replay.run();
         prop_assert!(matches!(outcome, ReplayOutcome::Identical { .. }), "{}", outcome);
-        let replayed = replay.node().expect("started");
+        let replayed = replay.node().expect("the node has started");
         prop_assert_eq!((replayed.stats(), replayed.links().count()), (stats, links));
     }
 }

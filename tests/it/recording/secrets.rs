@@ -1,4 +1,4 @@
-//! No recording holds a key or a post.
+//! A recording contains neither keys nor post bodies.
 
 use std::sync::{Arc, Mutex};
 
@@ -8,18 +8,18 @@ use zeroize::Zeroizing;
 
 use super::harness::{COMMUNITY, Harness, TLS, author, config, id, identity, message, seed};
 
-const BODIES: [&str; 2] = [
-    "what a child says to everybody",
-    "what it says to everybody itself",
-];
+const BODIES: [&str; 2] = ["body of the inbound post", "body of the outbound post"];
 
-/// Keeps every secret that it is given or makes.
+/// A crypto provider that remembers every secret that it receives or derives.
 #[derive(Clone, Debug, Default)]
 struct Spy(Arc<Mutex<Vec<[u8; 32]>>>);
 
 impl Spy {
     fn keep(&self, secret: &[u8; 32]) {
-        self.0.lock().expect("no panic").push(*secret);
+        self.0
+            .lock()
+            .expect("the lock is not poisoned")
+            .push(*secret);
     }
 }
 
@@ -58,7 +58,7 @@ impl Ephemeral for SpyEphemeral {
     }
 }
 
-/// A run with a link in each direction, and everything of it that is secret.
+/// Runs a node with one inbound and one outbound link. Returns its recording and all its secrets.
 fn run(binding: ChannelBinding) -> (Vec<u8>, Vec<[u8; 32]>) {
     let (spy, (mut config, file, _)) = (Spy::default(), config());
     config.crypto = Arc::new(spy.clone());
@@ -69,7 +69,7 @@ fn run(binding: ChannelBinding) -> (Vec<u8>, Vec<[u8; 32]>) {
     harness
         .node
         .dial(now, id(3), "somewhere")
-        .expect("a member");
+        .expect("the bot is a member");
     harness.exchange(4096);
     assert_eq!(
         harness
@@ -83,15 +83,15 @@ fn run(binding: ChannelBinding) -> (Vec<u8>, Vec<[u8; 32]>) {
     harness
         .node
         .publish(now, BODIES[1].as_bytes())
-        .expect("not busy");
+        .expect("publishing is not blocked");
     harness.exchange(100);
     assert_eq!(harness.node.stats().broadcast.posts, 1);
-    // Keys are replaced after an hour.
+    // Trigger the hourly rekey.
     harness.wait(3_600_000);
     harness
         .node
         .publish(harness.now, BODIES[1].as_bytes())
-        .expect("not busy");
+        .expect("publishing is not blocked");
     harness.exchange(100);
     drop(harness);
     spy.keep(&seed("node"));
@@ -99,7 +99,10 @@ fn run(binding: ChannelBinding) -> (Vec<u8>, Vec<[u8; 32]>) {
     if let ChannelBinding::TlsExporter(bytes) = binding {
         spy.keep(&bytes);
     }
-    (file.bytes(), spy.0.lock().expect("no panic").clone())
+    (
+        file.bytes(),
+        spy.0.lock().expect("the lock is not poisoned").clone(),
+    )
 }
 
 fn contains(file: &[u8], needle: &[u8]) -> bool {
@@ -125,7 +128,7 @@ fn recording_contains_no_post_body_or_signature() {
     let signature = *author(2, 1).publish(BODIES[0].as_bytes()).signature();
     let (file, _) = run(ChannelBinding::None);
     assert!(contains(&file, &signature[..8]));
-    // Its first eight bytes are the post's name.
+    // The first eight bytes of the signature are the message id. Nothing else may be recorded.
     for needle in [
         BODIES[0].as_bytes(),
         BODIES[1].as_bytes(),
