@@ -1,8 +1,12 @@
-//! A host in a game's loop: 60 ticks a second, non-blocking std sockets, no async, no threads, and two bots that make
-//! moves. Nothing waits but the end of a tick. `cargo run --example own_event_loop`
+//! A host inside a game loop: 60 ticks per second, non-blocking `std` sockets, no async runtime and
+//! no threads.
+//!
+//! Two bots exchange moves over loopback TCP. Nothing blocks except the wait for the next tick.
+//!
+//! Run it with `cargo run --example own_event_loop`.
 
 use std::collections::HashMap;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
@@ -12,50 +16,70 @@ use interbot::{
 };
 
 const TICK: Duration = Duration::from_nanos(1_000_000_000 / 60);
-/// Most bytes that a link reads or writes in a tick, so that the frame stays on time.
+/// The maximum number of bytes that one link reads, and writes, per tick. This bounds the frame
+/// time.
 const BYTES_PER_TICK: usize = 4096;
+/// How long a closing connection may take to flush its remaining bytes.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The number of moves that each player makes.
 const MOVES: usize = 5;
 
+/// The stream of one link.
 struct Connection {
     stream: TcpStream,
-    /// What the node sent and the socket has not taken.
+    /// Bytes from `Action::Send` that the socket has not accepted yet.
     pending: Vec<u8>,
     paused: bool,
-    /// To be closed once all is written, or at this time: a peer that does not read is not waited for.
-    closing: Option<Instant>,
+    /// Set by `Action::CloseLink`. The stream is closed once `pending` is empty, or at this
+    /// deadline.
+    close_deadline: Option<Instant>,
+}
+
+/// Returns `true` if the operation should simply be retried on the next tick.
+fn is_transient(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
 }
 
 impl Connection {
-    /// Reads what is there and writes what fits; false when the stream is to go.
+    /// Performs one tick's I/O. Returns `false` if the stream is to be closed.
     fn step(&mut self, now: Instant, link: LinkId, node: &mut Node) -> bool {
-        let waits = |error: std::io::Error| {
-            matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
-        };
+        let can_read = self.read(now, link, node);
+        let can_write = self.write(now, link, node);
+        let is_closed = self
+            .close_deadline
+            .is_some_and(|deadline| self.pending.is_empty() || now >= deadline);
+        can_read && can_write && !is_closed
+    }
+
+    /// Passes available bytes to the node. Returns `false` if the stream has ended or failed.
+    fn read(&mut self, now: Instant, link: LinkId, node: &mut Node) -> bool {
+        if self.paused || self.close_deadline.is_some() {
+            return true;
+        }
         let mut buffer = [0; BYTES_PER_TICK];
-        let may_read = !self.paused && self.closing.is_none();
-        let reads = match may_read.then(|| self.stream.read(&mut buffer)) {
-            None => true,
-            Some(Ok(0)) => false,
-            Some(Ok(len)) => node.handle_bytes(now, link, &buffer[..len]).is_ok(),
-            Some(Err(error)) => waits(error),
-        };
+        match self.stream.read(&mut buffer) {
+            Ok(0) => false,
+            Ok(len) => node.handle_bytes(now, link, &buffer[..len]).is_ok(),
+            Err(error) => is_transient(&error),
+        }
+    }
+
+    /// Writes as many pending bytes as the socket accepts. Returns `false` if the stream has
+    /// failed.
+    fn write(&mut self, now: Instant, link: LinkId, node: &mut Node) -> bool {
         let max = self.pending.len().min(BYTES_PER_TICK);
-        let writes = match self.stream.write(&self.pending[..max]) {
+        match self.stream.write(&self.pending[..max]) {
             Ok(len) => {
                 self.pending.drain(..len);
                 node.handle_written(now, link, len);
                 true
             }
-            Err(error) => waits(error),
-        };
-        reads
-            && writes
-            && !self
-                .closing
-                .is_some_and(|until| self.pending.is_empty() || now >= until)
+            Err(error) => is_transient(&error),
+        }
     }
 }
 
+/// One bot and its host state.
 struct Player {
     name: &'static str,
     node: Node,
@@ -65,140 +89,139 @@ struct Player {
 }
 
 impl Player {
+    fn new(name: &'static str, config: Config, identity: &Identity) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("failed to bind a loopback port");
+        listener
+            .set_nonblocking(true)
+            .expect("failed to make the listener non-blocking");
+        Self {
+            name,
+            node: Node::new(config, identity, random_seed(), Instant::ZERO),
+            listener,
+            connections: HashMap::new(),
+            moves_received: 0,
+        }
+    }
+
+    /// Passes all pending I/O to the node, fires its timers and executes its actions.
     fn tick(&mut self, now: Instant) {
         while let Ok((stream, _)) = self.listener.accept() {
-            // Refused: the stream is closed by dropping it.
+            // If the node refuses the stream, dropping it closes it.
             if let Ok(link) = self.node.handle_accepted(now, ChannelBinding::None) {
                 self.add_connection(link, stream);
             }
         }
-        self.connections.retain(|link, connection| {
-            connection.step(now, *link, &mut self.node) || {
-                self.node.handle_disconnected(now, *link);
-                false
+        self.connections.retain(|&link, connection| {
+            let is_open = connection.step(now, link, &mut self.node);
+            if !is_open {
+                self.node.handle_disconnected(now, link);
             }
+            is_open
         });
+        // Early calls have no effect, so a host with a fixed tick can ignore `wake_at`.
         self.node.handle_timeout(now);
         while let Output::Do(action) = self.node.poll() {
-            match action {
-                Action::Send { link, bytes } => self.with_connection(link, |connection| {
-                    connection.pending.extend_from_slice(&bytes)
-                }),
-                Action::CloseLink { link } => self.with_connection(link, |connection| {
-                    connection.closing = Some(now + 180 * TICK)
-                }),
-                // std can only wait for a connection, on loopback not for long; elsewhere use a thread, or `socket2`.
-                Action::Dial { link, address, .. } => match TcpStream::connect(address) {
-                    Ok(stream) => {
-                        self.add_connection(link, stream);
-                        self.node.handle_dialled(now, link, ChannelBinding::None);
-                    }
-                    Err(_) => self.node.handle_disconnected(now, link),
-                },
-                Action::PauseReading { link } => {
-                    self.with_connection(link, |connection| connection.paused = true)
-                }
-                Action::ResumeReading { link } => {
-                    self.with_connection(link, |connection| connection.paused = false)
-                }
-                // These bots end with their process. One that comes back has the record on disk before it says so.
-                Action::Persist { id, .. } => self.node.handle_persisted(now, id),
-                Action::Notify(Event::Post { post, .. }) => {
-                    self.moves_received += 1;
-                    println!(
-                        "{:?} {} sees {} bytes of move {}",
-                        now,
-                        self.name,
-                        post.body().len(),
-                        post.id().seq
-                    );
-                }
-                // `Load` is for bots that share data.
-                Action::Notify(_) | Action::Load { .. } => {}
-            }
+            self.execute(now, action);
         }
     }
 
-    fn with_connection(&mut self, link: LinkId, change: impl FnOnce(&mut Connection)) {
-        self.connections.get_mut(&link).map(change);
+    fn execute(&mut self, now: Instant, action: Action) {
+        match action {
+            Action::Send { link, bytes } => {
+                if let Some(connection) = self.connections.get_mut(&link) {
+                    connection.pending.extend_from_slice(&bytes);
+                }
+            }
+            Action::CloseLink { link } => {
+                if let Some(connection) = self.connections.get_mut(&link) {
+                    connection.close_deadline = Some(now + CLOSE_TIMEOUT);
+                }
+            }
+            // `std` has only a blocking connect, which is fast on loopback. On a real network, use
+            // a thread or the `socket2` crate.
+            Action::Dial { link, address, .. } => match TcpStream::connect(address) {
+                Ok(stream) => {
+                    self.add_connection(link, stream);
+                    self.node.handle_dialled(now, link, ChannelBinding::None);
+                }
+                Err(_) => self.node.handle_disconnected(now, link),
+            },
+            Action::PauseReading { link } => self.set_paused(link, true),
+            Action::ResumeReading { link } => self.set_paused(link, false),
+            // These bots never restart. A bot that does must make the item durable first.
+            Action::Persist { id, .. } => self.node.handle_persisted(now, id),
+            Action::Notify(Event::Post { post, .. }) => {
+                self.moves_received += 1;
+                let (seq, len) = (post.id().seq, post.body().len());
+                println!("{now:?} {} received move {seq} ({len} bytes)", self.name);
+            }
+            // `Load` occurs only with shared data.
+            Action::Notify(_) | Action::Load { .. } => {}
+        }
+    }
+
+    fn set_paused(&mut self, link: LinkId, paused: bool) {
+        if let Some(connection) = self.connections.get_mut(&link) {
+            connection.paused = paused;
+        }
     }
 
     fn add_connection(&mut self, link: LinkId, stream: TcpStream) {
         stream
             .set_nonblocking(true)
-            .expect("sockets can be non-blocking");
-        self.connections.insert(
-            link,
-            Connection {
-                stream,
-                pending: Vec::new(),
-                paused: false,
-                closing: None,
-            },
-        );
+            .expect("failed to make the stream non-blocking");
+        let connection = Connection {
+            stream,
+            pending: Vec::new(),
+            paused: false,
+            close_deadline: None,
+        };
+        self.connections.insert(link, connection);
     }
 }
 
+fn random_seed() -> [u8; 32] {
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed).expect("the system's random generator failed");
+    seed
+}
+
 fn main() -> ExitCode {
-    let mut secrets = [[0; 32]; 4];
-    secrets
-        .iter_mut()
-        .for_each(|secret| getrandom::fill(secret).expect("the system has a random generator"));
-    let identities = [secrets[0], secrets[1]].map(Identity::from_seed);
-    let today = SystemTime::now().into();
-    let config = Config::new(
-        CommunityId::from_name("a game"),
-        identities.iter().map(Identity::id),
-        today,
-    );
-    let mut players = [("ann", 0), ("bob", 1)].map(|(name, at)| {
-        let node = Node::new(
-            config.clone(),
-            &identities[at],
-            secrets[2 + at],
-            Instant::ZERO,
-        );
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        listener
-            .set_nonblocking(true)
-            .expect("sockets can be non-blocking");
-        Player {
-            name,
-            node,
-            listener,
-            connections: HashMap::new(),
-            moves_received: 0,
-        }
-    });
+    let ann = Identity::from_seed(random_seed());
+    let bob = Identity::from_seed(random_seed());
+    let community = CommunityId::from_name("a game");
+    let config = Config::new(community, [ann.id(), bob.id()], SystemTime::now().into());
+    let mut players = [
+        Player::new("ann", config.clone(), &ann),
+        Player::new("bob", config, &bob),
+    ];
     let address = players[0]
         .listener
         .local_addr()
-        .expect("it is bound")
-        .to_string();
+        .expect("the listener is bound");
     players[1]
         .node
-        .dial(Instant::ZERO, identities[0].id(), address)
+        .dial(Instant::ZERO, ann.id(), address.to_string())
         .expect("ann is a member");
 
     let mut moves = 0;
-    // The game's time goes from tick to tick; the node takes any clock that does not go back.
     for tick in 0..600 {
-        let (start, now) = (std::time::Instant::now(), Instant::ZERO + TICK * tick);
+        let tick_start = std::time::Instant::now();
+        // The node accepts any monotonic clock, so it can run on game time.
+        let now = Instant::ZERO + TICK * tick;
         for player in &mut players {
             player.tick(now);
         }
-        if tick % 10 == 0
-            && moves < MOVES
-            && players
-                .iter()
-                .all(|player| player.node.stats().handshakes > 0)
-        {
+        let is_connected = players
+            .iter()
+            .all(|player| player.node.stats().handshakes > 0);
+        if is_connected && tick % 10 == 0 && moves < MOVES {
             moves += 1;
             for player in &mut players {
                 player
                     .node
                     .publish(now, &[0; 10_000])
-                    .expect("a move at a time does not make a bot busy");
+                    .expect("one move at a time is within the limits");
             }
         }
         if players.iter().all(|player| player.moves_received == MOVES) {
@@ -209,7 +232,7 @@ fn main() -> ExitCode {
                 return ExitCode::SUCCESS;
             }
         }
-        std::thread::sleep(TICK.saturating_sub(start.elapsed()));
+        std::thread::sleep(TICK.saturating_sub(tick_start.elapsed()));
     }
     ExitCode::FAILURE
 }

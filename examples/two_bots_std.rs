@@ -1,9 +1,14 @@
-//! The smallest host: two bots in two threads, blocking std sockets, no async. `cargo run --example two_bots_std`
-//! `Bot` is yours to copy: one loop owns the node, and a thread for each stream reads into the loop's channel.
+//! A minimal host with blocking `std` sockets and threads, and no async runtime.
+//!
+//! Two bots exchange three posts each over loopback TCP. Copy `Bot` as a starting point: one thread
+//! owns the node, and one reader thread per stream feeds its channel.
+//!
+//! Run it with `cargo run --example two_bots_std`.
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
@@ -14,7 +19,10 @@ use interbot::{
     Action, ChannelBinding, CommunityId, Config, Event, Identity, Instant, LinkId, Node, Output,
 };
 
-/// What other threads tell the loop.
+/// The posts that each bot publishes when its link opens.
+const POSTS: [&str; 3] = ["hello", "how are you?", "bye"];
+
+/// An I/O result that another thread reports to the node's thread.
 enum IoEvent {
     Accepted(TcpStream),
     Dialled(LinkId, TcpStream),
@@ -22,17 +30,42 @@ enum IoEvent {
     Disconnected(LinkId),
 }
 
+/// The stream of one link, and the handles that pause its reader thread.
+struct Connection {
+    stream: Arc<TcpStream>,
+    paused: Arc<AtomicBool>,
+    reader: Thread,
+}
+
+/// One bot and its host state.
 struct Bot {
     name: &'static str,
     node: Node,
+    /// The origin of the node's monotonic clock.
     start: std::time::Instant,
-    /// Each link's stream, whether its reader is to wait, and that reader.
-    connections: HashMap<LinkId, (Arc<(TcpStream, AtomicBool)>, Thread)>,
-    inputs: SyncSender<IoEvent>,
+    connections: HashMap<LinkId, Connection>,
+    io_events: SyncSender<IoEvent>,
+    /// Signals each received post to the main thread.
     received: Sender<()>,
 }
 
 impl Bot {
+    /// Runs a node on a new thread, and returns the channel for its I/O events.
+    fn spawn(name: &'static str, node: Node, received: Sender<()>) -> SyncSender<IoEvent> {
+        let (io_events, queue) = sync_channel(16);
+        let bot = Self {
+            name,
+            node,
+            start: std::time::Instant::now(),
+            connections: HashMap::new(),
+            io_events: io_events.clone(),
+            received,
+        };
+        thread::spawn(move || bot.run(&queue));
+        io_events
+    }
+
+    /// The event loop: executes all actions, then waits for I/O or the node's deadline.
     fn run(mut self, queue: &Receiver<IoEvent>) {
         loop {
             let wake_at = loop {
@@ -41,176 +74,177 @@ impl Bot {
                     Output::Idle { wake_at } => break wake_at,
                 }
             };
-            let wait = wake_at.map_or(Duration::MAX, |at| at.since(self.now()));
-            let (input, now) = (queue.recv_timeout(wait), self.now());
-            match input {
-                Ok(IoEvent::Accepted(stream)) => {
-                    if let Ok(link) = self.node.handle_accepted(now, ChannelBinding::None) {
-                        self.start_reading(link, stream);
-                    }
-                }
-                Ok(IoEvent::Dialled(link, _))
-                    if !self.node.links().any(|info| info.link == link) => {} // given up meanwhile
-                Ok(IoEvent::Dialled(link, stream)) => {
-                    self.start_reading(link, stream);
-                    self.node.handle_dialled(now, link, ChannelBinding::None);
-                }
-                Ok(IoEvent::Bytes(link, bytes)) => self
-                    .node
-                    .handle_bytes(now, link, &bytes)
-                    .expect("polled until idle"),
-                Ok(IoEvent::Disconnected(link)) => self.close(link),
-                Err(_timed_out) => {}
+            let timeout = wake_at.map_or(Duration::MAX, |deadline| deadline.since(self.now()));
+            if let Ok(event) = queue.recv_timeout(timeout) {
+                self.handle_io(event);
             }
-            // Also while there is always something else to do.
-            if wake_at.is_some_and(|at| at <= now) {
+            // Check the deadline after I/O too, so that constant traffic cannot starve the timers.
+            let now = self.now();
+            if wake_at.is_some_and(|deadline| deadline <= now) {
                 self.node.handle_timeout(now);
             }
         }
     }
 
+    fn handle_io(&mut self, event: IoEvent) {
+        let now = self.now();
+        match event {
+            IoEvent::Accepted(stream) => {
+                // If the node refuses the stream, dropping it closes it.
+                if let Ok(link) = self.node.handle_accepted(now, ChannelBinding::None) {
+                    self.start_reading(link, stream);
+                }
+            }
+            IoEvent::Dialled(link, stream) => {
+                // The node may have abandoned the dial in the meantime.
+                if self.node.links().any(|info| info.link == link) {
+                    self.start_reading(link, stream);
+                    self.node.handle_dialled(now, link, ChannelBinding::None);
+                }
+            }
+            IoEvent::Bytes(link, bytes) => {
+                self.node
+                    .handle_bytes(now, link, &bytes)
+                    .expect("the node was polled until idle");
+            }
+            IoEvent::Disconnected(link) => self.close(link),
+        }
+    }
+
     fn execute(&mut self, action: Action) {
         match action {
-            // Blocks the bot, at most for the stream's time-out. With many links, give each a writer thread too.
-            Action::Send { link, bytes } => match self
-                .connections
-                .get(&link)
-                .map(|(wire, _)| (&wire.0).write_all(&bytes))
-            {
-                Some(Ok(())) => self.node.handle_written(self.now(), link, bytes.len()),
-                _ => self.close(link),
-            },
+            // This blocks the bot for up to the write timeout. With many links, give each one a
+            // writer thread.
+            Action::Send { link, bytes } => {
+                if let Some(connection) = self.connections.get(&link)
+                    && connection.stream.as_ref().write_all(&bytes).is_ok()
+                {
+                    self.node.handle_written(self.now(), link, bytes.len());
+                } else {
+                    self.close(link);
+                }
+            }
             Action::CloseLink { link } => self.close(link),
             Action::Dial { link, address, .. } => {
-                let (inputs, dialled) = (self.inputs.clone(), move |stream| {
-                    IoEvent::Dialled(link, stream)
-                });
-                thread::spawn(move || {
-                    inputs.send(
-                        TcpStream::connect(address).map_or(IoEvent::Disconnected(link), dialled),
-                    )
+                let io_events = self.io_events.clone();
+                thread::spawn(move || match TcpStream::connect(address) {
+                    Ok(stream) => io_events.send(IoEvent::Dialled(link, stream)),
+                    Err(_) => io_events.send(IoEvent::Disconnected(link)),
                 });
             }
             Action::PauseReading { link } => self.set_paused(link, true),
             Action::ResumeReading { link } => self.set_paused(link, false),
-            // These bots end with their process. One that comes back has the record on disk before it says so.
+            // These bots never restart. A bot that does must make the item durable first.
             Action::Persist { id, .. } => self.node.handle_persisted(self.now(), id),
             Action::Notify(Event::LinkUp { .. }) => {
-                for text in ["hello", "how are you?", "bye"] {
+                for text in POSTS {
                     self.node
                         .publish(self.now(), text.as_bytes())
-                        .expect("three posts do not make a bot busy");
+                        .expect("three posts are within the limits");
                 }
             }
             Action::Notify(Event::Post { post, .. }) => {
-                let (origin, body) = (post.id().author.short(), post.body());
-                println!(
-                    "{} heard from {origin}…: {:?}",
-                    self.name,
-                    String::from_utf8_lossy(&body)
-                );
-                self.received
-                    .send(())
-                    .expect("the main thread waits for it");
+                let (author, body) = (post.id().author.short(), post.body());
+                let text = String::from_utf8_lossy(&body);
+                println!("{} received from {author}…: {text:?}", self.name);
+                self.received.send(()).expect("the main thread is waiting");
             }
-            // `Load` is for bots that share data.
+            // `Load` occurs only with shared data.
             Action::Notify(_) | Action::Load { .. } => {}
         }
     }
 
+    /// Registers a link's stream, and spawns the thread that reads it.
     fn start_reading(&mut self, link: LinkId, stream: TcpStream) {
         stream
             .set_write_timeout(Some(Duration::from_secs(5)))
-            .expect("the time-out is not zero");
-        let (wire, inputs) = (
-            Arc::new((stream, AtomicBool::new(false))),
-            self.inputs.clone(),
-        );
-        let shared = wire.clone();
-        let reader = thread::spawn(move || {
-            let mut buffer = [0; 8 * 1024];
-            while let Ok(len @ 1..) = (&shared.0).read(&mut buffer) {
-                let _ = inputs.send(IoEvent::Bytes(link, buffer[..len].to_vec()));
-                while shared.1.load(Ordering::Acquire) {
-                    thread::park();
+            .expect("the timeout is not zero");
+        let stream = Arc::new(stream);
+        let paused = Arc::new(AtomicBool::new(false));
+        let reader = thread::spawn({
+            let (stream, paused, io_events) =
+                (stream.clone(), paused.clone(), self.io_events.clone());
+            move || {
+                let mut buffer = [0; 8 * 1024];
+                while let Ok(len @ 1..) = stream.as_ref().read(&mut buffer) {
+                    let _ = io_events.send(IoEvent::Bytes(link, buffer[..len].to_vec()));
+                    while paused.load(Ordering::Acquire) {
+                        thread::park();
+                    }
                 }
+                let _ = io_events.send(IoEvent::Disconnected(link));
             }
-            let _ = inputs.send(IoEvent::Disconnected(link));
         });
-        self.connections
-            .insert(link, (wire, reader.thread().clone()));
+        let reader = reader.thread().clone();
+        self.connections.insert(
+            link,
+            Connection {
+                stream,
+                paused,
+                reader,
+            },
+        );
     }
 
-    fn set_paused(&self, link: LinkId, pause: bool) {
-        let Some((wire, reader)) = self.connections.get(&link) else {
-            return;
-        };
-        wire.1.store(pause, Ordering::Release);
-        reader.unpark();
+    fn set_paused(&self, link: LinkId, paused: bool) {
+        if let Some(connection) = self.connections.get(&link) {
+            connection.paused.store(paused, Ordering::Release);
+            connection.reader.unpark();
+        }
     }
 
-    /// Closes the stream, if it still stands, and tells the node, which does not mind if it closed the link itself.
+    /// Closes a link's stream and notifies the node, which ignores the call if it closed the link
+    /// itself.
     fn close(&mut self, link: LinkId) {
+        // A paused reader must wake up to notice the shutdown.
         self.set_paused(link, false);
-        self.connections
-            .remove(&link)
-            .map(|(wire, _)| wire.0.shutdown(Shutdown::Both));
+        if let Some(connection) = self.connections.remove(&link) {
+            let _ = connection.stream.shutdown(Shutdown::Both);
+        }
         self.node.handle_disconnected(self.now(), link);
     }
 
     fn now(&self) -> Instant {
-        Instant::from_nanos(
-            self.start
-                .elapsed()
-                .as_nanos()
-                .try_into()
-                .unwrap_or(u64::MAX),
-        )
+        Instant::ZERO + self.start.elapsed()
     }
 }
 
-fn main() {
-    let mut secrets = [[0; 32]; 4];
-    secrets
-        .iter_mut()
-        .for_each(|secret| getrandom::fill(secret).expect("the system has a random generator"));
-    let identities = [secrets[0], secrets[1]].map(Identity::from_seed);
-    let today = SystemTime::now().into();
-    let config = Config::new(
-        CommunityId::from_name("two bots"),
-        identities.iter().map(Identity::id),
-        today,
-    );
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let address = listener.local_addr().expect("it is bound").to_string();
+fn random_seed() -> [u8; 32] {
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed).expect("the system's random generator failed");
+    seed
+}
+
+fn main() -> ExitCode {
+    let ann = Identity::from_seed(random_seed());
+    let bob = Identity::from_seed(random_seed());
+    let community = CommunityId::from_name("two bots");
+    let config = Config::new(community, [ann.id(), bob.id()], SystemTime::now().into());
     let (received, posts) = channel();
-    let [to_ann, _] = [("ann", 0), ("bob", 1)].map(|(name, at)| {
-        let (inputs, queue) = sync_channel(16);
-        let mut node = Node::new(
-            config.clone(),
-            &identities[at],
-            secrets[2 + at],
-            Instant::ZERO,
-        );
-        let _ann_is_refused = node.dial(Instant::ZERO, identities[0].id(), &address);
-        let (start, wires) = (std::time::Instant::now(), HashMap::new());
-        let bot = Bot {
-            name,
-            node,
-            start,
-            connections: wires,
-            inputs: inputs.clone(),
-            received: received.clone(),
-        };
-        thread::spawn(move || bot.run(&queue));
-        inputs
-    });
+
+    // Ann listens.
+    let listener = TcpListener::bind("127.0.0.1:0").expect("failed to bind a loopback port");
+    let address = listener.local_addr().expect("the listener is bound");
+    let node = Node::new(config.clone(), &ann, random_seed(), Instant::ZERO);
+    let ann_events = Bot::spawn("ann", node, received.clone());
     thread::spawn(move || {
-        listener
-            .incoming()
-            .flatten()
-            .try_for_each(|stream| to_ann.send(IoEvent::Accepted(stream)))
+        for stream in listener.incoming().flatten() {
+            if ann_events.send(IoEvent::Accepted(stream)).is_err() {
+                break;
+            }
+        }
     });
-    let all = (0..6).all(|_| posts.recv_timeout(Duration::from_secs(10)).is_ok());
-    std::process::exit(i32::from(!all));
+
+    // Bob dials.
+    let mut node = Node::new(config, &bob, random_seed(), Instant::ZERO);
+    node.dial(Instant::ZERO, ann.id(), address.to_string())
+        .expect("ann is a member");
+    Bot::spawn("bob", node, received);
+
+    for _ in 0..2 * POSTS.len() {
+        if posts.recv_timeout(Duration::from_secs(10)).is_err() {
+            return ExitCode::FAILURE;
+        }
+    }
+    ExitCode::SUCCESS
 }
