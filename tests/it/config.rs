@@ -105,6 +105,9 @@ fn genesis_from_insecure_provider_replays_but_fails_to_deserialise() {
 
     let mut replay = Replay::new(Recording::read(&file.bytes()).expect("the recording is valid"));
     let outcome = replay.run();
-    assert!(matches!(outcome, ReplayOutcome::Same { .. }), "{outcome}");
+    assert!(
+        matches!(outcome, ReplayOutcome::Identical { .. }),
+        "{outcome}"
+    );
     assert!(replay.node().and_then(Node::ledger).is_some());
 }
