@@ -1,6 +1,8 @@
-//! Channels: who is in, who can read, and what is said.
+//! Channels: membership, key distribution and texts (PT-13 to PT-22).
 //!
-//! Who is in an open channel is hearsay, as in the original. Into a closed one each node is let by a member, and texts are sealed.
+//! Membership is a map of last-writer-wins registers, which members announce to each other. An open
+//! channel accepts any announcement. In a closed channel, a member must admit each node, and texts
+//! are encrypted with sender keys.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
@@ -19,51 +21,53 @@ use super::message::{
 use super::{ChatError, MAX_TEXT_LEN, MessageError, Ptpchat, PtpchatEvent};
 use interbot::{Instant, Now, UnixMillis};
 
-/// Nodes that are or were in one channel: their list fits the 8,192 bytes that the original's server reads.
+/// Maximum number of current and former members, so that a CHANNEL fits into 8,192 bytes.
 pub(super) const MAX_MEMBERS: usize = 48;
-/// Keys of one member: what it said before a change may still be under way.
+/// Number of sender keys kept per member. Texts under an earlier key may still be in transit.
 const MAX_KEYS_PER_MEMBER: usize = 3;
-/// Certificates that are kept. With more all are asked for again.
+/// Maximum number of cached certificates. If it is exceeded, the cache is cleared.
 const MAX_CERTIFICATES: usize = 2_048;
-/// A channel is announced when nobody did it for so long, in milliseconds, as in the draft.
+/// Range of the interval between announcements of an unchanged channel, as in the draft.
 const ANNOUNCE_INTERVAL_MS: [u64; 2] = [50_000, 60_000];
-/// News of a channel are announced so soon, in milliseconds, unless somebody else does it first, and at most once a second.
+/// Range of the delay before a change is announced. Another member's announcement may cancel it.
 const TRIGGERED_ANNOUNCE_DELAY_MS: [u64; 2] = [100, 500];
+/// Minimum interval between two announcements of a channel.
 const MIN_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a node asks for one certificate.
+/// Minimum interval between two requests for the same certificate.
 const CERTIFICATE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
-/// Who joined so long ago, in milliseconds, and cannot be reached is away: ways are found sooner.
+/// Time after joining during which a member counts as reachable, so that routes can converge.
 const UNREACHABLE_GRACE_MS: u64 = 1_000 * MAX_TTL as u64;
-/// How far another clock may be ahead, in milliseconds: later stamps count as this one.
+/// Maximum lead of a membership stamp over the local clock. Later stamps are clamped.
 const MAX_CLOCK_SKEW_MS: u64 = 24 * 3_600_000;
 
-/// A channel that this node is in.
+/// A channel that this node has joined.
 pub(super) struct Channel {
     pub(super) id: Guid,
     is_closed: bool,
     pub(super) members: BTreeMap<ChatNode, Member>,
-    /// With what this node seals its texts.
+    /// This node's sender key.
     pub(super) key: ChannelKey,
     pub(super) next_announce: Instant,
     last_announce: Instant,
 }
 
-/// Somebody who is or was in a channel.
+/// A current or former member of a channel.
 #[derive(Default)]
 pub(super) struct Member {
-    /// When it came or went, in milliseconds since 1970. The newest word holds, so that an old list brings nobody back.
+    /// When the node joined or left, in Unix milliseconds. The last writer wins, so an outdated
+    /// list cannot restore a former member.
     stamp: u64,
     is_joined: bool,
-    /// Nobody has a way to it. It is sent nothing, and is back as soon as there is one.
+    /// Whether there is no route to the member. It is sent nothing until a route appears.
     is_unreachable: bool,
-    /// With what it seals its texts, the newest last.
+    /// The member's sender keys, oldest first.
     pub(super) keys: VecDeque<ChannelKey>,
-    /// Whether it was sent this node's key.
+    /// Whether this node's current sender key was sent to the member.
     key_sent: bool,
 }
 
 impl Channel {
-    /// Notes that somebody came or went, unless newer word is known.
+    /// Records that `node` joined or left, unless a later change is known (PT-13).
     fn apply_change(&mut self, node: &ChatNode, stamp: u64, is_joined: bool, now: Now) {
         let stamp = stamp.min(now.wall.0.saturating_add(MAX_CLOCK_SKEW_MS));
         if !self.members.contains_key(node) && self.members.len() >= MAX_MEMBERS {
@@ -94,7 +98,8 @@ impl Channel {
             .collect()
     }
 
-    /// To whom news of the channel go: to all, but of a closed one to each who is in.
+    /// Returns the recipients of an announcement: each other member of a closed channel, or a
+    /// single `None` to flood it (PT-14).
     fn recipients(&self, local: &ChatNode) -> Vec<Option<ChatNode>> {
         let others = self
             .reachable_members(local)
@@ -108,7 +113,7 @@ impl Channel {
         }
     }
 
-    /// A stamp that holds against what is known of a node.
+    /// Returns a stamp that supersedes the known state of `node`.
     fn next_stamp(&self, node: &ChatNode, now: Now) -> u64 {
         self.members
             .get(node)
@@ -116,7 +121,7 @@ impl Channel {
             .max(now.wall.0)
     }
 
-    /// What every message about the channel says, and something more.
+    /// Returns the fields that identify the channel in a message, extended by those of `extra`.
     fn message_data(&self, name: &str, extra: Value) -> Object {
         let mut data = object(
             json!({"channel": name, "channel_id": self.id.to_string(), "closed": self.is_closed}),
@@ -126,18 +131,22 @@ impl Channel {
     }
 }
 
-/// To what a sealed text belongs.
+/// Returns the associated data of an encrypted text (PT-22).
 pub(super) fn associated_data(channel: Guid, from: &ChatNode, time: &str) -> Vec<u8> {
     format!("{channel} {} {time}", from.id).into_bytes()
 }
 
 impl Ptpchat {
-    // ---- what the host wants ----
+    // Requests from the host.
 
-    /// Joins a channel, or founds it when there is none. Into a closed one somebody has to let this node, or it lets others in.
+    /// Joins a channel, or creates it if it does not exist.
+    ///
+    /// If a closed channel has members, one of them must [`admit`](Self::admit) this node.
     ///
     /// # Errors
-    /// [`ChatError::Length`], [`ChatError::AlreadyJoined`].
+    ///
+    /// - [`ChatError::InvalidLength`] if `name` is blank or longer than 64 bytes.
+    /// - [`ChatError::AlreadyJoined`] if this node has joined a channel of that name.
     pub fn join(&mut self, now: Now, name: &str, is_closed: bool) -> Result<(), ChatError> {
         self.advance_time(now);
         if name.trim().is_empty() || name.len() > MAX_STRING_LEN {
@@ -169,10 +178,11 @@ impl Ptpchat {
         Ok(())
     }
 
-    /// Leaves a channel.
+    /// Leaves a channel and notifies its members.
     ///
     /// # Errors
-    /// [`ChatError::NotJoined`].
+    ///
+    /// Returns [`ChatError::NotJoined`] if this node has not joined the channel.
     pub fn leave(&mut self, now: Now, name: &str) -> Result<(), ChatError> {
         self.advance_time(now);
         let channel = self.channels.remove(name).ok_or(ChatError::NotJoined)?;
@@ -187,10 +197,11 @@ impl Ptpchat {
         Ok(())
     }
 
-    /// Lets a node into a closed channel, and whoever it lets in.
+    /// Admits `node` to a closed channel. The node can then admit others.
     ///
     /// # Errors
-    /// [`ChatError::NotJoined`].
+    ///
+    /// Returns [`ChatError::NotJoined`] if this node has not joined a closed channel of that name.
     pub fn admit(&mut self, now: Now, name: &str, node: &ChatNode) -> Result<(), ChatError> {
         self.advance_time(now);
         let channel = self
@@ -207,11 +218,16 @@ impl Ptpchat {
         Ok(())
     }
 
-    /// Says something to all others in a channel, or to fewer when too much is under way. Returns who they are and the ids of their
-    /// copies, which [`PtpchatEvent::Acked`] and [`PtpchatEvent::Undelivered`] name.
+    /// Sends a text to each reachable member of a channel.
+    ///
+    /// Returns the recipient and the message id of each copy, as later reported by
+    /// [`PtpchatEvent::Acked`] and [`PtpchatEvent::Undelivered`]. Recipients are skipped if the
+    /// send queue is full.
     ///
     /// # Errors
-    /// [`ChatError::NotJoined`], [`ChatError::Length`].
+    ///
+    /// - [`ChatError::NotJoined`] if this node has not joined the channel.
+    /// - [`ChatError::InvalidLength`] if `text` is empty or longer than [`MAX_TEXT_LEN`] bytes.
     pub fn send_text(
         &mut self,
         now: Now,
@@ -250,9 +266,10 @@ impl Ptpchat {
         Ok(copies)
     }
 
-    // ---- what is due ----
+    // Periodic work.
 
-    /// Notes who came and who went, and who is away. After somebody went, the others get a new key.
+    /// Applies membership changes and updates which members are reachable. If a member left or
+    /// became unreachable, rotates this node's sender key (PT-21).
     fn update_members(&mut self, name: &str, changes: &[(ChatNode, u64, bool)]) {
         let Some(channel) = self.channels.get(name) else {
             return;
@@ -270,7 +287,8 @@ impl Ptpchat {
         };
         let before = channel.reachable_members(&self.local);
         for (node, stamp, is_joined) in changes {
-            // Only this node knows whether it is in: what others say is outbid.
+            // PT-13: this node is authoritative for its own membership, so it overrides a claim
+            // that it left.
             let (stamp, is_joined) = if *node == self.local {
                 (stamp + u64::from(!is_joined), true)
             } else {
@@ -301,7 +319,8 @@ impl Ptpchat {
         }
     }
 
-    /// Says who is in a channel. Who is alone asks whether there are others.
+    /// Sends CHANNEL with the member list, or JOIN if this node is the only reachable member
+    /// (PT-14).
     fn announce(&mut self, name: &str) {
         let (now, interval) = (self.now.instant, self.random_duration(ANNOUNCE_INTERVAL_MS));
         self.update_members(name, &[]);
@@ -335,7 +354,7 @@ impl Ptpchat {
         }
     }
 
-    /// Has channels announced soon, because of newcomers or news.
+    /// Schedules an early announcement of the channel `only`, or of all channels.
     pub(super) fn schedule_announce(&mut self, only: Option<&str>) {
         let soon = self.now.instant + self.random_duration(TRIGGERED_ANNOUNCE_DELAY_MS);
         for (_, channel) in self
@@ -349,7 +368,7 @@ impl Ptpchat {
         }
     }
 
-    /// Announces channels, and sends this node's key to all who are in a closed one and do not have it.
+    /// Sends the announcements that are due, and this node's sender keys to members that lack them.
     pub(super) fn maintain_channels(&mut self) {
         if self.certificates.len() > MAX_CERTIFICATES {
             self.certificates.clear();
@@ -390,9 +409,9 @@ impl Ptpchat {
         }
     }
 
-    // ---- certificates ----
+    // Certificates.
 
-    /// A node's certificate; it is asked for when it is not here.
+    /// Returns the certificate of `node`. If it is not cached, requests it and returns `None`.
     fn certificate_or_request(&mut self, node: &ChatNode) -> Option<ChatCertificate> {
         let now = self.now.instant;
         match self.certificates.get(&node.id) {
@@ -406,7 +425,7 @@ impl Ptpchat {
         None
     }
 
-    /// Keeps the first certificate of a node.
+    /// Verifies and caches the certificate of `from`, unless one is already cached (PT-18).
     pub(super) fn store_certificate(
         &mut self,
         from: &ChatNode,
@@ -421,9 +440,12 @@ impl Ptpchat {
         Ok(())
     }
 
-    // ---- what others say ----
+    // Received messages.
 
-    /// Takes a message about a channel. False when something else has to come first: the message will come again.
+    /// Handles a message about a channel.
+    ///
+    /// Returns `Ok(false)` if a certificate, a key or the sender's membership is still missing. The
+    /// message is then not acknowledged, and will be retransmitted.
     pub(super) fn handle_channel_message(
         &mut self,
         from: &ChatNode,
@@ -473,7 +495,7 @@ impl Ptpchat {
                 self.certificate_or_request(from);
                 return Ok(false);
             }
-            // A program of the original's signs nothing.
+            // PT-19: the reference client does not sign its messages.
             None if !is_closed => from,
             _ => return Err(MessageError::AuthenticationFailed),
         };
@@ -549,7 +571,7 @@ impl Ptpchat {
         Ok(true)
     }
 
-    /// Who came and who went when, as a message says.
+    /// Returns the membership changes in a message: the node, the stamp, and whether it joined.
     fn parse_member_changes(
         &self,
         from: &ChatNode,
@@ -585,7 +607,8 @@ impl Ptpchat {
         }
     }
 
-    /// Takes over who came and who went. When two channels of one name meet, the smaller id stays.
+    /// Merges a received announcement, and reschedules this node's own. Of two channel ids, the
+    /// smaller one is kept (PT-15).
     fn merge_members(
         &mut self,
         name: &str,

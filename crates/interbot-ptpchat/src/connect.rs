@@ -1,4 +1,4 @@
-//! CONNECT: two nodes behind NATs meet with the help of one that sees both.
+//! Neighbour discovery, and NAT hole punching through a rendezvous node (PT-7, RFC 5128).
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -11,12 +11,13 @@ use super::ids::ChatNode;
 use super::message::{Message, parse_node, parse_partial_address};
 use super::{ChatTransport, MessageError, Ptpchat};
 
-/// How long a node greets an address that somebody else named, and how many of them at a time.
+/// How long an address that another node supplied is contacted.
 const PUNCH_DURATION: Duration = Duration::from_secs(10);
+/// Maximum number of concurrent hole-punching attempts.
 const MAX_PUNCH_ATTEMPTS: usize = 8;
 
 impl Ptpchat {
-    /// Tries to meet somebody whom a neighbour sees, while there is room for more neighbours.
+    /// Contacts a random node two hops away, if this node has fewer neighbours than its target.
     pub(super) fn discover_neighbour(&mut self) {
         if self.neighbours.len() >= self.config.target_neighbours {
             return;
@@ -58,7 +59,8 @@ impl Ptpchat {
         }
     }
 
-    /// The port at which a neighbour sees this node, which may be its NAT's; nothing where it is of no help.
+    /// Returns this node's port as a neighbour observes it, which may belong to a NAT. Returns
+    /// `None` if the neighbour is not a relay or has not reported the port.
     fn observed_port(&self, rendezvous: SocketAddr) -> Option<u16> {
         let neighbour = self
             .neighbours
@@ -71,7 +73,8 @@ impl Ptpchat {
             .map(|address| address.port())
     }
 
-    /// Greets an address that a neighbour named, unless it can be nobody's.
+    /// Starts contacting an address that a neighbour supplied, unless the address is not allowed or
+    /// too many attempts are running.
     fn start_hole_punch(&mut self, address: SocketAddr, rendezvous: SocketAddr) {
         let ip = address.ip().to_canonical();
         let is_invalid = ip.is_unspecified()
@@ -107,7 +110,9 @@ impl Ptpchat {
         );
     }
 
-    /// Takes a CONNECT, in whichever of the three roles. The helper puts in where it sees the two, whatever they say.
+    /// Handles a CONNECT as its initiator, its target or the rendezvous node.
+    ///
+    /// The rendezvous node replaces the sender's IP address with the one that it observes.
     pub(super) fn handle_connect(
         &mut self,
         via: SocketAddr,

@@ -1,4 +1,4 @@
-//! Messages on their way: each hop keeps one until the next has it.
+//! Store-and-forward delivery with hop-by-hop acknowledgements (PT-8 to PT-12).
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -14,30 +14,32 @@ use super::message::{
 use super::{ChatTransport, MessageError, Ptpchat, PtpchatEvent};
 use interbot::Instant;
 
-/// Messages of one neighbour that are held for others. It keeps what is not acknowledged, so that a crowd waits where it comes from.
+/// Maximum number of queued messages from one neighbour. Further ones are not acknowledged, which
+/// applies backpressure.
 const MAX_FORWARDED_PER_NEIGHBOUR: usize = 32;
-/// Messages that this node wrote itself.
+/// Maximum number of queued messages that this node originated.
 const MAX_LOCAL_IN_FLIGHT: usize = 1_024;
-/// Messages that are known again: more than come in while one is under way.
+/// Capacity of the duplicate filter.
 const MAX_SEEN: usize = 4_096;
-/// How long the first acknowledgement may take; each next one may take twice as long.
+/// Timeout for the first acknowledgement. It doubles with each attempt on a route.
 const INITIAL_ACK_TIMEOUT: Duration = Duration::from_millis(500);
-/// After so many sends without an answer, 3.5 s, another way is tried.
+/// Number of unacknowledged attempts, 3.5 s in total, after which the next route is tried.
 const ATTEMPTS_PER_ROUTE: u32 = 3;
-/// How often a message without a way looks for one.
+/// How often a message without a route is retried.
 const ROUTE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A message that was here, by its sender and id; one for others also by who brought it with how much time to live.
+/// An entry of the duplicate filter: the originator and the message id, and for a message in
+/// transit also its previous hop and its TTL.
 pub(super) type SeenMessage = (Guid, Guid, Option<(SocketAddr, u8)>);
 
-/// A message that nobody else is known to have.
+/// A message that the next hop has not acknowledged yet.
 pub(super) struct InFlight {
-    /// Without its data, which is kept as JSON: that takes a tenth of the memory.
+    /// The message without its data, which is kept serialised in `data` to save memory.
     message: Message,
     data: String,
-    /// Who brought it: it does not go back there.
+    /// The previous hop, to which the message is never sent, or `None` if it originated here.
     source: Option<SocketAddr>,
-    /// Who is still to acknowledge what is for all.
+    /// The neighbours that have yet to acknowledge a flooded message.
     unacked: Vec<SocketAddr>,
     attempts: u32,
     queued_at: Instant,
@@ -54,7 +56,8 @@ impl InFlight {
 }
 
 impl Ptpchat {
-    /// Signs something and sends it to a node, or to all. Nothing when too much is under way.
+    /// Signs a message and queues it for `to`, or for flooding. Returns its id, or `None` if the
+    /// queue is full.
     pub(super) fn send_signed(
         &mut self,
         verb: &'static str,
@@ -73,7 +76,7 @@ impl Ptpchat {
     }
 
     fn enqueue(&mut self, mut message: Message, source: Option<SocketAddr>) -> Option<Guid> {
-        // What others can cause leaves room for what the host wants to say.
+        // PT-23: peers can trigger control messages, so half of the queue is reserved for texts.
         let max = if message.verb == "MESSAGE" {
             MAX_LOCAL_IN_FLIGHT
         } else {
@@ -102,7 +105,8 @@ impl Ptpchat {
         id
     }
 
-    /// How many messages are here that a neighbour brought, or this node wrote.
+    /// Returns the number of queued messages from a neighbour, or from this node if `source` is
+    /// `None`.
     fn count_in_flight(&self, source: Option<SocketAddr>) -> usize {
         self.in_flight
             .iter()
@@ -110,7 +114,8 @@ impl Ptpchat {
             .count()
     }
 
-    /// Takes a message for this node, for another one or for all, and acknowledges it once it is safe.
+    /// Delivers or forwards a routed or flooded message, and acknowledges it if that succeeded or
+    /// can never succeed (PT-8).
     pub(super) fn handle_routed(
         &mut self,
         via: SocketAddr,
@@ -121,7 +126,8 @@ impl Ptpchat {
             message.to.is_none(),
             message.to.as_ref() == Some(&self.local),
         );
-        // What comes back went in a circle: it is sent on again, until its time is over and its sender is told.
+        // PT-11: a message that returns through a routing loop has another TTL. It is forwarded
+        // again, so that it expires and causes a NACK.
         let transit = (!is_broadcast && !is_for_me).then_some((via, message.ttl));
         let mut result = Ok(true);
         if (from != self.local.id || transit.is_some()) && !self.seen.contains(&(from, id, transit))
@@ -143,7 +149,7 @@ impl Ptpchat {
                 }
             }
         }
-        // The original's programs expect no answer to what is for all.
+        // PT-8: the reference implementation expects no ACK for a flooded message.
         if !is_broadcast
             || self
                 .neighbours
@@ -162,7 +168,8 @@ impl Ptpchat {
         }
     }
 
-    /// Takes what is for this node. False when something else has to come first: the message will come again.
+    /// Processes a message for this node. Returns `Ok(false)` if it cannot be processed yet and
+    /// must be retransmitted.
     fn deliver(&mut self, message: &Message) -> Result<bool, MessageError> {
         let from = message
             .from
@@ -218,7 +225,7 @@ impl Ptpchat {
         Ok(true)
     }
 
-    /// A neighbour has a message, and is responsible for it now.
+    /// Handles an ACK, which makes the neighbour responsible for the message.
     pub(super) fn handle_ack(&mut self, from: SocketAddr, id: Option<Guid>) {
         let is_this = |entry: &InFlight| entry.message.id == id && entry.source != Some(from);
         let Some(index) = self.in_flight.iter().position(is_this) else {
@@ -246,7 +253,7 @@ impl Ptpchat {
         }
     }
 
-    /// Sends what is due.
+    /// Transmits all queued messages that are due.
     pub(super) fn transmit_due(&mut self) {
         let now = self.now.instant;
         while self.in_flight.iter().any(|entry| entry.due_at <= now) {
@@ -258,10 +265,11 @@ impl Ptpchat {
         }
     }
 
-    /// Sends a message on. False when nothing more is to be done for it.
+    /// Transmits a queued message to its next hops. Returns `false` if it is to be removed from the
+    /// queue.
     fn transmit(&mut self, entry: &mut InFlight) -> bool {
         let now = self.now.instant;
-        // Each hop and each full second take one of its time to live.
+        // PT-10: each full second in the queue counts as one hop.
         let seconds = now.since(entry.queued_at).as_secs();
         let ttl =
             u8::try_from(seconds).map_or(0, |seconds| entry.message.ttl.saturating_sub(seconds));
@@ -288,7 +296,7 @@ impl Ptpchat {
                 entry.due_at = now + ROUTE_RETRY_INTERVAL;
                 return true;
             };
-            // In datagrams nothing but RELAY goes further than to a neighbour.
+            // PT-12: on UDP, only RELAY travels beyond a neighbour.
             if *hops > 0 && self.config.transport == ChatTransport::Udp && message.verb != "RELAY" {
                 message.data =
                     object(json!({"message": message.to_json(ChatTransport::Udp), "delay": 0}));
@@ -311,7 +319,8 @@ impl Ptpchat {
         message.to.is_some() || !entry.unacked.is_empty() && entry.attempts <= ATTEMPTS_PER_ROUTE
     }
 
-    /// Tells the sender that a message found no way in time, unless it was to tell just that.
+    /// Reports an expired message to its originator, by a NACK or an event. An expired NACK is not
+    /// reported (PT-10).
     fn handle_expired(&mut self, message: Message) {
         let Message {
             verb,
@@ -337,8 +346,9 @@ impl Ptpchat {
         }
     }
 
-    /// Tells once that a text found no way. A hop that heard no answer sent it on twice, and each copy has its end; nobody asks after
-    /// other messages.
+    /// Emits [`PtpchatEvent::Undelivered`] for a text of this node, at most once.
+    ///
+    /// Retransmission can create several copies of a text, each of which may cause a NACK.
     fn report_undelivered(&mut self, to: ChatNode, id: Guid) {
         let own = self.local.id;
         if let Some(index) = self.seen.iter().position(|seen| *seen == (own, id, None)) {

@@ -1,4 +1,4 @@
-//! Who is who: GUIDs in every spelling that the original's libraries read, and on TCP a name before them.
+//! Identifiers of nodes, channels and messages (PT-3).
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -8,31 +8,37 @@ use core::fmt;
 
 use interbot::crypto::sha256;
 
-/// Longest name of a node. The original has no limit; this is what a line of chat has room for.
+/// Maximum length of a node's name in bytes. The reference implementation has no limit.
 pub(super) const MAX_NAME_LEN: usize = 32;
 
-/// What names a node, a channel or a message. Never zero, which the original writes for an id that is not set.
+/// The id of a node, a channel or a message.
 ///
-/// GUIDs have the order of their texts, so that all choose the same one of two channels.
+/// A GUID is never zero, which the reference client sends for an unset id. GUIDs are ordered like
+/// their text forms.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Guid(u128);
 
 impl Guid {
-    /// Makes a version 4 GUID. The original's server writes version and variant into every id that it reads, so it would tell
-    /// others of a node with another GUID under a name that is not its own.
+    /// Creates a version 4 GUID from random bytes.
+    ///
+    /// The reference server overwrites the version and variant bits of every id that it reads, so
+    /// it would advertise any other GUID incorrectly.
     #[must_use]
     pub const fn from_random(bytes: [u8; 16]) -> Self {
         let random = u128::from_be_bytes(bytes);
         Self(random & !(0xf << 76 | 0x3 << 62) | 0x4 << 76 | 0x2 << 62)
     }
 
-    /// The id of whoever has this Ed25519 key: a hash, so that nobody has a key that fits another's id.
+    /// Derives a node's id from its Ed25519 key, so that no other key can claim the id (PT-18).
     pub(super) fn from_public_key(key: &[u8; 32]) -> Self {
         let hash = sha256(&[b"interbot ptpchat node\0", key]);
         Self::from_random(*hash.first_chunk().expect("a hash has 32 bytes"))
     }
 
-    /// Reads the five spellings of .NET: 32 digits, the same with hyphens, these in braces or parentheses, and hexadecimal numbers.
+    /// Parses a GUID in any of the five .NET formats: `N` (digits), `D` (hyphens), `B` (braces),
+    /// `P` (parentheses) or `X` (hexadecimal fields).
+    ///
+    /// Returns `None` if `text` is malformed or the GUID is zero.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
@@ -89,12 +95,12 @@ impl fmt::Debug for Guid {
     }
 }
 
-/// A node: its id, and its name where that is known. Two are the same when their ids are.
+/// A node's id and name. Comparisons use only the id.
 #[derive(Clone, Debug)]
 pub struct ChatNode {
-    /// Its id.
+    /// The node's id.
     pub id: Guid,
-    /// Letters and digits, or nothing: names do not travel in datagrams, but for those in certificates.
+    /// The node's name in ASCII letters and digits, or an empty string if it is not known.
     pub name: Arc<str>,
 }
 
@@ -107,7 +113,7 @@ impl ChatNode {
         })
     }
 
-    /// Reads `name@guid`, or a GUID alone.
+    /// Parses `name@guid` or a bare GUID.
     pub(super) fn parse(text: &str) -> Option<Self> {
         match text.trim().split_once('@') {
             Some(("", _)) => None,
@@ -117,7 +123,7 @@ impl ChatNode {
     }
 }
 
-/// As it is written on TCP.
+/// Formats the node as `name@guid`, or as a bare GUID if it has no name.
 impl fmt::Display for ChatNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let separator = if self.name.is_empty() { "" } else { "@" };

@@ -1,5 +1,7 @@
-//! Certificates, signatures, and the keys of closed channels. What the sources name (RSA of 1,024 bits, MD5, DES) protects nobody
-//! any more.
+//! Certificates, message signatures, and the sender keys of closed channels (PT-18 to PT-22).
+//!
+//! Ed25519, X25519 and XChaCha20-Poly1305 replace the draft's RSA-1024, MD5 and DES, which are
+//! insecure.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -18,10 +20,10 @@ use interbot::UnixMillis;
 use interbot::crypto::{CryptoProvider, Random, Signer, expand, extract};
 use interbot::util::replay_window::ReplayWindow;
 
-/// The cipher of closed channels, as KEY names it.
+/// The value of the `cipher` field in KEY.
 pub(super) const CIPHER: &str = "XCHACHA20-POLY1305";
 
-/// What a node says of itself: signature ‖ Ed25519 key ‖ X25519 key ‖ name.
+/// A node's self-signed certificate: signature ‖ Ed25519 key ‖ X25519 key ‖ name.
 #[derive(Clone)]
 pub(super) struct ChatCertificate {
     pub(super) node: ChatNode,
@@ -34,7 +36,8 @@ fn certificate_signing_input(contents: &[u8]) -> Vec<u8> {
     [b"interbot ptpchat certificate\0", contents].concat()
 }
 
-/// All of a message that hops do not change, in the one order of its fields that is signed.
+/// Returns the bytes that a message's signature covers: all fields that hops do not change, as
+/// canonical JSON (PT-19).
 fn message_signing_input(message: &Message) -> Vec<u8> {
     let mut data = message.data.clone();
     data.remove("signature");
@@ -51,7 +54,7 @@ fn message_signing_input(message: &Message) -> Vec<u8> {
 }
 
 impl ChatCertificate {
-    /// Reads a certificate. The node's id is a hash of its key, so that nobody has another certificate for it.
+    /// Decodes a certificate and verifies its signature. The node's id is derived from the key.
     pub(super) fn decode(bytes: Vec<u8>, crypto: &dyn CryptoProvider) -> Option<Self> {
         let (signature, contents) = bytes.split_first_chunk()?;
         let (verifying_key, rest) = contents.split_first_chunk()?;
@@ -74,7 +77,7 @@ impl ChatCertificate {
         })
     }
 
-    /// Whether its owner signed a message.
+    /// Returns whether `message` has a valid signature by this certificate's key.
     pub(super) fn verify_message(&self, message: &Message, crypto: &dyn CryptoProvider) -> bool {
         let signature = message
             .data
@@ -91,7 +94,7 @@ impl ChatCertificate {
     }
 }
 
-/// This node's own keys.
+/// This node's secret keys and certificate.
 pub(super) struct LocalKeys {
     signer: Box<dyn Signer>,
     secret: Zeroizing<[u8; 32]>,
@@ -144,7 +147,8 @@ impl LocalKeys {
             .insert("signature".into(), Value::String(signature));
     }
 
-    /// Seals a channel's key to a node: X25519 key of this one letter ‖ sealed key.
+    /// Encrypts a sender key to the owner of `to`. Returns the ephemeral X25519 key ‖ the
+    /// ciphertext, or `None` if the recipient's key has low order.
     pub(super) fn wrap_key(
         &self,
         key: &ChannelKey,
@@ -181,7 +185,7 @@ impl LocalKeys {
     }
 }
 
-/// A cipher that seals one key only, and so needs no nonce.
+/// Derives the cipher that wraps one sender key. Its key is used once, so a zero nonce is safe.
 fn wrapping_cipher(shared: &[u8; 32], public: &[u8; 32], to: &[u8; 32]) -> XChaCha20Poly1305 {
     let mut key = Zeroizing::new([0; 32]);
     expand(
@@ -192,11 +196,12 @@ fn wrapping_cipher(shared: &[u8; 32], public: &[u8; 32], to: &[u8; 32]) -> XChaC
     XChaCha20Poly1305::new((&*key).into())
 }
 
-/// With what one member seals its texts in a closed channel. Each member has a key of its own, so that nobody has to agree on a new
-/// one when somebody leaves.
+/// The sender key with which one member encrypts its texts in a closed channel.
+///
+/// Each member has its own, so rotating keys needs no agreement.
 pub(super) struct ChannelKey {
     secret: Zeroizing<[u8; 32]>,
-    /// So that an old key that comes again is known as old.
+    /// The creation time, by which receivers reject a replayed older key.
     pub(super) created: UnixMillis,
     send_counter: u64,
     replay_window: ReplayWindow,
@@ -212,7 +217,7 @@ impl ChannelKey {
         }
     }
 
-    /// Seals a text: nonce ‖ sealed number and text.
+    /// Encrypts a text. Returns the nonce ‖ the ciphertext of a counter and the text.
     pub(super) fn seal(&mut self, text: &str, aad: &[u8], random: &mut Random) -> Vec<u8> {
         let mut nonce = XNonce::default();
         random.fill(&mut nonce);
@@ -227,7 +232,7 @@ impl ChannelKey {
         .concat()
     }
 
-    /// Opens a text that was sealed with this key, once.
+    /// Decrypts a text. Returns `None` if authentication fails or the text is a replay.
     pub(super) fn open(&mut self, sealed: &[u8], aad: &[u8]) -> Option<Vec<u8>> {
         let (nonce, msg) = sealed.split_first_chunk::<24>()?;
         let text = XChaCha20Poly1305::new((&*self.secret).into())

@@ -1,7 +1,62 @@
-//! ptpchat: nodes that chat in channels and pass messages on for others, in datagrams or streams of JSON.
+//! A sans-IO implementation of ptpchat, a serverless chat protocol with JSON messages over UDP or
+//! TCP.
 //!
-//! [`Ptpchat`] is one node. What the document of 2016 leaves open follows its ancestor, draft-strauss-p2p-chat-08; only the ciphers
-//! are new. [The manual](crate::spec) says what the original's programs understand.
+//! [`Ptpchat`] is the state machine of one node. It finds routes by distance-vector routing,
+//! forwards messages hop by hop, traverses NATs by hole punching, and encrypts closed channels with
+//! sender keys. The [specification](spec) defines the rules that comments cite as PT-1 to PT-23.
+//! "The draft" is ptpchat's ancestor, draft-strauss-p2p-chat-08.
+//!
+//! The host passes network events to the `handle_` methods. After each call it executes the actions
+//! from [`Ptpchat::poll`], and it calls [`Ptpchat::handle_timeout`] at [`Ptpchat::wake_at`].
+//!
+//! # Examples
+//!
+//! Two nodes exchange a text over an in-memory UDP network:
+//!
+//! ```
+//! use std::net::SocketAddr;
+//! use std::sync::Arc;
+//!
+//! use interbot::crypto::RustCrypto;
+//! use interbot::{Identity, Instant, Now, UnixMillis};
+//! use interbot_ptpchat::{ChatTransport, Ptpchat, PtpchatAction, PtpchatConfig, PtpchatEvent};
+//!
+//! let at = |ms| Now { instant: Instant::from_millis(ms), wall: UnixMillis(ms + 1) };
+//! let addresses = [1, 2].map(|n| SocketAddr::from(([192, 0, 2, n], 9001)));
+//! let mut nodes = [(1, "ann"), (2, "bob")].map(|(n, name)| {
+//!     // Use random seeds in production.
+//!     let (identity, seed) = (Identity::from_seed([n; 32]), [n; 32]);
+//!     let config = PtpchatConfig::new(ChatTransport::Udp, name);
+//!     Ptpchat::new(Arc::new(RustCrypto), &identity, config, seed, at(0))
+//! });
+//! nodes[0].dial(at(0), addresses[1]);
+//! for node in &mut nodes {
+//!     node.join(at(0), "tea", false)?;
+//! }
+//!
+//! let mut received = Vec::new();
+//! for ms in (0..5_000).step_by(100) {
+//!     if ms == 4_000 {
+//!         nodes[0].send_text(at(ms), "tea", "hello")?;
+//!     }
+//!     for (local, remote) in [(0, 1), (1, 0)] {
+//!         nodes[local].handle_timeout(at(ms));
+//!         while let Some(action) = nodes[local].poll() {
+//!             match action {
+//!                 PtpchatAction::Send(_, bytes) => {
+//!                     nodes[remote].handle_datagram(at(ms), addresses[local], &bytes);
+//!                 }
+//!                 PtpchatAction::Notify(PtpchatEvent::Message { from, text, .. }) => {
+//!                     received.push(format!("<{}> {text}", from.name));
+//!                 }
+//!                 _ => {}
+//!             }
+//!         }
+//!     }
+//! }
+//! assert_eq!(received, ["<ann> hello"]);
+//! # Ok::<(), interbot_ptpchat::ChatError>(())
+//! ```
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
@@ -39,25 +94,28 @@ use interbot::crypto::{CryptoProvider, Random};
 use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot::{Instant, Now};
 
-/// Longest text of a message: sealed and in JSON it fits the 8,192 bytes that the original's server reads of a datagram.
+/// Maximum length of a text in bytes.
+///
+/// An encrypted text of this length fits into the 8,192-byte datagrams that the reference server
+/// reads.
 pub const MAX_TEXT_LEN: usize = 4_096;
-/// Messages that all strangers together may send: some milliseconds of work a second.
+/// Rate limit for messages from all addresses that are not neighbours, taken together.
 const UNKNOWN_SOURCE_RATE: Rate = Rate {
     per_second: 100,
     burst: 200,
 };
 
-/// What carries messages, and so which version of the document is spoken.
+/// The transport protocol, which also selects the dialect of ptpchat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChatTransport {
-    /// One message a datagram, as in March 2016.
+    /// One message per datagram, as specified in March 2016.
     Udp,
-    /// Messages with their length before them, as since April 2016.
+    /// Length-prefixed messages on a stream, as specified in April 2016.
     Tcp,
 }
 
 impl ChatTransport {
-    /// A node as messages name it: on TCP with its name.
+    /// Formats a node id for a message: a bare GUID on UDP, and `name@guid` on TCP.
     fn format_node_id(self, node: &ChatNode) -> String {
         if self == Self::Udp {
             node.id.to_string()
@@ -67,97 +125,102 @@ impl ChatTransport {
     }
 }
 
-/// How a node takes part.
+/// The configuration of a [`Ptpchat`] node. Create it with [`PtpchatConfig::new`].
 #[derive(Clone, Debug)]
 pub struct PtpchatConfig {
-    /// What carries its messages.
+    /// The transport protocol, which must be the same on all nodes.
     pub transport: ChatTransport,
-    /// What it is called: up to 32 ASCII letters and digits; all else is left out.
+    /// The node's display name. Only the first 32 ASCII letters and digits are used.
     pub name: String,
-    /// With fewer neighbours it looks for more; 0 for a node that only talks with those it is told.
+    /// The node looks for more neighbours while it has fewer than this. Defaults to 0, which
+    /// disables discovery.
     pub target_neighbours: usize,
 }
 
-/// What the host is to do. Exhaustive on purpose: each is a duty.
+/// An action that the host must execute.
+///
+/// The enum is exhaustive on purpose: ignoring a new variant would break the protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "without it others hear nothing"]
 pub enum PtpchatAction {
-    /// Send a datagram, or write to the stream with this peer.
+    /// Send these bytes to the address, as one datagram or on its stream.
     Send(SocketAddr, Vec<u8>),
-    /// Open a stream unless there is one, from the port where the host listens, so that both ends get through their NATs. Then call
+    /// Open a TCP stream to the address unless one exists, and then call
     /// [`Ptpchat::handle_connected`] or [`Ptpchat::handle_disconnected`].
+    ///
+    /// Dial from the listening port, or hole punching will not work.
     Connect(SocketAddr),
-    /// Close a stream, and say nothing more of it.
+    /// Close the stream to the address. The host need not report the disconnection.
     Disconnect(SocketAddr),
-    /// Tell the application.
+    /// Deliver an event to the application.
     Notify(PtpchatEvent),
 }
 
-/// What the application is told.
+/// An event for the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PtpchatEvent {
-    /// A node became a neighbour; what its program calls itself.
+    /// A node became a neighbour. The string is its self-reported software version.
     NeighbourUp(ChatNode, String),
-    /// A neighbour is silent, or closed its stream.
+    /// A neighbour timed out or closed its stream.
     NeighbourDown(ChatNode),
-    /// Who is in a channel from now on and can be reached, this node too.
+    /// The reachable members of the named channel changed. The list includes this node.
     MembersChanged(String, Vec<ChatNode>),
-    /// A node wants to be in a closed channel: [`Ptpchat::admit`] lets it in.
+    /// A node asked to join the named closed channel. Call [`Ptpchat::admit`] to accept it.
     JoinRequested(String, ChatNode),
-    /// Somebody said something in a channel.
+    /// A text arrived in a channel.
     Message {
-        /// The channel.
+        /// The name of the channel.
         channel: String,
-        /// Who. Its signature was checked, unless it is a program of the original's, which signs nothing.
+        /// The sender. It is authenticated, unless it sent an unsigned text in an open channel.
         from: ChatNode,
-        /// What.
+        /// The text, with invalid UTF-8 replaced.
         text: String,
-        /// When, as the sender wrote it.
+        /// The sender's self-reported timestamp.
         time: String,
     },
-    /// A neighbour took over the copy of a text that is for this member.
+    /// The next hop acknowledged the copy of a text for this member, with this message id.
     Acked(ChatNode, Guid),
-    /// The copy for this member found no way.
+    /// The copy of a text for this member, with this message id, expired before it was delivered.
     Undelivered(ChatNode, Guid),
-    /// What came from an address was not taken.
+    /// A message from this address was rejected.
     MessageRejected(SocketAddr, MessageError),
 }
 
-/// Why a message was not taken. Nothing changed.
+/// The reason why a received message was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MessageError {
-    /// It is no JSON object, or too long.
+    /// The message is not a JSON object, or exceeds the size limit.
     #[error("it is no JSON object, or too long")]
     Malformed,
-    /// A field is missing, or has another type or range.
+    /// The named field is missing, has the wrong type, or is out of range.
     #[error("`{0}` is missing or wrong")]
     InvalidField(&'static str),
-    /// It names another cipher, such as DES-CBC and NONE, which were the sources'.
+    /// The message names an unsupported cipher, such as the draft's `DES-CBC` or `NONE`.
     #[error("{0} is refused: XCHACHA20-POLY1305 is the only cipher")]
     UnsupportedCipher(String),
-    /// Its signature or its seal is missing or wrong, or it was used before.
+    /// A signature, certificate or wrapped key is missing or invalid.
     #[error("it is forged")]
     AuthenticationFailed,
 }
 
-/// Why a wish was not followed. Nothing changed.
+/// The reason why a request of the host failed. The request had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ChatError {
-    /// The name or the text is empty or too long.
+    /// A channel name or a text is empty or too long.
     #[error("a channel's name has 1 to 64 bytes, a text 1 to 4,096: choose another")]
     InvalidLength,
-    /// This node is in a channel of that name.
+    /// This node has already joined a channel of that name. Leave it first.
     #[error("this node is in a channel of that name: leave it first")]
     AlreadyJoined,
-    /// This node is in no such channel.
+    /// This node has not joined a matching channel.
     #[error("this node is in no such channel: join it first")]
     NotJoined,
 }
 
-/// One node.
+/// The state machine of a ptpchat node. See the [crate documentation](crate) for usage.
 pub struct Ptpchat {
     config: PtpchatConfig,
     local: ChatNode,
@@ -166,22 +229,25 @@ pub struct Ptpchat {
     now: Now,
     unknown_source_limiter: TokenBucket,
     neighbours: BTreeMap<SocketAddr, ChatNeighbour>,
-    /// Where nodes are greeted: those the host named for ever, others for some seconds.
+    /// Addresses to contact, each with a deadline for hole punching, or `None` if the host dialled
+    /// it.
     dials: BTreeMap<SocketAddr, Option<Instant>>,
     next_hello: Instant,
     next_routing: Instant,
-    /// When this node last said whom it can reach.
+    /// When ROUTING was last sent.
     last_routing: Instant,
     in_flight: Vec<InFlight>,
     seen: VecDeque<SeenMessage>,
-    /// Others' certificates, or when each was asked for.
+    /// Each node's certificate, or the time at which it was requested.
     certificates: BTreeMap<Guid, Result<ChatCertificate, Instant>>,
     channels: BTreeMap<String, Channel>,
     outbox: VecDeque<PtpchatAction>,
 }
 
 impl Ptpchat {
-    /// Starts alone. The node's id follows from its identity; `seed` is 32 random bytes, new ones at each start.
+    /// Creates a node without neighbours, whose id is derived from `identity`.
+    ///
+    /// `seed` must be 32 random bytes that are new for each start.
     #[must_use]
     pub fn new(
         crypto: Arc<dyn CryptoProvider>,
@@ -211,25 +277,25 @@ impl Ptpchat {
         }
     }
 
-    /// Takes a datagram.
+    /// Handles a UDP datagram.
     pub fn handle_datagram(&mut self, now: Now, from: SocketAddr, datagram: &[u8]) {
         self.advance_time(now);
         self.dispatch_message(from, datagram);
         self.run_timers();
     }
 
-    /// Tells the time. Early and repeated calls do no harm.
+    /// Runs the timers that are due. Early and repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Now) {
         self.advance_time(now);
         self.run_timers();
     }
 
-    /// What to do next; nothing when all is done.
+    /// Returns the next action, or `None` if there is none.
     pub fn poll(&mut self) -> Option<PtpchatAction> {
         self.outbox.pop_front()
     }
 
-    /// When to tell the time again.
+    /// Returns when the host must next call [`handle_timeout`](Self::handle_timeout).
     #[must_use]
     pub fn wake_at(&self) -> Instant {
         let due = self
@@ -240,7 +306,7 @@ impl Ptpchat {
         due.fold(self.next_hello.min(self.next_routing), Instant::min)
     }
 
-    /// This node.
+    /// Returns this node's id and name.
     #[must_use]
     pub const fn local_node(&self) -> &ChatNode {
         &self.local
@@ -253,7 +319,7 @@ impl Ptpchat {
         };
     }
 
-    /// Takes one message. Whoever said no HELLO is not listened to.
+    /// Decodes a message and dispatches it by its verb.
     fn dispatch_message(&mut self, from: SocketAddr, json: &[u8]) {
         let (is_known, limiter) = match self.neighbours.get_mut(&from) {
             Some(neighbour) => (neighbour.node.is_some(), &mut neighbour.message_limiter),
@@ -276,7 +342,7 @@ impl Ptpchat {
         result.unwrap_or_else(|error| self.notify(PtpchatEvent::MessageRejected(from, error)));
     }
 
-    /// Does what is due.
+    /// Performs all periodic work and transmissions that are due.
     fn run_timers(&mut self) {
         self.send_keepalives();
         self.send_routing();
@@ -307,7 +373,7 @@ impl Ptpchat {
         Guid::from_random(id)
     }
 
-    /// Says something to a neighbour alone.
+    /// Sends a one-hop message that is neither signed nor retransmitted.
     fn send_to_neighbour(&mut self, to: SocketAddr, verb: &'static str, data: serde_json::Value) {
         let message = self.new_message(verb, None, 1, message::object(data));
         self.send(to, &message);
@@ -326,7 +392,8 @@ impl Ptpchat {
         self.outbox.push_back(PtpchatAction::Notify(event));
     }
 
-    /// Some time between two numbers of milliseconds, so that nodes which began together do not speak together.
+    /// Returns a random duration in a range of milliseconds. The jitter keeps nodes from
+    /// synchronising their timers.
     fn random_duration(&mut self, [min, max]: [u64; 2]) -> Duration {
         Duration::from_millis(min + self.random.below(max - min))
     }

@@ -1,5 +1,7 @@
-//! Messages as JSON. One reader takes what any version of the document writes. What a message is about stays as it came, so that a
-//! hop passes on also what only others understand.
+//! The JSON encoding of messages (PT-1, PT-2).
+//!
+//! One decoder accepts all dialects. `msg_data` is kept as JSON, so that unknown fields are
+//! forwarded unchanged.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -14,13 +16,16 @@ use super::ids::{ChatNode, Guid};
 use super::{ChatTransport, MessageError};
 use interbot::UnixMillis;
 
-/// Hops and seconds that a message may take: the original's default, and less than the time between two announcements of a channel.
+/// Initial and maximum TTL, in hops and seconds. It is the reference client's default, and shorter
+/// than the interval between channel announcements.
 pub(super) const MAX_TTL: u8 = 32;
-/// Longest message that is read: at 100,000 bytes the original's server closes a stream.
+/// Maximum length of a TCP frame. The reference server closes a stream at 100,000 bytes.
 pub(super) const MAX_FRAME_LEN: usize = 99_999;
-/// Longest message that others are sent: so much the original's server reads of a datagram. Its ROUTING is longer where it knows many.
+/// Maximum length of a message other than ROUTING. The reference server reads this much of a
+/// datagram, but its own ROUTING can be longer.
 const MAX_MESSAGE_LEN: usize = 8_192;
-/// Longest name of a channel, version or time. The original has no limit.
+/// Maximum length of a channel name, version string or timestamp. The reference implementation has
+/// no limit.
 pub(super) const MAX_STRING_LEN: usize = 64;
 #[rustfmt::skip]
 pub(super) const VERBS: [&str; 14] = [
@@ -30,7 +35,7 @@ pub(super) const VERBS: [&str; 14] = [
 
 pub(super) type Object = Map<String, Value>;
 
-/// Makes an object of what `json!` wrote.
+/// Returns the map of a JSON object, or an empty map for any other value.
 pub(super) fn object(value: Value) -> Object {
     if let Value::Object(object) = value {
         object
@@ -39,7 +44,7 @@ pub(super) fn object(value: Value) -> Object {
     }
 }
 
-/// A message to a node, or without one to all.
+/// A decoded message. `to` is `None` if it is flooded.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Message {
     pub(super) verb: &'static str,
@@ -50,13 +55,13 @@ pub(super) struct Message {
     pub(super) data: Object,
 }
 
-/// Whether a verb is for everybody when it names nobody.
+/// Returns whether messages with this verb are flooded if they have no recipient.
 pub(super) fn is_flood_verb(verb: &str) -> bool {
     matches!(verb, "JOIN" | "CHANNEL" | "LEAVE")
 }
 
 impl Message {
-    /// Reads a message to `own`.
+    /// Decodes a message that the node `local` received.
     pub(super) fn decode(json: &[u8], local: &ChatNode) -> Result<Self, MessageError> {
         let message = Self::from_json(
             serde_json::from_slice(json).map_err(|_| MessageError::Malformed)?,
@@ -70,7 +75,7 @@ impl Message {
         }
     }
 
-    /// Who, to whom and how far stands in the head on TCP, and in the data of a datagram.
+    /// Decodes a JSON object. Header fields are at the top level on TCP, and in `msg_data` on UDP.
     pub(super) fn from_json(mut head: Object, local: &ChatNode) -> Result<Self, MessageError> {
         let verb = head
             .get("msg_type")
@@ -95,7 +100,7 @@ impl Message {
             take("sender_id").or_else(|| take("node_id")),
             take("target_id"),
         );
-        // Ids have no names in datagrams.
+        // On UDP, the sender's name is a separate field.
         let from = take("name").map_or(from.clone(), |name| {
             Some(json!({"node_id": from?, "name": name}))
         });
@@ -139,7 +144,7 @@ impl Message {
         if transport == ChatTransport::Tcp {
             (head["sender_id"], head["msg_data"]) = (from.into(), self.data.clone().into());
         } else {
-            // An acknowledgement has the id of another message where its own would be.
+            // The data of an ACK or NACK has a `msg_id`, which replaces that of the header.
             let mut data = object(head);
             data.insert("node_id".into(), from.into());
             data.insert(
@@ -153,7 +158,8 @@ impl Message {
         head
     }
 
-    /// Writes a message in ASCII: the original's client reads other bytes as question marks, but knows what is escaped.
+    /// Encodes the message as ASCII with `\u` escapes. The reference client replaces other bytes
+    /// with question marks.
     pub(super) fn encode(&self, transport: ChatTransport) -> Vec<u8> {
         let mut ascii = String::new();
         for c in self.to_json(transport).to_string().chars() {
@@ -168,7 +174,7 @@ impl Message {
         ascii.into_bytes()
     }
 
-    /// What a field says, if it is there.
+    /// Parses a data field with `read`. Returns `Ok(None)` if it is absent or `null`.
     pub(super) fn optional_field<T>(
         &self,
         name: &'static str,
@@ -180,7 +186,7 @@ impl Message {
             .transpose()
     }
 
-    /// What a field says that has to be there.
+    /// Parses a data field with `read`. Returns an error if it is absent, `null` or invalid.
     pub(super) fn required_field<T>(
         &self,
         name: &'static str,
@@ -190,7 +196,7 @@ impl Message {
             .ok_or(MessageError::InvalidField(name))
     }
 
-    /// What makes a message known again.
+    /// Returns the originator's id and the message id, which together identify the message.
     pub(super) fn dedup_key(&self) -> Result<(Guid, Guid), MessageError> {
         let from = self
             .from
@@ -202,19 +208,19 @@ impl Message {
         ))
     }
 
-    /// Which message an acknowledgement is about.
+    /// Returns the id of the message to which an ACK or NACK refers.
     pub(super) fn acked_id(&self) -> Option<Guid> {
         self.data.get("msg_id").and_then(parse_guid).or(self.id)
     }
 }
 
-// ---- what stands in fields ----
+// Field formats.
 
 pub(super) fn parse_guid(value: &Value) -> Option<Guid> {
     Guid::parse(value.as_str()?)
 }
 
-/// A node: its id, or an object with the id and maybe a name.
+/// Parses a node from its id, or from an object with `node_id` and an optional `name`.
 pub(super) fn parse_node(value: &Value) -> Option<ChatNode> {
     let node = ChatNode::parse(value.get("node_id").unwrap_or(value).as_str()?)?;
     value.get("name").map_or(Some(node.clone()), |name| {
@@ -229,7 +235,7 @@ pub(super) fn parse_short_string(value: &Value) -> Option<String> {
         .map(Into::into)
 }
 
-/// Bytes in base64, with padding or without.
+/// Decodes a Base64 string with or without padding.
 pub(super) fn parse_base64(value: &Value) -> Option<Vec<u8>> {
     STANDARD_NO_PAD
         .decode(value.as_str()?.trim_end_matches('='))
@@ -240,10 +246,9 @@ pub(super) fn to_base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Writes a time in UTC, to the millisecond (RFC 3339).
+/// Formats a time as RFC 3339 in UTC, with milliseconds.
 pub(super) fn format_timestamp(time: UnixMillis) -> String {
     let (days, millis) = (time.0 / 86_400_000, time.0 % 86_400_000);
-    // Years begin in March here, so that the leap day is a year's last (Howard Hinnant, civil_from_days).
     let (era, day) = ((days + 719_468) / 146_097, (days + 719_468) % 146_097);
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (365 * year + year / 4 - year / 100);
@@ -261,7 +266,7 @@ pub(super) fn format_timestamp(time: UnixMillis) -> String {
     )
 }
 
-/// A full or partial address: who sees a node adds what it cannot know itself.
+/// Parses a socket address of a CONNECT, in which the IP address, the port or both may be missing.
 pub(super) fn parse_partial_address(value: &Value) -> Option<(Option<IpAddr>, Option<u16>)> {
     let text = value.as_str()?;
     if let Ok(address) = text.parse::<SocketAddr>() {

@@ -1,4 +1,4 @@
-//! Who is there: HELLO, streams, and whom others can reach.
+//! Neighbour management, TCP framing, and distance-vector routing (PT-4 to PT-6).
 use alloc::collections::BTreeMap;
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -13,49 +13,52 @@ use super::{ChatTransport, MessageError, Ptpchat, PtpchatAction, PtpchatEvent};
 use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot::{Instant, Now};
 
-/// Most neighbours; who was dialled has a place all the same.
+/// Maximum number of neighbours. Dialled addresses are exempt.
 const MAX_NEIGHBOURS: usize = 64;
-/// Most nodes that one says it can reach, the nearest first: their list fits the 8,192 bytes that the original's server reads.
+/// Maximum number of routes in a ROUTING, so that it fits into 8,192 bytes.
 const MAX_ROUTES: usize = 64;
-/// The original's server drops who was silent for so long; seven HELLOs in a row are lost by then.
+/// A neighbour is removed after this long without a keepalive, as in the reference server.
 const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(15);
-/// HELLO in datagrams, in milliseconds, as in the draft; on TCP an empty frame, which the original's client sends each 5 s.
+/// Range of the keepalive interval, as in the draft.
 const HELLO_INTERVAL_MS: [u64; 2] = [1_500, 2_500];
-/// ROUTING, in milliseconds, as in the draft; when something changes sooner, but at most once a second.
+/// Range of the interval between periodic ROUTING messages, as in the draft.
 const ROUTING_INTERVAL_MS: [u64; 2] = [8_000, 10_000];
+/// Minimum interval between ROUTING messages when the topology changes.
 const MIN_ROUTING_INTERVAL: Duration = Duration::from_secs(1);
-/// What one neighbour may say, in messages: some milliseconds of work a second.
+/// Rate limit for messages from one neighbour.
 const MESSAGE_RATE: Rate = Rate {
     per_second: 200,
     burst: 1_000,
 };
-/// How often one neighbour is helped to meet others.
+/// Rate limit for forwarding one neighbour's CONNECT messages.
 const RENDEZVOUS_RATE: Rate = Rate {
     per_second: 1,
     burst: 16,
 };
 
-/// A node that a neighbour can reach, over how many hops, and where the neighbour sees it.
+/// A route that a neighbour advertised: the destination, its distance in hops, and its address as
+/// the neighbour observes it.
 pub(super) type Route = (ChatNode, u8, Option<SocketAddr>);
 
-/// Somebody who is heard directly.
+/// The state of one neighbour.
 pub(super) struct ChatNeighbour {
-    /// Nothing before its HELLO, and where a program follows the first document.
+    /// The neighbour's identity, or `None` until it has sent a HELLO with a node id.
     pub(super) node: Option<ChatNode>,
-    /// Whether it passes on what is for others. The original's programs do not.
+    /// Whether the neighbour forwards messages. The reference implementation does not.
     pub(super) relays: bool,
     pub(super) message_limiter: TokenBucket,
     pub(super) rendezvous_limiter: TokenBucket,
     pub(super) routes: BTreeMap<Guid, Route>,
     connected_at: Instant,
-    /// When it counts as lost. On TCP the original's server says nothing for hours.
+    /// When the neighbour times out. `None` for a TCP neighbour that sends no keepalives, such as
+    /// the reference server.
     expires_at: Option<Instant>,
-    /// The beginning of a frame.
+    /// The received bytes of an incomplete frame.
     read_buffer: Vec<u8>,
 }
 
 impl Ptpchat {
-    /// Greets a node there until it answers, and again when it is lost.
+    /// Adds a persistent peer address, which is contacted whenever it is not a neighbour.
     pub fn dial(&mut self, now: Now, address: SocketAddr) {
         self.advance_time(now);
         self.dials.insert(address, None);
@@ -63,14 +66,16 @@ impl Ptpchat {
         self.run_timers();
     }
 
-    /// Tells that a stream is open, whoever opened it. There is one for each address: end an older one first.
+    /// Handles a new TCP stream, inbound or outbound.
+    ///
+    /// There can be only one stream per address. Report the end of the previous one first.
     pub fn handle_connected(&mut self, now: Now, peer: SocketAddr) {
         self.advance_time(now);
         self.add_neighbour(peer);
         self.run_timers();
     }
 
-    /// Takes what came on a stream, cut anywhere.
+    /// Handles bytes from a TCP stream. They need not be aligned with frames.
     pub fn handle_bytes(&mut self, now: Now, peer: SocketAddr, bytes: &[u8]) {
         self.advance_time(now);
         let Some(neighbour) = self.neighbours.get_mut(&peer) else {
@@ -103,16 +108,16 @@ impl Ptpchat {
         self.run_timers();
     }
 
-    /// Tells that a stream ended, or that none could be opened.
+    /// Handles a TCP stream that was closed or could not be opened.
     pub fn handle_disconnected(&mut self, now: Now, peer: SocketAddr) {
         self.advance_time(now);
         self.remove_neighbour(peer);
         self.run_timers();
     }
 
-    // ---- HELLO ----
+    // HELLO and keepalives.
 
-    /// Listens to an address from now on, and greets it, if there is room.
+    /// Adds a neighbour and sends it HELLO, or disconnects it if the limit is reached.
     fn add_neighbour(&mut self, peer_address: SocketAddr) {
         if self.neighbours.len() >= MAX_NEIGHBOURS && !self.dials.contains_key(&peer_address) {
             return self.disconnect(peer_address);
@@ -141,7 +146,7 @@ impl Ptpchat {
         );
     }
 
-    /// Takes a HELLO.
+    /// Handles a HELLO. On UDP, this makes an unknown sender a neighbour.
     pub(super) fn handle_hello(
         &mut self,
         from: SocketAddr,
@@ -181,7 +186,8 @@ impl Ptpchat {
         Ok(())
     }
 
-    /// Greets everybody, and drops who was not heard for too long.
+    /// If the keepalive timer is due, removes expired neighbours, retries dials, and sends
+    /// keepalives.
     pub(super) fn send_keepalives(&mut self) {
         let (now, is_udp) = (
             self.now.instant,
@@ -230,7 +236,7 @@ impl Ptpchat {
         self.next_hello = now + self.random_duration(HELLO_INTERVAL_MS);
     }
 
-    /// Tries to make somebody a neighbour.
+    /// Sends HELLO to an address on UDP, or opens a stream to it on TCP.
     pub(super) fn contact(&mut self, peer_address: SocketAddr) {
         match self.config.transport {
             ChatTransport::Udp => self.send_hello(peer_address),
@@ -261,9 +267,9 @@ impl Ptpchat {
         }
     }
 
-    // ---- ROUTING ----
+    // Routing.
 
-    /// Takes whom a neighbour can reach. Who is not named any more is lost. What cannot be read is left out, as others do.
+    /// Replaces a neighbour's routes with those in its ROUTING, skipping malformed entries.
     pub(super) fn handle_routing(
         &mut self,
         from: SocketAddr,
@@ -299,8 +305,11 @@ impl Ptpchat {
         Ok(())
     }
 
-    /// Ways to a node: hops that follow, since when the neighbour is there, and its address. The longest there is the first, so that
-    /// nobody takes over an id that is in use.
+    /// Returns the routes to a node: the hops beyond the next one, when the neighbour connected,
+    /// and its address.
+    ///
+    /// Sorting them prefers the oldest of equally near neighbours, so that a new one cannot hijack
+    /// an id that is in use.
     pub(super) fn routes_to(
         &self,
         to: &ChatNode,
@@ -324,7 +333,10 @@ impl Ptpchat {
             })
     }
 
-    /// Whom this node can reach, the nearest first. A neighbour hears nothing of ways that lead over itself, but where it is seen.
+    /// Returns the routes to advertise to `recipient`, nearest first.
+    ///
+    /// Routes through `recipient` are omitted (split horizon). Its own entry is included, so that
+    /// it learns its observed address.
     fn advertised_routes(&self, recipient: SocketAddr) -> Vec<Route> {
         let mut best = BTreeMap::<&ChatNode, (u8, Option<SocketAddr>)>::new();
         for (peer_address, neighbour) in &self.neighbours {
@@ -352,7 +364,7 @@ impl Ptpchat {
         all
     }
 
-    /// Others hear soon that somebody came or went.
+    /// Schedules an early ROUTING and early channel announcements.
     fn handle_topology_change(&mut self) {
         self.next_routing = self.next_routing.min(
             self.now

@@ -1,4 +1,4 @@
-//! Real processes on real sockets: three terminals as in `examples/README.md`, and nodes behind NATs.
+//! End-to-end tests with real processes: the three terminals of the README, and nodes behind NATs.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-/// Enough for a busy machine.
+/// Long enough for a heavily loaded computer.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A terminal, closed with the test.
+/// A running client, which is killed on drop.
 struct Terminal {
     child: Child,
     input: ChildStdin,
@@ -89,7 +89,7 @@ impl Terminal {
 }
 
 impl Drop for Terminal {
-    /// As `kill -9` does.
+    /// Kills the process without letting it leave the channel.
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

@@ -1,4 +1,5 @@
-//! HEADs of Duniter's nodes: ten thousand in bundles of a hundred, against the two signature checks that each needs.
+//! Measures the processing of 10,000 HEADs in frames of 100, and compares it with the two signature
+//! verifications that each HEAD needs.
 //!
 //! Prints `ratio NAME VALUE` and `figure NAME VALUE` (microseconds) from interleaved rounds.
 
@@ -15,7 +16,7 @@ use timing::{Case, take_turns};
 const BUNDLES: u64 = 100;
 const HEADS: usize = 100;
 
-/// Somebody who signs.
+/// A key pair that signs HEADs.
 struct Author(PubKey, Box<dyn Signer>);
 
 impl Author {
@@ -27,7 +28,7 @@ impl Author {
         )
     }
 
-    /// A signature as text.
+    /// Signs `line` and returns the signature as bytes and as Base64.
     fn sign(&self, line: &str) -> ([u8; 64], String) {
         const ALPHABET: &[u8; 64] =
             b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
@@ -49,10 +50,10 @@ impl Author {
     }
 }
 
-/// What is checked of a HEAD: a key, and two lines with their signatures.
+/// The key of a HEAD, and its two lines with their signatures.
 type SignedLines = (PubKey, [(String, [u8; 64]); 2]);
 
-/// One bundle as a frame.
+/// Builds a frame with one HEAD per author for block `number`.
 fn bundle(authors: &[Author], number: u64) -> (String, Vec<SignedLines>) {
     let stamp = Blockstamp {
         number,
@@ -83,7 +84,7 @@ fn bundle(authors: &[Author], number: u64) -> (String, Vec<SignedLines>) {
     )
 }
 
-/// A node with one peer, which came by itself.
+/// Returns a node with one established inbound link.
 fn connected_node() -> (Ws2p, LinkId) {
     let (peer, now) = (Author::new(200), Instant::ZERO);
     let config = Ws2pConfig::new("g1", Ws2pId(1));
@@ -126,7 +127,7 @@ fn connected_node() -> (Ws2p, LinkId) {
 }
 
 fn feed_frame(node: &mut Ws2p, now: u64, link: LinkId, text: &str) -> usize {
-    // Late enough for what a peer may make others check.
+    // Advance far enough to refill the link's verification rate limit.
     node.handle_text(Instant::from_millis(now * 10_000), link, text);
     core::iter::from_fn(|| node.poll())
         .filter(|action| matches!(action, Ws2pAction::Notify(_)))

@@ -1,4 +1,4 @@
-//! Who may have a link: own nodes first, then preferred keys and members, as many as there is room for.
+//! Access control: link limits, peer priorities, bans and sync links (WS-7 to WS-9).
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
@@ -7,77 +7,83 @@ use super::expiring_map::ExpiringMap;
 use super::text::{PubKey, Ws2pId};
 use interbot::Instant;
 
-/// Why a peer was refused. It is not told: the reference stays silent, too.
+/// The reason why this node rejected a peer.
+///
+/// As in Duniter, a version 1 peer is not told the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RejectReason {
-    /// It is this very node, or another one of its key that is linked already.
+    /// The peer is this node itself, or a node with the same key whose WS2PID is already linked.
     OwnNode,
-    /// It sent the same wrong document again and again.
+    /// The peer's key is banned for repeatedly sending the same invalid document.
     Banned,
-    /// Only certain keys are accepted, and it is none of them.
+    /// [`LinkPolicy::only_preferred`] is set, and the peer's key is not preferred.
     NotPreferred,
-    /// Its key has a link already.
+    /// The peer's key already has a link.
     AlreadyLinked,
-    /// There is no room, and nobody who counts less.
+    /// The link limit is reached, and no linked peer has a lower priority.
     Full,
-    /// It fetched the chain lately, or too many do so now.
+    /// The peer opened a sync link too recently, or too many sync links are open.
     SyncLimitReached,
-    /// It is of another currency.
+    /// The peer uses another currency.
     CurrencyMismatch,
-    /// It has another key than before, or than was dialled.
+    /// The peer presented a key other than the one that was dialled or that it presented earlier.
     KeyMismatch,
-    /// It does not have the key that it says.
+    /// The signature of the peer's CONNECT is invalid.
     BadSignature,
-    /// It needs a peer that spares slow lines, and this one does not; only in version 2.
+    /// The peer has the low-bandwidth feature and this node does not (version 2 only).
     LowBandwidthUnsupported,
 }
 
-/// How many links of one direction there may be, and who comes first.
+/// The limit and the priorities for the links of one direction, inbound or outbound.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkPolicy {
-    /// Most links; those with nodes of the own key do not count.
+    /// Maximum number of links. Sync links and links to this node's own key do not count.
     pub max_links: usize,
-    /// Keys that count more than members.
+    /// Keys that have priority over members when the limit is reached.
     pub preferred: BTreeSet<PubKey>,
-    /// Whether nobody else is accepted.
+    /// Whether to reject all keys that are not in [`preferred`](Self::preferred).
     pub only_preferred: bool,
 }
 
-/// How much a key counts, by the reference: a sum.
+// WS-8: a key's priority is the sum of these weights.
 const MEMBER_PRIORITY: u8 = 1;
 const PREFERRED_PRIORITY: u8 = 2;
 const OWN_KEY_PRIORITY: u8 = 4;
 const MAX_PRIORITY: u8 = MEMBER_PRIORITY + PREFERRED_PRIORITY + OWN_KEY_PRIORITY;
 
-/// How long somebody is banned, and how many are remembered.
+/// How long a key stays banned.
 const BAN_DURATION: Duration = Duration::from_secs(120);
+/// Maximum number of keys in the ban list, and in the list of recent sync clients.
 const MAX_BANNED: usize = 1_024;
-/// Most links at once for fetching the chain, how long each lives, and how long after the first a key may not come again.
+/// Number of open inbound sync links at which new keys are rejected.
 const MAX_SYNC_LINKS: usize = 15;
-/// Most of them of one key. Keys that come again are let in until there are so many for each of the fifteen.
+/// Maximum number of sync links of one key. Keys that reconnect are accepted until
+/// `MAX_SYNC_LINKS * MAX_SYNC_LINKS_PER_KEY` links are open.
 pub(super) const MAX_SYNC_LINKS_PER_KEY: usize = 4;
+/// How long a sync link may stay open, and how long its key may reconnect.
 pub(super) const SYNC_LINK_LIFETIME: Duration = Duration::from_secs(1_200);
+/// How long after its first sync link a key is treated as new again.
 const SYNC_RECORD_TTL: Duration = Duration::from_secs(2_400);
 
-/// A link that counts.
+/// The peer of a link that counts towards the link limits.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LinkPeer {
     pub(super) key: PubKey,
-    /// Which node of the key, if that is known.
+    /// The peer's WS2PID, if known.
     pub(super) node: Option<Ws2pId>,
     pub(super) is_dialled: bool,
 }
 
-/// What is remembered of keys, linked or not.
+/// Per-key state that outlives links: membership, bans and recent sync clients.
 #[derive(Debug)]
 pub(super) struct AccessControl {
     own_key: PubKey,
     own_node: Ws2pId,
-    /// Nothing when nobody told who is a member.
+    /// The currency's members, or `None` if the host has not supplied them.
     pub(super) members: Option<BTreeSet<PubKey>>,
     pub(super) banned: ExpiringMap<PubKey, ()>,
-    /// Who fetched the chain.
+    /// Keys that recently opened a sync link.
     pub(super) sync_clients: ExpiringMap<PubKey, ()>,
 }
 
@@ -108,7 +114,7 @@ impl AccessControl {
             + u8::from(*key == self.own_key) * OWN_KEY_PRIORITY
     }
 
-    /// Whether a key may fetch the chain: it may come again as long as its first link would live, and then not for as long.
+    /// Checks whether `key` may open a sync link, given the number of open ones (WS-9).
     pub(super) fn check_sync(
         &mut self,
         now: Instant,
@@ -127,7 +133,8 @@ impl AccessControl {
         }
     }
 
-    /// Whether a key may have a link in one direction. `holders` are all that are linked in earnest.
+    /// Checks whether `candidate` may have a link, given the peers of all established links other
+    /// than sync links (WS-7).
     pub(super) fn check(
         &mut self,
         now: Instant,
@@ -140,7 +147,8 @@ impl AccessControl {
             node,
             is_dialled,
         } = candidate;
-        // Whoever dials does so only if the key has no link at all.
+        // An outbound link conflicts with any link to the key, an inbound link only with another
+        // inbound one.
         let mut same_key = active_links
             .clone()
             .filter(|peer| peer.key == key && (is_dialled || !peer.is_dialled));

@@ -1,5 +1,7 @@
-//! The content of a block, as its issuer hashed it. The signature covers only that hash, so without this anybody could put other
-//! content behind a good signature.
+//! Computes the inner hash of a block.
+//!
+//! A block's signature covers only its inner hash and nonce, so the content is authenticated only
+//! if it matches that hash (WS-15).
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -10,7 +12,8 @@ use serde_json::{Map, Value};
 use super::text::is_single_line;
 use interbot::crypto::sha256;
 
-/// Lines with one value, up to the lists; those marked are left out when there is nothing in them.
+/// The single-value lines of a block: label, JSON field, and whether the line is omitted if the
+/// value is empty or zero.
 const SCALAR_FIELDS: [(&str, &str, bool); 16] = [
     ("Version", "version", false),
     ("Type", "", false),
@@ -40,7 +43,7 @@ const LIST_FIELDS: [(&str, &str); 7] = [
     ("Certifications", "certifications"),
 ];
 
-/// The hash of a block's content; nothing when a field is missing.
+/// Returns the inner hash of `block`, or `None` if a field is missing or malformed.
 pub(super) fn content_hash(block: &Map<String, Value>) -> Option<[u8; 32]> {
     let mut out = String::new();
     for (title, name, is_optional) in SCALAR_FIELDS {
@@ -71,7 +74,7 @@ pub(super) fn content_hash(block: &Map<String, Value>) -> Option<[u8; 32]> {
     Some(sha256(&[out.as_bytes()]))
 }
 
-/// A transaction as blocks hold it: how many lines of each kind, then the lines.
+/// Writes a transaction in the compact format of blocks: a header with counts, then the lines.
 fn write_compact_transaction(transaction: &Map<String, Value>, out: &mut String) -> Option<()> {
     const SECTIONS: [&str; 4] = ["issuers", "inputs", "unlocks", "outputs"];
     let value = |name: &str| scalar_text(transaction.get(name)?);
@@ -107,7 +110,8 @@ fn write_lines(object: &Map<String, Value>, name: &str, out: &mut String) -> Opt
     Some(())
 }
 
-/// A value as its line has it. Whoever could put several lines into one would shift all others.
+/// Formats a JSON scalar for the hashed text. Returns `None` if it contains control characters,
+/// because a line break would make the text ambiguous.
 fn scalar_text(value: &Value) -> Option<String> {
     match value {
         Value::Null => Some(String::new()),

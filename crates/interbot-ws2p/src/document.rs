@@ -1,4 +1,7 @@
-//! Documents: what people and nodes sign, as JSON on the wire and as lines of text under the signature.
+//! Duniter's signed documents (WS-15).
+//!
+//! A document is sent as JSON, but its signature covers a line-based text that the receiver
+//! rebuilds from the JSON fields.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -13,26 +16,26 @@ use super::text::{
 };
 use interbot::crypto::{CryptoProvider, Signer, sha256};
 
-/// The kinds of documents, by their numbers in the reference.
+/// The type of a document. The discriminants are Duniter's type ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum DocumentKind {
-    /// Where a node can be reached.
+    /// The endpoints of a node.
     Peer = 0,
-    /// Money changes hands.
+    /// A transfer of currency.
     Transaction = 1,
-    /// Somebody joins, stays or leaves.
+    /// A request to join, renew or leave the web of trust.
     Membership = 2,
-    /// Somebody vouches for an identity.
+    /// A member's certification of an identity.
     Certification = 3,
-    /// A name for a key.
+    /// A binding of a user name to a key.
     Identity = 4,
     /// A block of the chain.
     Block = 5,
 }
 
 impl DocumentKind {
-    /// All of them, in the order in which a receiver looks for them.
+    /// All kinds, in the order in which a receiver looks for their JSON keys.
     pub(super) const ALL: [Self; 6] = [
         Self::Block,
         Self::Identity,
@@ -42,20 +45,20 @@ impl DocumentKind {
         Self::Peer,
     ];
 
-    /// The name on the wire.
+    /// Returns the `name` of a push of this kind, such as `BLOCK`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         NAMES[self as usize][0]
     }
 
-    /// The field that holds it.
+    /// Returns the JSON key under which a push holds the document, such as `block`.
     #[must_use]
     pub const fn json_key(self) -> &'static str {
         NAMES[self as usize][1]
     }
 }
 
-/// By number: the name on the wire, the field, and the word in the signed text.
+/// For each kind: the name of its push, its JSON key, and its `Type` in the signed text.
 const NAMES: [[&str; 3]; 6] = [
     ["PEER", "peer", "Peer"],
     ["TRANSACTION", "transaction", "Transaction"],
@@ -65,25 +68,27 @@ const NAMES: [[&str; 3]; 6] = [
     ["BLOCK", "block", "Block"],
 ];
 
-/// More signatures are on no transaction: each is work for everybody.
+/// Maximum number of issuers of a transaction, which bounds the cost of verifying it.
 const MAX_ISSUERS: usize = 100;
 
-/// Why a document was not taken.
+/// The reason why a document is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DocumentError {
-    /// A field is missing, or is not what it has to be.
+    /// The named field is missing or malformed.
     #[error("the field {0} is missing or wrong")]
     InvalidField(&'static str),
-    /// It is of another currency.
+    /// The document belongs to another currency.
     #[error("it is of another currency")]
     CurrencyMismatch,
-    /// A signature is wrong, or a block's hash.
+    /// A signature is invalid, or a block's hash does not match its signed text and signature.
     #[error("it is not signed by its issuer")]
     BadSignature,
 }
 
-/// A document whose signatures were checked. Whether the chain's rules allow it is another question.
+/// A document with valid signatures.
+///
+/// It has not been checked against the rules of the currency.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Document {
     kind: DocumentKind,
@@ -97,10 +102,12 @@ pub struct Document {
 }
 
 impl Document {
-    /// Reads a document from its JSON object and checks it.
+    /// Parses a document from its JSON object and verifies its signatures.
     ///
     /// # Errors
-    /// [`DocumentError`].
+    ///
+    /// Returns a [`DocumentError`] if the document is malformed, belongs to a currency other than
+    /// `currency`, or has an invalid signature.
     pub fn from_json(
         kind: DocumentKind,
         json: &str,
@@ -185,7 +192,7 @@ impl Document {
         })
     }
 
-    /// Signs this node's peer document.
+    /// Creates and signs a peer document.
     pub(super) fn sign_peer(
         currency: &str,
         key: PubKey,
@@ -218,56 +225,58 @@ impl Document {
         }
     }
 
-    /// What it is.
+    /// Returns the type of the document.
     #[must_use]
     pub const fn kind(&self) -> DocumentKind {
         self.kind
     }
 
-    /// Who signed it; of a transaction the first who did.
+    /// Returns the signer's key, or that of the first signer of a transaction.
     #[must_use]
     pub const fn issuer(&self) -> PubKey {
         self.issuer
     }
 
-    /// A block's own stamp; of everything else the block after which it is dated.
+    /// Returns a block's own blockstamp, or the blockstamp by which any other document is dated.
     #[must_use]
     pub const fn stamp(&self) -> Blockstamp {
         self.stamp
     }
 
-    /// The hash of the block before it; nothing for the first block and all other documents.
+    /// Returns the hash of a block's parent, or `None` for the genesis block and other documents.
     #[must_use]
     pub const fn previous_hash(&self) -> Option<[u8; 32]> {
         self.previous_hash
     }
 
-    /// Whether the signature covers all of it. Behind a block's good signature somebody may have put other content, or a test
-    /// network may have made it up; of all other documents this is always so.
+    /// Returns whether the signature authenticates the document's content.
+    ///
+    /// This is `false` only for a block whose content does not match its signed inner hash. Such a
+    /// block was tampered with, or comes from a test network with made-up content.
     #[must_use]
     pub const fn is_content_verified(&self) -> bool {
         self.is_content_verified
     }
 
-    /// The signed text. Of a block it is only the hash of its content and a number.
+    /// Returns the text that was signed. For a block, that is only its inner hash and nonce.
     #[must_use]
     pub fn signed_text(&self) -> &str {
         &self.signed_text
     }
 
-    /// SHA-256 of the signed text and the signatures: the document's name.
+    /// Returns the document's id: the SHA-256 hash of its signed text and signatures.
     #[must_use]
     pub const fn hash(&self) -> &[u8; 32] {
         &self.hash
     }
 
-    /// The JSON object, as it travels.
+    /// Returns the document as a JSON object, as it is sent to peers.
     #[must_use]
     pub fn json(&self) -> &str {
         &self.json
     }
 
-    /// The endpoints of a peer document.
+    /// Returns the endpoint lines of a peer document, and no lines for other documents.
     pub(super) fn endpoint_lines(&self) -> impl Iterator<Item = &str> {
         let lines = self
             .signed_text
@@ -277,7 +286,7 @@ impl Document {
     }
 }
 
-/// What a document comes to.
+/// The inputs of signature verification, extracted from a document's JSON.
 struct DocumentParts<'a> {
     issuers: Vec<PubKey>,
     signatures: Vec<&'a str>,
@@ -285,7 +294,7 @@ struct DocumentParts<'a> {
     signed: String,
 }
 
-/// An object's fields under all names that are in use.
+/// Reads the fields of a JSON object, each under any of the aliases that Duniter accepts.
 struct JsonFields<'a>(&'a Map<String, Value>);
 
 impl<'a> JsonFields<'a> {
@@ -302,7 +311,7 @@ impl<'a> JsonFields<'a> {
             .map_err(|_| DocumentError::InvalidField(names[0]))
     }
 
-    /// Numbers come as such, and in quotes.
+    /// Reads an integer that is a JSON number or a numeric string.
     fn number(&self, name: &'static str) -> Result<u64, DocumentError> {
         let value = self
             .0
@@ -333,7 +342,7 @@ impl<'a> JsonFields<'a> {
             .ok_or(DocumentError::InvalidField(name))
     }
 
-    /// A stamp, or a number and a hash in fields of their own.
+    /// Reads a blockstamp, falling back to the fields `block_number` and `block_hash`.
     fn stamp(&self, names: &[&'static str]) -> Result<Blockstamp, DocumentError> {
         self.parsed(names).or_else(|error| {
             let hash = self

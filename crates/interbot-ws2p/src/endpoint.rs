@@ -1,4 +1,4 @@
-//! Where a node can be dialled: the lines `WS2P …` and `WS2PTOR …` of its peer document.
+//! Version 1 endpoints: the `WS2P` and `WS2PTOR` lines of a peer document (WS-4).
 
 use alloc::format;
 use alloc::string::String;
@@ -7,7 +7,9 @@ use core::str::FromStr;
 
 use super::text::{ParseError, Ws2pId};
 
-/// One address of a node.
+/// An address at which a node accepts version 1 links.
+///
+/// # Examples
 ///
 /// ```
 /// use interbot_ws2p::Endpoint;
@@ -18,25 +20,25 @@ use super::text::{ParseError, Ws2pId};
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoint {
-    /// Whether it is reached through Tor (`WS2PTOR`).
+    /// Whether this is a Tor endpoint (`WS2PTOR`).
     pub is_tor: bool,
-    /// The highest version of the protocol that is spoken there; nothing means 1.
+    /// The highest protocol version that the endpoint supports. `None` means 1.
     pub version: Option<u32>,
-    /// Which node of its key it is.
+    /// The WS2PID of the node.
     pub node: Ws2pId,
-    /// A name, an IPv4 or an IPv6 address without brackets.
+    /// A host name, an IPv4 address, or an IPv6 address without brackets.
     pub host: String,
-    /// The port.
+    /// The TCP port.
     pub port: u16,
-    /// The path, as it stands in the line; empty when there is none.
+    /// The request path as written in the endpoint line, or an empty string.
     pub path: String,
 }
 
-/// Longer lines are none: a host's name has at most 253 letters.
+/// Maximum length of an endpoint line in bytes. A host name has at most 253.
 pub(super) const MAX_ENDPOINT_LEN: usize = 512;
 
 impl Endpoint {
-    /// What to dial: TLS on port 443, else none.
+    /// Returns the WebSocket URL, with the scheme `wss` on port 443 and `ws` otherwise.
     #[must_use]
     pub fn url(&self) -> String {
         url(
@@ -47,7 +49,7 @@ impl Endpoint {
         )
     }
 
-    /// Reads what follows the optional version.
+    /// Parses the part of an endpoint line after the optional version.
     fn parse_address(is_tor: bool, version: Option<u32>, rest: &str) -> Option<Self> {
         let mut parts = rest.splitn(4, ' ');
         let (node, host, port) = (parts.next()?.parse().ok()?, parts.next()?, parts.next()?);
@@ -66,7 +68,7 @@ impl Endpoint {
     }
 }
 
-/// The address of a WebSocket.
+/// Formats a WebSocket URL.
 pub(super) fn url(is_tls: bool, host: &str, port: u16, path: &str) -> String {
     let scheme = if is_tls { "wss" } else { "ws" };
     let (open, close) = if host.contains(':') {
@@ -101,7 +103,7 @@ impl FromStr for Endpoint {
             if !is_tor && api != "WS2P" {
                 return None;
             }
-            // A WS2PID of digits alone looks like a version until the next word is read.
+            // A WS2PID of decimal digits looks like a version, so try both readings.
             let versioned = rest.split_once(' ').and_then(|(version, rest)| {
                 let is_version = version.bytes().all(|digit| digit.is_ascii_digit())
                     && !version.starts_with('0');
@@ -131,22 +133,26 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// What a node can reach, and how it says so in its HEADs.
+/// Which endpoints a node can dial. The node advertises this in its HEADs.
+///
+/// The host is responsible for routing connections through Tor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reachability {
-    /// Only endpoints in clear; `OC`.
+    /// Only clearnet endpoints (`OCA`).
     #[default]
     Clearnet,
-    /// Endpoints in clear directly, those of Tor through Tor; `OTM`.
+    /// Clearnet endpoints directly, and Tor endpoints through Tor (`OTM`).
     Mixed,
-    /// Everything through Tor; `OTA`.
+    /// All endpoints, through Tor (`OTA`).
     AllThroughTor,
-    /// Only endpoints of Tor; `OTS`.
+    /// Only Tor endpoints (`OTS`).
     TorOnly,
 }
 
 impl Reachability {
-    /// The endpoint to dial of several: Tor before clear, the highest version first.
+    /// Returns the endpoint to dial, or `None` if none is reachable.
+    ///
+    /// Tor endpoints are preferred, and then the highest version.
     #[must_use]
     pub fn choose(self, endpoints: &[Endpoint]) -> Option<&Endpoint> {
         let best = |is_tor| {
@@ -159,7 +165,8 @@ impl Reachability {
         self.select(best)
     }
 
-    /// What is reached through Tor before what is reached in clear, as far as this node can. `best` is told whether it is through Tor.
+    /// Returns `best(true)`, the best Tor endpoint, if it is reachable. Otherwise returns
+    /// `best(false)`, the best clearnet endpoint, if that is reachable.
     pub(super) fn select<T>(self, best: impl Fn(bool) -> Option<T>) -> Option<T> {
         let through_tor = best(true).filter(|_| self != Self::Clearnet);
         through_tor.or_else(|| best(false).filter(|_| self != Self::TorOnly))

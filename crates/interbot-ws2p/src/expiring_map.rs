@@ -1,22 +1,23 @@
-//! What happened lately, by name: forgotten after a while, and never more than a number of them.
+//! A bounded map whose entries expire.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
 
 use interbot::Instant;
 
-/// Names of the last while, each with when it came first and something noted about it.
+/// A map whose entries expire a fixed time after their insertion. When it is full, the oldest entry
+/// is evicted.
 #[derive(Clone, Debug)]
 pub(crate) struct ExpiringMap<K, V> {
     ttl: Duration,
     capacity: usize,
     entries: BTreeMap<K, (Instant, V)>,
-    /// In the order in which they came.
+    /// The keys in insertion order.
     order: VecDeque<K>,
 }
 
 impl<K: Copy + Ord, V: Default> ExpiringMap<K, V> {
-    /// Remembers each name for `span`, at most `most` of them: the oldest make room.
+    /// Creates an empty map.
     pub(crate) const fn new(ttl: Duration, capacity: usize) -> Self {
         Self {
             ttl,
@@ -26,14 +27,15 @@ impl<K: Copy + Ord, V: Default> ExpiringMap<K, V> {
         }
     }
 
-    /// Notes a name; false when it was there. Its time does not begin anew.
+    /// Inserts `key` with a default value. Returns `false`, without renewing the entry, if it is
+    /// present.
     pub(crate) fn insert(&mut self, now: Instant, key: K) -> bool {
         let is_new = self.inserted_at(now, &key).is_none();
         self.entry(now, key);
         is_new
     }
 
-    /// What is noted about a name, which is remembered from now on.
+    /// Returns the value of `key`, inserting a default value if it is absent.
     pub(crate) fn entry(&mut self, now: Instant, key: K) -> &mut V {
         self.remove_expired(now);
         if !self.entries.contains_key(&key) {
@@ -49,13 +51,13 @@ impl<K: Copy + Ord, V: Default> ExpiringMap<K, V> {
             .1
     }
 
-    /// Since when a name is remembered.
+    /// Returns when `key` was inserted, or `None` if it is absent or has expired.
     pub(crate) fn inserted_at(&mut self, now: Instant, key: &K) -> Option<Instant> {
         self.remove_expired(now);
         self.entries.get(key).map(|(since, _)| *since)
     }
 
-    /// Forgets a name at once.
+    /// Removes `key`.
     pub(crate) fn remove(&mut self, key: &K) {
         if self.entries.remove(key).is_some() {
             self.order.retain(|other| other != key);

@@ -1,4 +1,4 @@
-//! Text frames: one JSON object each, told apart by the first field that it has.
+//! Encodes and decodes the JSON text frames of version 1 (WS-1).
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -11,48 +11,54 @@ use super::handshake::AuthMessage;
 use super::head::RawHead;
 use super::query::Reply;
 
-/// What counts against a peer; after [five](super::MAX_ERRORS) its link is cut. They are never told to it.
+/// A protocol violation by a peer.
+///
+/// A link is closed after [`MAX_ERRORS`](super::MAX_ERRORS) of them. They are not reported to the
+/// peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ProtocolError {
-    /// It was refused, and went on.
+    /// This node rejected a handshake message of the peer.
     Rejected,
-    /// Its CONNECT or SYNC lacks a field, or has one of another type.
+    /// A CONNECT or SYNC has a missing or malformed field.
     MalformedConnect,
-    /// So does its ACK.
+    /// An ACK has a missing or malformed field.
     MalformedAck,
-    /// So does its OK.
+    /// An OK has a missing or malformed signature field.
     MalformedOk,
-    /// Its `auth` is none of the four words.
+    /// The `auth` field is not `CONNECT`, `SYNC`, `ACK` or `OK`.
     UnknownAuth,
-    /// It connects again when both sides are known, or says OK again.
+    /// The peer sent CONNECT or OK after a valid OK.
     AlreadyAuthenticated,
-    /// It says ACK again.
+    /// The peer sent a second ACK.
     AlreadyAcknowledged,
-    /// It asks or tells before it said who it is.
+    /// The peer sent a request, response or push before it was authenticated.
     NotAuthenticated,
-    /// The frame is JSON, and no object.
+    /// A frame is valid JSON but not an object.
     NotAnObject,
-    /// It answers what it was not asked.
+    /// A response matches no pending request.
     UnknownRequest,
-    /// Its message is none; only in version 2, as the next one.
+    /// A binary frame could not be decoded (version 2 only).
     Malformed,
-    /// Its message has no place there: the link ends at once.
+    /// A message is not allowed in the current handshake state (version 2 only). This closes the
+    /// link at once.
     UnexpectedMessage,
 }
 
 pub(super) enum V1Message<'a> {
     Auth(AuthMessage),
-    /// Both begin with the request's id.
+    /// A request id and the body. A response likewise starts with the id of its request.
     Request(String, Option<Value>),
     Response(String, Result<Value, Value>),
     Push(Map<String, Value>),
     Heads(Vec<RawHead<'a>>),
-    /// Not JSON, or an object that says nothing: passed over, as the reference does.
+    /// Invalid JSON, or an object of no known type. Duniter ignores both.
     Ignored,
 }
 
-/// Most frames are HEADs, and most of those are known: they are read in place. Whatever has another form is read as any JSON.
+/// The usual form of a HEAD push, which is decoded without copying.
+///
+/// Most frames are HEADs that are already known. Any other frame is decoded as a `Value`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct HeadsFrame<'a> {
@@ -105,7 +111,7 @@ pub(super) fn decode(text: &str) -> Result<V1Message<'_>, ProtocolError> {
     })
 }
 
-/// A text as JSON, with quotes and escapes.
+/// Encodes `text` as a JSON string.
 pub(super) fn quoted(text: &str) -> String {
     Value::from(text).to_string()
 }
@@ -122,7 +128,7 @@ pub(super) fn response(id: &str, reply: &Reply) -> String {
     format!(r#"{{"resId":{},"{name}":{value}}}"#, quoted(id))
 }
 
-/// `value` is JSON.
+/// Encodes a push. `value` must be valid JSON.
 pub(super) fn push(name: &str, key: &str, value: &str) -> String {
     format!(r#"{{"body":{{"name":"{name}","{key}":{value}}}}}"#)
 }

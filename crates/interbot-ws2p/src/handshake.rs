@@ -1,13 +1,16 @@
-//! The handshake: both sides run the same two halves over one socket. In one half a node proves the other's key with a challenge
-//! of its own, in the other it proves its own key.
+//! The version 1 handshake: mutual challenge-response authentication (WS-5).
 //!
-//! | message | signed text |
-//! | --- | --- |
-//! | CONNECT, SYNC | `WS2P:CONNECT:CURRENCY:KEY:CHALLENGE`, the challenge chosen by who sends it |
-//! | ACK | `WS2P:ACK:CURRENCY:KEY:CHALLENGE`, that of the CONNECT which it answers |
-//! | OK | `WS2P:OK:CURRENCY:KEY:CHALLENGE`, that of the sender's own CONNECT |
+//! Both sides run the same exchange concurrently on one socket: CONNECT with a challenge, the
+//! peer's ACK, and then OK.
 //!
-//! The key is always that of who signs.
+//! | message | signed text | challenge |
+//! | --- | --- | --- |
+//! | CONNECT | `WS2P:CONNECT:CURRENCY:KEY:CHALLENGE` | chosen by the sender |
+//! | SYNC | `WS2P:SYNC:CURRENCY:KEY:CHALLENGE` | chosen by the sender |
+//! | ACK | `WS2P:ACK:CURRENCY:KEY:CHALLENGE` | from the peer's CONNECT |
+//! | OK | `WS2P:OK:CURRENCY:KEY:CHALLENGE` | from the sender's own CONNECT |
+//!
+//! `KEY` is always the signer's key.
 
 use alloc::format;
 use alloc::string::String;
@@ -19,10 +22,10 @@ use super::frame::{ProtocolError, quoted};
 use super::text::{PubKey, encode_signature, parse_signature};
 use interbot::crypto::{CryptoProvider, Signer};
 
-/// Two UUIDs have 72 letters. What is longer is no challenge here, while the reference takes any.
+/// Maximum length of a challenge in bytes. Duniter sends two UUIDs (72 bytes) and has no limit.
 const MAX_CHALLENGE_LEN: usize = 256;
 
-/// A message of the handshake.
+/// A handshake message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum AuthMessage {
     Connect {
@@ -82,7 +85,7 @@ impl AuthMessage {
     }
 }
 
-/// Who this node is, for everything that it signs.
+/// The local key and the currency, for signing and verifying handshake messages.
 pub(super) struct SigningContext<'a> {
     pub(super) currency: &'a str,
     pub(super) key: PubKey,
@@ -112,50 +115,50 @@ impl SigningContext<'_> {
     }
 }
 
-/// What follows from a message.
+/// What the caller must do after a handshake message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum HandshakeStep {
-    /// Send this.
+    /// Send this frame.
     Reply(String),
-    /// There is nothing to say.
+    /// Send no reply.
     Continue,
-    /// This link is not for it: say nothing, and let it end when its time is over; or close it.
+    /// Reject the peer: close the link, or let it time out.
     Rejected(RejectReason),
-    /// It counts against the peer.
+    /// Count this error against the peer.
     Error(ProtocolError),
-    /// Close the link: a proof is wrong.
+    /// Close the link, because a signature is invalid.
     AuthenticationFailed,
 }
 
-/// What a handshake finds out about the other end, in either version of the protocol.
+/// The progress of a handshake of either protocol version.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct HandshakeStatus {
-    /// Its key: the one that was dialled, or the first that it said.
+    /// The key that was dialled, or the first key that the peer presented.
     pub(super) key: Option<PubKey>,
-    /// Whether this side came to fetch the chain only.
+    /// Whether this node opened the link as a sync link.
     pub(super) is_local_sync: bool,
-    /// Whether the peer did.
+    /// Whether the peer opened the link as a sync link.
     pub(super) is_peer_sync: bool,
-    /// Whether the peer proved its key.
+    /// Whether the peer has sent a valid ACK, which proves that it holds its key.
     pub(super) is_authenticated: bool,
-    /// Whether the peer said that this side did.
+    /// Whether the peer has confirmed that it authenticated this node.
     pub(super) is_confirmed: bool,
 }
 
 impl HandshakeStatus {
-    /// Whether either side came to fetch the chain only.
+    /// Returns whether either side opened the link as a sync link.
     pub(super) const fn is_for_sync(&self) -> bool {
         self.is_local_sync || self.is_peer_sync
     }
 }
 
-/// One link's handshake.
+/// The state of a version 1 handshake.
 #[derive(Debug)]
 pub(super) struct Handshake {
-    /// Chosen by this side.
+    /// The challenge that this node chose.
     challenge: String,
     pub(super) status: HandshakeStatus,
-    /// The peer's challenge, to which this side said ACK.
+    /// The peer's latest challenge that this node acknowledged.
     peer_challenge: Option<String>,
 }
 
@@ -172,7 +175,7 @@ impl Handshake {
         }
     }
 
-    /// What to say first. The challenge has no letters that need escapes.
+    /// Returns the CONNECT or SYNC frame. The challenge needs no JSON escaping.
     pub(super) fn connect_message(&self, local: &SigningContext<'_>) -> String {
         let (keyword, challenge) = (
             if self.status.is_local_sync {
@@ -189,12 +192,15 @@ impl Handshake {
         )
     }
 
-    /// Whether both sides know each other.
+    /// Returns whether both sides have authenticated each other.
     pub(super) fn is_done(&self) -> bool {
         self.status.is_authenticated && self.status.is_confirmed
     }
 
-    /// Takes a message. `admits` says whether a key may have this link; the second word is whether it comes for SYNC.
+    /// Handles a handshake message.
+    ///
+    /// `check_access` decides whether a key may have this link. Its second argument is `true` for a
+    /// sync link.
     pub(super) fn handle(
         &mut self,
         local: &SigningContext<'_>,
@@ -259,7 +265,7 @@ impl Handshake {
                 ))
             }
             AuthMessage::Ok { signature } => {
-                // Before a CONNECT nobody knows whose word it is.
+                // WS-5: before CONNECT there is no challenge to verify an OK against.
                 if let Some((challenge, key)) =
                     self.peer_challenge.as_ref().zip(self.status.key.as_ref())
                 {
@@ -273,7 +279,7 @@ impl Handshake {
         }
     }
 
-    /// The key that a peer says, if it is the one that it has to be.
+    /// Parses a key. Returns `None` if it is malformed or differs from the expected key.
     fn parse_expected_key(&self, text: &str) -> Option<PubKey> {
         text.parse()
             .ok()

@@ -1,4 +1,5 @@
-//! HEADs: what a node signs about itself and its newest block, in the three versions that travel.
+//! Parses, signs and verifies HEADs, the signed announcements of a node's current block (WS-18,
+//! WS-34).
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -13,31 +14,36 @@ use super::text::{
 };
 use interbot::crypto::{CryptoProvider, Signer};
 
-/// What one signed line of a HEAD says. Versions 0, 1 and 2 say more and more; version 3 belongs to the second version of the protocol.
+/// The fields of one signed line of a HEAD.
+///
+/// Versions 0 to 2 belong to WS2P version 1, and each extends the previous one. Version 3 belongs
+/// to WS2P version 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadLine<'a> {
-    /// `WS2P` and letters for how the node dials (`O…`) and is dialled (`I…`); in version 3 the currency.
+    /// `WS2P`, followed by codes for how the node dials (`O…`) and listens (`I…`). In version 3,
+    /// the currency name.
     pub api: &'a str,
-    /// 0, 1, 2 or 3.
+    /// The version of the HEAD format, from 0 to 3.
     pub version: u8,
-    /// Whose it is, in Base58.
+    /// The node's public key in Base58.
     pub pubkey: &'a str,
-    /// Its newest block.
+    /// The node's current block.
     pub stamp: Blockstamp,
-    /// Which node of its key; 0 in version 0.
+    /// The node's WS2PID, or 0 in version 0.
     pub node: Ws2pId,
-    /// The software's name and version; empty in version 0.
+    /// The name and the version of the node's software. Both are empty in version 0.
     pub software: [&'a str; 2],
-    /// The first digits of its nonces, 1 to 899; 0 in versions 0 and 3.
+    /// The prefix of the node's proof-of-work nonces, from 1 to 899, or 0 in versions 0 and 3.
     pub pow_prefix: u16,
-    /// How many more members, and others, it accepts; from version 2 on.
+    /// The number of inbound links still available to members and to non-members. `None` before
+    /// version 2.
     pub free_slots: Option<[u64; 2]>,
-    /// Which links the node makes, and which it accepts, as bits; only in version 3.
+    /// The network features of the links that the node dials and accepts. `None` before version 3.
     pub api_conf: Option<[u8; 2]>,
 }
 
 impl<'a> HeadLine<'a> {
-    /// Reads a line, if it is one of a HEAD. Its signature is another matter.
+    /// Parses a HEAD line without verifying a signature. Returns `None` if it is malformed.
     #[must_use]
     pub fn parse(line: &'a str) -> Option<Self> {
         if line.starts_with("3:") {
@@ -79,7 +85,7 @@ impl<'a> HeadLine<'a> {
         }
         if version == 2 {
             head.free_slots = Some([parse_number(parts.next()?)?, parse_number(parts.next()?)?]);
-            // The time is optional, and of no use.
+            // The optional timestamp is validated and then ignored.
             if parts
                 .next()
                 .is_some_and(|time| parse_number(time).is_none_or(|time| time == 0))
@@ -117,7 +123,7 @@ impl<'a> HeadLine<'a> {
             |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'_' | b'-' | b'.');
         let is_token =
             |token: &str, max| (1..=max).contains(&token.len()) && token.bytes().all(is_allowed);
-        // Here the node's id has no zeros before it.
+        // In version 3 the WS2PID has no leading zeros.
         let id = Ws2pId(
             u32::from_str_radix(node, 16)
                 .ok()
@@ -140,9 +146,9 @@ impl<'a> HeadLine<'a> {
         })
     }
 
-    /// Whether two lines are of one HEAD.
+    /// Returns whether two lines name the same key, block and node.
     fn is_consistent_with(&self, other: &Self) -> bool {
-        // Version 0 does not know its node.
+        // Version 0 has no WS2PID.
         let is_same_node = self.node == other.node || self.version == 0 || other.version == 0;
         self.pubkey == other.pubkey && self.stamp == other.stamp && is_same_node
     }
@@ -158,19 +164,23 @@ fn is_api(api: &str) -> bool {
     matches!(rest, "" | "IC" | "IT")
 }
 
-/// How HEADs are checked.
+/// How strictly received HEADs are validated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HeadValidation {
-    /// Both signatures verify, and both lines name the same key, block and node.
+    /// Both signatures must be valid, and both lines must name the same key, block and node.
     #[default]
     Strict,
-    /// As Duniter does. It differs from [`HeadValidation::Strict`] in three ways: the signature of version 2 may be wrong, both lines need
-    /// not agree, and a HEAD of an unknown block counts when it comes a second time.
+    /// Validate HEADs as Duniter does.
+    ///
+    /// The signature of the version 2 line may be invalid, the two lines may disagree, and a HEAD
+    /// for an unknown block is accepted when it is received a second time.
     Lax,
 }
 
-/// A HEAD as it travels: its line in version 0, 1 or 3, the same in version 2 if there is one, their signatures, and how many nodes
-/// it came through.
+/// A verified HEAD.
+///
+/// It has a signed line of version 0, 1 or 3, optionally a signed line of version 2, and a hop
+/// count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedHead {
     pub(super) line: Box<str>,
@@ -179,12 +189,12 @@ pub struct SignedHead {
     pub(super) step: Option<u32>,
 }
 
-/// The same as it comes, not copied yet: most HEADs are known.
+/// An unverified HEAD that borrows from the frame. Most HEADs are duplicates and are never copied.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(super) struct RawHead<'a> {
     message: &'a str,
     sig: &'a str,
-    /// Empty when there is no version 2.
+    /// The version 2 line, or an empty string.
     #[serde(default, rename = "messageV2")]
     message_v2: &'a str,
     #[serde(default, rename = "sigV2")]
@@ -193,7 +203,7 @@ pub(super) struct RawHead<'a> {
 }
 
 impl<'a> RawHead<'a> {
-    /// What the newest line says.
+    /// Parses the line with the highest version.
     pub(super) fn parse(&self) -> Option<HeadLine<'a>> {
         HeadLine::parse(if self.message_v2.is_empty() {
             self.message
@@ -202,7 +212,7 @@ impl<'a> RawHead<'a> {
         })
     }
 
-    /// Checks the rest, and the signatures last.
+    /// Verifies the HEAD. `newest` is the result of [`parse`](Self::parse), and `key` is its key.
     pub(super) fn verify(
         &self,
         key: &PubKey,
@@ -214,7 +224,7 @@ impl<'a> RawHead<'a> {
             return false;
         };
         if line.version == 3 {
-            // The end of its line is signed, too.
+            // WS-34: the signature includes the trailing LF.
             let text = format!("{}\n", self.message);
             let signature = parse_signature(self.sig).filter(|_| self.message_v2.is_empty());
             return signature.is_some_and(|signature| {
@@ -255,7 +265,7 @@ impl<'a> RawHead<'a> {
 }
 
 impl SignedHead {
-    /// Signs what a node says of itself: how it dials and is dialled, who and where it is, and how many it still accepts.
+    /// Signs this node's HEAD in versions 1 and 2.
     pub(super) fn sign(
         signer: &dyn Signer,
         api: &str,
@@ -263,7 +273,7 @@ impl SignedHead {
         stamp: Blockstamp,
         [members, others]: [usize; 2],
     ) -> Self {
-        // It makes no blocks, so the prefix of its nonces means nothing.
+        // This node mines no blocks, so its proof-of-work prefix is a constant.
         let software = concat!("interbot:", env!("CARGO_PKG_VERSION"), ":1");
         let line = |version| format!("{api}:HEAD:{version}:{key}:{stamp}:{node}:{software}");
         let (line, line_v2) = (line(1), format!("{}:{members}:{others}", line(2)));
@@ -277,7 +287,8 @@ impl SignedHead {
         }
     }
 
-    /// Signs the same in version 3: which links a node makes and accepts, as bits of [`EndpointV2`](super::EndpointV2).
+    /// Signs this node's HEAD in version 3. `dials` and `accepts` are network features of
+    /// [`EndpointV2`](super::EndpointV2).
     pub(super) fn sign_v3(
         signer: &dyn Signer,
         (currency, [dials, accepts]): (&str, [u8; 2]),
@@ -300,7 +311,7 @@ impl SignedHead {
         }
     }
 
-    /// The same, as it would come.
+    /// Borrows the HEAD as a [`RawHead`].
     pub(super) fn as_raw(&self) -> RawHead<'_> {
         let [line_v2, sig_v2] = self
             .v2
@@ -315,20 +326,22 @@ impl SignedHead {
         }
     }
 
-    /// What it says, in the newest version that it has.
+    /// Returns the fields of the HEAD's line with the highest version.
     #[must_use]
     pub fn line(&self) -> HeadLine<'_> {
         let newest = self.v2.as_ref().map_or(&self.line, |[line, _]| line);
         HeadLine::parse(newest).expect("it was read before it was kept")
     }
 
-    /// How many nodes it came through, by their word.
+    /// Returns the number of hops from the HEAD's author, if the sender reported it. The number is
+    /// not authenticated.
     #[must_use]
     pub const fn step(&self) -> Option<u32> {
         self.step
     }
 
-    /// Writes what goes to the next node. Nothing in it needs escapes.
+    /// Appends the JSON object for the next hop, with `step` increased by one. No field needs
+    /// escaping.
     pub(super) fn write_json(&self, out: &mut String) {
         let Self {
             line,

@@ -1,4 +1,5 @@
-//! The newest HEAD of every node, and how they are passed on.
+//! HEAD gossip: stores the latest HEAD of each node and floods new ones in batches (WS-19 to
+//! WS-21).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -13,20 +14,25 @@ use super::{Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer, frame};
 use interbot::LinkId;
 use interbot::util::head_order::{HeadOrder, compare_heads};
 
-/// How long a HEAD waits for others to travel with, by the reference. There each that comes begins the wait anew; here none does, so
-/// that a steady stream holds nothing up.
+/// How long HEADs are collected before they are relayed.
+///
+/// Duniter restarts this delay with each HEAD. This node does not, so that a steady stream cannot
+/// postpone the relay indefinitely.
 const RELAY_DELAY: Duration = Duration::from_millis(100);
-/// Nodes of which a HEAD is kept. Duniter's main network has some hundred; whoever names the oldest block makes room.
+/// Maximum number of stored HEADs. Duniter's main network has a few hundred nodes.
 const MAX_HEADS: usize = 4_096;
-/// HEADs that wait for their block.
+/// Maximum number of HEADs that wait for an unknown block.
 const MAX_PENDING_HEADS: usize = 256;
-/// How far behind the newest known block a block still counts: as far as a chain may fork.
+/// Number of blocks behind the highest known block within which the chain may still fork.
 const FORK_WINDOW: u64 = 100;
-/// Blocks known at once; most numbers have one.
+/// Maximum number of known blockstamps, which allows for several forks.
 const MAX_KNOWN_BLOCKS: usize = 4 * FORK_WINDOW as usize;
 
-/// A node: a key in Base58, which has one text for each, and a WS2PID. Known HEADs are found without reading the key. Whoever speaks
-/// both versions of the protocol has a HEAD in each: the last word is whether it is that of version 3.
+/// The key of the HEAD table: the public key in Base58, the WS2PID, and whether the HEAD is of
+/// version 3.
+///
+/// Base58 is canonical, so duplicates are found without decoding the key. A node that supports both
+/// protocol versions has two entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct HeadKey([u8; 44], Ws2pId, bool);
 
@@ -55,14 +61,14 @@ pub(super) struct HeadTable {
     pub(super) current: Option<Blockstamp>,
     blocks: BTreeSet<Blockstamp>,
     pub(super) entries: BTreeMap<HeadKey, HeadEntry>,
-    /// Good ones whose block is not known yet, and who told them.
+    /// Valid HEADs whose block is unknown, with the link on which each arrived.
     pub(super) pending: BTreeMap<HeadKey, (LinkId, HeadEntry)>,
-    /// What is to be passed on.
+    /// The entries to send with the next batch.
     relay_queue: BTreeSet<HeadKey>,
 }
 
 impl HeadTable {
-    /// How many more members and others a node accepts, by its newest HEAD.
+    /// Returns the free member and non-member slots that a node of `key` advertised.
     pub(super) fn free_slots(&self, key: &PubKey) -> Option<[u64; 2]> {
         let first = HeadKey::new(&alloc::format!("{key}"), Ws2pId(0), false);
         let key = first.0;
@@ -73,7 +79,7 @@ impl HeadTable {
         nodes.find_map(|(_, entry)| entry.head.line().free_slots)
     }
 
-    /// The newest HEAD of each node, in whichever version.
+    /// Returns the latest HEAD of each node. Version 3 wins a tie.
     pub(super) fn newest(&self) -> impl Iterator<Item = &SignedHead> {
         let is_newest = |(author, entry): &(&HeadKey, &HeadEntry)| {
             let other = self
@@ -94,7 +100,8 @@ impl HeadTable {
         self.blocks.is_empty() || self.blocks.contains(stamp)
     }
 
-    /// Keeps a HEAD; false when there is no room for one more node and this one is no further than the others.
+    /// Stores a HEAD. If the table is full, evicts the HEAD with the lowest block number, or
+    /// returns `false` if that would be the new one.
     fn insert(&mut self, author: HeadKey, entry: HeadEntry) -> bool {
         if self.entries.len() >= MAX_HEADS && !self.entries.contains_key(&author) {
             let last = self
@@ -115,7 +122,7 @@ impl HeadTable {
 }
 
 impl Ws2p {
-    /// Takes a bundle. One bad HEAD does not spoil the others.
+    /// Validates and stores the HEADs of one frame. Invalid ones are skipped.
     pub(super) fn handle_heads<'a>(
         &mut self,
         link: LinkId,
@@ -133,7 +140,7 @@ impl Ws2p {
                 stored.map(|stored| (stored.stamp.number, stored.head.step())),
                 (line.stamp.number, raw.step),
             );
-            // A node that took another branch is heard once it is further than before.
+            // WS-19: a HEAD on another branch needs a higher block number.
             let is_same = stored.is_none_or(|stored| stored.stamp == line.stamp);
             if !(freshness == HeadOrder::Newer || freshness == HeadOrder::FewerHops && is_same) {
                 continue;
@@ -207,7 +214,10 @@ impl Ws2p {
         self.heads.relay_queue.insert(author);
     }
 
-    /// Sends everything new to everybody. As with the reference, who told it hears it again: so there is one text for all.
+    /// Sends the queued HEADs to all peers.
+    ///
+    /// As in Duniter, that includes the peer that sent them, so all version 1 links share one
+    /// frame.
     pub(super) fn relay_heads(&mut self) {
         let queued = core::mem::take(&mut self.heads.relay_queue);
         let mut json = String::from("[");
@@ -243,7 +253,7 @@ impl Ws2p {
         }
     }
 
-    /// A block is in the store: HEADs that wait for it count now.
+    /// Records a known block, and accepts the HEADs that were waiting for it.
     pub(super) fn insert_block(&mut self, stamp: Blockstamp) {
         let blocks = &mut self.heads.blocks;
         blocks.insert(stamp);
@@ -262,8 +272,9 @@ impl Ws2p {
         }
     }
 
-    /// Says what this node's newest block is: at once, and again with the next bundle, because whoever did not store the block yet
-    /// passes over the first one.
+    /// Signs this node's HEAD, and sends it now and again with the next batch.
+    ///
+    /// Duniter drops a HEAD if it has not stored the block yet, so the first copy may be lost.
     pub(super) fn publish_head(&mut self, stamp: Blockstamp) {
         let listens = self
             .config
@@ -282,7 +293,7 @@ impl Ws2p {
             let conf = v2.api_conf(self.config.outbound.max_links > 0);
             let head_v3 =
                 SignedHead::sign_v3(signer, (&self.config.currency, conf), local, stamp, free);
-            // Its line has no place for every name of a currency.
+            // Some currency names cannot be written in a version 3 line.
             own.extend(Some(head_v3).filter(|head_v3| head_v3.as_raw().parse().is_some()));
         }
         let own = own.into_iter().map(|head| {
@@ -309,7 +320,7 @@ impl Ws2p {
             .for_each(|author| self.queue_relay(*author));
     }
 
-    /// How many more members, and how many others, this node accepts.
+    /// Returns the number of inbound links still available to members and to non-members (WS-18).
     fn free_slots(&self) -> [usize; 2] {
         if self.config.endpoints.is_empty()
             && self

@@ -1,12 +1,90 @@
-//! WS2P, the protocol between the nodes of Duniter: a bot takes part in their network as one of them. They speak version 1; version 2
-//! is what Duniter specified as its successor.
+//! A sans-IO implementation of WS2P, the peer-to-peer protocol of [Duniter](https://duniter.org).
 //!
-//! [`Ws2p`] is the machine. The host opens WebSockets and hands their frames in and out; the machine proves keys, decides who
-//! may have a link, checks documents and HEADs and passes them on, asks and answers. It holds no chain: the host tells which
-//! blocks it has, and what its store says.
+//! [`Ws2p`] is the state machine of one node. It authenticates peers, manages links, verifies and
+//! floods documents, gossips HEADs (signed chain tips), and matches requests with responses. It
+//! supports version 1, which Duniter 1.8 uses, and the draft version 2. The [specification](spec)
+//! defines the rules that comments cite as WS-1 to WS-34.
 //!
-//! Nothing here promises anything that has to be durable, so nothing is withheld until a disk has it. The manual's page
-//! [talking to Duniter](crate::spec) shows it at work, and lists where it is stricter than the reference.
+//! The state machine stores no blocks and has no persistent state.
+//!
+//! # Responsibilities of the host
+//!
+//! - Open and accept WebSockets with frames of up to [`MAX_RESPONSE_LEN`] bytes, and pass their
+//!   events to the `handle_` methods.
+//! - After each call, execute the actions from [`Ws2p::poll`], and call [`Ws2p::handle_timeout`] at
+//!   [`Ws2p::wake_at`].
+//! - Report stored blocks with [`Ws2p::add_block`] and the tip with [`Ws2p::set_current`]. Fetch
+//!   the block of each [`Ws2pEvent::UnknownBlock`].
+//! - Check each [`Ws2pEvent::Document`] against the rules of the currency, and call
+//!   [`Ws2p::publish`] or [`Ws2p::reject_document`].
+//! - Optionally supply the currency's members with [`Ws2p::set_members`].
+//! - For version 2, set [`Ws2pConfig::v2`], and call [`Ws2p::handle_accepted_v2`] for WebSockets
+//!   that are opened at the path of a version 2 endpoint.
+//!
+//! # Examples
+//!
+//! Two nodes connect in memory, and one requests the other's current block:
+//!
+//! ```
+//! use std::sync::Arc;
+//!
+//! use interbot::crypto::RustCrypto;
+//! use interbot::{Identity, Instant};
+//! use interbot_ws2p::{
+//!     BlockSource, Query, Response, Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent, Ws2pId,
+//! };
+//!
+//! struct EmptyChain;
+//!
+//! impl BlockSource for EmptyChain {
+//!     fn current(&self) -> Option<u64> {
+//!         None
+//!     }
+//!
+//!     fn block(&self, _number: u64) -> Option<&str> {
+//!         None
+//!     }
+//! }
+//!
+//! let now = Instant::ZERO;
+//! let mut nodes = [1, 2].map(|n| {
+//!     // Use random seeds in production.
+//!     let (identity, seed) = (Identity::from_seed([n; 32]), [n; 32]);
+//!     let config = Ws2pConfig::new("g1", Ws2pId(n.into()));
+//!     Ws2p::new(Arc::new(RustCrypto), &identity, config, seed, now)
+//! });
+//! nodes[0].dial(now, "ws://peer.example:20900");
+//!
+//! let mut links = [None; 2];
+//! let mut result = None;
+//! while result.is_none() {
+//!     for (local, remote) in [(0, 1), (1, 0)] {
+//!         while let Some(action) = nodes[local].poll() {
+//!             match action {
+//!                 Ws2pAction::Dial { link, .. } => {
+//!                     links = [Some(link), nodes[remote].handle_accepted(now)];
+//!                     nodes[local].handle_dialled(now, link);
+//!                 }
+//!                 Ws2pAction::Send { text, .. } => {
+//!                     nodes[remote].handle_text(now, links[remote].unwrap(), &text);
+//!                 }
+//!                 Ws2pAction::HandleRequest { link, request, query, .. } => {
+//!                     nodes[local].reply_from_store(now, link, &request, query, &EmptyChain);
+//!                 }
+//!                 Ws2pAction::Notify(Ws2pEvent::Connected { link, is_dialled: true, .. }) => {
+//!                     nodes[local].send_request(now, link, Query::Current);
+//!                 }
+//!                 Ws2pAction::Notify(Ws2pEvent::Response { response, .. }) => {
+//!                     result = Some(response);
+//!                 }
+//!                 Ws2pAction::Notify(_) => {}
+//!                 Ws2pAction::SendBinary { .. } | Ws2pAction::Close { .. } => unreachable!(),
+//!             }
+//!         }
+//!     }
+//! }
+//! assert_eq!(result, Some(Response::Block(None)));
+//! ```
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
@@ -61,50 +139,57 @@ use interbot::LinkId;
 use interbot::crypto::{CryptoProvider, Random, Signer};
 use interbot::util::timers::Deadlines;
 
-/// Errors of a peer after which its link is cut.
+/// Number of [protocol errors](ProtocolError) after which a link is closed.
 pub const MAX_ERRORS: u8 = 5;
-/// Longest frame, in bytes, of a peer that was asked something: 50 full blocks. Tell your WebSocket library.
+/// Maximum frame length in bytes while a request to the peer is pending. It fits 50 full blocks.
+///
+/// Configure the WebSocket library to accept frames of this length.
 pub const MAX_RESPONSE_LEN: usize = 8 << 20;
-/// Longest frame of a peer that was asked nothing: several blocks, or a thousand HEADs. JSON takes up to sixteen times as much when
-/// it is read.
+/// Maximum frame length in bytes while no request to the peer is pending.
+///
+/// It fits several blocks or a thousand HEADs. Decoded JSON can take 16 times as much memory.
 pub const MAX_FRAME_LEN: usize = 1 << 20;
-/// Longest frame of somebody who did not say yet who it is.
+/// Maximum frame length in bytes until the peer is authenticated.
 pub const MAX_HANDSHAKE_FRAME_LEN: usize = 4 << 10;
-/// Most accepted links at once whose other end did not prove its key yet.
+/// Maximum number of inbound links whose handshake is not complete.
 pub const MAX_PENDING_HANDSHAKES: usize = 64;
 
-/// How long a document is remembered: as one that a peer has, or as a wrong one of a peer.
+/// How long the hash of a sent, received or invalid document is remembered.
 const DOCUMENT_CACHE_TTL: Duration = Duration::from_secs(60);
-/// Documents remembered, all peers together.
+/// Capacity of the caches of seen and of invalid documents, each shared by all peers.
 const DOCUMENT_CACHE_CAPACITY: usize = 8_192;
-/// Whoever sends the same wrong document so often is banned.
+/// A key is banned when it has sent the same invalid document this many times.
 const BAN_THRESHOLD: u8 = 5;
 
-/// What a node is, and whom it wants to be linked with.
+/// The configuration of a [`Ws2p`] node. Create it with [`Ws2pConfig::new`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ws2pConfig {
-    /// The currency's name, for example `g1`: it is in everything that is signed.
+    /// The name of the currency, such as `g1`.
     pub currency: String,
-    /// Which node of its key this is. Draw it once and keep it.
+    /// This node's WS2PID. Choose it at random once, and keep it across restarts.
     pub node: Ws2pId,
-    /// Where others can dial this node, for its peer document; empty when they cannot.
+    /// The endpoints in this node's peer document. Empty by default, for a node that does not
+    /// listen.
     pub endpoints: Vec<Endpoint>,
-    /// What can be reached.
+    /// Which endpoints this node can dial. Defaults to [`Reachability::Clearnet`].
     pub reachability: Reachability,
-    /// Links that this node dials: 5 are usual.
+    /// The policy for links that this node dials. The limit defaults to 5.
     pub outbound: LinkPolicy,
-    /// Links that it accepts: 20 are usual.
+    /// The policy for links that this node accepts. The limit defaults to 20.
     pub inbound: LinkPolicy,
-    /// Whether whoever is refused sees its link closed at once. The reference stays silent until the handshake's time is over.
+    /// Whether to close a rejected version 1 link at once.
+    ///
+    /// Defaults to `false`: like Duniter, the node does not respond and lets the handshake time
+    /// out.
     pub close_rejected: bool,
-    /// How HEADs are checked.
+    /// How received HEADs are validated. Defaults to [`HeadValidation::Strict`].
     pub head_validation: HeadValidation,
-    /// What it says of itself in version 2; nothing when it speaks version 1 alone.
+    /// The configuration of version 2. Defaults to `None`, which disables version 2.
     pub v2: Option<V2Config>,
 }
 
 impl Ws2pConfig {
-    /// A node that dials five others and accepts twenty.
+    /// Returns the default configuration for `currency` and the WS2PID `node`.
     #[must_use]
     pub fn new(currency: &str, node: Ws2pId) -> Self {
         Self {
@@ -127,12 +212,12 @@ impl Ws2pConfig {
     }
 }
 
-/// A request of this node; a UUID on the wire, and a number of 32 bits in version 2.
+/// The id of a request that this node sent. It is a UUID in version 1, and 32 bits in version 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueryId(u128);
 
 impl QueryId {
-    /// The same for version 2; 0 is none.
+    /// Truncates the id to 32 bits for version 2, avoiding 0, which is reserved for keepalives.
     fn to_v2(self) -> Self {
         Self((self.0 & u128::from(u32::MAX)).max(1))
     }
@@ -153,164 +238,172 @@ impl fmt::Display for QueryId {
     }
 }
 
-/// What the host is to do. Exhaustive on purpose: each is an obligation.
+/// An action that the host must execute.
+///
+/// The enum is exhaustive on purpose: ignoring a new variant would break the protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "without it the node falls silent"]
 pub enum Ws2pAction {
-    /// Open a WebSocket without subprotocol; then [`Ws2p::handle_dialled`], or [`Ws2p::handle_disconnected`] when it fails.
+    /// Open a WebSocket without a subprotocol. Then call [`Ws2p::handle_dialled`], or
+    /// [`Ws2p::handle_disconnected`] if that fails.
     Dial {
-        /// Its name from now on.
+        /// The id of the new link.
         link: LinkId,
-        /// Where.
+        /// The WebSocket URL to dial.
         url: String,
     },
     /// Send a text frame.
     Send {
-        /// On which link.
+        /// The link to send on.
         link: LinkId,
-        /// The text.
+        /// The payload of the frame.
         text: Arc<str>,
     },
-    /// Send a binary frame; only in version 2.
+    /// Send a binary frame (version 2 only).
     SendBinary {
-        /// On which link.
+        /// The link to send on.
         link: LinkId,
-        /// The bytes.
+        /// The payload of the frame.
         bytes: Arc<[u8]>,
     },
-    /// Close a WebSocket, or give up dialling it. Nothing more is said about this link.
+    /// Close a WebSocket, or cancel its dial. The host need not report the disconnection.
     Close {
-        /// Which one.
+        /// The link to close.
         link: LinkId,
-        /// Whether to cut the connection, without waiting for what is unsent; else say code 1000.
+        /// If `true`, abort the connection and discard queued frames. Otherwise close it with code
+        /// 1000.
         is_abrupt: bool,
     },
-    /// Answer a request: at once with [`Ws2p::answer`], or later with [`Ws2p::reply`].
+    /// Respond to a peer's request with [`Ws2p::reply_from_store`] or [`Ws2p::reply`].
     HandleRequest {
-        /// On which link.
+        /// The link on which the request arrived.
         link: LinkId,
-        /// Who asks.
+        /// The key of the requesting peer.
         key: PubKey,
-        /// The peer's name for the request.
+        /// The request's id, to be passed back unchanged.
         request: String,
-        /// What it asks.
+        /// The requested data.
         query: Query,
     },
-    /// Tell the application.
+    /// Deliver an event to the application.
     Notify(Ws2pEvent),
 }
 
-/// What the application may want to know.
+/// An event for the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Ws2pEvent {
-    /// Both sides know each other.
+    /// The handshake of a link is complete.
     Connected {
-        /// The link.
+        /// The established link.
         link: LinkId,
-        /// Who is there.
+        /// The peer's authenticated key.
         key: PubKey,
-        /// Whether this node dialled.
+        /// Whether the link is outbound.
         is_dialled: bool,
     },
-    /// A link ended, or never came about. Told once for each.
+    /// A link was closed or could not be established. Emitted once per link.
     Disconnected {
-        /// The link.
+        /// The closed link.
         link: LinkId,
-        /// Who was there, if it was [connected](Self::Connected).
+        /// The peer's key, if the link was [established](Self::Connected).
         key: Option<PubKey>,
-        /// Why.
+        /// The reason why the link was closed.
         reason: DisconnectReason,
     },
-    /// A node says something new of itself.
+    /// A new HEAD was accepted.
     Head {
-        /// Who told it.
+        /// The link on which the HEAD arrived.
         link: LinkId,
-        /// The HEAD.
+        /// The accepted HEAD.
         head: Arc<SignedHead>,
     },
-    /// A HEAD names a block that this node does not have: fetch it, and the HEAD counts when [`Ws2p::add_block`] is told.
+    /// A HEAD refers to an unknown block. It is accepted once the host has fetched the block and
+    /// called [`Ws2p::add_block`].
     UnknownBlock {
-        /// Who told it.
+        /// The link on which the HEAD arrived.
         link: LinkId,
-        /// The block.
+        /// The unknown block.
         stamp: Blockstamp,
     },
-    /// A document with good signatures, not heard in the last minute. Pass it on with [`Ws2p::publish`] if the chain allows it, or
-    /// say [`Ws2p::refuse`].
+    /// A document with valid signatures arrived that was not seen in the last minute.
+    ///
+    /// Call [`Ws2p::publish`] if it satisfies the rules of the currency, and
+    /// [`Ws2p::reject_document`] otherwise.
     Document {
-        /// Who sent it.
+        /// The link on which the document arrived.
         link: LinkId,
-        /// The document.
+        /// The verified document.
         document: Document,
     },
-    /// Who was dialled for its chain says what there is of it; only in version 2. Ask for the chunks with [`Query::Chunk`].
+    /// The peer of a sync link announced its chain (version 2 only). Request the chunks with
+    /// [`Query::Chunk`].
     SyncTarget {
-        /// Who.
+        /// The sync link.
         link: LinkId,
-        /// The chunks.
+        /// The chunks that the peer can serve.
         target: SyncTarget,
     },
-    /// What came of a request.
+    /// A request completed, failed or timed out.
     Response {
-        /// Who was asked.
+        /// The link on which the request was sent.
         link: LinkId,
-        /// Which request.
+        /// The id that [`Ws2p::send_request`] returned.
         query: QueryId,
-        /// The answer.
+        /// The outcome of the request.
         response: Response,
     },
 }
 
-/// Why a link ended.
+/// The reason why a link was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DisconnectReason {
-    /// The other side closed it, the network did, or nobody answered.
+    /// The dial failed, or the peer or the network closed the connection.
     ConnectionLost,
-    /// The handshake took too long.
+    /// The handshake timed out, or a version 2 link was idle for two minutes.
     Timeout,
-    /// This node refused the other one.
+    /// This node rejected the peer.
     Rejected(RejectReason),
-    /// The fifth error, or in version 2 one that ends a link at once; and which it was.
+    /// The peer reached [`MAX_ERRORS`], or made a fatal error in version 2. Holds the last error.
     Protocol(ProtocolError),
-    /// A proof in the handshake was wrong.
+    /// A signature, challenge or encrypted frame failed verification.
     AuthenticationFailed,
-    /// The same wrong document came five times.
+    /// The peer's key was banned for sending the same invalid document five times.
     Banned,
-    /// Somebody who counts more needed the room.
+    /// The link's slot was needed for another peer.
     Evicted,
-    /// The same key has another link.
+    /// The peer's key has another link.
     Duplicate,
-    /// The time for fetching the chain is over, or something else was sent on a link for that.
+    /// A sync link reached its time limit, or its initiator sent a message other than a request.
     SyncEnded,
-    /// A frame was too long.
+    /// The peer sent a frame that exceeds the size limit.
     FrameTooLarge,
-    /// The peer said why, and will close it; only in version 2.
+    /// The peer sent KO with this reason (version 2 only).
     PeerKo(KoReason),
-    /// The peer wants a chunk of another branch; only in version 2.
+    /// The peer asked to sync to a block that is not in this node's chain (version 2 only).
     OtherBranch,
-    /// The peer answers in an older version than it was asked in, or without the secure layer.
+    /// The peer used an older protocol version, or omitted PKSTL where it was required.
     Downgrade,
-    /// The host wished it.
+    /// The host called [`Ws2p::close`].
     Local,
 }
 
-/// What has a deadline.
+/// The timers of the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Ws2pTimer {
-    /// The end of a handshake, or of a link for fetching the chain; in version 2 also the next look whether a peer is there.
+    /// A link's handshake timeout, the end of a sync link, or the next version 2 keepalive.
     Link(LinkId),
     Query(LinkId, QueryId),
     Relay,
     DialRound,
-    /// The peers that were dialled last had their time.
+    /// The end of a batch of dials.
     DialBatch,
-    /// A fixed address, by its place.
+    /// The next dial of the persistent peer with this index.
     Redial(usize),
 }
 
-/// One node.
+/// The state machine of a WS2P node. See the [crate documentation](crate) for usage.
 pub struct Ws2p {
     config: Ws2pConfig,
     key: PubKey,
@@ -323,16 +416,16 @@ pub struct Ws2p {
     next_link: u64,
     heads: HeadTable,
     peers: KnownPeers,
-    /// Documents that were handed over.
+    /// Hashes of documents that were recently received or published.
     seen_documents: ExpiringMap<[u8; 32], ()>,
-    /// How often a key sent a wrong document.
+    /// How often each key recently sent each invalid document.
     invalid_documents: ExpiringMap<(PubKey, [u8; 32]), u8>,
     deadlines: Deadlines<Ws2pTimer>,
     outbox: VecDeque<Ws2pAction>,
 }
 
 impl Ws2p {
-    /// Begins without links. `seed` is 32 random bytes, new ones at each start.
+    /// Creates a node without links. `seed` must be 32 random bytes that are new for each start.
     #[must_use]
     pub fn new(
         crypto: Arc<dyn CryptoProvider>,
@@ -363,14 +456,21 @@ impl Ws2p {
         }
     }
 
-    // ---- what happened ----
+    // Inputs from the network and the clock.
 
-    /// Tells that somebody opened a WebSocket here, and names the link. Nothing when too many wait for their handshake: close it.
+    /// Handles an inbound version 1 WebSocket and returns its link id.
+    ///
+    /// Returns `None` if [`MAX_PENDING_HANDSHAKES`] is reached. The host must then close the
+    /// socket.
     pub fn handle_accepted(&mut self, now: Instant) -> Option<LinkId> {
         self.accept(now, LinkMode::V1 { is_sync: false })
     }
 
-    /// The same for somebody who speaks version 2: by its path, for example, which is in this node's endpoints.
+    /// Handles an inbound version 2 WebSocket and returns its link id.
+    ///
+    /// The host determines the version, for example from the request path. Returns `None` if
+    /// version 2 is disabled or [`MAX_PENDING_HANDSHAKES`] is reached. The host must then close the
+    /// socket.
     pub fn handle_accepted_v2(&mut self, now: Instant) -> Option<LinkId> {
         if self.config.v2.is_some() {
             self.accept(now, LinkMode::V2(ConnectKind::Incoming))
@@ -379,49 +479,51 @@ impl Ws2p {
         }
     }
 
-    /// Tells that a WebSocket which was to be dialled is open.
+    /// Handles the successful completion of a [`Ws2pAction::Dial`].
     pub fn handle_dialled(&mut self, now: Instant, link: LinkId) {
         self.advance_time(now);
         self.start_handshake(link);
         self.run_timers();
     }
 
-    /// Tells that a WebSocket is closed, or could not be opened.
+    /// Handles a WebSocket that was closed or could not be opened.
     pub fn handle_disconnected(&mut self, now: Instant, link: LinkId) {
         self.advance_time(now);
         self.remove_link(link, DisconnectReason::ConnectionLost);
         self.run_timers();
     }
 
-    /// Takes a text frame. What is wrong with it is dealt with here.
+    /// Handles a text frame. An invalid frame is ignored, counted as an error, or closes the link.
     pub fn handle_text(&mut self, now: Instant, link: LinkId, text: &str) {
         self.advance_time(now);
         self.dispatch_text(link, text);
         self.run_timers();
     }
 
-    /// Takes a binary frame. In version 1 it means nothing.
+    /// Handles a binary frame. On a version 1 link it is ignored.
     pub fn handle_binary(&mut self, now: Instant, link: LinkId, bytes: &[u8]) {
         self.advance_time(now);
         self.dispatch_binary(link, bytes);
         self.run_timers();
     }
 
-    /// Tells the time. Early and repeated calls do no harm.
+    /// Runs the timers that are due. Early and repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.advance_time(now);
         self.run_timers();
     }
 
-    // ---- what the host wishes and knows ----
+    // Requests from the host.
 
-    /// Keeps a link to this address, and dials it again whenever it is lost.
+    /// Maintains a version 1 link to `url`, redialling with backoff whenever it fails.
     pub fn dial(&mut self, now: Instant, url: &str) {
         self.advance_time(now);
         self.add_persistent_peer(url, LinkMode::V1 { is_sync: false });
     }
 
-    /// The same in version 2. Nobody is dialled while [`Ws2pConfig::v2`] is nothing.
+    /// Maintains a version 2 link to `url`, redialling with backoff whenever it fails.
+    ///
+    /// Has no effect if [`Ws2pConfig::v2`] is `None`.
     pub fn dial_v2(&mut self, now: Instant, url: &str) {
         self.advance_time(now);
         if self.config.v2.is_some() {
@@ -429,7 +531,9 @@ impl Ws2p {
         }
     }
 
-    /// Dials an address once, to fetch its chain: the peer pushes nothing but HEADs and takes nothing but requests.
+    /// Dials `url` once for a version 1 sync link, and returns the link id.
+    ///
+    /// On a sync link the peer accepts only requests and pushes only HEADs.
     pub fn dial_for_sync(&mut self, now: Instant, url: &str) -> LinkId {
         self.advance_time(now);
         let link = self.add_link(Some(url.into()), None, None, LinkMode::V1 { is_sync: true });
@@ -437,8 +541,11 @@ impl Ws2p {
         link
     }
 
-    /// The same in version 2. [`Ws2pEvent::SyncTarget`] says what the peer has; or, if only the chunk is wanted that ends with `last`, it
-    /// comes as a [`Ws2pEvent::Response`]. Nobody is dialled while [`Ws2pConfig::v2`] is nothing.
+    /// Dials `url` once for a version 2 sync link, and returns the link id.
+    ///
+    /// If `last` is `None`, [`Ws2pEvent::SyncTarget`] lists the peer's chunks. Otherwise the chunk
+    /// that ends with `last` is requested, and arrives as a [`Ws2pEvent::Response`]. Returns `None`
+    /// if [`Ws2pConfig::v2`] is `None`.
     pub fn dial_v2_for_sync(
         &mut self,
         now: Instant,
@@ -453,15 +560,18 @@ impl Ws2p {
         Some(link)
     }
 
-    /// Closes a link.
+    /// Closes a link. A persistent peer is redialled afterwards.
     pub fn close(&mut self, now: Instant, link: LinkId) {
         self.advance_time(now);
         self.close_link(link, DisconnectReason::Local, false);
         self.run_timers();
     }
 
-    /// Asks a peer; [`Ws2pEvent::Response`] says what came of it, after 15 s at the latest. Nothing when the link is not connected, or
-    /// has too many requests open.
+    /// Sends a request and returns its id.
+    ///
+    /// [`Ws2pEvent::Response`] reports the outcome within 15 s, or 60 s over Tor. Returns `None` if
+    /// the link is not established, has 64 pending requests, or uses a protocol version that lacks
+    /// `query`.
     pub fn send_request(&mut self, now: Instant, link: LinkId, query: Query) -> Option<QueryId> {
         self.advance_time(now);
         let id = self.send_query(link, query);
@@ -469,7 +579,8 @@ impl Ws2p {
         id
     }
 
-    /// Answers a request from a store of blocks; what is asked about peers is known here.
+    /// Responds to a [`Ws2pAction::HandleRequest`] with data from `store`, or with the peer
+    /// documents that this node knows.
     pub fn reply_from_store(
         &mut self,
         now: Instant,
@@ -506,7 +617,10 @@ impl Ws2p {
         self.reply(now, link, request, &reply);
     }
 
-    /// Answers a request. In version 2 nothing but errors can be said so, and a body means that there is nothing.
+    /// Responds to a [`Ws2pAction::HandleRequest`] with a reply that the host built.
+    ///
+    /// On a version 2 link only errors can be sent this way. A [`Reply::Body`] is sent as an empty
+    /// response.
     pub fn reply(&mut self, now: Instant, link: LinkId, request: &str, reply: &Reply) {
         self.advance_time(now);
         if self.links.get(&link).is_some_and(LinkState::is_v2) {
@@ -517,37 +631,45 @@ impl Ws2p {
         self.run_timers();
     }
 
-    /// Sends a document to every peer that did not have it within the last minute.
+    /// Sends a document to all peers, except those that sent or received it in the last minute.
     pub fn publish(&mut self, now: Instant, document: &Document) {
         self.advance_time(now);
         self.broadcast_document(document);
         self.run_timers();
     }
 
-    /// Says that the chain's rules forbid a document. Whoever sends it five times in a minute is banned for two.
+    /// Reports that a document from `link` violates the rules of the currency.
+    ///
+    /// A key that sends the same rejected document five times within a minute is banned for two
+    /// minutes.
     pub fn reject_document(&mut self, now: Instant, link: LinkId, document: &Document) {
         self.advance_time(now);
-        // It is to be heard again, or nobody could count.
+        // WS-17: report the document again if it is repeated, so that repetitions are counted.
         self.seen_documents.remove(document.hash());
         self.record_invalid_document(link, *document.hash());
         self.run_timers();
     }
 
-    /// Tells who is a member, so that HEADs of others count only while they are linked here. Until then everybody's do.
+    /// Sets the currency's members.
+    ///
+    /// Members have priority for links, and the HEADs of non-members are accepted only while they
+    /// are linked. Until the first call, all HEADs are accepted.
     pub fn set_members(&mut self, now: Instant, members: BTreeSet<PubKey>) {
         self.advance_time(now);
         self.access.members = Some(members);
         self.run_timers();
     }
 
-    /// Tells that the store has this block, on whichever branch. HEADs count only if their block is known, as soon as any is.
+    /// Reports that the host has stored a block, on any branch.
+    ///
+    /// After the first call, a HEAD is accepted only when its block is known.
     pub fn add_block(&mut self, now: Instant, stamp: Blockstamp) {
         self.advance_time(now);
         self.insert_block(stamp);
         self.run_timers();
     }
 
-    /// Tells which block is the newest, and says so to everybody in a HEAD of this node.
+    /// Sets the host's current block. If it changed, sends a new HEAD to all peers.
     pub fn set_current(&mut self, now: Instant, stamp: Blockstamp) {
         self.advance_time(now);
         self.insert_block(stamp);
@@ -558,12 +680,12 @@ impl Ws2p {
         self.run_timers();
     }
 
-    /// What to do next; nothing when all is done.
+    /// Returns the next action, or `None` if there is none.
     pub fn poll(&mut self) -> Option<Ws2pAction> {
         self.outbox.pop_front()
     }
 
-    /// When to tell the time again.
+    /// Returns when the host must next call [`handle_timeout`](Self::handle_timeout).
     #[must_use]
     pub fn wake_at(&self) -> Instant {
         self.deadlines
@@ -571,18 +693,18 @@ impl Ws2p {
             .unwrap_or(self.now + DIAL_ROUND_INTERVAL)
     }
 
-    /// This node's key.
+    /// Returns this node's public key.
     #[must_use]
     pub const fn key(&self) -> PubKey {
         self.key
     }
 
-    /// The newest HEAD of every node that was heard, by key.
+    /// Returns the latest HEAD of each known node, including this one, ordered by key.
     pub fn heads(&self) -> impl Iterator<Item = &SignedHead> {
         self.heads.newest()
     }
 
-    /// Who is connected, and whether this node dialled it.
+    /// Returns each established link with its peer's key and whether it is outbound.
     pub fn connected(&self) -> impl Iterator<Item = (LinkId, PubKey, bool)> {
         self.links
             .iter()
@@ -609,7 +731,7 @@ impl Ws2p {
         self.run_timers();
     }
 
-    // ---- what every input ends with ----
+    // Internal helpers.
 
     fn run_timers(&mut self) {
         let due: Vec<Ws2pTimer> = self.deadlines.due(self.now).collect();
@@ -638,7 +760,7 @@ impl Ws2p {
     fn random_uuid(&mut self) -> QueryId {
         let mut bytes = [0; 16];
         self.random.fill(&mut bytes);
-        // Version 4, of RFC 9562: drawn by chance.
+        // Set the version and variant bits of a random UUID (RFC 9562, section 5.4).
         (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
         QueryId(u128::from_be_bytes(bytes))
     }

@@ -1,4 +1,4 @@
-//! Links: their handshakes, errors, requests, and what comes over them.
+//! The lifecycle of links, and the dispatch of frames, requests and documents.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -31,66 +31,69 @@ use interbot::LinkId;
 use interbot::crypto::sha256;
 use interbot::util::token_bucket::{Rate, TokenBucket};
 
-/// Time to open a link, for its handshake, and for an answer, by the reference; through Tor it is longer.
+/// Timeouts for the dial and for the handshake, on the clearnet and over Tor, as in Duniter.
 const HANDSHAKE_TIMEOUT: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(30)];
+/// Timeouts for a response, on the clearnet and over Tor, as in Duniter.
 const RESPONSE_TIMEOUT: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(60)];
-/// Most requests of this node that a peer has open.
+/// Maximum number of pending outbound requests per link.
 const MAX_PENDING_REQUESTS: usize = 64;
-/// Signatures that a peer makes this node check without being asked: ten thousand HEADs at once, half a second of work, and then
-/// one percent of a processor.
+/// Per-link rate limit for verifying signatures of unsolicited data. The burst allows 10,000 HEADs,
+/// and the rate costs about 1 % of a core.
 const VERIFICATION_RATE: Rate = Rate {
     per_second: 200,
     burst: 20_000,
 };
-/// Requests that a peer has answered. Whoever fetches the chain asks one after the other.
+/// Per-link rate limit for inbound requests.
 const REQUEST_RATE: Rate = Rate {
     per_second: 20,
     burst: 200,
 };
-/// Bytes of an answer that count as one more request: 50 MiB at once, and then 5 a second.
+/// Each full multiple of this many response bytes costs one more request token. That allows a burst
+/// of 50 MiB, and then 5 MiB per second.
 const RESPONSE_BYTES_PER_TOKEN: usize = 256 << 10;
-/// Documents of which it is remembered that a peer has them.
+/// Maximum number of document hashes remembered per link.
 const PEER_DOCUMENT_CACHE_CAPACITY: usize = 1_024;
-/// Longest name of a request that is answered: UUIDs have 36 letters.
+/// Maximum length of an inbound request's id in bytes. A UUID has 36.
 const MAX_REQUEST_ID_LEN: usize = 256;
 
-/// Which version is spoken on a link, and what for.
+/// The protocol version and the purpose of a new link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LinkMode {
     V1 { is_sync: bool },
     V2(ConnectKind),
 }
 
-/// What was said so far, by version.
+/// The version-specific state of a link.
 pub(super) enum LinkProtocol {
     V1(Handshake),
     V2(Box<SessionV2>),
 }
 
-/// One link.
+/// The state of one link.
 pub(super) struct LinkState {
-    /// Where it was dialled; nothing for one that was accepted.
+    /// The dialled URL, or `None` for an inbound link.
     pub(super) url: Option<String>,
     pub(super) node: Option<Ws2pId>,
     pub(super) protocol: LinkProtocol,
-    /// Whether the host was told that both sides know each other.
+    /// Whether [`Ws2pEvent::Connected`] was emitted.
     pub(super) is_connected: bool,
     errors: u8,
     rejection: Option<RejectReason>,
     pending_requests: Vec<(QueryId, Query)>,
-    /// Documents that the peer has.
+    /// Hashes of documents recently sent to or received from the peer.
     known_documents: ExpiringMap<[u8; 32], ()>,
     pub(super) verification_limiter: TokenBucket,
     pub(super) request_limiter: TokenBucket,
 }
 
 impl LinkState {
-    /// Who is there, once both sides know each other.
+    /// Returns the peer's key if the link is established.
     pub(super) fn key(&self) -> Option<PubKey> {
         self.claimed_key().filter(|_| self.is_connected)
     }
 
-    /// Whose link it will be.
+    /// Returns the key that was dialled or that the peer presented. It may not be authenticated
+    /// yet.
     pub(super) fn claimed_key(&self) -> Option<PubKey> {
         self.status().key
     }
@@ -121,7 +124,7 @@ impl LinkState {
         self.url.is_none() && !self.is_connected
     }
 
-    /// Whether it counts among those that have a link.
+    /// Returns the peer if the link counts towards the link limits.
     pub(super) fn peer(&self) -> Option<LinkPeer> {
         let key = self.key().filter(|_| !self.status().is_for_sync())?;
         Some(LinkPeer {
@@ -131,7 +134,7 @@ impl LinkState {
         })
     }
 
-    /// HEADs go over links on which others fetch the chain, too.
+    /// Returns whether HEADs are sent on this link. The initiator of a sync link sends none (WS-9).
     pub(super) fn wants_heads(&self) -> bool {
         self.is_connected && !self.status().is_local_sync
     }
@@ -142,7 +145,7 @@ impl LinkState {
         self.is_connected && !self.status().is_for_sync() && !is_slow
     }
 
-    /// Bytes of the longest frame that is taken.
+    /// Returns the current limit on the length of received frames (WS-2).
     pub(super) fn max_frame_len(&self) -> usize {
         match (
             self.status().is_authenticated,
@@ -154,13 +157,13 @@ impl LinkState {
         }
     }
 
-    /// How long to wait, in clear or through Tor.
+    /// Selects the clearnet or the Tor value of `timeouts`.
     fn timeout(&self, timeouts: [Duration; 2]) -> Duration {
         timeouts[usize::from(self.url.as_ref().is_some_and(|url| url.contains(".onion")))]
     }
 }
 
-/// Whether a key may have a link beside all others.
+/// Checks whether `candidate` may have a link, given the existing `links` (WS-7, WS-9).
 pub(super) fn check_link_access(
     (access, config): (&mut AccessControl, &Ws2pConfig),
     links: &BTreeMap<LinkId, LinkState>,
@@ -205,7 +208,7 @@ impl Ws2p {
         let link = LinkId(self.next_link);
         self.next_link += 1;
         let protocol = match mode {
-            // Two UUIDs, as the reference does.
+            // The challenge is two UUIDs, as in Duniter.
             LinkMode::V1 { is_sync } => LinkProtocol::V1(Handshake::new(
                 alloc::format!("{}{}", self.random_uuid(), self.random_uuid()),
                 key,
@@ -236,7 +239,8 @@ impl Ws2p {
         link
     }
 
-    /// Says who this node is, as soon as the link is open. In version 2 only who dials does.
+    /// Starts the handshake on an open WebSocket. In version 2 the responder waits for the
+    /// initiator.
     pub(super) fn start_handshake(&mut self, link: LinkId) {
         let Some(state) = self.links.get(&link) else {
             return;
@@ -261,7 +265,7 @@ impl Ws2p {
         }
     }
 
-    // ---- frames ----
+    // Frames and link lifecycle.
 
     pub(super) fn dispatch_text(&mut self, link: LinkId, text: &str) {
         let Some(state) = self.links.get(&link) else {
@@ -335,7 +339,8 @@ impl Ws2p {
         self.try_establish(link);
     }
 
-    /// Tells the host when both sides know each other, and makes room.
+    /// If the handshake is complete, marks the link as established, emits the event, and enforces
+    /// the link limit.
     pub(super) fn try_establish(&mut self, link: LinkId) {
         let Some(state) = self
             .links
@@ -352,7 +357,7 @@ impl Ws2p {
         ) else {
             return;
         };
-        // Several handshakes of one key may have gone on at once.
+        // Concurrent handshakes with one key may all have passed the access check.
         let mut active_links = self.links.values().filter_map(LinkState::peer);
         let sync_links = self
             .links
@@ -361,7 +366,7 @@ impl Ws2p {
         let is_duplicate = if is_sync {
             sync_links.count() >= MAX_SYNC_LINKS_PER_KEY
         } else {
-            // Whoever fetches a chain may have another link there.
+            // An outbound sync link may coexist with a normal link to the same key.
             let is_same = |peer: LinkPeer| peer.key == key && peer.is_dialled == is_dialled;
             !state.status().is_local_sync && key != self.key && active_links.any(is_same)
         };
@@ -395,7 +400,7 @@ impl Ws2p {
         }
     }
 
-    /// The fifth error ends a link.
+    /// Counts a protocol error, and aborts the link at [`MAX_ERRORS`] (WS-3).
     pub(super) fn record_error(&mut self, link: LinkId, error: ProtocolError) {
         let Some(state) = self.links.get_mut(&link) else {
             return;
@@ -416,7 +421,7 @@ impl Ws2p {
         self.record_error(link, ProtocolError::Rejected);
     }
 
-    /// A link's time is over.
+    /// Handles the link's timer: a handshake timeout, the end of a sync link, or a keepalive.
     pub(super) fn handle_link_timeout(&mut self, link: LinkId) {
         let Some(state) = self.links.get(&link) else {
             return;
@@ -444,12 +449,12 @@ impl Ws2p {
         }
     }
 
-    /// Forgets a link, and tells what that means.
+    /// Removes a link, fails its pending requests, and emits [`Ws2pEvent::Disconnected`].
     pub(super) fn remove_link(&mut self, link: LinkId, reason: DisconnectReason) {
         let Some(state) = self.links.remove(&link) else {
             return;
         };
-        // Whoever was refused may lose its patience first.
+        // A rejected peer may disconnect before the timeout. Report the rejection in either case.
         let reason = state.rejection.map_or(reason, DisconnectReason::Rejected);
         self.deadlines.set(Ws2pTimer::Link(link), None);
         for (query, _) in &state.pending_requests {
@@ -468,7 +473,7 @@ impl Ws2p {
         });
     }
 
-    // ---- requests ----
+    // Requests.
 
     pub(super) fn send_query(&mut self, link: LinkId, query: Query) -> Option<QueryId> {
         let mut id = self.random_uuid();
@@ -492,7 +497,7 @@ impl Ws2p {
         Some(id)
     }
 
-    /// A request was not answered in time. An answer that comes later counts as an error.
+    /// Fails a request that timed out. A late response counts as a protocol error.
     pub(super) fn handle_request_timeout(&mut self, link: LinkId, query: QueryId) {
         if let Some(state) = self.links.get_mut(&link) {
             state.pending_requests.retain(|(id, _)| *id != query);
@@ -504,7 +509,8 @@ impl Ws2p {
         }
     }
 
-    /// Ends the time of a request that is answered. An answer to none counts as an error.
+    /// Removes and returns the pending request whose id `matches`. If there is none, counts a
+    /// protocol error.
     pub(super) fn complete_request(
         &mut self,
         link: LinkId,
@@ -539,7 +545,7 @@ impl Ws2p {
         self.deliver_response(link, query, response);
     }
 
-    /// Tells the host what came of a request.
+    /// Emits [`Ws2pEvent::Response`], and stores the peer documents that the response contains.
     pub(super) fn deliver_response(&mut self, link: LinkId, query: QueryId, response: Response) {
         if let Response::Documents(documents) = &response {
             for document in documents {
@@ -557,7 +563,7 @@ impl Ws2p {
         });
     }
 
-    /// Counts a long answer as more than one request.
+    /// Charges a response of `bytes` bytes to the link's request rate limit (WS-14).
     pub(super) fn charge_response(&mut self, link: LinkId, bytes: usize) {
         if let Some(state) = self.links.get_mut(&link) {
             state.request_limiter.consume(
@@ -599,7 +605,7 @@ impl Ws2p {
         }
     }
 
-    // ---- documents ----
+    // Documents.
 
     fn handle_push(&mut self, link: LinkId, body: &Map<String, Value>) {
         let found = DocumentKind::ALL
@@ -623,7 +629,7 @@ impl Ws2p {
         self.handle_document(link, kind, value);
     }
 
-    /// Takes a document that was not asked for.
+    /// Verifies a pushed document, and reports it to the host if it is new.
     pub(super) fn handle_document(&mut self, link: LinkId, kind: DocumentKind, value: &Value) {
         let Some(state) = self.links.get_mut(&link).and_then(|state| {
             state
@@ -639,7 +645,7 @@ impl Ws2p {
                 .record_invalid_document(link, sha256(&[alloc::format!("{value}").as_bytes()]));
         };
         state.known_documents.insert(self.now, *document.hash());
-        // Nodes send everything to everybody, back to where it came from, too.
+        // WS-16: duplicates are normal, because Duniter also relays a document back to its sender.
         if self.seen_documents.insert(self.now, *document.hash())
             && (kind != DocumentKind::Peer || self.insert_peer_document(&document))
         {
@@ -671,7 +677,8 @@ impl Ws2p {
         }
     }
 
-    /// Counts a wrong document against its sender, and not against who wrote it.
+    /// Counts an invalid document against the peer that sent it, not against its issuer, and bans
+    /// the peer at [`BAN_THRESHOLD`] (WS-17).
     pub(super) fn record_invalid_document(&mut self, link: LinkId, document: [u8; 32]) {
         let Some(key) = self.links.get(&link).and_then(LinkState::claimed_key) else {
             return;
@@ -692,9 +699,10 @@ impl Ws2p {
         }
     }
 
-    // ---- room ----
+    // Link limits.
 
-    /// Cuts those who count least, the newest of them first, until `spare` more fit into a level.
+    /// Closes links of one direction until `spare` slots are free: lowest priority first, and then
+    /// newest first (WS-8).
     pub(super) fn evict_excess_links(&mut self, is_dialled: bool, spare: usize) {
         let policy = if is_dialled {
             &self.config.outbound

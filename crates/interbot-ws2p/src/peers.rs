@@ -1,4 +1,4 @@
-//! The nodes that are known, and whom to dial: every ten minutes, and whenever a new one is heard of.
+//! The table of known peers, and outbound dialling (WS-10 to WS-12).
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -14,53 +14,57 @@ use super::{DisconnectReason, Ws2p, Ws2pTimer};
 use interbot::LinkId;
 use interbot::util::backoff;
 
-/// How often this node looks for others, how many it dials at once, and how long they have to connect; by the reference.
+/// Interval between dial rounds, as in Duniter.
 pub(super) const DIAL_ROUND_INTERVAL: Duration = Duration::from_secs(600);
+/// Maximum number of peers dialled at once.
 const DIAL_BATCH_SIZE: usize = 5;
+/// Time between two batches of dials.
 const DIAL_BATCH_TIMEOUT: Duration = Duration::from_secs(15);
-/// Peers kept, and those among them who are no members.
+/// Maximum number of known peers per protocol version.
 const MAX_PEERS: usize = 1_000;
+/// Maximum number of non-members among the known peers of a protocol version.
 const MAX_NON_MEMBER_PEERS: usize = 100;
-/// Endpoints read of one peer.
+/// Maximum number of endpoints per peer.
 pub(super) const MAX_ENDPOINTS: usize = 16;
-/// Most nodes of one key that are known in version 2.
+/// Maximum number of peer cards per key.
 pub(super) const MAX_NODES_PER_KEY: usize = 4;
-/// Older peer documents are refused, in blocks; this node's own is renewed when it is half as old.
+/// Maximum age of a peer document or card, in blocks. This node renews its own at half this age.
 pub(super) const MAX_PEER_AGE: u64 = 200;
-/// A fixed address that does not answer is dialled again after a second, then more and more seldom: a node that was away is soon back.
+/// Initial backoff for redialling a persistent peer.
 const MIN_REDIAL_DELAY: Duration = Duration::from_secs(1);
+/// Maximum backoff for redialling a persistent peer.
 const MAX_REDIAL_DELAY: Duration = Duration::from_secs(30);
 
-/// A node that speaks version 1, by its newest document.
+/// A peer known from a version 1 peer document.
 #[derive(Debug)]
 struct V1Peer {
     document: Document,
     endpoints: Vec<Endpoint>,
-    /// The last round in which it was dialled.
+    /// The last round in which the peer was dialled.
     last_dial_round: u64,
 }
 
-/// One that speaks version 2.
+/// A peer known from a version 2 peer card.
 #[derive(Debug)]
 pub(super) struct V2Peer {
     pub(super) card: PeerCard,
     pub(super) last_dial_round: u64,
 }
 
-/// Where a node can be dialled, and how.
+/// The address of a node, and the protocol version to use for it.
 struct DialTarget {
     node: Ws2pId,
     url: String,
     mode: LinkMode,
 }
 
-/// An address that the owner chose.
+/// An address that the host configured, which is redialled whenever its link fails.
 #[derive(Debug)]
 struct PersistentPeer {
     url: String,
     mode: LinkMode,
     link: Option<LinkId>,
-    /// Who was there.
+    /// The key that was last authenticated at this address.
     key: Option<PubKey>,
     failures: u8,
 }
@@ -68,7 +72,7 @@ struct PersistentPeer {
 #[derive(Debug, Default)]
 pub(super) struct KnownPeers {
     v1: BTreeMap<PubKey, V1Peer>,
-    /// Nodes that speak version 2.
+    /// The peers known from peer cards.
     pub(super) v2: BTreeMap<(PubKey, Ws2pId), V2Peer>,
     persistent: Vec<PersistentPeer>,
     round: u64,
@@ -104,7 +108,7 @@ impl KnownPeers {
         }
     }
 
-    /// The nodes of a key that speak version 2.
+    /// Returns the version 2 nodes of `key`.
     pub(super) fn v2_nodes(&self, key: PubKey) -> impl Iterator<Item = &V2Peer> {
         let nodes = self
             .v2
@@ -125,7 +129,8 @@ impl KnownPeers {
 }
 
 impl Ws2p {
-    /// Learns where a node can be dialled; false when that is known, or worth nothing.
+    /// Stores a peer document and considers its node for dialling. Returns `false` if the document
+    /// is not a peer document, is outdated, or does not fit into the table.
     pub(super) fn insert_peer_document(&mut self, document: &Document) -> bool {
         let (key, stamp) = (document.issuer(), document.stamp());
         let newest = self.heads.current.map_or(0, |current| current.number);
@@ -163,12 +168,12 @@ impl Ws2p {
         true
     }
 
-    /// Whether a peer counts among members.
+    /// Returns whether `key` is a member, or `true` if the host has supplied no member list.
     pub(super) fn is_treated_as_member(&self, key: &PubKey) -> bool {
         self.access.members.is_none() || self.access.is_member(key)
     }
 
-    /// Whether one more peer is kept beside those that are known.
+    /// Returns whether a table with the keys `known` can hold one more peer.
     pub(super) fn has_peer_capacity<'a>(
         &self,
         known: impl ExactSizeIterator<Item = &'a PubKey>,
@@ -180,7 +185,8 @@ impl Ws2p {
                     < MAX_NON_MEMBER_PEERS)
     }
 
-    /// Where this node is, signed anew before others find it too old.
+    /// Returns this node's peer document, and signs a new one before peers would consider it
+    /// expired.
     pub(super) fn own_document(&mut self) -> Document {
         let (current, none) = (
             self.heads.current.unwrap_or(Blockstamp::before_genesis()),
@@ -213,7 +219,7 @@ impl Ws2p {
         self.peers.own_document.insert(own).clone()
     }
 
-    /// Tells everybody if that changed.
+    /// Renews this node's peer document and peer card if necessary, and sends those that changed.
     pub(super) fn renew_peer_document(&mut self) {
         let before = self.peers.own_document.clone();
         let own = self.own_document();
@@ -223,15 +229,16 @@ impl Ws2p {
         self.renew_card();
     }
 
-    // ---- dialling ----
+    // Dial rounds.
 
-    /// A full node makes room for somebody new; two nodes that dialled each other keep one link; then others are dialled.
+    /// Starts a dial round: drops expired cards, closes duplicate links, frees an inbound slot if
+    /// all are in use, and dials the first batch (WS-11).
     pub(super) fn start_dial_round(&mut self) {
         self.deadlines
             .set(Ws2pTimer::DialRound, Some(self.now + DIAL_ROUND_INTERVAL));
         self.peers.round += 1;
         if let Some(newest) = self.heads.current {
-            // Whoever is there signs anew in time. What is dated ahead of the chain would stay for ever.
+            // WS-33: live nodes renew their cards. A card dated in the future would never expire.
             let is_current = |card: &PeerCard| {
                 u64::from(card.created_on()).abs_diff(newest.number) <= MAX_PEER_AGE
             };
@@ -249,7 +256,7 @@ impl Ws2p {
             .count()
             == self.config.inbound.max_links;
         let accepted: Vec<PubKey> = active_links(false).map(|(_, peer)| peer.key).collect();
-        // Only one of the two closes, or none would be left.
+        // If two nodes dialled each other, only the one with the smaller key closes a link.
         let duplicates = active_links(true)
             .filter(|(_, peer)| self.key < peer.key && accepted.contains(&peer.key));
         for link in duplicates.map(|(link, _)| link).collect::<Vec<_>>() {
@@ -261,20 +268,21 @@ impl Ws2p {
         self.dial_peers(None);
     }
 
-    /// Those who were dialled together had their time: the others' turn, if there is room.
+    /// Enforces the outbound limit after a batch of dials, and starts the next batch.
     pub(super) fn finish_dial_batch(&mut self) {
         self.evict_excess_links(true, 0);
         self.dial_peers(None);
     }
 
-    /// Dials the best who were not dialled in this round, or one that is new.
+    /// Dials a batch of the best peers that were not dialled in this round. If `new` is given, only
+    /// that key is considered.
     pub(super) fn dial_peers(&mut self, new: Option<PubKey>) {
         let round = self.peers.round;
         let mut candidates: Vec<((u8, u64), u64, PubKey, DialTarget)> = Vec::new();
         let is_reachable = |known: &V2Peer| known.card.address(self.config.reachability).is_some();
         let has_card = |key| self.peers.v2_nodes(key).any(is_reachable);
         for (key, card) in &self.peers.v1 {
-            // Nobody is asked to speak the older version who speaks the newer one.
+            // WS-25: do not use version 1 for a peer that is reachable with version 2.
             if card.last_dial_round < round
                 && new.is_none_or(|new| new == *key)
                 && (*key == self.key || !has_card(*key))
@@ -326,7 +334,7 @@ impl Ws2p {
                 ));
             }
         }
-        // Equals take turns by lot.
+        // Break ties at random.
         candidates
             .iter_mut()
             .for_each(|(_, tiebreak, ..)| *tiebreak = self.random.u64());
@@ -352,7 +360,8 @@ impl Ws2p {
         }
     }
 
-    /// Own nodes first, then those behind Tor, preferred keys, and who has room.
+    /// Returns the dial priority of a peer: first its class (own key, Tor, preferred, other), then
+    /// its free slots.
     fn rank(&self, key: &PubKey, is_tor: bool) -> (u8, u64) {
         let class = match self.config.outbound.preferred.contains(key) {
             _ if *key == self.key => 3,
@@ -366,7 +375,8 @@ impl Ws2p {
         )
     }
 
-    /// Whether a peer would be admitted, and is not being dialled.
+    /// Returns whether a peer passes the access check, has no link yet, and fits into the current
+    /// batch.
     fn may_dial(&mut self, key: PubKey, node: Ws2pId) -> bool {
         let is_linked = |state: &LinkState| state.claimed_key() == Some(key) && key != self.key;
         let pending = self
@@ -388,7 +398,7 @@ impl Ws2p {
             .is_ok()
     }
 
-    // ---- fixed addresses ----
+    // Persistent peers.
 
     pub(super) fn dial_persistent(&mut self, index: usize) {
         let Some(peer) = self
@@ -401,7 +411,7 @@ impl Ws2p {
         };
         let (url, key, mode) = (peer.url.clone(), peer.key, peer.mode);
         if key.is_some_and(|key| self.links.values().any(|state| state.key() == Some(key))) {
-            // It came by itself.
+            // The peer already has another link to this node. Check again later.
             self.deadlines.set(
                 Ws2pTimer::Redial(index),
                 Some(self.now + DIAL_BATCH_TIMEOUT),
@@ -412,7 +422,7 @@ impl Ws2p {
         self.peers.persistent[index].link = Some(link);
     }
 
-    /// Dials a fixed address again after a while.
+    /// If `link` belonged to a persistent peer, schedules a redial with backoff (WS-12).
     pub(super) fn schedule_redial(&mut self, link: LinkId) {
         let mut all = self.peers.persistent.iter_mut().enumerate();
         let Some((index, peer)) = all.find(|(_, peer)| peer.link == Some(link)) else {

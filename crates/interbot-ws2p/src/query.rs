@@ -1,4 +1,4 @@
-//! What nodes ask each other, and how they answer.
+//! Requests and responses, and their version 1 encoding (WS-13).
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -11,97 +11,101 @@ use super::frame::quoted;
 use super::text::{Blockstamp, parse_hash};
 use super::{MAX_FRAME_LEN, MAX_RESPONSE_LEN};
 
-/// Most blocks in one answer, by the reference.
+/// Maximum number of blocks in one response, as in Duniter.
 pub const MAX_BLOCKS: u64 = 5_000;
-/// Blocks between two milestones, milestones on a page, and how far a chain may still fork.
+/// Number of blocks in a chunk. The last block of each chunk is a milestone.
 pub(super) const CHUNK_SIZE: u64 = 250;
 const MILESTONES_PER_PAGE: u64 = 50;
+/// Number of most recent blocks that may still be replaced by a fork, and are not milestones.
 const FORK_WINDOW: u64 = 100;
 
-/// A request. All names that Duniter 1.8 knows.
+/// A request to a peer. Includes all requests of Duniter 1.8 and of version 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Query {
-    /// All peer documents that the node has.
+    /// Requests all peer documents that the peer has stored (version 1 only).
     KnownPeers,
-    /// Its own.
+    /// Requests the peer's own peer document (version 1 only).
     PeerDocument,
-    /// Identities that are not members yet and have at least so many certifications.
+    /// Requests the pending identities that have enough certifications.
     PendingRequirements {
-        /// How many.
+        /// The minimum number of certifications.
         min_cert: u64,
     },
-    /// Some blocks, in their order; fewer if the chain ends before, or if no more fit into an answer.
+    /// Requests consecutive blocks. The response has fewer if the chain ends or the frame is full.
     Blocks {
-        /// How many; at most [`MAX_BLOCKS`].
+        /// The number of blocks, at most [`MAX_BLOCKS`].
         count: u64,
-        /// The number of the first.
+        /// The number of the first block.
         from: u64,
     },
-    /// One block.
+    /// Requests one block.
     Block {
-        /// Its number.
+        /// The number of the block.
         number: u64,
     },
-    /// The newest block.
+    /// Requests the peer's current block. In version 2 the response is only its blockstamp.
     Current,
-    /// How many pages of milestones there are.
+    /// Requests the number of pages of milestones (version 1 only).
     MilestonesPage,
-    /// One page of them: every 250th block, for who fetches the whole chain.
+    /// Requests a page of milestones, which are every 250th block (version 1 only).
     Milestones {
-        /// The first is 1.
+        /// The page number, starting at 1.
         page: u64,
     },
-    /// The hashes of some blocks, in their order; only in version 2.
+    /// Requests the hashes of consecutive blocks (version 2 only).
     Hashes {
-        /// How many; at most [`MAX_BLOCKS`].
+        /// The number of hashes, at most [`MAX_BLOCKS`].
         count: u64,
-        /// The number of the first.
+        /// The number of the first block.
         from: u64,
     },
-    /// A chunk of the chain by its last block, which tells it from that of another branch; only in version 2. There are 250 blocks in
-    /// one, or fewer at the end of the chain.
+    /// Requests a chunk of up to 250 blocks (version 2 only).
     Chunk {
-        /// The last block.
+        /// The last block of the chunk, whose hash identifies the branch.
         last: Blockstamp,
     },
-    /// As [`PendingRequirements`](Self::PendingRequirements), and at most so many identities; only in version 2.
+    /// Requests a limited number of pending identities that have enough certifications (version 2
+    /// only).
     WotPool {
-        /// At most so many.
+        /// The maximum number of identities.
         max_count: u64,
-        /// How many certifications each has at least.
+        /// The minimum number of certifications.
         min_cert: u64,
     },
-    /// The chunks of the chain, asked by who comes to fetch it; only in version 2, and only while hands are shaken.
+    /// Asks the host for the chunks to announce in the handshake of an inbound version 2 sync link.
+    /// It cannot be sent to a peer.
     SyncTarget {
-        /// The last block of the only chunk that is wanted, if it is one.
+        /// The last block that the peer wants, if it named one.
         last: Option<Blockstamp>,
     },
 }
 
-/// An answer, as JSON.
+/// The host's reply to a peer's request, as JSON text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// What was asked for.
+    /// The requested data.
     Body(String),
-    /// Why there is none: any JSON.
+    /// An error, which may be any JSON value.
     Error(String),
 }
 
 impl Reply {
-    /// What the reference says of everything that it has no words for.
+    /// Returns the empty error object, which Duniter sends for errors that have no message.
     pub(super) fn unknown() -> Self {
         Self::Error("{}".into())
     }
 }
 
-/// A store of blocks, for [`Query::answer`].
+/// Read access to the host's chain, for [`Query::reply_from_store`].
 pub trait BlockSource {
-    /// The number of the newest block.
+    /// Returns the number of the current block, or `None` if the chain is empty.
     fn current(&self) -> Option<u64>;
-    /// A block as a JSON object.
+    /// Returns a block as a JSON object, or `None` if it is not stored.
     fn block(&self, number: u64) -> Option<&str>;
-    /// The number and hash of a block. Override it if you have them at hand.
+    /// Returns the blockstamp of a block, or `None` if it is not stored.
+    ///
+    /// The default implementation parses the block. Override it if the hash is readily available.
     fn stamp(&self, number: u64) -> Option<Blockstamp> {
         let block: Value = serde_json::from_str(self.block(number)?).ok()?;
         Some(Blockstamp {
@@ -109,13 +113,15 @@ pub trait BlockSource {
             hash: parse_hash(block.get("hash")?.as_str()?)?,
         })
     }
-    /// Identities that are not members yet, as `{"identities":[…]}`.
+    /// Returns the pending identities with at least the given number of certifications, as
+    /// `{"identities":[…]}`. The default implementation returns none.
     fn pending(&self, _min_cert: u64) -> String {
         r#"{"identities":[]}"#.into()
     }
 }
 
-/// Blocks up to the first that is missing, or for which an answer has no room: whoever asks takes no longer frame.
+/// Returns the blocks with the given `numbers`, up to the first that is missing or would exceed the
+/// size limit of a response.
 pub(super) fn blocks_that_fit(
     store: &impl BlockSource,
     mut numbers: impl Iterator<Item = u64>,
@@ -130,7 +136,7 @@ pub(super) fn blocks_that_fit(
 }
 
 impl Query {
-    /// The name on the wire.
+    /// Returns the name of the request, such as `BLOCKS_CHUNK`.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -149,7 +155,8 @@ impl Query {
         }
     }
 
-    /// The request in version 1, if there is one.
+    /// Encodes the body of the version 1 request, or returns `None` if version 1 has no such
+    /// request.
     pub(super) fn to_body(self) -> Option<String> {
         let params = match self {
             Self::PendingRequirements { min_cert } => format!(r#"{{"minCert":{min_cert}}}"#),
@@ -167,14 +174,14 @@ impl Query {
         Some(format!(r#"{{"name":"{}","params":{params}}}"#, self.name()))
     }
 
-    /// Reads a request's body; what is wrong with it is said as the reference says it.
+    /// Decodes the body of a version 1 request. The error is the reply that Duniter would send.
     pub(super) fn decode(body: &Value) -> Result<Self, Reply> {
         let number = |name| {
             let params = body
                 .get("params")
                 .filter(|params| params.is_object())
                 .ok_or_else(Reply::unknown)?;
-            // A number in quotes is one to JavaScript.
+            // Duniter also accepts numeric strings.
             let value = params
                 .get(name)
                 .and_then(|item| item.as_u64().or_else(|| item.as_str()?.parse().ok()));
@@ -205,7 +212,10 @@ impl Query {
         }
     }
 
-    /// The answer from a store, for what is about blocks and identities. The machine itself answers about peers.
+    /// Builds the version 1 reply from `store`.
+    ///
+    /// Requests for peer documents and version 2 requests yield an error. Use
+    /// [`Ws2p::reply_from_store`](crate::Ws2p::reply_from_store) to serve those too.
     #[must_use]
     pub fn reply_from_store(&self, store: &impl BlockSource) -> Reply {
         let current = store.current();
@@ -257,27 +267,27 @@ impl Query {
     }
 }
 
-/// What came of a request.
+/// The outcome of a request that this node sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Response {
-    /// A block, or that there is none.
+    /// The requested block, or `None` if the peer has no block.
     Block(Option<Document>),
-    /// Blocks, or peer documents; up to the first that is not genuine.
+    /// Blocks or peer documents, up to the first one that fails verification.
     Documents(Vec<Document>),
-    /// The newest block, without its content; only in version 2.
+    /// The peer's current blockstamp (version 2 only).
     CurrentBlockstamp(Blockstamp),
-    /// Hashes of blocks, in their order; only in version 2.
+    /// The hashes of consecutive blocks (version 2 only).
     Hashes(Vec<[u8; 32]>),
-    /// Whatever else, as JSON.
+    /// Pending identities or milestones, as unverified JSON.
     Json(String),
-    /// The peer has nothing of the kind; only in version 2.
+    /// The peer does not have the requested data (version 2 only).
     Empty,
-    /// The peer's word for why there is none, as JSON.
+    /// The peer responded with this error, as JSON.
     Error(String),
-    /// It is not what was asked for, or not genuine.
+    /// The response does not match the request, or failed verification.
     Invalid,
-    /// It did not come in time, or the link ended.
+    /// The request timed out, or the link was closed.
     NoResponse,
 }
 

@@ -1,4 +1,4 @@
-//! Keys, signatures and stamps, as Duniter writes them.
+//! Duniter's text formats for keys, signatures, hashes and blockstamps.
 
 use alloc::string::String;
 use core::fmt;
@@ -11,14 +11,14 @@ use zeroize::Zeroizing;
 use interbot::Identity;
 use interbot::crypto::sha256;
 
-/// Why a text was not read: it is not written as Duniter writes such a thing.
+/// A string is not in the format that Duniter uses. The field names the expected format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this is not {0}, as Duniter writes it")]
 pub struct ParseError(pub &'static str);
 
-/// An Ed25519 public key, in Base58 as text: 43 or 44 letters and digits.
+/// An Ed25519 public key. Its text form is Base58, with 43 or 44 characters.
 ///
-/// Whether it can sign is seen when a signature is checked.
+/// Parsing does not check that it is a valid curve point; signature verification does.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PubKey([u8; 32]);
 
@@ -27,13 +27,13 @@ impl PubKey {
         Self(bytes)
     }
 
-    /// The key of an identity.
+    /// Returns the public key of `identity`.
     #[must_use]
     pub fn from_identity(identity: &Identity) -> Self {
         Self(*identity.id().as_bytes())
     }
 
-    /// The key's 32 bytes.
+    /// Returns the 32 bytes of the key.
     #[must_use]
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
@@ -66,14 +66,14 @@ impl fmt::Debug for PubKey {
     }
 }
 
-/// Whether a text has a key's length and letters; what it says is read where it is needed.
+/// Returns whether `text` has the length and the alphabet of a Base58 key, without decoding it.
 pub(super) fn looks_like_key(text: &str) -> bool {
     let is_allowed =
         |byte: u8| byte.is_ascii_alphanumeric() && !matches!(byte, b'0' | b'I' | b'O' | b'l');
     matches!(text.len(), 43 | 44) && text.bytes().all(is_allowed)
 }
 
-/// Reads a signature in its one encoding: Base64 with padding, 88 letters.
+/// Parses a signature in its canonical encoding: 88 characters of padded Base64.
 pub(super) fn parse_signature(text: &str) -> Option<[u8; 64]> {
     let mut out = [0; 66];
     let length = if text.len() == 88 {
@@ -90,17 +90,18 @@ pub(super) fn encode_signature(signature: &[u8; 64]) -> String {
     STANDARD.encode(signature)
 }
 
-/// A block's number and hash: `42-0000ABCD…`.
+/// A block's number and hash. Its text form is `42-0000ABCD…`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Blockstamp {
-    /// Its place in the chain.
+    /// The height of the block. The genesis block has number 0.
     pub number: u64,
-    /// SHA-256, by the block's author.
+    /// The SHA-256 hash of the block.
     pub hash: [u8; 32],
 }
 
 impl Blockstamp {
-    /// What stands for a block before there is one: number 0 and the hash of nothing.
+    /// Returns the blockstamp that Duniter uses before the first block: number 0 and the hash of
+    /// the empty string.
     #[must_use]
     pub fn before_genesis() -> Self {
         Self {
@@ -139,7 +140,7 @@ impl fmt::Debug for Blockstamp {
     }
 }
 
-/// A hash in upper-case hex.
+/// Formats a hash as upper-case hexadecimal.
 pub(super) struct HashText<'a>(pub(super) &'a [u8; 32]);
 
 impl fmt::Display for HashText<'_> {
@@ -148,7 +149,7 @@ impl fmt::Display for HashText<'_> {
     }
 }
 
-/// Reads a hash of 64 digits, the letters in upper case.
+/// Parses a hash of 64 upper-case hexadecimal digits.
 pub(super) fn parse_hash(text: &str) -> Option<[u8; 32]> {
     let mut hash = [0; 32];
     let has_length = text.len() == 2 * hash.len();
@@ -161,7 +162,7 @@ pub(super) fn parse_hash(text: &str) -> Option<[u8; 32]> {
     has_length.then_some(hash)
 }
 
-/// Reads a number of at most 19 digits without zeros before it.
+/// Parses a decimal number of at most 19 digits without leading zeros.
 pub(super) fn parse_number(text: &str) -> Option<u64> {
     let is_number = (1..=19).contains(&text.len())
         && text.bytes().all(|digit| digit.is_ascii_digit())
@@ -169,7 +170,8 @@ pub(super) fn parse_number(text: &str) -> Option<u64> {
     if is_number { text.parse().ok() } else { None }
 }
 
-/// A node's WS2PID: it tells the nodes of one key apart. Eight lower-case hex digits as text.
+/// A WS2PID, which distinguishes the nodes that share a key. Its text form is eight lower-case
+/// hexadecimal digits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ws2pId(pub u32);
 
@@ -195,10 +197,15 @@ impl fmt::Display for Ws2pId {
     }
 }
 
-/// Reads Duniter's key file, PubSec version 1: the lines `pub: …` and `sec: …`, of which the second is the seed and the key.
+/// Parses a Duniter key file in the format PubSec, version 1.
+///
+/// The line `pub:` has the public key, and `sec:` has the seed followed by the public key, both in
+/// Base58.
 ///
 /// # Errors
-/// [`Malformed`] when a line is missing or damaged, or the two do not belong together.
+///
+/// Returns a [`ParseError`] if a line is missing or malformed, or if the public keys do not match
+/// the seed.
 pub fn parse_pubsec(text: &str) -> Result<Identity, ParseError> {
     let line = |name: &str| {
         text.lines()
@@ -225,7 +232,8 @@ pub fn parse_pubsec(text: &str) -> Result<Identity, ParseError> {
     }
 }
 
-/// Whether a name can stand in a signed line: currencies, user names and comments cannot have lines of their own.
+/// Returns whether `text` has no control characters, so that it cannot inject lines into a signed
+/// text.
 pub(super) fn is_single_line(text: &str) -> bool {
     !text.chars().any(char::is_control)
 }

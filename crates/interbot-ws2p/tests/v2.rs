@@ -1,4 +1,5 @@
-//! Real processes on real sockets: a chain goes from node to node in chunks, in both directions, and on to a node of version 1.
+//! End-to-end test with real processes: a chain is downloaded with version 2 in both directions,
+//! and reaches a version 1 node.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -14,12 +15,12 @@ use interbot_ws2p::PubKey;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-/// Enough for a busy machine.
+/// Long enough for a heavily loaded computer.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(120);
-/// Two whole chunks, and a part.
+/// Two complete chunks and a partial one.
 const BLOCKS: u64 = 520;
 
-/// A node, stopped with the test.
+/// A running node, which is killed on drop.
 struct NodeProcess {
     child: Child,
     lines: Receiver<Value>,
@@ -29,7 +30,7 @@ struct NodeProcess {
 }
 
 impl NodeProcess {
-    /// Starts a node with one of the keys of Duniter's own tests.
+    /// Starts a node with one of Duniter's test keys.
     fn start(dir: &Path, name: &str, extra_args: &[&str]) -> Self {
         let vectors = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors/signatures.json");
         let vectors: Value =
@@ -82,7 +83,7 @@ impl NodeProcess {
         node
     }
 
-    /// Waits until it said a line with these fields.
+    /// Waits until the node has printed `event` with these fields.
     fn wait(&mut self, event: &str, fields: &Value) -> Value {
         let fields = fields.as_object().expect("an object");
         let matches = |line: &&Value| {
@@ -110,7 +111,7 @@ impl Drop for NodeProcess {
     }
 }
 
-/// A file of blocks that follow from one another, and the stamp of the last one.
+/// Writes a chain to a file. Returns its path and the last blockstamp.
 fn chain(dir: &Path) -> (PathBuf, String) {
     let (seed, mut previous, mut lines) = ([9; 32], String::new(), String::new());
     let (signer, issuer) = (
@@ -162,7 +163,7 @@ fn chain_syncs_between_v2_processes_and_reaches_v1_node() {
         |key: &str| json!({ "pubkey": key, "blockstamp": last }),
     );
 
-    // These two do without the secure layer.
+    // The first two nodes use a plaintext link.
     let mut first = NodeProcess::start(
         &dir,
         "cat",
@@ -177,11 +178,11 @@ fn chain_syncs_between_v2_processes_and_reaches_v1_node() {
         NodeProcess::start(&dir, "tac", &["--v2", "--clear", "--dial-v2", &first.v2()]);
     second.wait("document", &newest);
     first.wait("request", &json!({ "name": "CHUNK_BY_HASH" }));
-    // Both stay linked, and say which block they have.
+    // After the download they stay linked and exchange HEADs.
     first.wait("head", &has_head(&second.key));
     second.wait("head", &has_head(&first.key));
 
-    // A node of version 1 has its place beside them.
+    // A version 1 node joins through the second node.
     let mut old = NodeProcess::start(
         &dir,
         "toc",
@@ -191,7 +192,7 @@ fn chain_syncs_between_v2_processes_and_reaches_v1_node() {
     second.wait("head", &has_head(&old.key));
     first.wait("head", &has_head(&old.key));
 
-    // The first one comes back without its chain, and has it from the second, in the secure layer.
+    // The first node restarts without its chain, and downloads it from the second over PKSTL.
     drop(first);
     let mut again = NodeProcess::start(&dir, "cat", &["--v2", "--dial-v2", &second.v2()]);
     again.wait("document", &newest);

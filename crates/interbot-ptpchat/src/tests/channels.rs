@@ -1,4 +1,4 @@
-//! Who is in a channel, who may write, and who can read.
+//! Channel membership, admission and key rotation.
 
 use serde_json::Value;
 
@@ -8,7 +8,7 @@ use super::net::{TestNetwork, address};
 
 const TRANSPORTS: [ChatTransport; 2] = [ChatTransport::Udp, ChatTransport::Tcp];
 
-/// Three, the second of whom knows both others; all are in a channel.
+/// Returns three nodes in a line that have joined one channel.
 fn three_members(transport: ChatTransport, is_closed: bool, seed: u8) -> TestNetwork {
     let mut net = TestNetwork::line(3, transport, seed, 0);
     for index in 0..3 {
@@ -35,7 +35,7 @@ fn concurrent_joins_converge() {
     }
 }
 
-/// The last text that a node sealed for another, and what belongs to it.
+/// Returns the last ciphertext that `from` sent to `to`, and its associated data.
 fn last_ciphertext(net: &TestNetwork, from: usize, to: usize) -> (Vec<u8>, Vec<u8>) {
     let [from_node, to] = [from, to].map(|it| net.nodes[it].local_node().clone());
     let read = |(index, bytes): &(usize, Vec<u8>)| {
@@ -196,14 +196,14 @@ fn restarted_member_rejoins_without_admission() {
         for pause in [0, 60_000] {
             let mut net = three_members(transport, true, 1);
             net.restart(2);
-            // Nobody sends for it meanwhile.
+            // The node is unreachable during the pause.
             net.blocked.extend([(1, 2), (2, 1)]);
             net.run(pause);
             net.blocked.retain(|pair| !matches!(pair, (1, 2) | (2, 1)));
             net.with_node(2, |node, now| node.dial(now, address(1)));
             net.with_node(2, |node, now| node.join(now, "tea", true))
                 .unwrap();
-            // In datagrams nobody noticed, so ROUTING takes its time.
+            // On UDP the restart goes unnoticed, so routes return only with the periodic ROUTING.
             net.run(12_000);
             assert_eq!(
                 [0, 1, 2].map(|it| net.members(it, "tea")),
@@ -265,7 +265,7 @@ fn idle_channel_is_announced_once_a_minute() {
     let read =
         |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap()["msg_type"] == "CHANNEL";
     let count = net.sent.iter().filter(|(_, bytes)| read(bytes)).count();
-    // Each announcement crosses two wires, and now and then two nodes begin at once.
+    // Each announcement crosses two hops, and two nodes sometimes announce at once.
     assert!((18..=36).contains(&count), "{count}");
 }
 

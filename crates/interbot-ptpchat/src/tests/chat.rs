@@ -1,4 +1,4 @@
-//! Nodes that find each other and talk.
+//! Neighbour discovery and the delivery of texts.
 
 use super::super::*;
 use super::net::{TestNetwork, address};

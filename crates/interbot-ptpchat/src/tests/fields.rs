@@ -1,4 +1,4 @@
-//! What stands in fields.
+//! Parsing and formatting of field values.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! What strangers, neighbours and members do that they should not.
+//! Forgeries, replays, malformed input and floods.
 
 use serde_json::{Value, json};
 
@@ -7,14 +7,15 @@ use super::net::{TestNetwork, actions, address, at, events, node};
 
 const PEER: &str = "11111111-1111-4111-8111-111111111111";
 
-/// A message that somebody signs, whatever it says.
+/// Returns a datagram with arbitrary data and a valid signature of `by`.
 fn signed(by: &mut Ptpchat, verb: &'static str, to: &ChatNode, data: Value) -> Vec<u8> {
     let mut message = by.new_message(verb, Some(to.clone()), 32, message::object(data));
     by.keys.sign(&mut message);
     message.encode(ChatTransport::Udp)
 }
 
-/// Ann and Bob are in a closed channel; Mallory knows Ann, and is in none. Returns the channel's id, too.
+/// Returns a network, its nodes Ann, Bob and Mallory, and the id of a closed channel of Ann and
+/// Bob. Mallory is Ann's neighbour but not a member.
 fn closed_channel_setup() -> (TestNetwork, [ChatNode; 3], String) {
     let mut net = TestNetwork::new(3, ChatTransport::Udp, 1, 0);
     for index in [1, 2] {
@@ -45,7 +46,7 @@ fn forged_member_list_admits_no_node() {
     let members = json!([{"node_id": PEER}, {"node_id": mallory.id.to_string()}, {"node_id": ann.id.to_string()}]);
     let list = json!({"channel": "tea", "channel_id": id, "closed": true, "members": members});
     let rejected = PtpchatEvent::MessageRejected(address(2), MessageError::AuthenticationFailed);
-    // In Bob's name, without a signature and with Mallory's.
+    // Mallory claims to be Bob, first without a signature and then with her own.
     let mut message = net.nodes[2].new_message(
         "CHANNEL",
         Some(ann.clone()),
@@ -62,7 +63,7 @@ fn forged_member_list_admits_no_node() {
         inject(&mut net, &message.encode(ChatTransport::Udp)),
         [rejected]
     );
-    // In her own name she only asks.
+    // Under her own id, the list is only a request to join.
     let mut own = list;
     own["certificate"] = message::to_base64(&net.nodes[2].keys.certificate.bytes).into();
     let own = signed(&mut net.nodes[2], "CHANNEL", &ann, own);
@@ -93,14 +94,14 @@ fn key_from_non_member_or_with_legacy_cipher_is_rejected() {
     );
     net.run(1_000);
     net.events[0].clear();
-    // Now that she is known she still is no member, so the message may come again and again.
+    // With her certificate cached she is still not a member, so the message is not processed.
     assert_eq!(inject(&mut net, &bytes), []);
     assert!(
         !net.nodes[0].channels["tea"]
             .reachable_members(&ann)
             .contains(&mallory)
     );
-    // A member's key that is none.
+    // A member sends an invalid key.
     let bytes = signed(&mut net.nodes[1], "KEY", &ann, key("XCHACHA20-POLY1305"));
     assert_eq!(
         inject(&mut net, &bytes),
@@ -147,14 +148,14 @@ fn replayed_or_altered_message_is_not_delivered() {
         .clone();
     net.events[0].clear();
     assert_eq!(inject(&mut net, &text), [], "it is known by its id");
-    // Long afterwards the id is forgotten.
+    // The replay is also rejected after its id has left the duplicate filter.
     net.nodes[0].seen.clear();
     assert_eq!(inject(&mut net, &text), []);
-    // For somebody else it is only passed on.
+    // With another recipient, it is only forwarded.
     let mut message = Message::decode(&text, net.nodes[0].local_node()).unwrap();
     message.to = Some(net.nodes[2].local_node().clone());
     assert_eq!(inject(&mut net, &message.encode(ChatTransport::Udp)), []);
-    // With a word changed it is forged.
+    // With another id, its signature is invalid.
     message.to = Some(net.nodes[0].local_node().clone());
     message.id = Some(Guid::from_random([7; 16]));
     let rejected = PtpchatEvent::MessageRejected(address(2), MessageError::AuthenticationFailed);
@@ -164,7 +165,8 @@ fn replayed_or_altered_message_is_not_delivered() {
     );
 }
 
-/// Somebody who follows the document of March 2016, and knows a node that is in an open channel.
+/// Returns a node in an open channel that has the neighbour `PEER`, and a builder of unsigned UDP
+/// messages.
 fn open_channel_setup() -> (Ptpchat, impl Fn(&str, &str, u64, Value) -> Vec<u8>) {
     let mut node = node(1, ChatTransport::Udp, at(0));
     node.join(at(0), "tea", false).unwrap();
@@ -308,7 +310,7 @@ fn largest_messages_fit_8192_bytes() {
         let lengths = node.in_flight.iter().map(|held| {
             let mut message = held.to_message();
             if transport == ChatTransport::Udp {
-                // As within a RELAY.
+                // Add the overhead of a RELAY.
                 message.data =
                     message::object(json!({"message": message.to_json(transport), "delay": 32}));
             }
@@ -369,7 +371,7 @@ fn forwarded_messages_are_limited_per_neighbour() {
         .filter(|action| matches!(action, PtpchatAction::Send(..)))
         .count();
     assert_eq!(acks, 32, "what it holds is acknowledged, and nothing else");
-    // Their time ends, and the sender is told so.
+    // The messages expire, and each causes a NACK.
     let hello = json!({"msg_type": "HELLO", "msg_data": {"node_id": PEER}}).to_string();
     (1..40)
         .for_each(|second| node.handle_datagram(at(second * 1_000), address(1), hello.as_bytes()));
@@ -441,7 +443,7 @@ fn oversized_or_malformed_input_is_rejected() {
     let mut node = super::net::node(1, ChatTransport::Tcp, at(0));
     node.handle_connected(at(0), address(1));
     actions(&mut node);
-    // 99,999 bytes are read, and refused as JSON; one more is not waited for.
+    // A frame of 99,999 bytes is read and then rejected. A longer one closes the stream at once.
     node.handle_bytes(
         at(0),
         address(1),

@@ -1,4 +1,4 @@
-//! One node, and some in a network of their own.
+//! Unit tests, with single nodes and with simulated networks.
 
 mod channels;
 mod chat;

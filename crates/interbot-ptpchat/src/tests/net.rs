@@ -1,4 +1,4 @@
-//! Nodes in virtual time, over datagrams that get lost and streams that do not, some behind NATs.
+//! A network of nodes in virtual time, with lossy datagrams, reliable streams and optional NATs.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(super) fn node(seed: u8, transport: ChatTransport, now: Now) -> Ptpchat {
     )
 }
 
-/// All that a node wants done, and nothing after it.
+/// Drains the node's actions.
 pub(super) fn actions(node: &mut Ptpchat) -> Vec<PtpchatAction> {
     core::iter::from_fn(|| node.poll()).collect()
 }
@@ -47,7 +47,7 @@ pub(super) fn events(node: &mut Ptpchat) -> Vec<PtpchatEvent> {
     actions(node).into_iter().filter_map(event).collect()
 }
 
-/// Where others see a node.
+/// Returns the public address of a node.
 pub(super) fn address(index: usize) -> SocketAddr {
     SocketAddr::from((
         [10, 0, 0, u8::try_from(index).expect("few nodes") + 1],
@@ -60,16 +60,16 @@ pub(super) struct TestNetwork {
     pub(super) nodes: Vec<Ptpchat>,
     pub(super) events: Vec<Vec<PtpchatEvent>>,
     transport: ChatTransport,
-    /// How many of a hundred datagrams get lost; one in twenty comes twice.
+    /// Packet loss in percent. In addition, 5 % of datagrams are duplicated.
     loss: u64,
     random: Random,
-    /// What is under way, by when it arrives: from whom, to whom.
+    /// Packets by arrival time, with their sender and recipient.
     in_transit: BTreeMap<(u64, usize), (usize, usize, Vec<u8>)>,
-    /// Who cannot send to whom.
+    /// Pairs of sender and recipient whose packets are dropped.
     pub(super) blocked: BTreeSet<(usize, usize)>,
-    /// To whom those sent who are behind a NAT: only these get in.
+    /// For each node behind a NAT, the addresses that it has sent to. Only these can reach it.
     pub(super) nats: Vec<Option<BTreeSet<SocketAddr>>>,
-    /// All messages so far, and who sent them.
+    /// All messages sent so far, with their senders.
     pub(super) sent: Vec<(usize, Vec<u8>)>,
     streams: BTreeSet<(usize, usize)>,
 }
@@ -93,7 +93,8 @@ impl TestNetwork {
         }
     }
 
-    /// Each dials the one before it, and reaches nobody but its two neighbours.
+    /// Creates a line topology, in which each node dials its predecessor and reaches only adjacent
+    /// nodes.
     pub(super) fn line(count: usize, transport: ChatTransport, seed: u8, loss: u64) -> Self {
         let mut net = Self::new(count, transport, seed, loss);
         net.blocked = (0..count)
@@ -169,7 +170,7 @@ impl TestNetwork {
         }
     }
 
-    /// Starts a node again that was killed: it has its key, and nothing else.
+    /// Crashes and restarts a node, which keeps only its identity.
     pub(super) fn restart(&mut self, index: usize) {
         let peers: Vec<usize> = self
             .streams
@@ -199,7 +200,7 @@ impl TestNetwork {
         self.events[index].clear();
     }
 
-    /// Lets some time pass.
+    /// Runs the network for `ms` milliseconds.
     pub(super) fn run(&mut self, ms: u64) {
         let end = self.ms + ms;
         loop {
@@ -243,7 +244,7 @@ impl TestNetwork {
         self.ms = end;
     }
 
-    /// What somebody heard others say, by their names.
+    /// Returns the texts that a node received, each as `name: text`.
     pub(super) fn received_texts(&self, index: usize) -> Vec<String> {
         let format_message = |event: &PtpchatEvent| match event {
             PtpchatEvent::Message { from, text, .. } => Some(format!("{}: {text}", from.name)),
@@ -255,7 +256,7 @@ impl TestNetwork {
             .collect()
     }
 
-    /// Who is in a channel, as somebody heard last.
+    /// Returns the members of a channel, as a node last reported them.
     pub(super) fn members(&self, index: usize, name: &str) -> Vec<usize> {
         let all = self.events[index]
             .iter()
@@ -269,7 +270,7 @@ impl TestNetwork {
             .collect()
     }
 
-    /// Lets everybody into closed channels who asks, as a host may.
+    /// Runs the network for `ms` milliseconds, and admits every node that asks to join.
     pub(super) fn run_and_admit(&mut self, ms: u64) {
         for _ in 0..ms / 100 {
             self.run(100);

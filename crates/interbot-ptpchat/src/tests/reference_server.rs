@@ -1,4 +1,4 @@
-//! The original's programs, as they were read and seen to behave.
+//! Interoperability with a model of the reference server, and with messages captured from it.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,8 @@ use super::net::{actions, address, at, events, node};
 
 const SERVER: &str = "5f715c17-4a41-482a-ab1f-45fa2cdd702b";
 
-/// The server of March 2016: each 2 s it greets all whom it knows, and tells them of each other.
+/// A model of the UDP server of March 2016, which sends HELLO and ROUTING to all its clients every
+/// 2 s.
 #[derive(Default)]
 struct ReferenceServer {
     nodes: BTreeMap<String, (SocketAddr, u64)>,
@@ -21,7 +22,7 @@ impl ReferenceServer {
             let id = message["msg_data"]["node_id"]
                 .as_str()
                 .expect("it reads no other HELLO");
-            // Another address does not replace the first.
+            // The server keeps a client's first address.
             self.nodes.entry(id.into()).or_insert((from, ms)).1 = ms;
         }
     }
@@ -119,7 +120,7 @@ fn nodes_discover_each_other_through_reference_server() {
                 .any(|(_, event)| matches!(event, PtpchatEvent::MessageRejected(..))),
             "{received:#?}"
         );
-        // Its last words are from 58 s.
+        // The server's last HELLO was at 58 s.
         let gone = find(PtpchatEvent::NeighbourDown(server.clone())).unwrap();
         assert!((73_000..76_000).contains(&gone), "{gone}");
     }

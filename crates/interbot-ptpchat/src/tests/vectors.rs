@@ -1,4 +1,4 @@
-//! `tests/vectors/ptpchat`: what others write and how it is read, and what this node writes.
+//! Checks decoding and encoding against the files in `tests/vectors`.
 
 use serde_json::{Map, Value, json};
 
@@ -7,7 +7,7 @@ use super::super::*;
 use super::net::TestNetwork;
 use interbot_testkit::vectors::{check, committed};
 
-/// Who reads.
+/// The node that receives the messages.
 const OWN: &str = "ann@22222222-2222-4222-8222-222222222222";
 
 #[test]
@@ -51,7 +51,7 @@ fn encoding_of_each_verb_matches_vectors() {
                 .unwrap();
         }
         net.run_and_admit(10_000);
-        // Who forgot its keys and certificates asks for them.
+        // Clear the keys and certificates, to provoke GETKEY and GETCERTIFICATE.
         net.nodes[0].certificates.clear();
         net.nodes[0]
             .channels

@@ -1,4 +1,4 @@
-//! Who gets a link when there are few.
+//! Link limits, priorities and peer discovery.
 
 use super::net::TestNetwork;
 use super::*;
@@ -9,7 +9,7 @@ fn keys(names: core::ops::Range<u8>) -> BTreeSet<PubKey> {
         .collect()
 }
 
-/// A node that accepts three.
+/// Returns a node with three inbound slots. Keys 15 to 24 are members, and 20 to 29 are preferred.
 fn node_with_three_slots() -> Ws2p {
     let mut config = config(1);
     config.inbound = LinkPolicy {
@@ -56,11 +56,11 @@ fn full_node_evicts_for_higher_priority_peer() {
         [15, 26, 21],
         "another member counts no more than the last"
     );
-    // Nodes of the own key need no room, however many there are.
+    // Links to the node's own key do not count towards the limit.
     connect_peer(&mut node, 1);
     connect_peer(&mut node, 1);
     assert_eq!(connected_peers(&node), [15, 26, 21, 1, 1]);
-    // A key that is linked is refused, whoever it is.
+    // A second link to any other key is rejected, regardless of priority.
     connect_peer(&mut node, 21);
     assert_eq!(node.connected().count(), 5);
 }
@@ -91,7 +91,7 @@ fn full_node_frees_one_slot_every_ten_minutes() {
     );
 }
 
-/// Nodes that all listen, and dial two others each.
+/// Returns `count` nodes that each advertise an endpoint and have two outbound slots.
 fn listening_network(count: usize) -> TestNetwork {
     let node = |index: usize| {
         let endpoint = format!("WS2P {:08x} n{index}.example 80", index + 1)
@@ -114,7 +114,8 @@ fn nodes_discover_each_other_through_peer_documents() {
         net.nodes[index].dial(Instant::ZERO, &TestNetwork::url(index - 1));
     }
     net.settle();
-    // Each tells where it is when it knows a block, and hosts pass documents on.
+    // Each node sends its peer document once it has a block. The loop relays documents as a host
+    // would.
     for index in 0..8 {
         net.nodes[index].set_current(secs(1), stamp(5));
     }

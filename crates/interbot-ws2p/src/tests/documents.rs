@@ -1,6 +1,6 @@
 use super::*;
 
-/// An identity, as its owner pushes it.
+/// Returns a push of an identity that `peer` signed.
 fn identity(peer: &ScriptedPeer, uid: &str) -> String {
     let (key, stamp) = (peer.key(), stamp(5));
     let text = format!(
@@ -57,10 +57,10 @@ fn document_is_reported_once_and_relayed_to_peers_that_lack_it() {
         serde_json::from_str::<Value>(relayed).unwrap(),
         serde_json::from_str::<Value>(&text).unwrap()
     );
-    // What is sent back to where it came from does no harm.
+    // A document that is echoed back is ignored.
     (0..10).for_each(|_| node.handle_text(secs(3), links[2], relayed));
     assert_eq!(actions(&mut node), []);
-    // After a minute nobody remembers.
+    // After a minute the per-link caches have expired.
     node.publish(secs(62), document);
     assert_eq!(actions(&mut node).len(), 3);
 }

@@ -23,7 +23,7 @@ fn handshake_authenticates_both_nodes() {
     };
     net.events.sort_by_key(|(node, _)| *node);
     assert_eq!(net.events, [connected(0, true), connected(1, false)]);
-    // Nothing is due but the next look around.
+    // The only remaining timer is the next dial round.
     net.run_until(secs(599));
     assert_eq!(net.events.len(), 2);
     assert_eq!(net.nodes[0].wake_at(), secs(600));
@@ -108,7 +108,7 @@ fn rejected_peer_is_ignored_or_closed_as_configured() {
         node.handle_text(secs(1), link, &other);
         if !close_rejected {
             assert_eq!(actions(&mut node), []);
-            // The other side may go first.
+            // The peer may disconnect before the timeout.
             node.handle_disconnected(secs(14), link);
         }
         assert_eq!(
@@ -132,7 +132,7 @@ fn bad_ack_or_ok_signature_closes_link() {
             &peer.ack(if wrong_ack { "another" } else { &challenge }),
         );
         assert_eq!(node.links.contains_key(&link), !wrong_ack);
-        // The challenge of an OK is that of its sender.
+        // An OK signs its sender's own challenge.
         node.handle_text(
             secs(1),
             link,
@@ -185,7 +185,7 @@ fn early_ok_is_ignored_and_repeated_auth_messages_are_errors() {
     let challenge = String::from(sent(&mut node)[0]["challenge"].as_str().unwrap());
     node.handle_text(secs(1), link, &peer.ok("mine"));
     node.handle_text(secs(1), link, &peer.connect("CONNECT", "first"));
-    // The last challenge counts.
+    // A later CONNECT replaces the challenge.
     node.handle_text(secs(1), link, &peer.connect("CONNECT", "mine"));
     node.handle_text(secs(1), link, &peer.ack(&challenge));
     node.handle_text(secs(1), link, &peer.ok("mine"));
@@ -218,7 +218,7 @@ fn sync_client_may_reconnect_for_20_minutes_then_waits_20_minutes() {
             .iter()
             .any(|action| matches!(action, Ws2pAction::HandleRequest { .. }))
     );
-    // Its time is over.
+    // The link reaches its time limit.
     node.handle_timeout(secs(1_200));
     assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::SyncEnded]);
     for (second, is_accepted) in [(1_199, true), (1_200, false), (2_399, false), (2_400, true)] {
@@ -232,7 +232,7 @@ fn sync_client_may_reconnect_for_20_minutes_then_waits_20_minutes() {
             "after {second} s"
         );
     }
-    // Fifteen at once.
+    // At most 15 keys may sync at once.
     let mut node = new_node("1", config(1));
     for name in 10..26 {
         ScriptedPeer::new(&name.to_string()).handshake(&mut node, secs(0), "SYNC");

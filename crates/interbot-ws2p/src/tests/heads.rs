@@ -76,7 +76,7 @@ fn relay_delay_is_not_reset_by_further_heads() {
     actions(&mut node);
     assert_eq!(node.wake_at(), Instant::from_millis(1_100));
     node.handle_timeout(Instant::from_millis(1_100));
-    // Each hears of all three, one step further.
+    // Each peer receives all three HEADs, with the step increased.
     let all = actions(&mut node);
     assert_eq!(all.len(), 3);
     for action in all {
@@ -123,12 +123,12 @@ fn own_head_is_sent_immediately_and_with_next_batch() {
     assert_eq!(sent(&mut node), [now.remove(0)]);
     let head = node.heads().next().unwrap();
     let line = head.line();
-    // One stranger is linked: it would make room for a member.
+    // The one linked non-member would be evicted for a member, so its slot is free for members.
     assert_eq!(
         (line.api, line.free_slots, line.stamp),
         ("WS2POCAIC", Some([20, 19]), stamp(5))
     );
-    // Others take it for good.
+    // Another node accepts the HEAD.
     let mut other = new_node("3", config(3));
     let mut text = String::new();
     head.write_json(&mut text);
@@ -191,7 +191,7 @@ fn heads_are_accepted_from_members_linked_peers_and_own_key() {
     node.handle_text(secs(1), link, &heads_frame(&all));
     assert_eq!(heads(&mut node).len(), 3);
     assert_eq!(node.heads().count(), 3);
-    // Until it is known who is a member, everybody's count.
+    // Without a member list, all HEADs are accepted.
     let mut node = new_node("1", config(1));
     let link = peer.handshake(&mut node, secs(0), "CONNECT");
     node.handle_text(secs(1), link, &heads_frame(&all));
@@ -277,7 +277,7 @@ fn strict_validation_requires_both_signatures_and_matching_lines() {
                 },
             );
             let link = peer.handshake(&mut node, secs(0), "CONNECT");
-            // The others of the bundle count all the same.
+            // The other HEAD in the frame is accepted in any case.
             let third = ScriptedPeer::new("3").head(&stamp(5).to_string(), 1);
             node.handle_text(secs(1), link, &heads_frame(&[head.clone(), third]));
             assert_eq!(

@@ -1,9 +1,9 @@
-//! What strangers and peers may send: nothing of it does harm, and all of it is bounded.
+//! Malformed input and floods on version 1 links.
 
 use super::*;
 use crate::text::parse_signature;
 
-/// A node, and a peer that is connected.
+/// Returns a node with one established inbound link.
 fn connected_node() -> (Ws2p, ScriptedPeer, LinkId) {
     let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
     let link = peer.handshake(&mut node, secs(0), "CONNECT");
@@ -118,7 +118,7 @@ fn oversized_frame_closes_link() {
             [DisconnectReason::FrameTooLarge]
         );
     }
-    // Whoever was asked may say more.
+    // A pending request raises the limit.
     let (mut node, _, link) = connected_node();
     node.send_request(secs(1), link, Query::Current).unwrap();
     node.handle_text(secs(1), link, &frame(MAX_RESPONSE_LEN));
@@ -219,7 +219,7 @@ fn same_invalid_document_five_times_bans_for_two_minutes() {
     assert_eq!(node.connected().count(), 0);
     peer.handshake(&mut node, secs(125), "CONNECT");
     assert_eq!(node.connected().count(), 1);
-    // Empty bundles are wrong documents, too; and after a minute the count begins anew.
+    // An empty list of HEADs counts as an invalid document. The count expires after a minute.
     let link = node.connected().next().unwrap().0;
     for second in [130, 131, 132, 133, 191, 192] {
         node.handle_text(secs(second), link, &heads_frame(&[]));
@@ -233,7 +233,7 @@ fn same_invalid_document_five_times_bans_for_two_minutes() {
 fn head_flood_is_limited_by_verification_rate() {
     let (mut node, peer, link) = connected_node();
     let item = peer.head(&stamp(5).to_string(), 1);
-    // Each claims another node of the key, so that nothing is known; the signatures do not fit.
+    // Each HEAD claims another WS2PID, so none is a duplicate and all are invalid.
     let heads: Vec<Value> = (0..10_000_u32)
         .map(|index| {
             let mut head = item.clone();
@@ -245,7 +245,7 @@ fn head_flood_is_limited_by_verification_rate() {
             head
         })
         .collect();
-    // All in one array are more than a peer may send that was asked nothing.
+    // Without a pending request, the frame is too large.
     let (mut other, _, other_link) = connected_node();
     other.handle_text(secs(1), other_link, &heads_frame(&heads));
     assert_eq!(
@@ -255,7 +255,7 @@ fn head_flood_is_limited_by_verification_rate() {
     node.send_request(secs(1), link, Query::Current).unwrap();
     node.handle_text(secs(1), link, &heads_frame(&heads));
     assert_eq!((node.heads().count(), node.connected().count()), (0, 1));
-    // What it may make others check is used up, and comes back.
+    // The verification rate limit is exhausted, and then refills.
     node.handle_text(secs(1), link, &heads_frame(core::slice::from_ref(&item)));
     assert_eq!(node.heads().count(), 0);
     node.handle_text(secs(2), link, &heads_frame(&[item]));
@@ -307,7 +307,7 @@ fn requests_over_rate_limit_get_error() {
     assert_eq!(&**text, r#"{"resId":"299","err":"Too many requests"}"#);
 }
 
-/// Whoever fetched the chain may come again, and not without end.
+/// Reconnecting sync clients are limited too.
 #[test]
 fn sync_links_are_limited_per_key_and_in_total() {
     let mut node = new_node(

@@ -21,7 +21,7 @@ use super::*;
 use interbot::crypto::RustCrypto;
 use interbot_testkit::vectors::{array, committed};
 
-/// Somebody with a key, by the name that Duniter's own tests give it, or by a number.
+/// Returns a named key from Duniter's tests, or a key whose seed is the number in `name`.
 pub(super) fn test_identity(name: &str) -> Identity {
     let keys = committed("signatures.json")["keys"].clone();
     let known = keys
@@ -85,7 +85,7 @@ pub(super) fn sent(node: &mut Ws2p) -> Vec<Value> {
         .collect()
 }
 
-/// A peer that says by hand what it says.
+/// A version 1 peer whose frames the test builds.
 pub(super) struct ScriptedPeer {
     pub(super) identity: Identity,
     signer: Box<dyn Signer>,
@@ -125,7 +125,7 @@ impl ScriptedPeer {
         )
     }
 
-    /// Answers the node's CONNECT, and says OK.
+    /// Returns the ACK for the node's `challenge`.
     pub(super) fn ack(&self, challenge: &str) -> String {
         let key = self.key();
         let signature = self.sign(&format!("WS2P:ACK:g1:{key}:{challenge}"));
@@ -139,7 +139,8 @@ impl ScriptedPeer {
         )
     }
 
-    /// Comes and shakes hands; the link is connected unless it is refused.
+    /// Opens an inbound link and runs the handshake. The link is established unless the node
+    /// rejects it.
     pub(super) fn handshake(&self, node: &mut Ws2p, now: Instant, keyword: &str) -> LinkId {
         let link = node.handle_accepted(now).unwrap();
         let hello = sent(node).pop().unwrap();
@@ -149,7 +150,7 @@ impl ScriptedPeer {
         link
     }
 
-    /// A HEAD in versions 1 and 2 as an element of a bundle.
+    /// Returns a signed HEAD with lines of versions 1 and 2.
     pub(super) fn head(&self, stamp: &str, step: u32) -> Value {
         let line = format!(
             "WS2POCA:HEAD:1:{}:{stamp}:0000abcd:duniter:1.8.7:1",
@@ -169,7 +170,7 @@ pub(super) fn heads_frame(heads: &[Value]) -> String {
     )
 }
 
-/// The stamp of a made-up block.
+/// Returns the blockstamp of a made-up block.
 pub(super) fn stamp(number: u64) -> Blockstamp {
     Blockstamp {
         number,

@@ -1,4 +1,4 @@
-//! Some nodes in virtual time, with sockets that lose nothing.
+//! A network of nodes in virtual time, with reliable connections.
 
 use alloc::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ pub(crate) struct TestNetwork {
     /// The other end of each link.
     peers: BTreeMap<(usize, LinkId), (usize, LinkId)>,
     pub(crate) events: Vec<(usize, Ws2pEvent)>,
-    /// What each node has of the chain.
+    /// Each node's chain.
     pub(crate) stores: Vec<MemoryChain>,
 }
 
 impl TestNetwork {
-    /// Node `n` listens at `ws://n.example:80`.
+    /// Creates a network in which node `n` listens at [`url(n)`](Self::url).
     pub(crate) fn new(nodes: Vec<Ws2p>) -> Self {
         let stores = nodes.iter().map(|_| MemoryChain(vec![])).collect();
         Self {
@@ -32,7 +32,7 @@ impl TestNetwork {
         format!("ws://n{node}.example:80")
     }
 
-    /// Does what all ask for, until nobody asks for anything.
+    /// Executes actions until no node has any.
     pub(crate) fn settle(&mut self) {
         let mut is_busy = true;
         while is_busy {
@@ -102,7 +102,7 @@ impl TestNetwork {
         }
     }
 
-    /// Lets time pass, and wakes everybody when it wants to be woken.
+    /// Advances the clock to `end`, running all timers on the way.
     pub(crate) fn run_until(&mut self, end: Instant) {
         self.settle();
         let mut steps = 0;

@@ -1,7 +1,7 @@
 use super::*;
 use crate::frame;
 
-/// A chain of made-up blocks, by number.
+/// A chain of JSON blocks, indexed by number.
 pub(crate) struct MemoryChain(pub(crate) Vec<String>);
 
 impl MemoryChain {
@@ -26,7 +26,7 @@ impl BlockSource for MemoryChain {
     }
 }
 
-/// What a node with so many blocks answers to a request's body.
+/// Returns the response of a node with `count` blocks to a request with `body`.
 fn response_to(count: u64, body: &str) -> String {
     let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
     let link = peer.handshake(&mut node, secs(0), "CONNECT");
@@ -204,7 +204,7 @@ fn request_ends_with_response_error_or_timeout() {
             serde_json::json!({ "name": "CURRENT", "params": {} })
         );
         let id = String::from(frame["reqId"].as_str().unwrap());
-        // A UUID of version 4.
+        // The id is a version 4 UUID.
         assert_eq!(
             (id.len(), &id[14..15], id.matches('-').count()),
             (36, "4", 4)
@@ -254,7 +254,7 @@ fn request_ends_with_response_error_or_timeout() {
     assert_eq!(node.wake_at(), secs(17), "the time does not go back");
     node.handle_timeout(secs(17));
     assert_eq!(response_for(&mut node, query), Response::NoResponse);
-    // Whoever leaves answers nothing more.
+    // A disconnection fails the pending requests.
     let (query, _) = send_request(&mut node);
     node.handle_disconnected(secs(17), link);
     let missing = Ws2pEvent::Response {

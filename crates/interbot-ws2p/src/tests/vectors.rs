@@ -1,4 +1,4 @@
-//! What others signed: Duniter, its clients, and a transcript with Duniter 1.8.6.
+//! Test vectors from Duniter and its clients, and a transcript of a link with Duniter 1.8.6.
 
 use serde::Deserialize;
 
@@ -81,7 +81,7 @@ fn head_verification_matches_vectors() {
         );
         assert_eq!(is_valid, vector["verifies"].as_bool().unwrap(), "{line:?}");
     }
-    // Neighbours in the list that differ only in their version are one HEAD.
+    // Adjacent lines that differ only in their version form one HEAD.
     let pairs = vectors["signed"]
         .as_array()
         .unwrap()
@@ -186,7 +186,8 @@ fn peer_document_and_block_verification_match_vectors() {
     }
 }
 
-/// Both sides of a handshake with Duniter 1.8.6: each half of this machine says what the other side said then, to the letter.
+/// In either role, the handshake sends the same messages as in the recorded link with Duniter
+/// 1.8.6.
 #[test]
 fn handshake_reproduces_duniter_transcript_in_both_roles() {
     let transcript = committed("transcript.json");
@@ -263,7 +264,7 @@ fn recorded_documents_verify_and_altered_ones_do_not() {
             .to_string();
             assert_eq!(hash.split_once('-').unwrap().1, text(&value["hash"]));
         }
-        // Identities do not name their currency, but it is signed.
+        // An identity has no currency field, but its signed text includes the currency.
         let says_currency = value.get("currency").is_some();
         let error = if says_currency {
             DocumentError::CurrencyMismatch
@@ -293,7 +294,8 @@ fn recorded_documents_verify_and_altered_ones_do_not() {
                 );
             match read {
                 _ if altered == *value => {}
-                // The signature covers the content through a hash, but for what follows from the chain.
+                // The inner hash covers all of a block's content except `monetaryMass`, which is
+                // derived from the chain.
                 Ok(block) if kind == DocumentKind::Block => {
                     assert_eq!(
                         block.is_content_verified(),

@@ -1,5 +1,7 @@
-//! bincode, as Dunitrust has it: integers in little-endian and of fixed width, lengths of 64 bits, variants of 32, and nothing between
-//! the fields.
+//! The subset of bincode 1 that Dunitrust's messages use.
+//!
+//! Integers are little-endian with a fixed width, lengths have 64 bits, and variant indices have
+//! 32. Unlike in plain bincode, each public key is followed by an extra byte.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -7,10 +9,11 @@ use core::fmt;
 use serde::de::{self, Deserialize, DeserializeSeed, IntoDeserializer as _, Visitor};
 use serde::ser::{self, Impossible, Serialize};
 
-/// Its keys end with a byte that counts something of their text, and is 0.
+/// The serde name of public keys. Dunitrust appends a byte with the number of leading zeros of the
+/// Base58 form. This codec writes 0 and ignores the byte when reading.
 const PUBKEY_STRUCT: &str = "PubKey";
 
-/// These bytes are no message.
+/// The input is malformed, or a value has an unsupported type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this is no message of version 2")]
 pub(super) struct BincodeError;
@@ -37,7 +40,7 @@ pub(super) fn to_vec(value: &impl Serialize) -> Vec<u8> {
 
 struct BincodeWriter<'a>(&'a mut Vec<u8>);
 
-/// The parts of something, and what follows them.
+/// Writes the elements of a compound value, and then the given suffix.
 struct CompoundWriter<'a>(&'a mut Vec<u8>, &'static [u8]);
 
 macro_rules! write_numbers {
@@ -49,7 +52,7 @@ macro_rules! write_numbers {
     )* };
 }
 
-/// What no message has.
+/// Implements serializer methods that fail, for types that no message uses.
 macro_rules! refuse {
     ($($name:ident($($argument:ty),*) -> $value:ty),* $(,)?) => { $(
         fn $name(self, $(_: $argument),*) -> Result<$value, BincodeError> {
@@ -183,7 +186,7 @@ write_parts!(
     SerializeStructVariant: serialize_field(_name)
 );
 
-/// Reads values one after the other.
+/// Decodes consecutive values from a slice.
 pub(super) struct BincodeReader<'de>(pub(super) &'de [u8]);
 
 impl<'de> BincodeReader<'de> {

@@ -1,4 +1,4 @@
-//! Peer cards: where a node is, and who vouches for it. They go to every link of version 2, so that all nodes know all.
+//! Peer cards, the signed endpoint lists of version 2, and their certifiers (WS-33).
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -18,13 +18,13 @@ use super::message::{Sig, WireKey};
 use interbot::Identity;
 use interbot::crypto::{CryptoProvider, Signer};
 
-/// Longest text of a card, in bytes: it has to fit into a CONNECT.
+/// Maximum length of a card's signed text in bytes, so that the card fits into a CONNECT.
 const MAX_CARD_LEN: usize = 2_048;
 
-/// Somebody's signature of a node's key and a block: whoever has it vouches for the node.
+/// A third party's endorsement of a node: a signature over the node's key and a blockstamp.
 ///
-/// The drafts name it and do not show it. Here it is a line among the endpoints of a card, where Dunitrust's nodes pass it on:
-/// `CERTIFIER key blockstamp signature`.
+/// The drafts name certifiers but define no format. This crate uses the line
+/// `CERTIFIER key blockstamp signature` among a card's text endpoints, which Dunitrust preserves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certifier {
     key: PubKey,
@@ -33,7 +33,8 @@ pub struct Certifier {
 }
 
 impl Certifier {
-    /// Vouches for a node by its key. `stamp` is the newest block of now, as a date.
+    /// Certifies the key `node` as `identity`. `stamp` is the current block, which dates the
+    /// signature.
     #[must_use]
     pub fn sign(
         crypto: &dyn CryptoProvider,
@@ -52,7 +53,7 @@ impl Certifier {
         }
     }
 
-    /// Who vouches.
+    /// Returns the certifier's key.
     #[must_use]
     pub const fn key(&self) -> PubKey {
         self.key
@@ -96,7 +97,7 @@ impl fmt::Display for Certifier {
     }
 }
 
-/// What a node of version 2 signs about where it is: version 11 of the peer document.
+/// A node's signed list of version 2 endpoints, also known as version 11 of the peer document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerCard {
     currency_name: String,
@@ -104,7 +105,7 @@ pub struct PeerCard {
     node_id: u32,
     created_on: u32,
     endpoints: Vec<EndpointV2>,
-    /// Endpoints that are no WS2P, and who vouches.
+    /// Endpoints of other APIs, and certifier lines.
     endpoints_str: Vec<String>,
     signature: Option<Sig>,
 }
@@ -127,38 +128,38 @@ impl PeerCard {
             endpoints_str: certifiers.iter().map(ToString::to_string).collect(),
             signature: None,
         };
-        // Who vouches is left out rather than the whole card refused.
+        // Drop certifiers until the card fits, or peers would reject all of it.
         while card.signed_text().len() > MAX_CARD_LEN && card.endpoints_str.pop().is_some() {}
         card.signature = Some(signer.sign(card.signed_text().as_bytes()).into());
         card
     }
 
-    /// Which node it is: its key, and its number among the nodes of that key.
+    /// Returns the key and the WS2PID of the card's node.
     #[must_use]
     pub fn node(&self) -> (PubKey, Ws2pId) {
         (self.issuer.into(), Ws2pId(self.node_id))
     }
 
-    /// The number of the newest block when it was signed.
+    /// Returns the number of the node's current block when it signed the card.
     #[must_use]
     pub const fn created_on(&self) -> u32 {
         self.created_on
     }
 
-    /// Where it can be dialled.
+    /// Returns the node's endpoints.
     #[must_use]
     pub fn endpoints(&self) -> &[EndpointV2] {
         &self.endpoints
     }
 
-    /// Who vouches for it.
+    /// Returns the card's well-formed certifiers.
     pub fn certifiers(&self) -> impl Iterator<Item = Certifier> {
         self.endpoints_str
             .iter()
             .filter_map(|line| line.parse().ok())
     }
 
-    /// The signed text.
+    /// Returns the text that the card's signature covers.
     #[must_use]
     pub fn signed_text(&self) -> String {
         let (
@@ -179,7 +180,10 @@ impl PeerCard {
         )
     }
 
-    /// The card as its signed text has it: whoever passes one on could put other fields behind the same text.
+    /// Rebuilds the endpoint fields from the signed text.
+    ///
+    /// Different field values can yield the same text, so a relaying peer could otherwise alter a
+    /// card without invalidating its signature.
     pub(super) fn canonicalize(mut self) -> Self {
         let text = self.signed_text();
         let lines = text.lines().skip(1);
@@ -192,7 +196,8 @@ impl PeerCard {
         self
     }
 
-    /// Whether its node signed it, and everybody who is said to vouch for it does.
+    /// Returns whether the card is well-formed, belongs to `currency`, and has valid signatures
+    /// from its node and all its certifiers.
     pub(super) fn verify(&self, currency: &str, crypto: &dyn CryptoProvider) -> bool {
         let (text, (key, _)) = (self.signed_text(), self.node());
         let is_endpoint =
@@ -215,7 +220,8 @@ impl PeerCard {
             && self.endpoints_str.iter().all(is_valid_certifier)
     }
 
-    /// What to dial, and whether that is Tor's.
+    /// Returns the URL to dial and whether it is a Tor endpoint, or `None` if no endpoint is
+    /// reachable.
     pub(crate) fn address(&self, reachability: Reachability) -> Option<(String, bool)> {
         let is_tor = |endpoint: &EndpointV2| endpoint.network() & EndpointV2::TOR != 0;
         let usable = |via_tor| {

@@ -1,4 +1,4 @@
-//! Where a node can be dialled in version 2: what it is reached through, what it supports, and all of its addresses.
+//! Version 2 endpoints, which list network features, API features and addresses (WS-32).
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::super::endpoint::{MAX_ENDPOINT_LEN, url};
 use super::super::text::ParseError;
 
-/// One endpoint of a [`PeerCard`](super::PeerCard).
+/// An endpoint in a [`PeerCard`](super::PeerCard).
+///
+/// # Examples
 ///
 /// ```
 /// use interbot_ws2p::EndpointV2;
@@ -22,40 +24,42 @@ use super::super::text::ParseError;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointV2 {
-    /// `WS2P`, or the name of another service.
+    /// The name of the API, such as `WS2P`.
     pub api: String,
-    /// The version that is spoken there; 0 when it is not said.
+    /// The version of the API, or 0 if unspecified.
     pub version: u16,
-    /// What it is reached through, as bits of the first byte.
+    /// A bit set of network features. The first byte has [`HTTP`](Self::HTTP),
+    /// [`WEBSOCKET`](Self::WEBSOCKET), [`TLS`](Self::TLS) and [`TOR`](Self::TOR).
     pub network_features: Vec<u8>,
-    /// What is supported there, as bits.
+    /// A bit set of API features: [`DEFLATE`](Self::DEFLATE),
+    /// [`LOW_BANDWIDTH`](Self::LOW_BANDWIDTH) and [`BINCODE`](Self::BINCODE).
     pub api_features: Vec<u8>,
-    /// The host's name.
+    /// The host name.
     pub domain: Option<String>,
-    /// An address.
+    /// The IPv4 address.
     pub ip_v4: Option<Ipv4Addr>,
-    /// Another one.
+    /// The IPv6 address.
     pub ip_v6: Option<Ipv6Addr>,
-    /// The port.
+    /// The TCP port.
     pub port: u16,
-    /// The path, without a slash before it.
+    /// The request path, without a leading slash.
     pub path: Option<String>,
 }
 
 impl EndpointV2 {
-    /// It is reached through HTTP: a bit of [`network_features`](Self::network_features), as the next three.
+    /// Network feature: the endpoint uses HTTP.
     pub const HTTP: u8 = 1;
-    /// Through a WebSocket.
+    /// Network feature: the endpoint uses WebSockets.
     pub const WEBSOCKET: u8 = 2;
-    /// Through TLS.
+    /// Network feature: the endpoint uses TLS.
     pub const TLS: u8 = 4;
-    /// Through Tor.
+    /// Network feature: the endpoint is reached through Tor.
     pub const TOR: u8 = 8;
-    /// Its WebSockets compress: a bit of [`api_features`](Self::api_features), as the next two.
+    /// API feature: the node supports WebSocket compression.
     pub const DEFLATE: u8 = 1;
-    /// It spares slow lines.
+    /// API feature: the node supports low-bandwidth peers.
     pub const LOW_BANDWIDTH: u8 = 2;
-    /// It reads messages as bincode, too.
+    /// API feature: the node accepts bincode in addition to CBOR.
     pub const BINCODE: u8 = 4;
 
     const NETWORK_KEYWORDS: [(u8, &str); 4] = [
@@ -65,7 +69,10 @@ impl EndpointV2 {
         (Self::TOR, "TOR"),
     ];
 
-    /// What to dial: the name before the addresses, and TLS where the endpoint has it or the port is 443. Nothing when it has no host.
+    /// Returns the WebSocket URL, or `None` if the endpoint has no host.
+    ///
+    /// The host is the domain, else the IPv4 address, else the IPv6 address. The scheme is `wss` if
+    /// the endpoint has the TLS feature or port 443.
     #[must_use]
     pub fn url(&self) -> Option<String> {
         let address = || {
@@ -87,7 +94,7 @@ impl EndpointV2 {
         self.network_features.first().copied().unwrap_or_default()
     }
 
-    /// Whether this node could speak there. An endpoint with unknown ways to reach it needs one of them.
+    /// Returns whether this is a WS2P version 2 endpoint without unknown network features.
     pub(super) fn is_supported(&self) -> bool {
         let known = Self::NETWORK_KEYWORDS
             .iter()
@@ -126,7 +133,7 @@ impl EndpointV2 {
             .network_features
             .extend((network > 0).then_some(network));
         if let Some(digits) = tokens.next_if(|token| token.starts_with("0x")) {
-            // One digit stands for a byte, too.
+            // The first byte may be written with a single digit.
             let digits: Vec<u8> = digits[2..]
                 .chars()
                 .map(|digit| digit.to_digit(16).map(|item| item as u8))
@@ -157,7 +164,7 @@ impl EndpointV2 {
             .as_ref()
             .is_none_or(|path| has_only(path, "-_."))
             && tokens.next().is_none();
-        // There is one text for each.
+        // WS-32: accept only the canonical text.
         (is_valid && line.len() <= MAX_ENDPOINT_LEN && endpoint.to_string() == line)
             .then_some(endpoint)
     }

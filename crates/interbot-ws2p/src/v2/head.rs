@@ -1,4 +1,4 @@
-//! HEADs as they travel in version 2: those of its own version, and those of the nodes that speak version 1.
+//! The binary forms in which version 2 links carry HEADs.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -9,7 +9,7 @@ use super::super::head::{HeadLine, SignedHead};
 use super::super::text::{PubKey, Ws2pId, encode_signature, parse_signature};
 use super::message::{Sig, WireKey, WireStamp};
 
-/// A HEAD of version 3. Its signature covers its [`line`](Self::line) and the end of it.
+/// A version 3 HEAD. Its signature covers its [`line`](Self::line) and a trailing LF.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HeadV3 {
     pub(super) currency_name: String,
@@ -82,7 +82,7 @@ impl HeadV3 {
     }
 }
 
-/// A HEAD of the nodes that speak version 1: its line in version 1, and in version 2.
+/// A version 2 HEAD from a WS2P version 1 node, with both of its signed lines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HeadV2 {
     message: HeadFields,
@@ -95,7 +95,7 @@ pub(crate) struct HeadV2 {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct HeadFields {
-    /// Always 0.
+    /// The variant index of Dunitrust's enum, which is always 0.
     kind: u32,
     api: String,
     version: u64,
@@ -110,7 +110,7 @@ struct HeadFields {
 }
 
 impl HeadFields {
-    /// Nothing when the text says what has no place here.
+    /// Parses a HEAD line. Returns `None` if the binary form cannot reproduce the line exactly.
     fn new(text: &str) -> Option<Self> {
         let HeadLine {
             api,

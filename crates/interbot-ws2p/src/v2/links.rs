@@ -1,4 +1,4 @@
-//! Links of version 2 among the others of a node.
+//! Connects version 2 sessions to the node's links, HEAD table and peer table (WS-22).
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -26,13 +26,14 @@ use super::session::{DecodedFrame, SessionV2};
 use interbot::LinkId;
 use interbot::crypto::sha256;
 
-/// Cards or HEADs in one message: no frame comes near its limit.
+/// Maximum number of cards or HEADs per message, which keeps frames well below the size limit.
 const MAX_ITEMS_PER_MESSAGE: usize = 100;
 
 impl Ws2p {
-    // ---- what version 1 calls ----
+    // Entry points for the version-independent code.
 
-    /// What this node dials for: whoever cannot be dialled says so.
+    /// Returns the kind of an ordinary outbound link, which depends on whether this node has an
+    /// endpoint.
     pub(crate) fn connect_kind(&self) -> ConnectKind {
         let is_listening = self
             .config
@@ -50,7 +51,7 @@ impl Ws2p {
         let mut challenge = [0; 32];
         self.random.fill(&mut challenge);
         let is_plaintext = self.config.v2.as_ref().and_then(|v2| match kind {
-            // Whoever dials chooses.
+            // The initiator's first frame decides.
             ConnectKind::Incoming if v2.accept_plaintext => None,
             ConnectKind::Incoming => Some(false),
             _ => Some(v2.dial_plaintext),
@@ -64,7 +65,8 @@ impl Ws2p {
         )
     }
 
-    /// Whoever dials speaks first.
+    /// Sends the initiator's first frame: the PKSTL CONNECT, or the WS2P CONNECT on a plaintext
+    /// link.
     pub(crate) fn open_session(&mut self, link: LinkId) {
         let Some((local, session)) = self.session(link) else {
             return;
@@ -76,14 +78,15 @@ impl Ws2p {
         }
     }
 
-    /// Tells a peer why its link ends, if there is a number for that.
+    /// Sends KO if `reason` has a code (WS-28). Has no effect on a version 1 link.
     pub(crate) fn send_ko(&mut self, link: LinkId, reason: DisconnectReason) {
         if let Some(number) = KoReason::code_for(reason) {
             self.send_payload(link, Payload::Ko(number));
         }
     }
 
-    /// Nothing came for a while: asks whether the peer is there, and gives it up when nothing comes for as long again.
+    /// Closes the link if it has been idle for [`IDLE_TIMEOUT`], and otherwise sends a keepalive
+    /// (WS-29).
     pub(crate) fn keep_alive(&mut self, link: LinkId) {
         let now = self.now;
         let Some((_, session)) = self.session(link) else {
@@ -103,7 +106,8 @@ impl Ws2p {
         );
     }
 
-    /// Both sides know each other: tells where nodes are, and what they said last.
+    /// On a newly established link, stores the peer's card, sends all known cards and HEADs, and
+    /// requests the chunk that the link was opened for.
     pub(crate) fn send_initial_state(&mut self, link: LinkId) {
         let Some((_, session)) = self.session(link) else {
             return;
@@ -148,7 +152,7 @@ impl Ws2p {
         }
     }
 
-    // ---- frames ----
+    // Frames.
 
     pub(crate) fn dispatch_binary(&mut self, link: LinkId, bytes: &[u8]) {
         let Some(state) = self.links.get_mut(&link).filter(|state| state.is_v2()) else {
@@ -158,7 +162,7 @@ impl Ws2p {
             return self.close_link(link, DisconnectReason::FrameTooLarge, true);
         }
         let (now, is_dialled) = (self.now, state.is_dialled());
-        // Each frame has something to check.
+        // WS-14: each frame needs a signature verification or a decryption.
         if !state.verification_limiter.try_consume(now) {
             return;
         }
@@ -221,7 +225,7 @@ impl Ws2p {
             ),
             Payload::Request(request) => self.handle_v2_request(link, key, request),
             Payload::ReqRes(response) => self.handle_v2_response(link, response),
-            // Whoever fetches the chain tells nothing.
+            // WS-9: the initiator of a sync link must not push.
             _ if is_peer_sync => self.close_link(link, DisconnectReason::SyncEnded, false),
             Payload::Peers(cards) => self.handle_cards(link, cards),
             Payload::HeadsV2(heads) => {
@@ -245,7 +249,7 @@ impl Ws2p {
             Payload::PendingTxs(texts) => {
                 self.handle_v2_documents(link, DocumentKind::Transaction, &texts)
             }
-            // As in version 1, they come with the identities that are asked for.
+            // As in version 1, revocations are only fetched with pending identities.
             Payload::PendingRevocations(_) => {}
         }
     }
@@ -265,7 +269,7 @@ impl Ws2p {
         }
     }
 
-    // ---- shaking hands ----
+    // Handshake.
 
     fn negotiate(&mut self, link: LinkId, (key, node): (PubKey, Ws2pId), payload: Payload) {
         let features = self.features();
@@ -305,7 +309,7 @@ impl Ws2p {
                 self.send_payload(link, Payload::Ack(challenge));
             }
             Ok(NegotiationStep::SendOk) => self.send_ok(link, None),
-            // The host knows the chain.
+            // WS-31: ask the host which chunks to announce.
             Ok(NegotiationStep::SendSyncTarget(last)) => {
                 let query = Query::SyncTarget { last };
                 self.outbox.push_back(Ws2pAction::HandleRequest {
@@ -345,7 +349,8 @@ impl Ws2p {
         self.send_payload(link, connect);
     }
 
-    /// Says OK. Whoever has a slow line says SECRET_FLAGS before: Dunitrust waits for both.
+    /// Sends OK, once. A low-bandwidth node sends SECRET_FLAGS first, because Dunitrust waits for
+    /// both.
     fn send_ok(&mut self, link: LinkId, target: Option<SyncTarget>) {
         let Some((_, session)) = self.session(link) else {
             return;
@@ -378,7 +383,7 @@ impl Ws2p {
         self.try_establish(link);
     }
 
-    // ---- requests ----
+    // Requests.
 
     fn handle_v2_request(
         &mut self,
@@ -421,7 +426,7 @@ impl Ws2p {
             let response = ReqResBody::from_store(query, store);
             let bytes = match &response {
                 ReqResBody::Chunk(blocks) => blocks.iter().map(String::len).sum::<usize>(),
-                // A store may read a whole block for each.
+                // Charge 4 KiB per hash, because the store may have to read each block.
                 ReqResBody::BlocksHashs(hashes) => hashes.len() << 12,
                 ReqResBody::WotPool { folders, .. } => folders.len() << 10,
                 _ => 0,
@@ -447,7 +452,7 @@ impl Ws2p {
     }
 
     fn handle_v2_response(&mut self, link: LinkId, ReqRes { id, body }: ReqRes) {
-        // It only said that it is there.
+        // WS-29: the response to a keepalive.
         if id == 0 {
             return;
         }
@@ -462,9 +467,10 @@ impl Ws2p {
         self.deliver_response(link, query, response);
     }
 
-    // ---- peer cards ----
+    // Peer cards.
 
-    /// Keeps cards that say something new, passes them on, and dials whom they name.
+    /// Verifies and stores new peer cards, relays them, and considers their nodes for dialling
+    /// (WS-33).
     fn handle_cards(&mut self, link: LinkId, cards: Vec<PeerCard>) {
         let (mut new, now, local) = (Vec::new(), self.now, (self.key, self.config.node));
         let max_created_on = self.heads.current.map_or(u64::MAX, |newest| {
@@ -477,13 +483,14 @@ impl Ws2p {
                 .v2
                 .get(&node)
                 .map(|known| (u64::from(known.card.created_on()), known.last_dial_round));
-            // What is dated ahead of the chain replaces nothing: one key would have news without end.
+            // A card dated in the future must not replace another, or one key could cause unlimited
+            // gossip.
             let is_known = stored
                 .is_some_and(|(stored, _)| stored >= created_on || created_on > max_created_on);
             if is_known || self.is_too_old(created_on) {
                 continue;
             }
-            // Its own signature, and those of who vouches.
+            // Charge for the card's own signature and for each certifier's.
             let signatures = 1 + card.certifiers().count() as u32;
             if self.links.get_mut(&link).is_none_or(|state| {
                 state
@@ -533,7 +540,8 @@ impl Ws2p {
                 .is_some_and(|current| number + MAX_PEER_AGE < current.number)
     }
 
-    /// Where this node is, signed anew before others find it too old.
+    /// Returns this node's peer card, and signs a new one before peers would consider it expired.
+    /// Returns `None` if the node has no version 2 endpoint.
     fn own_card(&mut self) -> Option<PeerCard> {
         let v2 = self
             .config
@@ -564,7 +572,7 @@ impl Ws2p {
         Some(self.peers.own_card.insert(card).clone())
     }
 
-    /// Tells everybody if that changed.
+    /// Renews this node's peer card if necessary, and sends it to all peers if it changed.
     pub(crate) fn renew_card(&mut self) {
         let before = self.peers.own_card.clone();
         let own = self.own_card();
@@ -573,7 +581,7 @@ impl Ws2p {
         }
     }
 
-    /// Links of version 2 to tell news, but for who told it.
+    /// Returns the links to which new cards are relayed, without `except`.
     fn card_recipients(&self, except: Option<LinkId>) -> Vec<LinkId> {
         let all = self.links.iter().filter(|(link, state)| {
             state.is_v2() && state.wants_documents() && Some(**link) != except
@@ -587,7 +595,7 @@ impl Ws2p {
             .for_each(|cards| self.send_payload_to(links.clone(), Payload::Peers(cards.into())));
     }
 
-    // ---- saying something ----
+    // Sending.
 
     fn features(&self) -> u8 {
         self.config.v2.as_ref().map_or(0, |v2| v2.features)

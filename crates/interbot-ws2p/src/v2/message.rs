@@ -1,7 +1,10 @@
-//! The messages: one envelope for all, as bincode or as CBOR.
+//! The version 2 envelope and its payloads, encoded as bincode or CBOR (WS-24).
 //!
-//! As bincode it is what Dunitrust writes. Of the CBOR the drafts tell that it is a map, the names `issuer_node_id`, `issuer_pubkey`,
-//! `payload`, `type`, `algo` and `content`, and that bytes are arrays of numbers. The other names are this project's.
+//! The bincode encoding matches Dunitrust. For CBOR, the drafts specify only that an envelope is a
+//! map, that bytes are arrays of numbers, and the names `issuer_node_id`, `issuer_pubkey`,
+//! `payload`, `type`, `algo` and `content`. This crate chose the other names.
+//!
+//! The names and the order of all serialised fields and variants are part of the wire format.
 
 use alloc::string::{String, ToString};
 use alloc::vec;
@@ -22,7 +25,7 @@ use interbot::crypto::{CryptoProvider, Signer, sha256};
 
 pub(super) type Hash = [u8; 32];
 
-/// What the envelope says of its version.
+/// The value of the envelope's `version` field.
 pub(super) const VERSION: u32 = 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +34,7 @@ enum Algorithm {
     Ed25519,
 }
 
-/// A public key as it travels.
+/// The wire form of a public key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "PubKey")]
 pub(super) struct WireKey {
@@ -54,7 +57,7 @@ impl From<WireKey> for PubKey {
     }
 }
 
-/// A signature as it travels.
+/// The wire form of a signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Sig {
     algo: Algorithm,
@@ -71,7 +74,7 @@ impl From<[u8; 64]> for Sig {
     }
 }
 
-/// serde knows arrays of up to 32 elements.
+/// Serialises a 64-byte array. serde's own implementations end at 32 elements.
 fn write_64<S: Serializer>(bytes: &[u8; 64], serializer: S) -> Result<S::Ok, S::Error> {
     let mut tuple = serializer.serialize_tuple(bytes.len())?;
     bytes
@@ -104,7 +107,7 @@ fn read_64<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u8; 64], D::Er
     deserializer.deserialize_tuple(64, Bytes)
 }
 
-/// A blockstamp as it travels.
+/// The wire form of a blockstamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WireStamp {
     pub(super) number: u32,
@@ -113,7 +116,7 @@ pub(super) struct WireStamp {
 
 impl From<Blockstamp> for WireStamp {
     fn from(Blockstamp { number, hash }: Blockstamp) -> Self {
-        // With a block in five minutes that is in 40,000 years.
+        // At one block per five minutes, a `u32` lasts 40,000 years.
         Self {
             number: u32::try_from(number).unwrap_or(u32::MAX),
             hash,
@@ -133,36 +136,40 @@ impl From<WireStamp> for Blockstamp {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Connect {
     pub(super) challenge: Hash,
-    /// Bits as in an endpoint.
+    /// The sender's API features, as in an endpoint.
     pub(super) api_features: [u8; 4],
-    /// What the sender comes for.
+    /// Flags that give the purpose of the link.
     pub(super) flags_queries: Vec<u8>,
     pub(super) peer_card: Option<PeerCard>,
-    /// The last block of the chunk that is wanted.
+    /// The last block that the sender wants to download.
     pub(super) chunkstamp: Option<WireStamp>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SecretFlags {
     pub(super) flags: Vec<u8>,
-    /// A member's key, and its signature of the challenge that the sender was given. It does not name the sender, and whoever hears
-    /// it could show it to others: so it proves nothing, and nobody gets it from here.
+    /// A member's key, and its signature of the challenge that the sender received.
+    ///
+    /// It does not name the sender, so it could be relayed. This crate neither sends nor trusts it.
     pub(super) member_proof: Option<(WireKey, Sig)>,
 }
 
 impl SecretFlags {
-    /// The sender's line is slow.
+    /// The flag with which a node requests low-bandwidth treatment.
     pub(super) const LOW_FLOW_DEMAND: u8 = 1;
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OkMessage {
-    /// The first digits of the sender's nonces, if it tells them.
+    /// The sender's proof-of-work prefix, if it discloses one.
     pub(super) prefix: Option<u16>,
     pub(super) sync_target: Option<SyncTarget>,
 }
 
-/// What is said. Documents are JSON objects, as in version 1: what Dunitrust puts there is a dump of its memory.
+/// The payload of an envelope.
+///
+/// Documents are JSON objects as in version 1. Dunitrust serialises its internal structs instead,
+/// which is not a usable format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", content = "content", rename_all = "SCREAMING_SNAKE_CASE")]
 pub(crate) enum Payload {
@@ -185,7 +192,8 @@ pub(crate) enum Payload {
 }
 
 impl Payload {
-    /// What carries a document. Of where nodes are, peer cards tell.
+    /// Wraps a document in its payload. Returns `None` for peer documents, which version 2 replaces
+    /// with peer cards.
     pub(crate) fn from_document(document: &Document) -> Option<Self> {
         let variant = match document.kind() {
             DocumentKind::Block => Self::Blocks,
@@ -199,7 +207,7 @@ impl Payload {
     }
 }
 
-/// How a message is written.
+/// The serialisation format of an envelope.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Encoding {
     #[default]
@@ -207,7 +215,7 @@ pub(super) enum Encoding {
     Bincode,
 }
 
-/// Why a message was not read.
+/// The reason why an envelope was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EnvelopeError {
     Malformed,
@@ -230,7 +238,7 @@ pub(super) struct Envelope {
 }
 
 impl Envelope {
-    /// Writes it as it travels in the secure layer, without a signature.
+    /// Encodes the envelope for PKSTL, without a signature.
     pub(super) fn encode(&self, encoding: Encoding) -> Vec<u8> {
         let mut bytes = Vec::new();
         match encoding {
@@ -242,9 +250,9 @@ impl Envelope {
         bytes
     }
 
-    /// Reads what came in the secure layer.
+    /// Decodes an envelope that PKSTL decrypted, detecting its encoding.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, EnvelopeError> {
-        // A map in CBOR begins with another byte than the version in bincode.
+        // A bincode envelope starts with the version, whose first byte cannot start a CBOR map.
         if bytes.first() == Some(&VERSION.to_le_bytes()[0]) {
             let mut reader = BincodeReader(bytes);
             let (envelope, _, _) = reader.next::<(Self, Option<Hash>, Option<Sig>)>()?;
@@ -263,14 +271,14 @@ impl Envelope {
         }
     }
 
-    /// Writes and signs it as it travels in clear: always as bincode.
+    /// Encodes the envelope as bincode and signs it, for a plaintext link.
     pub(super) fn encode_signed(&self, signer: &dyn Signer) -> Vec<u8> {
         let mut bytes = bincode::to_vec(&(self, None::<Hash>));
         bytes.extend(bincode::to_vec(&Some(Sig::from(signer.sign(&bytes)))));
         bytes
     }
 
-    /// Reads what came in clear, and checks its signature, and its hash if it has one.
+    /// Decodes an envelope from a plaintext link, and verifies its signature and its optional hash.
     pub(super) fn decode_signed(
         bytes: &[u8],
         crypto: &dyn CryptoProvider,

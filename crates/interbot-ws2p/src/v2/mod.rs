@@ -1,6 +1,9 @@
-//! Version 2: binary messages, sealed by PKSTL. It was specified as the successor of version 1 and begun by Dunitrust, and no network
-//! ever spoke it. A link of either version is one among all others of the same [`Ws2p`](super::Ws2p): it takes a place, hears HEADs and
-//! documents, and has its requests answered. The manual's page says what of this is published, what is inferred, and what is ours.
+//! WS2P version 2: binary messages, optionally encrypted by PKSTL (WS-22 to WS-34).
+//!
+//! Version 2 is a draft that Dunitrust partly implemented and that was never deployed. Its links
+//! share the limits, HEADs and documents of a [`Ws2p`](super::Ws2p) with version 1 links. Section
+//! 3.1 of the [specification](crate::spec) says which details are published and which were decided
+//! here.
 
 mod bincode;
 mod card;
@@ -27,23 +30,29 @@ pub(super) use request::ChainRequest;
 pub use request::SyncTarget;
 pub(super) use session::SessionV2;
 
-/// A link on which a peer said nothing for so long is closed, by Dunitrust.
+/// A link is closed after this long without a received frame, as in Dunitrust.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What a node says of itself in version 2.
+/// The configuration of WS2P version 2. Start from [`V2Config::default`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct V2Config {
-    /// Where others can dial this node, for its peer card; empty when they cannot.
+    /// The endpoints in this node's peer card. Empty by default, for a node that does not listen.
     pub endpoints: Vec<EndpointV2>,
-    /// Who vouches for it. A card that a member vouches for is kept as one of a member's.
+    /// The certifiers in this node's peer card. Peers treat a card that a member certified as a
+    /// member's.
     pub certifiers: Vec<Certifier>,
-    /// What it supports, as bits: [`EndpointV2::DEFLATE`] only if the host's WebSockets compress.
+    /// This node's API features. Defaults to [`EndpointV2::LOW_BANDWIDTH`] and
+    /// [`EndpointV2::BINCODE`].
+    ///
+    /// Add [`EndpointV2::DEFLATE`] only if the host supports WebSocket compression.
     pub features: u8,
-    /// Whether its line is slow: its peers then send it HEADs and answers, and no documents.
+    /// Whether to ask peers to push only HEADs and no documents. Defaults to `false`.
     pub is_low_bandwidth: bool,
-    /// Whether it dials without the secure layer, as Dunitrust's nodes expect it.
+    /// Whether to dial without PKSTL, as Dunitrust requires. Defaults to `false`.
     pub dial_plaintext: bool,
-    /// Whether others may dial it so. Then somebody who stands between two nodes can take the place of one at the other.
+    /// Whether to accept links without PKSTL. Defaults to `false`.
+    ///
+    /// On such a link, an on-path attacker can relay the handshake and impersonate the peer.
     pub accept_plaintext: bool,
 }
 
@@ -62,7 +71,7 @@ impl Default for V2Config {
 }
 
 impl V2Config {
-    /// Which links it makes and accepts, for its HEADs: bits as in an endpoint. The drafts leave their meaning open.
+    /// Returns the network features of outbound and inbound links, for version 3 HEADs (WS-34).
     pub(super) fn api_conf(&self, dials: bool) -> [u8; 2] {
         let accepts = self
             .endpoints

@@ -1,5 +1,7 @@
-//! How hands are shaken in version 2. Who dials sends CONNECT; who is called answers with its own and with ACK, which repeats the
-//! other's challenge; the first answers with ACK, too, and after a good ACK each says OK, or SECRET_FLAGS.
+//! The version 2 handshake (WS-26).
+//!
+//! The initiator sends CONNECT. The responder sends its own CONNECT and an ACK that echoes the
+//! challenge. The initiator sends ACK too. After a valid ACK, each side sends OK.
 
 use super::super::DisconnectReason;
 use super::super::access::RejectReason;
@@ -11,24 +13,24 @@ use super::endpoint::EndpointV2;
 use super::message::{Connect, Hash, Payload, SecretFlags};
 use super::request::SyncTarget;
 
-/// What a side comes for.
+/// The purpose for which a node takes part in a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectKind {
-    /// It was called.
+    /// The node is the responder.
     Incoming,
-    /// To be a neighbour.
+    /// The node opens an ordinary link and has an endpoint.
     Server,
-    /// The same, and nobody can dial it.
+    /// The node opens an ordinary link and has no endpoint.
     Client,
-    /// To fetch the chain, up to a block if it names one.
+    /// The node downloads the chain, optionally only up to the given block.
     Sync(Option<Blockstamp>),
-    /// To fetch the chunk that ends with this block.
+    /// The node downloads the chunk that ends with the given block.
     Chunk(Blockstamp),
-    /// To bring chunks.
+    /// The node uploads chunks.
     SendChunks,
 }
 
-/// The flags of CONNECT.
+// The flags of CONNECT.
 const SYNC: u8 = 1;
 const ASK_SYNC_CHUNK: u8 = 2;
 const RES_SYNC_CHUNK: u8 = 4;
@@ -49,7 +51,7 @@ impl ConnectKind {
         }
     }
 
-    /// The last block that is wanted.
+    /// Returns the last block to download, if one is given.
     pub(super) const fn last_block(self) -> Option<Blockstamp> {
         match self {
             Self::Sync(last) => last,
@@ -58,7 +60,7 @@ impl ConnectKind {
         }
     }
 
-    /// Reads what a CONNECT says. Unknown flags ask for nothing.
+    /// Decodes the flags of a CONNECT, ignoring unknown bits.
     pub(super) fn from_connect(connect: &Connect) -> Self {
         let flags = connect.flags_queries.first().copied().unwrap_or_default();
         match (flags & SYNC != 0, connect.chunkstamp.map(Blockstamp::from)) {
@@ -71,19 +73,19 @@ impl ConnectKind {
     }
 }
 
-/// Why a peer closes a link.
+/// The reason for closing a link that a version 2 peer gave in its KO message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KoReason {
-    /// Something took too long.
+    /// The link timed out.
     Timeout,
-    /// It has no room.
+    /// The peer has no free slot.
     Full,
-    /// Somebody who counts more needed the room.
+    /// The peer needed the slot for another node.
     LowPriority,
-    /// Its chain is another branch.
+    /// The peer's chain is on another branch.
     OtherBranch,
-    /// A number that has no meaning yet.
+    /// A code that the protocol does not define.
     Unknown(u16),
 }
 
@@ -102,7 +104,7 @@ impl From<u16> for KoReason {
 }
 
 impl KoReason {
-    /// What a peer is told when this node ends a link; most ends have no number.
+    /// Returns the KO code to send for `reason`, or `None` if it has no code (WS-28).
     pub(super) const fn code_for(reason: DisconnectReason) -> Option<u16> {
         match reason {
             DisconnectReason::Timeout | DisconnectReason::SyncEnded => Some(0),
@@ -116,7 +118,8 @@ impl KoReason {
     }
 }
 
-/// The features that both sides have; nothing when the other one needs what this one lacks.
+/// Returns the features that both sides support, or `None` if only the peer has the low-bandwidth
+/// feature (WS-27).
 pub(super) const fn negotiate_features(own: u8, other: u8) -> Option<u8> {
     if other & !own & EndpointV2::LOW_BANDWIDTH != 0 {
         None
@@ -125,35 +128,36 @@ pub(super) const fn negotiate_features(own: u8, other: u8) -> Option<u8> {
     }
 }
 
-/// What follows from a message.
+/// What the caller must do after a handshake message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum NegotiationStep {
-    /// Say ACK to this challenge; whoever was called says CONNECT before.
+    /// Send ACK with this challenge. The responder sends its CONNECT first.
     SendAck(Hash),
-    /// Say OK, or SECRET_FLAGS.
+    /// Send OK.
     SendOk,
-    /// The same, with what there is of the chain.
+    /// Send OK with a sync target, optionally limited to the given block.
     SendSyncTarget(Option<Blockstamp>),
-    /// The peer agrees.
+    /// The peer sent OK or SECRET_FLAGS.
     Confirmed,
-    /// The peer agrees, and has this.
+    /// The peer sent OK on an outbound sync link, with the sync target if there is one.
     ConfirmedWithTarget(Option<SyncTarget>),
 }
 
-/// One link's way to an understanding.
+/// The state of a version 2 handshake.
 #[derive(Debug)]
 pub(super) struct Negotiation {
     pub(super) status: HandshakeStatus,
     pub(super) kind: ConnectKind,
-    /// Chosen by this side.
+    /// The challenge that this node chose.
     pub(super) challenge: Hash,
-    /// What the peer comes for, by its CONNECT.
+    /// The purpose in the peer's CONNECT, once that has arrived.
     pub(super) peer_kind: Option<ConnectKind>,
-    /// Whether this side said OK.
+    /// Whether this node has sent OK.
     pub(super) ok_sent: bool,
-    /// Whether the peer said OK; SECRET_FLAGS count as much, and some say OK after them.
+    /// Whether the peer has sent OK. SECRET_FLAGS also confirms the link, but may be followed by
+    /// OK.
     ok_received: bool,
-    /// What both sides support.
+    /// The API features that both sides support.
     pub(super) features: u8,
     pub(super) is_low_bandwidth: bool,
     pub(super) card: Option<PeerCard>,
@@ -178,7 +182,7 @@ impl Negotiation {
         }
     }
 
-    /// What this side comes for.
+    /// Returns this node's CONNECT.
     pub(super) fn connect(&self, features: u8, peer_card: Option<PeerCard>) -> Payload {
         let flags = self.kind.flags();
         Payload::Connect(Connect {
@@ -190,7 +194,10 @@ impl Negotiation {
         })
     }
 
-    /// Takes a message of `key`. `admits` says whether it may have this link; the word is whether it comes for the chain.
+    /// Handles a handshake message from `key`. An error closes the link.
+    ///
+    /// `check_access` decides whether the peer may have this link. Its argument is `true` for a
+    /// sync link.
     pub(super) fn handle(
         &mut self,
         (key, own_features): (PubKey, u8),
@@ -201,7 +208,7 @@ impl Negotiation {
             Payload::Ko(number) => Err(DisconnectReason::PeerKo(number.into())),
             Payload::Connect(connect) if self.peer_kind.is_none() => {
                 let kind = ConnectKind::from_connect(&connect);
-                // Only who dials comes for the chain: whoever is called would escape all rules for links.
+                // WS-26: a responder that claimed a sync link would bypass the link limits.
                 if kind.is_sync() && self.kind != ConnectKind::Incoming {
                     return Err(DisconnectReason::Protocol(ProtocolError::UnexpectedMessage));
                 }

@@ -1,14 +1,18 @@
-//! PKSTL version 1, the layer below: each side signs a key for one X25519 exchange, and what they say from then on is sealed.
+//! PKSTL version 1, the encryption layer of WS2P version 2 (WS-23).
 //!
-//! | type | content, after a header of 18 bytes | at the end |
+//! Each side signs an ephemeral X25519 key. Later messages are encrypted with ChaCha20-Poly1305.
+//!
+//! | type | content, after an 18-byte header | trailer |
 //! | --- | --- | --- |
-//! | 1 CONNECT | the key for the exchange, 0 for Ed25519, the signing key | signature |
-//! | 2 ACK | SHA-256 of the other side's key for the exchange | signature |
-//! | 0 USER, sealed | a number that counts up from 0, and what is said | SHA-256 |
+//! | 1 CONNECT | ephemeral key, 0 for Ed25519, signing key | signature |
+//! | 2 ACK | SHA-256 of the peer's ephemeral key | signature |
+//! | 0 USER (encrypted) | sequence number, payload | SHA-256 |
 //!
-//! All messages of both directions are sealed with one key and one nonce. So whoever hears two of them learns where they differ, and
-//! can then change what is said. The layer proves who opened the link, and nothing about what is said later: that counts by the
-//! signatures of its own that it has.
+//! # Security
+//!
+//! PKSTL uses the same key and nonce for all messages in both directions. An attacker who sees two
+//! messages learns their XOR and can forge further ones. The layer therefore authenticates only the
+//! opening of the link. Documents, HEADs and peer cards rely on their own signatures.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -29,40 +33,41 @@ const USER: u16 = 0;
 const CONNECT: u16 = 1;
 const ACK: u16 = 2;
 const ED25519: [u8; 4] = 0_u32.to_be_bytes();
-/// How far the number of a message may be ahead.
+/// Number of sequence numbers, starting with the expected one, that are accepted.
 const MAX_SEQUENCE_GAP: u64 = 10_000;
 
-/// Whether a frame belongs to the layer. A sealed one begins with other bytes.
+/// Returns whether `frame` starts with the PKSTL magic, as handshake messages do and encrypted ones
+/// do not.
 pub(super) fn has_magic(frame: &[u8]) -> bool {
     frame.starts_with(&MAGIC)
 }
 
-/// The peer does not follow the protocol, or somebody changed what it said: the link is worth nothing any more.
+/// A frame violates PKSTL or was tampered with. The link must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PkstlError;
 
-/// What came of a frame.
+/// The result of handling a frame.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum PkstlOutput {
-    /// Send these.
+    /// The frame was a handshake message. Send these frames in response.
     Handshake(Vec<Vec<u8>>),
-    /// The peer says this.
+    /// The decrypted payload of a USER message.
     Message(Vec<u8>),
 }
 
-/// One link's layer.
+/// The PKSTL state of one link.
 pub(super) struct Pkstl {
     secret: Zeroizing<[u8; 32]>,
-    /// This side's key for the exchange.
+    /// This node's ephemeral public key.
     public: [u8; 32],
     connect_sent: bool,
-    /// Who is there, and what follows from the exchange: a key, a nonce and associated data.
+    /// The peer's signing key, and the derived key, nonce and associated data.
     peer: Option<(PubKey, Zeroizing<[u8; 48]>)>,
-    /// An ACK that came before the CONNECT.
+    /// An ACK that arrived before the peer's CONNECT.
     early_ack: Option<Vec<u8>>,
-    /// Whether the peer said ACK.
+    /// Whether a valid ACK has arrived.
     is_open: bool,
-    /// The numbers of the next messages.
+    /// The sequence number of the next message to send.
     send_seq: u64,
     recv_seq: u64,
 }
@@ -82,7 +87,7 @@ impl Pkstl {
         }
     }
 
-    /// Who is there, as soon as messages can be sealed.
+    /// Returns the peer's key once the handshake is complete.
     pub(super) fn peer(&self) -> Option<PubKey> {
         self.peer
             .as_ref()
@@ -90,7 +95,7 @@ impl Pkstl {
             .map(|(key, _)| *key)
     }
 
-    /// What to say first.
+    /// Returns this node's PKSTL CONNECT.
     pub(super) fn connect_message(&mut self, local: &SigningContext<'_>) -> Vec<u8> {
         self.connect_sent = true;
         signed_message(
@@ -158,7 +163,7 @@ impl Pkstl {
         }
     }
 
-    /// Seals what is said; nothing before the layer is open.
+    /// Encrypts a USER message. Returns `None` if the handshake is not complete.
     pub(super) fn seal(&mut self, text: &[u8]) -> Option<Vec<u8>> {
         let (_, keys) = self.peer.as_ref().filter(|_| self.is_open)?;
         let mut message = message(USER, &[&self.send_seq.to_be_bytes(), text]);
@@ -167,7 +172,8 @@ impl Pkstl {
         Some(seal(keys, &message))
     }
 
-    /// WebSockets keep the order of their frames, so that a number which is not ahead is an old message again.
+    /// Decrypts a USER message. WebSockets preserve order, so a sequence number below the expected
+    /// one is a replay.
     fn open(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
         let (_, keys) = self.peer.as_ref().filter(|_| self.is_open)?;
         let (key, nonce, associated) = split_keys(keys);
@@ -191,7 +197,7 @@ impl Pkstl {
     }
 }
 
-/// A message without its end: the header says how long its type and content are.
+/// Encodes the header and the content of a message, without its trailer.
 pub(super) fn message(kind: u16, content: &[&[u8]]) -> Vec<u8> {
     let content = content.concat();
     let length = (content.len() as u64 + 2).to_be_bytes();
@@ -210,7 +216,8 @@ fn signed_message(local: &SigningContext<'_>, kind: u16, content: &[&[u8]]) -> V
     message
 }
 
-/// PBKDF2 (RFC 8018) with HMAC-SHA-384 and three rounds: one block, which is 48 bytes.
+/// Derives the key material: one 48-byte block of PBKDF2 (RFC 8018) with HMAC-SHA-384 and three
+/// iterations.
 pub(super) fn derive_keys(shared: &[u8; 32], salt: &[u8; 32]) -> Zeroizing<[u8; 48]> {
     let round = |input: &[&[u8]]| {
         let mut mac = <Hmac<Sha384> as hmac::KeyInit>::new_from_slice(shared)
@@ -229,7 +236,7 @@ pub(super) fn derive_keys(shared: &[u8; 32], salt: &[u8; 32]) -> Zeroizing<[u8; 
     all
 }
 
-/// The key, the nonce and the associated data.
+/// Splits the key material into key, nonce and associated data.
 fn split_keys(keys: &[u8; 48]) -> (&[u8; 32], &[u8; 12], &[u8]) {
     let (key, rest) = keys.split_first_chunk().expect("48 bytes have 32");
     let (nonce, associated) = rest.split_first_chunk().expect("16 bytes have 12");

@@ -1,4 +1,4 @@
-//! What nodes ask each other in version 2, and how they answer.
+//! The requests and responses of version 2, and the sync target (WS-30, WS-31).
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -20,11 +20,11 @@ pub(crate) struct ChainRequest {
     pub(super) body: RequestBody,
 }
 
-/// The requests, by their numbers.
+/// A request. The variant index is its type on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub(super) enum RequestBody {
-    /// Whether anybody is there.
+    /// A keepalive.
     EmptyRequest,
     CurrentBlockstamp,
     BlocksHashs {
@@ -35,9 +35,9 @@ pub(super) enum RequestBody {
         begin_block_id: u32,
         blocks_count: u16,
     },
-    /// By its last block.
+    /// Requests the chunk that ends with this block.
     ChunkByHash(WireStamp),
-    /// Identities that are not members yet.
+    /// Requests pending identities.
     WotPool {
         folders_count: u16,
         min_cert: u8,
@@ -50,12 +50,12 @@ pub(crate) struct ReqRes {
     pub(super) body: ReqResBody,
 }
 
-/// The responses, by their status codes.
+/// A response. The variant index is its status code on the wire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub(super) enum ReqResBody {
     EmptyResponse,
-    /// Why.
+    /// An error with its reason.
     BadRequest(String),
     CurrentBlockstamp(WireStamp),
     BlocksHashs(Vec<Hash>),
@@ -75,7 +75,7 @@ pub(super) struct CompactCert {
     signature: Sig,
 }
 
-/// Somebody who wants to be a member.
+/// A pending identity with its membership request and its certifications.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WotFolder {
     username: String,
@@ -86,22 +86,22 @@ pub(super) struct WotFolder {
     certifications: Vec<CompactCert>,
 }
 
-/// What there is of a chain, for somebody who fetches it.
+/// The chain that the peer of a version 2 sync link can serve.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncTarget {
     target_blockstamp: WireStamp,
-    /// Of the last block of each whole chunk; zeros where it is not known.
+    /// The hash of the last block of each complete chunk, or zeros if the chunk is not stored.
     chunks_hash: Vec<Hash>,
 }
 
 impl SyncTarget {
-    /// The newest block; [`Blockstamp::none`] when there is none.
+    /// Returns the last block, or [`Blockstamp::before_genesis`] if the chain is empty.
     #[must_use]
     pub fn last(&self) -> Blockstamp {
         self.target_blockstamp.into()
     }
 
-    /// The last block of each chunk that there is, in their order: what to ask for with [`Query::Chunk`].
+    /// Returns the last block of each available chunk in ascending order, for [`Query::Chunk`].
     pub fn chunks(&self) -> impl Iterator<Item = Blockstamp> {
         let last = self.last();
         let ends = (1..)
@@ -115,7 +115,7 @@ impl SyncTarget {
         ends.chain((last != Blockstamp::before_genesis()).then_some(last))
     }
 
-    /// That of somebody without a chain.
+    /// Returns the target of an empty chain.
     pub(super) fn empty() -> Self {
         Self {
             target_blockstamp: Blockstamp::before_genesis().into(),
@@ -123,7 +123,8 @@ impl SyncTarget {
         }
     }
 
-    /// What a store has for a peer; nothing if that names a block which is not in it.
+    /// Builds the target for a peer. Returns `None` if the peer named a block that is not in
+    /// `store`.
     pub(super) fn from_store(store: &impl BlockSource, peer: ConnectKind) -> Option<Self> {
         let newest = store
             .current()
@@ -141,7 +142,7 @@ impl SyncTarget {
         } else {
             last.number.saturating_add(1) / CHUNK_SIZE
         };
-        // Whoever forgets old blocks has the end of a chunk longer than its beginning.
+        // A store that prunes old blocks may have the end of a chunk but not its start.
         let end = |first| store.stamp(first).and(store.stamp(first + CHUNK_SIZE - 1));
         let hash = |first| end(first).map_or([0; 32], |stamp| stamp.hash);
         let chunks_hash = (0..chunks).map(|chunk| hash(chunk * CHUNK_SIZE)).collect();
@@ -153,7 +154,7 @@ impl SyncTarget {
 }
 
 impl ChainRequest {
-    /// Nothing when it can be asked in version 1 alone.
+    /// Builds the request for `query`. Returns `None` if version 2 cannot express it.
     pub(crate) fn new(id: QueryId, query: Query) -> Option<Self> {
         let range = |from, count: u64| {
             Some((
@@ -204,7 +205,7 @@ impl ChainRequest {
 }
 
 impl RequestBody {
-    /// What the host is asked; nothing when nobody has to be.
+    /// Converts the request into a query for the host. Returns `None` for a keepalive.
     pub(super) fn to_query(self) -> Option<Query> {
         Some(match self {
             Self::EmptyRequest => return None,
@@ -236,13 +237,13 @@ impl RequestBody {
 }
 
 impl ReqResBody {
-    /// The answer from a store.
+    /// Builds the response to `query` from `store`.
     pub(super) fn from_store(query: Query, store: &impl BlockSource) -> Self {
         let chunk = |blocks: Vec<&str>| match &blocks[..] {
             [] => Self::EmptyResponse,
             blocks => Self::Chunk(blocks.iter().copied().map(Into::into).collect()),
         };
-        // Up to the first that is missing.
+        // Stop at the first missing block.
         let stamps = |from: u64, count| {
             (from..from.saturating_add(count)).map_while(|number| store.stamp(number))
         };
@@ -282,7 +283,7 @@ impl ReqResBody {
         }
     }
 
-    /// What a host says by itself.
+    /// Converts a reply of the host. Only errors have a version 2 form.
     pub(super) fn from_reply(reply: &Reply) -> Self {
         match reply {
             Reply::Body(_) => Self::EmptyResponse,
@@ -292,7 +293,8 @@ impl ReqResBody {
         }
     }
 
-    /// Identities as version 1 has them. Whoever did not ask to be a member is left out.
+    /// Converts pending identities from their version 1 JSON, skipping those without a membership
+    /// request.
     fn from_pending(pending: &str, max_count: u64) -> Self {
         let pending: Value = serde_json::from_str(pending).unwrap_or_default();
         let folders = pending["identities"]
@@ -309,13 +311,13 @@ impl ReqResBody {
         }
     }
 
-    /// What came of a request.
+    /// Validates the response to `query`, using `read` to parse and verify each block (WS-30).
     pub(super) fn into_response(
         self,
         query: Query,
         read: impl Fn(&str) -> Option<Document>,
     ) -> Response {
-        // A block's number, and the hash of the one before, are signed only as part of its content.
+        // A block's number and parent hash are authenticated only through its inner hash.
         let is_chain = |blocks: &[Document]| {
             let follows = |pair: &[Document]| {
                 let [previous, next] = [pair[0].stamp(), pair[1].stamp()];

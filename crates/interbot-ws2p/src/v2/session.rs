@@ -1,4 +1,4 @@
-//! One link of version 2: its secure layer, and how far hands are shaken.
+//! The state of a version 2 link: its PKSTL layer and its handshake.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -14,9 +14,9 @@ use super::pkstl::{self, Pkstl, PkstlOutput};
 use interbot::Instant;
 use interbot::crypto::CryptoProvider;
 
-/// What came of a frame.
+/// The result of decoding a frame.
 pub(super) enum DecodedFrame {
-    /// Send these; the layer may be open now.
+    /// A PKSTL handshake message. Send these frames in response; the layer may now be open.
     Handshake(Vec<Vec<u8>>),
     Message(Box<Envelope>),
     Malformed,
@@ -24,10 +24,10 @@ pub(super) enum DecodedFrame {
 
 pub(crate) struct SessionV2 {
     pub(super) negotiation: Negotiation,
-    /// Whether the secure layer is left out; not known before the first frame of somebody who dials.
+    /// Whether the link omits PKSTL. `None` if the initiator's first frame will decide.
     pub(super) is_plaintext: Option<bool>,
     pkstl: Pkstl,
-    /// When the peer said something.
+    /// When the last frame arrived.
     pub(super) last_received: Instant,
 }
 
@@ -59,17 +59,17 @@ impl SessionV2 {
         self.negotiation.is_low_bandwidth
     }
 
-    /// Whether messages can be sent.
+    /// Returns whether envelopes can be sent.
     pub(super) fn is_open(&self) -> bool {
         self.is_plaintext == Some(true) || self.pkstl.peer().is_some()
     }
 
-    /// The first frame of the secure layer, if there is one.
+    /// Returns the PKSTL CONNECT, or `None` if the link does not use PKSTL.
     pub(super) fn pkstl_connect(&mut self, local: &SigningContext<'_>) -> Option<Vec<u8>> {
         (self.is_plaintext == Some(false)).then(|| self.pkstl.connect_message(local))
     }
 
-    /// Writes a message as it travels here; nothing before that is possible.
+    /// Encodes an envelope as a frame. Returns `None` if the PKSTL handshake is not complete.
     pub(super) fn encode(
         &mut self,
         local: &SigningContext<'_>,
@@ -87,7 +87,7 @@ impl SessionV2 {
         self.pkstl.seal(&message.encode(encoding))
     }
 
-    /// Reads a frame. In clear its signature proves who wrote it.
+    /// Decodes a frame and authenticates the envelope's issuer. An error closes the link.
     pub(super) fn decode(
         &mut self,
         local: &SigningContext<'_>,
@@ -97,7 +97,7 @@ impl SessionV2 {
         let message = if is_plaintext {
             Envelope::decode_signed(frame, local.crypto)
         } else {
-            // Whoever was asked for the secure layer cannot do without.
+            // WS-25: the peer must not skip the PKSTL handshake.
             if !self.is_open() && !pkstl::has_magic(frame) {
                 return Err(DisconnectReason::Downgrade);
             }

@@ -1,5 +1,7 @@
-//! A chat in one of ptpchat's channels: each line on standard input is a message. Standard output is for people, or with `--json`
-//! for programs: one object a line.
+//! A terminal client for one ptpchat channel.
+//!
+//! Each line on standard input is sent as a message. Events go to standard output, as text or as
+//! JSON lines.
 
 mod net;
 
@@ -21,41 +23,42 @@ use interbot_ptpchat::{
 use net::{Input, Net};
 use serde_json::{Value, json};
 
-/// Lines that wait for somebody to read them.
+/// Maximum number of buffered input lines, and of pending join requests.
 const MAX_PENDING: usize = 100;
-/// With fewer neighbours others are looked for.
+/// The node looks for more neighbours while it has fewer than this.
 const TARGET_NEIGHBOURS: usize = 8;
-/// How long the last messages may take.
+/// How long the node keeps running after Ctrl-C, to deliver its LEAVE.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
-/// Chats in a channel of ptpchat's: each line on standard input is a message. Ctrl-C leaves.
+/// Chat in a ptpchat channel. Each line on standard input is a message. Ctrl-C leaves the channel.
 #[derive(Parser)]
 struct Args {
-    /// What carries the messages; all nodes have the same.
+    /// The transport protocol, which must be the same on all nodes.
     #[arg(long, value_enum, default_value = "udp")]
     transport: Transport,
-    /// The address where others reach this node.
+    /// The local address to listen on.
     #[arg(long, value_name = "IP:PORT")]
     listen: SocketAddr,
-    /// Another node; one is enough to find all.
+    /// The address of another node; may be repeated. One is enough to discover the rest.
     #[arg(long, value_name = "IP:PORT")]
     dial: Vec<SocketAddr>,
-    /// What others see: letters and digits.
+    /// The name that other users see (ASCII letters and digits).
     #[arg(long)]
     name: String,
-    /// The file with this node's secret key, which is made if there is none: so others know it again. Without it each start is a new node.
+    /// The secret key file, which is created if missing. Without it, each start uses a new
+    /// identity.
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// The channel.
+    /// The channel to join.
     #[arg(long, value_name = "CHANNEL")]
     join: String,
-    /// Nobody but its members can read the channel.
+    /// Use a closed channel, which only its members can read.
     #[arg(long)]
     closed: bool,
-    /// Whoever wants to be in the closed channel waits for a line `/admit NODE`. Without this all are let in, and seen.
+    /// Admit a node to the closed channel only on `/admit NODE`. By default all nodes are admitted.
     #[arg(long, requires = "closed")]
     ask: bool,
-    /// Write one JSON object a line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
 }
@@ -71,9 +74,9 @@ struct Chat {
     node: Ptpchat,
     net: Net,
     start: Instant,
-    /// What was typed while nobody else was there.
+    /// Lines that were typed while the channel had no other member.
     pending_lines: VecDeque<String>,
-    /// Who asked to be let in.
+    /// Nodes that are waiting for `/admit`.
     join_requests: Vec<ChatNode>,
 }
 
@@ -88,7 +91,8 @@ async fn main() -> ExitCode {
     }
 }
 
-/// Draws a key, or reads the one that was drawn for this file.
+/// Reads the identity from `file`, or generates one and saves it there if the file does not exist.
+/// Without a file, returns a temporary identity.
 fn load_identity(file: Option<&Path>) -> Result<Identity, Box<dyn std::error::Error>> {
     let mut key = [0; 32];
     getrandom::fill(&mut key)?;
@@ -103,7 +107,7 @@ fn load_identity(file: Option<&Path>) -> Result<Identity, Box<dyn std::error::Er
             let written = out
                 .write_all(new.secret_text().as_bytes())
                 .and_then(|()| out.sync_all());
-            // Half a key would be in the way of every later start.
+            // Remove a partial file, or every later start would fail.
             written
                 .inspect_err(|_| drop(fs::remove_file(file)))
                 .map(|()| new)
@@ -152,7 +156,7 @@ async fn run(args: Args) -> Result<(), Box<dyn std::error::Error>> {
             .map_while(Result::ok)
             .try_for_each(|line| line_sender.blocking_send(line))
     });
-    // One for the whole loop: a new one each time would miss what is pressed in between.
+    // Create the future once, so that a signal between two iterations is not lost.
     let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
     loop {
         chat.execute_actions().await?;
@@ -177,7 +181,7 @@ async fn run(args: Args) -> Result<(), Box<dyn std::error::Error>> {
     }
 }
 
-/// Both clocks.
+/// Reads the monotonic clock and the wall clock.
 fn now(start: Instant) -> Now {
     let nanos = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
     Now {
@@ -213,7 +217,7 @@ impl Chat {
         }
     }
 
-    /// Does what the node wants done.
+    /// Executes all pending actions of the state machine.
     async fn execute_actions(&mut self) -> io::Result<()> {
         while let Some(action) = self.node.poll() {
             match action {
@@ -230,7 +234,7 @@ impl Chat {
         Ok(())
     }
 
-    /// Takes a line that was typed.
+    /// Handles a line from standard input: `/admit`, or a text to send.
     fn handle_line(&mut self, line: String) -> io::Result<()> {
         if let Some(target) = line.strip_prefix("/admit ").filter(|_| self.args.ask) {
             let is_target = |node: &ChatNode| {
@@ -260,7 +264,8 @@ impl Chat {
         Ok(())
     }
 
-    /// The node is in the channel from the beginning to the end, so this cannot fail.
+    /// Admits `node`. This cannot fail, because requests arrive only for the closed channel that is
+    /// joined.
     fn admit(&mut self, node: ChatNode) {
         let _ = self.node.admit(now(self.start), &self.args.join, &node);
     }
@@ -363,7 +368,8 @@ impl Chat {
         }
     }
 
-    /// Writes what happened, for programs or for people. What others wrote cannot move the cursor.
+    /// Prints an event as JSON or as text. Control characters in text are replaced, so that peers
+    /// cannot inject terminal escape sequences.
     fn emit(&self, event: &str, mut fields: Value, message: &str) -> io::Result<()> {
         let mut out = io::stdout().lock();
         if self.args.json {
@@ -374,7 +380,7 @@ impl Chat {
     }
 }
 
-/// How people call a node. Names are not unique, and in datagrams not known at once.
+/// Returns a node's name, or the start of its id if the name is not known.
 fn display_name(node: &ChatNode) -> String {
     if node.name.is_empty() {
         node.id.to_string()[..8].into()

@@ -1,4 +1,4 @@
-//! Datagrams, and streams by the address of their peer.
+//! UDP and TCP sockets behind one interface, with peers identified by their address.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -11,12 +11,12 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-/// Messages that wait for one peer to read them; with more its stream is closed.
+/// Maximum number of messages queued for one stream. If it is exceeded, the stream is closed.
 const SEND_QUEUE_CAPACITY: usize = 1_024;
-/// How long a peer may take to accept a stream.
+/// Timeout for opening a TCP connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What happened on the network.
+/// An event from the network.
 pub(crate) enum Input {
     Datagram(SocketAddr, Vec<u8>),
     Connected(SocketAddr),
@@ -24,7 +24,7 @@ pub(crate) enum Input {
     Disconnected(SocketAddr),
 }
 
-/// What tasks tell; a stream has a number, because another may follow to the same peer.
+/// An event from a background task. The stream id distinguishes successive streams to one peer.
 enum StreamEvent {
     Dialled(SocketAddr, Option<TcpStream>),
     Bytes(SocketAddr, u64, Vec<u8>),
@@ -52,7 +52,7 @@ pub(crate) struct Streams {
     events: Receiver<StreamEvent>,
 }
 
-/// A socket on an address that others of this process use, too: who connects from where it listens gets through its NAT.
+/// Binds a TCP socket with address reuse. Hole punching requires dialling from the listening port.
 fn reusable_socket(local_addr: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if local_addr.is_ipv4() {
         TcpSocket::new_v4()
@@ -68,7 +68,8 @@ fn reusable_socket(local_addr: SocketAddr) -> io::Result<TcpSocket> {
 
 async fn connect(local_addr: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
     match reusable_socket(local_addr)?.connect(to).await {
-        // The last stream between the two ports ended a moment ago: another port does for now.
+        // The previous connection between these ports is in TIME_WAIT. Use an ephemeral port
+        // instead.
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
             TcpStream::connect(to).await
         }
@@ -102,13 +103,14 @@ impl Net {
         }
     }
 
-    /// What happens next. Nothing is lost when it is not waited for to the end.
+    /// Waits for the next event. This method is cancel safe.
     pub(crate) async fn next(&mut self) -> Input {
         loop {
             match self {
                 Self::Udp(socket) => {
                     let mut buffer = vec![0; 65_536];
-                    // An error tells that an earlier datagram reached nobody, who may come later.
+                    // An error reports that an earlier datagram was undeliverable, which is not
+                    // fatal.
                     if let Ok((length, from)) = socket.recv_from(&mut buffer).await {
                         buffer.truncate(length);
                         return Input::Datagram(from, buffer);
@@ -123,11 +125,11 @@ impl Net {
         }
     }
 
-    /// Sends a message. False when the peer does not read its stream: that is closed.
+    /// Sends a message. Returns `false`, and closes the stream, if the peer's send queue is full.
     pub(crate) async fn send(&mut self, to: SocketAddr, bytes: Vec<u8>) -> bool {
         match self {
             Self::Udp(socket) => {
-                // What does not get through is sent again.
+                // The state machine retransmits lost messages.
                 let _ = socket.send_to(&bytes, to).await;
                 return true;
             }
@@ -145,7 +147,7 @@ impl Net {
         false
     }
 
-    /// Opens a stream, unless there is one.
+    /// Opens a TCP stream, unless one is open or being dialled.
     pub(crate) fn connect(&mut self, to: SocketAddr) {
         let Self::Tcp(streams) = self else { return };
         let (local_addr, event_sender) = (streams.local_addr, streams.event_sender.clone());
@@ -196,7 +198,7 @@ impl Streams {
         }
     }
 
-    /// Keeps a new stream, unless there is one with this peer.
+    /// Registers a new stream, or drops it if the peer already has one.
     fn open(&mut self, peer: SocketAddr, stream: TcpStream) -> Option<Input> {
         if self.open.contains_key(&peer) {
             return None;
@@ -220,7 +222,7 @@ impl Streams {
     }
 }
 
-/// Reads and writes until one of the two ends.
+/// Reads and writes a stream until either direction ends.
 async fn run_stream(
     stream: TcpStream,
     peer: SocketAddr,

@@ -1,5 +1,6 @@
-//! The newest part of the chain, as far as it hangs together. No rule of the currency is checked here: whoever needs that runs
-//! Duniter itself.
+//! An in-memory store of the latest blocks.
+//!
+//! It checks that the blocks form a hash chain, but applies no rule of the currency.
 
 use std::collections::BTreeMap;
 
@@ -7,28 +8,28 @@ use interbot_ws2p::{BlockSource, Blockstamp, Document};
 
 use crate::pool::Pool;
 
-/// Blocks kept: a week of Duniter's main network has two thousand.
+/// Number of blocks to keep. Duniter's main network produces about 2,000 per week.
 pub(crate) const MAX_STORED_BLOCKS: u64 = 1_000;
-/// Another branch is taken when it is so much longer, as Duniter does.
+/// Number of blocks by which a fork must be ahead before the node switches to it, as in Duniter.
 const FORK_SWITCH_LEAD: u64 = 3;
 
 #[derive(Default)]
 pub(crate) struct Chain {
     blocks: BTreeMap<u64, Document>,
-    /// Identities that wait to become members.
+    /// Pending identities, with their certifications and memberships.
     pub(crate) pool: Pool,
 }
 
-/// What became of some blocks.
+/// The result of [`Chain::extend`].
 #[derive(Debug, PartialEq)]
 pub(crate) enum ExtendOutcome {
-    /// The chain ends with them now.
+    /// These blocks were added, and the last one is the new tip.
     Extended(Vec<Document>),
-    /// They were there.
+    /// No block was new and usable.
     AlreadyKnown,
-    /// They belong to another branch, which is not longer by enough.
+    /// The blocks belong to a fork that is not far enough ahead.
     ShortFork,
-    /// The block before them is not known.
+    /// The parent of the first new block is unknown.
     MissingParent,
 }
 
@@ -43,8 +44,10 @@ impl Chain {
             .is_some_and(|block| block.stamp() == *stamp)
     }
 
-    /// Whether a block's content has to be what its issuer signed. On a test network somebody may have made it up; then so it is for
-    /// the whole chain.
+    /// Returns whether blocks must match their inner hash.
+    ///
+    /// Test networks may use made-up block content. The oldest stored block decides for the whole
+    /// chain.
     pub(crate) fn requires_verified_content(&self) -> bool {
         self.blocks
             .values()
@@ -52,7 +55,7 @@ impl Chain {
             .is_some_and(Document::is_content_verified)
     }
 
-    /// Takes blocks in their order, up to the first that does not follow from the one before.
+    /// Adds `blocks` in order, up to the first that does not follow its predecessor.
     pub(crate) fn extend(&mut self, blocks: Vec<Document>) -> ExtendOutcome {
         let requires_verified_content = self.requires_verified_content();
         let mut new: Vec<Document> = Vec::new();

@@ -1,4 +1,7 @@
-//! Following the chain: every peer is asked for its newest block, and the one that is furthest for what is missing.
+//! Keeps the local chain up to date.
+//!
+//! Each peer is asked for its tip, and missing blocks are downloaded from the peer that is furthest
+//! ahead.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,44 +12,45 @@ use interbot_ws2p::{
 
 use crate::chain::{Chain, ExtendOutcome, MAX_STORED_BLOCKS};
 
-/// Blocks asked for at once, as Duniter does; and how far back when a peer is on another branch.
+/// Number of blocks per request, as in Duniter.
 const BLOCKS_PER_REQUEST: u64 = 50;
+/// Number of blocks to go back when a peer is on another branch.
 const FORK_WINDOW: u64 = 100;
 
-/// What a request was for.
+/// The purpose of a pending request.
 enum Purpose {
     Tip,
-    /// What comes next, or also what came before.
+    /// The blocks after the local tip, or those from `FORK_WINDOW` before it.
     Chunk {
         from_fork_point: bool,
     },
     ForkBlock,
-    /// A chunk of a peer that was dialled for its chain.
+    /// A chunk on a version 2 sync link.
     SyncChunk,
 }
 
-/// A peer that was dialled for its chain, in version 2.
+/// The peer of a version 2 sync link.
 struct SyncSource {
     url: String,
-    /// The last blocks of the chunks to ask for.
+    /// The last block of each chunk that is still to be requested.
     remaining: VecDeque<Blockstamp>,
 }
 
 #[derive(Default)]
 pub(crate) struct Follower {
     pub(crate) chain: Chain,
-    /// The newest block of each peer, as far as it has others than this node.
+    /// The tip of each peer that is ahead of this node.
     peer_tips: BTreeMap<LinkId, Blockstamp>,
     requests: BTreeMap<QueryId, Purpose>,
     sources: BTreeMap<LinkId, SyncSource>,
-    /// The last block that each peer sent without what is before it.
+    /// Each peer's latest block whose parent is unknown.
     orphans: BTreeMap<LinkId, Document>,
-    /// Whether it was at the end of the chain: what it misses now, others may miss, too.
+    /// Whether the initial download is complete. Blocks fetched after that are relayed.
     has_caught_up: bool,
 }
 
 impl Follower {
-    /// Begins with some blocks.
+    /// Initialises the chain with `blocks`.
     pub(crate) fn load_blocks(&mut self, now: Instant, node: &mut Ws2p, blocks: Vec<Document>) {
         if let ExtendOutcome::Extended(blocks) = self.chain.extend(blocks) {
             blocks
@@ -56,7 +60,7 @@ impl Follower {
         }
     }
 
-    /// Dials a peer of version 2 for its chain, and then to stay.
+    /// Opens a version 2 sync link to `url`. When it closes, the address becomes a persistent peer.
     pub(crate) fn fetch_from(&mut self, now: Instant, node: &mut Ws2p, url: String) {
         if let Some(link) = node.dial_v2_for_sync(now, &url, None) {
             self.sources.insert(
@@ -69,7 +73,7 @@ impl Follower {
         }
     }
 
-    /// Does what follows from an event, and shows every document that is new.
+    /// Handles an event of the node, and calls `report` for each new document.
     pub(crate) fn handle_event(
         &mut self,
         now: Instant,
@@ -100,7 +104,7 @@ impl Follower {
                 self.peer_tips.remove(&link);
                 self.relay_orphans(now, node, &mut report);
             }
-            // Its chain comes anyway.
+            // The block will arrive with the chunks.
             Ws2pEvent::UnknownBlock { link, .. } if self.sources.contains_key(&link) => {}
             Ws2pEvent::UnknownBlock { link, stamp } => {
                 self.handle_peer_block(now, node, link, stamp)
@@ -137,7 +141,7 @@ impl Follower {
                         }
                         self.fetch_chunk(now, node, link);
                     }
-                    // What it said to have does not come: others may have it.
+                    // The peer did not deliver a chunk that it announced. Other peers may have it.
                     (Some(Purpose::SyncChunk), _) => node.close(now, link),
                     (Some(Purpose::ForkBlock), Response::Block(Some(block))) => {
                         self.handle_block(now, node, link, block, &mut report)
@@ -157,7 +161,7 @@ impl Follower {
         }
     }
 
-    /// Asks everybody for its newest block.
+    /// Requests the tip of every peer, except on sync links.
     pub(crate) fn request_tips(&mut self, now: Instant, node: &mut Ws2p) {
         let links: Vec<LinkId> = node.connected().map(|(link, ..)| link).collect();
         for link in links
@@ -182,10 +186,10 @@ impl Follower {
         }
     }
 
-    /// Asks for the next chunk; with the last one the link has done its work.
+    /// Requests the next chunk on a sync link, or closes the link if there is none.
     fn fetch_chunk(&mut self, now: Instant, node: &mut Ws2p, link: LinkId) {
         let next = self.sources.get_mut(&link).and_then(|source| {
-            // Others may have brought some meanwhile.
+            // Other peers may have delivered some chunks in the meantime.
             source.remaining.retain(|last| !self.chain.contains(last));
             source.remaining.pop_front()
         });
@@ -198,7 +202,8 @@ impl Follower {
         }
     }
 
-    /// A peer has a block: fetch it with what is before it, or alone if it is one of another branch.
+    /// Fetches a block that a peer announced: with its ancestors if it is ahead of the local tip,
+    /// otherwise alone.
     fn handle_peer_block(
         &mut self,
         now: Instant,
@@ -229,7 +234,7 @@ impl Follower {
         }
     }
 
-    /// Asks the peer that is furthest, one at a time.
+    /// Requests blocks from the peer that is furthest ahead, unless such a request is pending.
     fn fetch(&mut self, now: Instant, node: &mut Ws2p, from_fork_point: bool) {
         let newest = self.chain.newest().map(|newest| newest.number);
         self.peer_tips
@@ -284,7 +289,7 @@ impl Follower {
                 }
             }
         } else if from_fork_point || !is_missing_parent {
-            // It has nothing that helps.
+            // This peer's blocks do not extend the chain.
             self.peer_tips.remove(&link);
         }
         self.fetch(now, node, is_missing_parent);
@@ -292,7 +297,7 @@ impl Follower {
         self.announce_tip(now, node);
     }
 
-    /// A block by itself: a new one, or one of another branch.
+    /// Handles a single block, which may extend the chain or belong to a fork.
     fn handle_block(
         &mut self,
         now: Instant,
@@ -304,7 +309,7 @@ impl Follower {
         if self.chain.requires_verified_content() && !block.is_content_verified() {
             return node.reject_document(now, link, &block);
         }
-        // A chain begins with its first block, or with what a peer has before this one.
+        // An empty chain starts with the genesis block, or with ancestors fetched from the peer.
         let lacks_ancestors = self.chain.newest().is_none() && block.stamp().number > 0;
         let outcome = if lacks_ancestors {
             ExtendOutcome::MissingParent
@@ -333,7 +338,8 @@ impl Follower {
         }
     }
 
-    /// Blocks go on, as with Duniter, even when nobody has what is before them: others may. The first one begins the chain.
+    /// Relays orphan blocks whose ancestors are no longer being fetched, because other nodes may
+    /// have them. If the chain is empty, the first such block starts it.
     fn relay_orphans(&mut self, now: Instant, node: &mut Ws2p, report: &mut impl FnMut(&Document)) {
         for (link, block) in std::mem::take(&mut self.orphans) {
             if self.peer_tips.contains_key(&link) {
@@ -352,7 +358,7 @@ impl Follower {
         }
     }
 
-    /// Says which block is the newest, once nothing more is on its way.
+    /// Reports the local tip to the node, unless a download is in progress.
     fn announce_tip(&mut self, now: Instant, node: &mut Ws2p) {
         let is_busy = self
             .requests

@@ -1,5 +1,7 @@
-//! A bot among the nodes of Duniter: it speaks WS2P with them, follows their chain, answers what they ask, and passes on what they
-//! say. The manual's page "talking to Duniter" shows it at work.
+//! A WS2P node that follows the chain of its peers, serves their requests, and relays their
+//! documents and HEADs.
+//!
+//! See the package's README for usage.
 
 mod chain;
 mod follower;
@@ -28,7 +30,7 @@ use options::Options;
 use report::Reporter;
 use sockets::{Clock, Input, V2_PATH, Writer};
 
-/// Inputs that wait at most: whoever sends more waits, too.
+/// Capacity of the input queue. When it is full, the socket tasks wait.
 const INPUT_QUEUE_CAPACITY: usize = 256;
 
 #[tokio::main(flavor = "current_thread")]
@@ -60,7 +62,7 @@ async fn run(options: Options) -> Result<(), String> {
     } = options;
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| format!("no randomness: {error}"))?;
-    // One key has one node here, so its id may follow from the key and stays the same.
+    // This program runs one node per key, so a WS2PID derived from the key is unique and stable.
     let key = PubKey::from_identity(&identity);
     let id = Ws2pId(u32::from_be_bytes(
         *key.as_bytes().first_chunk().expect("a key is longer"),
@@ -77,7 +79,7 @@ async fn run(options: Options) -> Result<(), String> {
         .as_ref()
         .and_then(|listener| listener.local_addr().ok());
     let mut config = Ws2pConfig::new(&currency, id);
-    // Others cannot dial "any address".
+    // A wildcard address cannot be advertised.
     let public = address.filter(|address| !address.ip().is_unspecified());
     config.v2 = enable_v2.then(|| V2Config {
         endpoints: public.map(endpoint_v2).into_iter().collect(),
@@ -93,7 +95,7 @@ async fn run(options: Options) -> Result<(), String> {
         port: address.port(),
         path: String::new(),
     }));
-    // There is room for all that the owner names.
+    // Allow one outbound link for each configured address.
     config.outbound.max_links = config.outbound.max_links.max(dial.len() + dial_v2.len());
     let clock = Clock::start();
     let (inputs, mut queue) = mpsc::channel(INPUT_QUEUE_CAPACITY);
@@ -127,7 +129,7 @@ async fn run(options: Options) -> Result<(), String> {
     }
     host.drain();
     let mut refresh = tokio::time::interval(Duration::from_secs(600));
-    // One for the whole loop: a new one each time would miss what is pressed in between.
+    // Create the future once, so that a signal between two iterations is not lost.
     let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
     loop {
         tokio::select! {
@@ -140,7 +142,7 @@ async fn run(options: Options) -> Result<(), String> {
     }
 }
 
-/// Where others reach this node in version 2.
+/// Returns the version 2 endpoint that advertises `address`.
 fn endpoint_v2(address: SocketAddr) -> EndpointV2 {
     let V2Config { features, .. } = V2Config::default();
     let (ip_v4, ip_v6) = match address.ip() {
@@ -160,13 +162,13 @@ fn endpoint_v2(address: SocketAddr) -> EndpointV2 {
     }
 }
 
-/// The machine with its sockets, and what it knows of the chain.
+/// Connects the state machine to the sockets, the chain and the output.
 struct Host {
     node: Ws2p,
     reporter: Reporter,
     follower: Follower,
     writers: HashMap<LinkId, Writer>,
-    /// The addresses that the owner named, and why each was not reached.
+    /// The addresses from the command line, each with its last reported failure.
     configured: HashMap<String, Option<DisconnectReason>>,
     dialled: HashMap<LinkId, String>,
     inputs: mpsc::Sender<Input>,
@@ -183,14 +185,14 @@ impl Host {
                 } else {
                     Ws2p::handle_accepted
                 };
-                // Whoever finds no room sees the socket closed.
+                // If too many handshakes are pending, dropping the socket closes it.
                 if let Some(link) = accept(&mut self.node, now) {
                     self.writers
                         .insert(link, sockets::run(link, socket, self.inputs.clone()));
                 }
             }
             Input::Dialled(link, socket) => {
-                // It may have been given up meanwhile.
+                // The dial may have been cancelled in the meantime.
                 if self.writers.contains_key(&link) {
                     self.writers
                         .insert(link, sockets::run(link, socket, self.inputs.clone()));
@@ -206,7 +208,7 @@ impl Host {
         }
     }
 
-    /// Does what the machine asks for, until it has nothing more.
+    /// Executes all pending actions of the state machine.
     fn drain(&mut self) {
         while let Some(action) = self.node.poll() {
             match action {
@@ -252,13 +254,13 @@ impl Host {
             .get(&link)
             .is_some_and(|writer| !writer.send(frame))
         {
-            // It reads nothing, and more is not kept for it.
+            // The peer is not reading and its send queue is full.
             self.writers.remove(&link);
             self.node.handle_disconnected(self.clock.now(), link);
         }
     }
 
-    /// Says why an address is not reached, once for each reason.
+    /// Reports a failed dial, unless the address failed for the same reason last time.
     fn report_dial_failure(&mut self, url: Option<String>, reason: DisconnectReason) {
         let Some(url) = url else { return };
         if self.configured.insert(url.clone(), Some(reason)) != Some(Some(reason)) {
@@ -289,7 +291,6 @@ impl Host {
     }
 }
 
-/// When to wake up.
 impl Clock {
     async fn sleep_until(self, deadline: Instant) {
         tokio::time::sleep_until(self.deadline(deadline)).await;

@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line options.
 
 use std::net::SocketAddr;
 
@@ -32,7 +32,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Reads the words after the program's name; an error says what to do.
+    /// Parses the arguments after the program name, and reads the files that they name.
     pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
         let (mut key, mut currency, mut listen, mut blocks) = (None, None, None, None);
         let (mut dial, mut dial_v2) = (Vec::new(), Vec::new());

@@ -1,14 +1,14 @@
-//! Identities that are not members yet, with who vouches for them.
+//! The pool of pending identities, with their certifications and memberships.
 
 use std::collections::VecDeque;
 
 use interbot_ws2p::{Document, DocumentKind};
 use serde_json::{Value, json};
 
-/// Documents kept of each kind; the oldest make room.
+/// Maximum number of documents of each kind. The oldest is evicted first.
 const MAX_DOCUMENTS_PER_KIND: usize = 1_000;
 
-/// Documents of one kind, each by its hash, as others are told of them.
+/// Documents of one kind: each one's hash, and its JSON form for responses.
 type Documents = VecDeque<([u8; 32], Value)>;
 
 #[derive(Default)]
@@ -19,10 +19,11 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
-    /// Keeps what others ask for; false when it was there.
+    /// Stores an identity, certification or membership. Returns `false` if it was already stored,
+    /// and `true` otherwise, also for other kinds of document.
     pub(crate) fn insert(&mut self, document: &Document) -> bool {
         let fields: Value = serde_json::from_str(document.json()).unwrap_or_default();
-        // Each field goes by several names.
+        // Duniter accepts several names for each field.
         let any = |names: &[&str]| {
             names
                 .iter()
@@ -69,7 +70,7 @@ impl Pool {
         is_new
     }
 
-    /// What others ask for: the identities with at least so many certifications.
+    /// Returns the response body that lists the identities with at least `min_cert` certifications.
     pub(crate) fn to_json(&self, min_cert: u64) -> String {
         let matching = |documents: &Documents, field: &str, key: &Value| -> Vec<Value> {
             documents

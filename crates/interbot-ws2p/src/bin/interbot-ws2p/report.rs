@@ -1,4 +1,4 @@
-//! What people and programs read: a table of HEADs, or lines of JSON.
+//! Program output: a table of HEADs, or JSON lines.
 
 use std::io::Write;
 
@@ -88,7 +88,7 @@ impl Reporter {
         }
     }
 
-    /// All HEADs, those with the newest blocks first.
+    /// Prints all HEADs, highest block first.
     fn table(&self, node: &Ws2p) {
         let mut heads: Vec<&SignedHead> = node.heads().collect();
         heads.sort_by_key(|head| {
@@ -122,7 +122,7 @@ impl Reporter {
     }
 }
 
-/// Tells the owner why an address is not reached; it is dialled again all the same.
+/// Prints why a configured address could not be linked.
 pub(crate) fn dial_failure(url: &str, reason: DisconnectReason) {
     let reason = match reason {
         DisconnectReason::ConnectionLost => "nobody answers there yet",
@@ -150,7 +150,7 @@ pub(crate) fn dial_failure(url: &str, reason: DisconnectReason) {
     eprintln!("{url}: {reason}; it is dialled again");
 }
 
-/// Whoever reads may be gone: then there is nobody to tell.
+/// Writes to standard output, and exits if that is closed.
 fn print(text: &str) {
     let mut out = std::io::stdout().lock();
     if out

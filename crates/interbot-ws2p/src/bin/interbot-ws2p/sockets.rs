@@ -1,4 +1,4 @@
-//! WebSockets: each has a task that reads and one that writes.
+//! WebSocket I/O, with one reader task and one writer task per socket.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,22 +20,23 @@ use tokio_tungstenite::{
     MaybeTlsStream, WebSocketStream, accept_hdr_async_with_config, connect_async_with_config,
 };
 
-/// How long a WebSocket may take to open, and to say goodbye.
+/// Timeout for opening a WebSocket.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a socket stays open after its close frame was sent.
 const CLOSE_LINGER: Duration = Duration::from_secs(2);
-/// Sockets whose HTTP request is being read.
+/// Maximum number of inbound connections whose HTTP upgrade is in progress.
 const MAX_PENDING_UPGRADES: usize = 64;
-/// Bytes that wait for a slow peer at most.
+/// Maximum number of bytes queued for one peer.
 const MAX_QUEUED_BYTES: usize = 64 << 20;
 
-/// Where version 2 is spoken.
+/// The request path that selects version 2.
 pub(crate) const V2_PATH: &str = "/v2";
 
 pub(crate) type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
-/// What sockets tell.
+/// An event from a socket task.
 pub(crate) enum Input {
-    /// The word is whether version 2 is spoken there.
+    /// An inbound WebSocket, and whether it was opened at [`V2_PATH`].
     Accepted(Box<Socket>, bool),
     Dialled(LinkId, Box<Socket>),
     Text(LinkId, String),
@@ -43,7 +44,7 @@ pub(crate) enum Input {
     Closed(LinkId),
 }
 
-/// The host's clock: nanoseconds since it was made.
+/// A monotonic clock that starts at zero.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock(std::time::Instant);
 
@@ -61,16 +62,16 @@ impl Clock {
     }
 }
 
-/// A link's way out. Dropped, it cuts the connection.
+/// The sending side of a link. Dropping it aborts the connection.
 pub(crate) struct Writer {
     frames: mpsc::UnboundedSender<Message>,
-    /// Bytes that wait.
+    /// Number of bytes in `frames`.
     queued_bytes: Arc<AtomicUsize>,
     tasks: Vec<AbortHandle>,
 }
 
 impl Writer {
-    /// Sends a frame; false when too much waits already.
+    /// Queues a frame. Returns `false` if the queue is full or the socket is closed.
     pub(crate) fn send(&self, frame: Message) -> bool {
         let queued_bytes =
             self.queued_bytes.fetch_add(frame.len(), Ordering::Relaxed) + frame.len();
@@ -83,7 +84,7 @@ impl Writer {
             reason: "".into(),
         };
         if !is_abrupt && self.frames.send(Message::Close(Some(close_frame))).is_ok() {
-            // The writer ends by itself, and the reader with it.
+            // The writer task ends after the close frame, and then aborts the reader.
             self.tasks.clear();
         }
     }
@@ -101,7 +102,7 @@ fn config() -> WebSocketConfig {
         .max_frame_size(Some(MAX_RESPONSE_LEN + 1))
 }
 
-/// Accepts sockets for ever.
+/// Accepts inbound WebSockets until the program exits.
 pub(crate) async fn accept(listener: TcpListener, inputs: mpsc::Sender<Input>) {
     let permits = Arc::new(Semaphore::new(MAX_PENDING_UPGRADES));
     loop {
@@ -109,7 +110,7 @@ pub(crate) async fn accept(listener: TcpListener, inputs: mpsc::Sender<Input>) {
             return;
         };
         let Ok((stream, _)) = listener.accept().await else {
-            // No file descriptor is free, for example.
+            // For example, the process is out of file descriptors.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
@@ -135,7 +136,7 @@ pub(crate) async fn accept(listener: TcpListener, inputs: mpsc::Sender<Input>) {
     }
 }
 
-/// Dials an address. Until it is open there is nothing to write to, but something to give up.
+/// Starts dialling `url`. The returned writer cannot send; dropping it cancels the dial.
 pub(crate) fn dial(link: LinkId, url: String, inputs: mpsc::Sender<Input>) -> Writer {
     let (frames, _) = mpsc::unbounded_channel();
     let task = tokio::spawn(async move {
@@ -153,7 +154,7 @@ pub(crate) fn dial(link: LinkId, url: String, inputs: mpsc::Sender<Input>) -> Wr
     }
 }
 
-/// Reads and writes an open socket.
+/// Spawns the reader and the writer of an open socket.
 pub(crate) fn run(link: LinkId, socket: Box<Socket>, inputs: mpsc::Sender<Input>) -> Writer {
     let (frames, queue) = mpsc::unbounded_channel();
     let queued_bytes = Arc::<AtomicUsize>::default();
@@ -179,7 +180,7 @@ async fn read<S>(
         let input = match message {
             Message::Text(text) => Input::Text(link, text.as_str().to_owned()),
             Message::Binary(bytes) => Input::Binary(link, bytes.into()),
-            // Pings are answered by the library.
+            // tungstenite responds to pings itself.
             _ => continue,
         };
         if inputs.send(input).await.is_err() {

@@ -1,11 +1,11 @@
-//! What peers may send in version 2: a worse version, another branch, borrowed names, bits without meaning.
+//! Downgrades, forgeries, malformed input and floods on version 2 links.
 
 use super::super::message::Encoding;
 use super::super::pkstl::{Pkstl, PkstlError, PkstlOutput};
 use super::super::request::{ReqRes, ReqResBody, RequestBody};
 use super::*;
 
-/// Two ends of the secure layer that know each other.
+/// Returns the two ends of a completed PKSTL handshake.
 fn pkstl_pair() -> [(Pkstl, ScriptedPeer); 2] {
     let [first, other] = ["1", "2"].map(ScriptedPeer::new);
     let layer = |byte| Pkstl::new(&RustCrypto, zeroize::Zeroizing::new([byte; 32]));
@@ -20,7 +20,7 @@ fn pkstl_pair() -> [(Pkstl, ScriptedPeer); 2] {
     else {
         panic!("it acknowledges")
     };
-    // An ACK may come before the CONNECT.
+    // The ACK needs no response.
     assert_eq!(
         initiator.handle(&first.signing_context(), &replies[1]),
         Ok(PkstlOutput::Handshake(vec![]))
@@ -38,7 +38,7 @@ fn pkstl_pair() -> [(Pkstl, ScriptedPeer); 2] {
 
 #[test]
 fn downgrade_to_v1_or_plaintext_is_rejected() {
-    // A text of version 1 where version 2 was asked for.
+    // A version 1 text frame on a version 2 link.
     let mut node = new_node("1", v2_config(0));
     let dial = |node: &mut Ws2p| {
         let link = node.dial_v2_for_sync(secs(0), &url(1), None).unwrap();
@@ -53,11 +53,11 @@ fn downgrade_to_v1_or_plaintext_is_rejected() {
         &ScriptedPeer::new("2").connect("CONNECT", "mine"),
     );
     assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Downgrade]);
-    // A message in clear where PKSTL was asked for.
+    // A plaintext envelope where PKSTL is expected.
     let link = dial(&mut node);
     ScriptedV2Peer::new("2").send(&mut node, 1, link, Payload::Connect(connect(0)));
     assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Downgrade]);
-    // A version before 2 in the envelope.
+    // An envelope with an older version.
     let (mut node, peer, link) = connected_node();
     let message = Envelope {
         version: 1,
@@ -69,7 +69,7 @@ fn downgrade_to_v1_or_plaintext_is_rejected() {
         &message.encode_signed(peer.0.signing_context().signer),
     );
     assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Downgrade]);
-    // Who has a card is dialled in version 2, whatever its older document says.
+    // A peer with a card is dialled with version 2, even if it also has a version 1 endpoint.
     let mut node = new_node("1", v2_config(0));
     let key = ScriptedPeer::new("2").key();
     let endpoints = [v2_config(1).v2.unwrap().endpoints.remove(0)];
@@ -128,7 +128,7 @@ fn pkstl_rejects_replayed_tampered_and_forged_frames() {
             Err(PkstlError)
         );
     }
-    // Nothing that is said in clear is a message, and hands are shaken once.
+    // An unencrypted USER message, a second CONNECT and a truncated header are rejected.
     let mut clear = super::super::pkstl::message(0, &[&9_u64.to_be_bytes(), b"c"]);
     clear.extend(sha256(&[&clear]));
     let again = Pkstl::new(&RustCrypto, zeroize::Zeroizing::new([3; 32]))
@@ -139,7 +139,7 @@ fn pkstl_rejects_replayed_tampered_and_forged_frames() {
             Err(PkstlError)
         );
     }
-    // An exchange that somebody else signed, or with a key that has one result for all.
+    // So are a CONNECT with a bad signature and one with a low-order ephemeral key.
     let mut fresh = Pkstl::new(&RustCrypto, zeroize::Zeroizing::new([4; 32]));
     let mut forged = again.clone();
     forged[20] ^= 1;
@@ -155,7 +155,7 @@ fn pkstl_rejects_replayed_tampered_and_forged_frames() {
     );
 }
 
-/// Nobody says in the layer of one key that it is another.
+/// A peer cannot send envelopes under another key inside its PKSTL session.
 #[test]
 fn envelope_issuer_must_match_pkstl_peer() {
     let mut node = new_node("2", v2_config(1));
@@ -208,7 +208,7 @@ fn reordered_forged_or_forked_chunk_is_invalid() {
         vec![a.0[249].replace("\"nonce\":1", "\"nonce\":2")],
     ]
     .concat();
-    // The true last block, bent so that it follows from a chain that somebody else made.
+    // The real last block, with its parent hash changed to attach it to another branch.
     let [real_parent, other] = [&a, &b]
         .map(|chain| chain.0[248].parse::<serde_json::Value>().unwrap()["hash"].to_string());
     let relinked = [
@@ -216,7 +216,7 @@ fn reordered_forged_or_forked_chunk_is_invalid() {
         vec![a.0[249].replace(&real_parent, &other)],
     ]
     .concat();
-    // Anybody can sign a block with the greatest number.
+    // A validly signed block can have the maximum number, which must not overflow.
     let greatest = block(u64::MAX, "a", [0; 32]);
     let range = Query::Blocks { count: 5, from: 10 };
     for (query, texts, is_valid) in [
@@ -277,7 +277,7 @@ fn reordered_forged_or_forked_chunk_is_invalid() {
     }
 }
 
-/// Or what is signed as two lines could be shown as one, and all that follows as something else.
+/// Otherwise two hashed lines could be presented as one, which would shift all later fields.
 #[test]
 fn block_with_newline_in_field_has_no_content_hash() {
     let mut block: serde_json::Value = chain(1, "a").0[0].parse().unwrap();
@@ -338,7 +338,7 @@ fn card_with_invalid_certifier_is_rejected() {
             .collect::<Vec<_>>(),
         [owner.key()]
     );
-    // Nor does it help to spoil the line, or to borrow somebody's card.
+    // An altered card and a card of another currency are invalid too.
     let mut value = serde_json::to_value(&good).unwrap();
     value["endpoints_str"] = serde_json::json!(["CERTIFIER nobody"]);
     value["node_id"] = 2.into();
@@ -346,7 +346,7 @@ fn card_with_invalid_certifier_is_rejected() {
     assert!(
         !tampered.verify("g1", &RustCrypto) && !card(&thief, &[]).verify("g1-test", &RustCrypto)
     );
-    // Whoever goes on is banned as for any wrong document.
+    // Repeating an invalid card leads to a ban, as for any invalid document.
     (0..4).for_each(|_| peer.send(&mut node, 2, link, Payload::Peers(vec![stolen.clone()])));
     assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Banned]);
 }
@@ -436,7 +436,7 @@ fn cards_are_limited_per_key_and_expire() {
     );
 }
 
-/// A card without a place that can be dialled does not keep a node from being dialled in version 1.
+/// A card without a reachable endpoint does not prevent dialling with version 1.
 #[test]
 fn peer_with_empty_card_is_dialled_with_v1() {
     let (mut node, peer, link) = connected_node();
@@ -552,7 +552,7 @@ fn plaintext_is_rejected_unless_enabled() {
     assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Downgrade]);
 }
 
-/// Blocks as long as these do not fit into one frame by the chunk, and neither do answers to whoever asks for all of them at once.
+/// A chunk of these blocks does not fit into one frame.
 #[test]
 fn oversized_chunk_is_refused_and_block_range_is_truncated() {
     let mut store = chain(250, "a");
@@ -579,7 +579,7 @@ fn oversized_chunk_is_refused_and_block_range_is_truncated() {
     assert!(
         matches!(response.into_response(query, read), Response::Documents(blocks) if blocks.len() > 100)
     );
-    // A chunk that begins before the store does is not said to be there.
+    // A chunk whose first block is not stored is not announced.
     store = chain(600, "a");
     let target = |store: &MemoryChain| {
         SyncTarget::from_store(store, ConnectKind::Sync(None))
@@ -602,13 +602,13 @@ fn unknown_feature_and_flag_bits_are_ignored() {
     };
     ScriptedV2Peer::new("2").handshake(&mut node, 0, unknown_bits);
     assert_eq!(node.connected().count(), 1);
-    // An endpoint behind an unknown network is kept and not dialled.
+    // An endpoint with an unknown network feature is not dialled.
     let mut endpoint = v2_config(1).v2.unwrap().endpoints.remove(0);
     endpoint.network_features = vec![0x12];
     assert!(!endpoint.is_supported());
     endpoint.network_features = vec![2, 1];
     assert!(!endpoint.is_supported());
-    // Who needs its line spared finds somebody who can do that.
+    // A node without the low-bandwidth feature rejects a peer that has it.
     let mut config = v2_config(0);
     config.v2.as_mut().unwrap().features = 0;
     let mut node = new_node("1", config);
@@ -702,7 +702,7 @@ fn malformed_unexpected_or_oversized_v2_frames_close_link() {
             []
         );
     }
-    // In version 1 a binary frame means nothing.
+    // A version 1 link ignores binary frames.
     let mut node = new_node("1", v2_config(0));
     let link = ScriptedPeer::new("2").handshake(&mut node, secs(0), "CONNECT");
     node.handle_binary(secs(1), link, &signed);

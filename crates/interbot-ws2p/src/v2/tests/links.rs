@@ -23,7 +23,7 @@ fn heads(net: &TestNetwork, node: usize) -> Vec<(PubKey, u8, u64)> {
 
 #[test]
 fn v2_handshake_succeeds_with_and_without_pkstl() {
-    // In clear all is bincode; in the secure layer only what both can read.
+    // Covers PKSTL with bincode, PKSTL with CBOR, and plaintext.
     for (dial_plaintext, features) in [(false, 6), (false, EndpointV2::LOW_BANDWIDTH), (true, 6)] {
         let mut configs = vec![v2_config(0), v2_config(1)];
         let v2 = configs[0].v2.as_mut().unwrap();
@@ -40,7 +40,7 @@ fn v2_handshake_succeeds_with_and_without_pkstl() {
             };
             assert!(net.events.contains(&(node, connected)), "{:?}", net.events);
         }
-        // They hear each other once a minute, and stay.
+        // Keepalives hold the link open.
         net.run_until(secs(3_000));
         assert_eq!((net.links(0), net.links(1), net.events.len()), (1, 1, 2));
     }
@@ -57,7 +57,7 @@ fn v1_only_node_neither_dials_nor_accepts_v2() {
     );
 }
 
-/// 0 speaks both versions, 1 and 3 the old one, 2 the new one alone.
+/// Nodes 1 and 3 support only version 1. Node 0 links to them, and to node 2 with version 2.
 #[test]
 fn heads_and_documents_are_bridged_between_versions() {
     let mut net = network(vec![v2_config(0), config(1), v2_config(2), config(3)]);
@@ -75,7 +75,7 @@ fn heads_and_documents_are_bridged_between_versions() {
     let mut received = [1, 2].map(|node| heads(&net, node));
     received.iter_mut().for_each(|heads| heads.sort_unstable());
     let mut expected = [
-        // What is said in version 3 alone is not understood there: node 2 says both.
+        // Node 1 gets no version 3 HEADs, but node 2 also signs its HEAD in version 2.
         vec![
             (keys[0], 2, 7),
             (keys[1], 2, 7),
@@ -91,7 +91,7 @@ fn heads_and_documents_are_bridged_between_versions() {
     ];
     expected.iter_mut().for_each(|heads| heads.sort_unstable());
     assert_eq!(received, expected);
-    // Documents, too.
+    // Documents are bridged too.
     let block =
         Document::from_json(DocumentKind::Block, &chain(1, "a").0[0], "g1", &RustCrypto).unwrap();
     for (from, to) in [(1, 0), (0, 2)] {
@@ -125,7 +125,7 @@ fn chain_syncs_in_chunks_from_two_peers() {
         [ends(&targets[0]), ends(&targets[1])],
         [vec![249, 499, 599], vec![249, 499]]
     );
-    // What both have may come from either.
+    // A chunk that both peers have can come from either.
     for (link, last) in [links[1], links[0], links[0]]
         .into_iter()
         .zip(targets[0].chunks())
@@ -328,7 +328,7 @@ fn peer_cards_reach_all_nodes_and_trigger_dials() {
         2,
         "it was dialled, and dials somebody of whom it heard"
     );
-    // A node that moved says so with the next block that others take for a date.
+    // A renewed card reaches all nodes.
     net.nodes[0].set_current(secs(1_300), stamp(500));
     net.settle();
     let moved = net.nodes[3]

@@ -21,12 +21,12 @@ use interbot::LinkId;
 use interbot::crypto::{RustCrypto, sha256};
 use interbot_testkit::vectors::{committed, hex, unhex};
 
-/// Node `n` of a [`TestNetwork`] speaks version 2 at this address.
+/// Returns the version 2 URL of a node in a [`TestNetwork`].
 fn url(node: usize) -> String {
     TestNetwork::url(node) + "/v2"
 }
 
-/// A node that speaks version 2, as number `n` of a [`TestNetwork`].
+/// Returns a configuration with version 2 enabled, for a node in a [`TestNetwork`].
 fn v2_config(node: usize) -> Ws2pConfig {
     let endpoint = format!("WS2P V2 WS 0x6 n{node}.example 80 v2")
         .parse()
@@ -51,7 +51,7 @@ fn network(configs: Vec<Ws2pConfig>) -> TestNetwork {
     )
 }
 
-/// Genuine blocks that follow from one another. Branches differ from their first block on.
+/// Returns a chain of validly signed blocks. Chains with different `branch` values share no block.
 fn chain(count: u64, branch: &str) -> MemoryChain {
     let mut previous = [0; 32];
     let blocks = (0..count).map(|number| {
@@ -65,7 +65,7 @@ fn chain(count: u64, branch: &str) -> MemoryChain {
     MemoryChain(blocks.collect())
 }
 
-/// A block with its content, which has a parameter for its branch.
+/// Returns a signed block whose `parameters` field is `branch`.
 fn block(number: u64, branch: &str, previous: [u8; 32]) -> String {
     let (issuer, hex_hash) = (ScriptedPeer::new("9"), |hash| {
         Blockstamp { number: 0, hash }.to_string().split_off(2)
@@ -86,7 +86,7 @@ fn block(number: u64, branch: &str, previous: [u8; 32]) -> String {
     block.to_string()
 }
 
-/// A peer that says by hand what it says, in clear.
+/// A plaintext version 2 peer whose messages the test builds.
 struct ScriptedV2Peer(ScriptedPeer);
 
 impl ScriptedV2Peer {
@@ -112,7 +112,8 @@ impl ScriptedV2Peer {
         node.handle_binary(secs(second), link, &bytes);
     }
 
-    /// Comes and shakes hands; the link is connected unless it is refused.
+    /// Opens an inbound link and runs the handshake. The link is established unless the node
+    /// rejects it.
     fn handshake(&self, node: &mut Ws2p, second: u64, connect: Connect) -> LinkId {
         let link = node.handle_accepted_v2(secs(second)).unwrap();
         assert_eq!(actions(node), [], "who is called waits");
@@ -138,7 +139,7 @@ fn connect(flags: u8) -> Connect {
     }
 }
 
-/// What a node says in clear; nothing else may be left.
+/// Drains the node's actions and returns the plaintext payloads among them.
 fn sent_payloads(node: &mut Ws2p) -> Vec<Payload> {
     let select = |action| {
         if let Ws2pAction::SendBinary { bytes, .. } = action {
@@ -156,7 +157,7 @@ fn sent_payloads(node: &mut Ws2p) -> Vec<Payload> {
     .collect()
 }
 
-/// A node, and a peer that is connected in clear.
+/// Returns a node with one established plaintext link.
 fn connected_node() -> (Ws2p, ScriptedV2Peer, LinkId) {
     let (mut node, peer) = (new_node("1", v2_config(0)), ScriptedV2Peer::new("2"));
     let link = peer.handshake(&mut node, 0, connect(0));

@@ -1,4 +1,4 @@
-//! The tables of the document, one test for each.
+//! The constants and field layouts that the version 2 drafts define, one test per table.
 
 use super::super::bincode;
 use super::super::endpoint::EndpointV2;
@@ -73,7 +73,7 @@ fn connect_kinds_map_to_specified_flags() {
         );
         assert_eq!(ConnectKind::from_connect(&message), kind);
     }
-    // Who is called comes for nothing, which reads as who comes to stay.
+    // A responder sets no flags, like an initiator that has an endpoint.
     assert_eq!(ConnectKind::Incoming.flags(), ConnectKind::Server.flags());
 }
 
@@ -253,7 +253,7 @@ fn v2_requests_have_specified_indices() {
             );
         }
     }
-    // What version 1 alone can ask has no number here.
+    // Version 2 has no equivalent of this request.
     assert_eq!(ChainRequest::new(QueryId(9), Query::KnownPeers), None);
 }
 
@@ -326,7 +326,8 @@ fn head_v3_fields_are_parsed() {
     }
 }
 
-/// What was heard before decides what may come: every message in every state.
+/// Tries every message in every state. Letters stand for CONNECT, ACK (`a` with a wrong challenge),
+/// SECRET_FLAGS, OK, KO and PEERS.
 #[test]
 fn v2_handshake_accepts_only_expected_messages_in_each_state() {
     let key = ScriptedPeer::new("2").key();
@@ -383,7 +384,7 @@ fn v2_handshake_accepts_only_expected_messages_in_each_state() {
         Err(DisconnectReason::AuthenticationFailed),
         "another challenge"
     );
-    // A chain is served and fetched, and a link that brings one is as one that fetches.
+    // On a sync link, the initiator receives a target and the responder must send one.
     let target = SyncTarget::from_store(&chain(3, "a"), ConnectKind::Sync(None)).unwrap();
     let mut fetches = Negotiation::new([1; 32], None, ConnectKind::Sync(None));
     fetches.handle((key, 7), payload('C'), |_| Ok(())).unwrap();

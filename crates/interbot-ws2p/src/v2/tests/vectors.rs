@@ -1,4 +1,4 @@
-//! What Dunitrust and the crate `pkstl` wrote.
+//! Test vectors from Dunitrust and the `pkstl` crate.
 
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap()
 }
 
-/// `message` is what a message says, as JSON, and `cbor` how this project writes it as CBOR: both follow from the bytes.
+/// `bincode` is Dunitrust's output. `message` (JSON) and `cbor` are derived from it by this crate.
 #[test]
 fn dunitrust_messages_round_trip_byte_for_byte() {
     let mut vectors = committed("v2.json");
@@ -112,7 +112,7 @@ fn endpoints_cards_and_heads_match_dunitrust_vectors() {
         }
     );
     assert!(made.verify("g1", &RustCrypto) && !made.verify("g1-test", &RustCrypto));
-    // A HEAD goes through its binary form and is the same.
+    // A HEAD survives the round trip through its binary form.
     let signed = serde_json::json!({ "message": line, "sig": head["signature"], "step": 1 });
     let raw = crate::head::RawHead::deserialize(&signed).unwrap();
     let wire = head::HeadV3::new(&raw.to_head()).unwrap();
@@ -140,7 +140,8 @@ fn pkstl_framing_key_derivation_and_encryption_match_vectors() {
         hex(&pkstl::seal(&keys, text(&vectors["text"]).as_bytes())),
         text(&vectors["sealed"])
     );
-    // The two keys of RFC 7748, section 6.1, and what Python makes of them.
+    // The key pairs are from RFC 7748, section 6.1. The expected key material was derived with
+    // Python.
     let exchange = &vectors["exchange"];
     let [first, other] = [0, 1].map(|index| array::<32>(text(&exchange["public"][index])));
     let derived = pkstl::derive_keys(&array(text(&exchange["shared"])), &first.max(other));
