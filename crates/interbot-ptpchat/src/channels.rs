@@ -71,19 +71,21 @@ impl Channel {
     fn apply_change(&mut self, node: &ChatNode, stamp: u64, is_joined: bool, now: Now) {
         let stamp = stamp.min(now.wall.0.saturating_add(MAX_CLOCK_SKEW_MS));
         if !self.members.contains_key(node) && self.members.len() >= MAX_MEMBERS {
+            // PT-16: evict the oldest former member, or else the oldest unreachable one.
             let absent = self
                 .members
                 .iter()
-                .filter(|(_, it)| !it.is_joined || it.is_unreachable);
-            let absent = absent
-                .min_by_key(|(_, it)| (it.is_joined, it.stamp))
+                .filter(|(_, member)| !member.is_joined || member.is_unreachable)
+                .min_by_key(|(_, member)| (member.is_joined, member.stamp))
                 .map(|(node, _)| node.clone());
             let Some(absent) = absent else { return };
             self.members.remove(&absent);
         }
         let member = self.members.entry(node.clone()).or_default();
-        if stamp > member.stamp || stamp == member.stamp && !is_joined {
-            (member.stamp, member.is_joined) = (stamp, is_joined);
+        // PT-13: the last writer wins, and leaving wins a tie.
+        if stamp > member.stamp || (stamp == member.stamp && !is_joined) {
+            member.stamp = stamp;
+            member.is_joined = is_joined;
         }
     }
 
@@ -155,18 +157,13 @@ impl Ptpchat {
         if self.channels.contains_key(name) {
             return Err(ChatError::AlreadyJoined);
         }
-        let (id, created_at) = (self.new_id(), self.now.instant);
-        let (members, key) = (
-            BTreeMap::new(),
-            ChannelKey::new(self.random.secret(), self.now.wall),
-        );
         let mut channel = Channel {
-            id,
+            id: self.new_id(),
             is_closed,
-            members,
-            key,
-            next_announce: created_at,
-            last_announce: created_at,
+            members: BTreeMap::new(),
+            key: ChannelKey::new(self.random.secret(), self.now.wall),
+            next_announce: self.now.instant,
+            last_announce: self.now.instant,
         };
         channel.apply_change(&self.local, self.now.wall.0, true, self.now);
         self.channels.insert(name.to_string(), channel);
@@ -308,10 +305,9 @@ impl Ptpchat {
         if before.iter().any(|node| !after.contains(node)) {
             let created = UnixMillis(self.now.wall.0.max(channel.key.created.0 + 1));
             channel.key = ChannelKey::new(self.random.secret(), created);
-            channel
-                .members
-                .values_mut()
-                .for_each(|member| member.key_sent = false);
+            for member in channel.members.values_mut() {
+                member.key_sent = false;
+            }
         }
         if before != after {
             let members = [core::slice::from_ref(&self.local), &after].concat();
@@ -327,7 +323,8 @@ impl Ptpchat {
         let Some(channel) = self.channels.get_mut(name) else {
             return;
         };
-        (channel.last_announce, channel.next_announce) = (now, now + interval);
+        channel.last_announce = now;
+        channel.next_announce = now + interval;
         let list = |is_joined| {
             let entry = |(node, member): (&ChatNode, &Member)| {
                 let id = self.config.transport.format_node_id(node);
@@ -481,9 +478,9 @@ impl Ptpchat {
             }
             return Ok(true);
         }
-        message
-            .optional_field("certificate", parse_base64)?
-            .map_or(Ok(()), |it| self.store_certificate(from, it))?;
+        if let Some(certificate) = message.optional_field("certificate", parse_base64)? {
+            self.store_certificate(from, certificate)?;
+        }
         let certificate = self
             .certificates
             .get(&from.id)
@@ -584,7 +581,8 @@ impl Ptpchat {
                 .map(|it| it.min(latest))
         };
         let read = |field, is_joined| {
-            let entry = |it: &Value| Some((parse_node(it)?, stamp(it.get("stamp"))?, is_joined));
+            let entry =
+                |entry: &Value| Some((parse_node(entry)?, stamp(entry.get("stamp"))?, is_joined));
             message.required_field(field, |all| {
                 all.as_array()
                     .filter(|all| all.len() <= MAX_MEMBERS)?

@@ -29,11 +29,11 @@ impl Ptpchat {
                     .values()
                     .all(|neighbour| neighbour.node.as_ref() != Some(node))
         };
-        let all = self
+        let routes = self
             .neighbours
             .iter()
-            .flat_map(|(at, neighbour)| neighbour.routes.values().map(move |route| (*at, route)));
-        let candidates: Vec<_> = all
+            .flat_map(|(via, neighbour)| neighbour.routes.values().map(move |route| (*via, route)));
+        let candidates: Vec<_> = routes
             .filter(|(_, (node, hops, _))| *hops == 1 && is_new(node))
             .collect();
         let index = usize::try_from(self.random.below(candidates.len() as u64)).unwrap_or(0);
@@ -43,9 +43,9 @@ impl Ptpchat {
         else {
             return;
         };
-        address
-            .into_iter()
-            .for_each(|address| self.start_hole_punch(address, rendezvous));
+        if let Some(address) = address {
+            self.start_hole_punch(address, rendezvous);
+        }
         if let Some(port) = self.observed_port(rendezvous) {
             let dst = address
                 .filter(|_| self.config.transport == ChatTransport::Udp)
@@ -66,11 +66,8 @@ impl Ptpchat {
             .neighbours
             .get(&rendezvous)
             .filter(|neighbour| neighbour.relays)?;
-        neighbour
-            .routes
-            .get(&self.local.id)?
-            .2
-            .map(|address| address.port())
+        let (_, _, address) = neighbour.routes.get(&self.local.id)?;
+        address.map(|address| address.port())
     }
 
     /// Starts contacting an address that a neighbour supplied, unless the address is not allowed or
@@ -118,20 +115,18 @@ impl Ptpchat {
         via: SocketAddr,
         connect: &Message,
     ) -> Result<(), MessageError> {
-        let (from, to) = (
-            connect.required_field("src_node_id", parse_node)?,
-            connect.required_field("dst_node_id", parse_node)?,
-        );
-        let ((src_ip, src_port), (dst_ip, dst_port)) = (
-            connect.required_field("src", parse_partial_address)?,
-            connect.required_field("dst", parse_partial_address)?,
-        );
+        let from = connect.required_field("src_node_id", parse_node)?;
+        let to = connect.required_field("dst_node_id", parse_node)?;
+        let (src_ip, src_port) = connect.required_field("src", parse_partial_address)?;
+        let (dst_ip, dst_port) = connect.required_field("dst", parse_partial_address)?;
         let socket_addr = |ip: Option<_>, port: Option<_>| Some(SocketAddr::new(ip?, port?));
         if from == self.local {
-            socket_addr(dst_ip, dst_port)
-                .into_iter()
-                .for_each(|address| self.start_hole_punch(address, via));
+            // PT-7, step 4: this node is the initiator, and has learned the target's address.
+            if let Some(address) = socket_addr(dst_ip, dst_port) {
+                self.start_hole_punch(address, via);
+            }
         } else if to == self.local {
+            // PT-7, step 2: this node is the target.
             let address = socket_addr(src_ip, src_port).ok_or(MessageError::InvalidField("src"))?;
             self.start_hole_punch(address, via);
             if let Some(port) = self.observed_port(via) {
@@ -142,6 +137,7 @@ impl Ptpchat {
                 self.send_connect(via, [&from, &to], address.to_string(), dst);
             }
         } else if let Some(neighbour) = self.neighbours.get_mut(&via) {
+            // PT-7, steps 1 and 3: this node is the rendezvous node.
             let is_from_initiator = neighbour.node.as_ref() == Some(&from);
             if !(is_from_initiator || neighbour.node.as_ref() == Some(&to))
                 || !neighbour.rendezvous_limiter.try_consume(self.now.instant)

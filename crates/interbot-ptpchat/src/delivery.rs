@@ -122,16 +122,15 @@ impl Ptpchat {
         mut message: Message,
     ) -> Result<(), MessageError> {
         let (from, id) = message.dedup_key()?;
-        let (is_broadcast, is_for_me) = (
-            message.to.is_none(),
-            message.to.as_ref() == Some(&self.local),
-        );
+        let is_broadcast = message.to.is_none();
+        let is_for_me = message.to.as_ref() == Some(&self.local);
         // PT-11: a message that returns through a routing loop has another TTL. It is forwarded
         // again, so that it expires and causes a NACK.
         let transit = (!is_broadcast && !is_for_me).then_some((via, message.ttl));
         let mut result = Ok(true);
-        if (from != self.local.id || transit.is_some()) && !self.seen.contains(&(from, id, transit))
-        {
+        // PT-11: a duplicate is acknowledged but not processed.
+        let is_echo = from == self.local.id && transit.is_none();
+        if !is_echo && !self.seen.contains(&(from, id, transit)) {
             if !is_for_me && self.count_in_flight(Some(via)) >= MAX_FORWARDED_PER_NEIGHBOUR {
                 return Ok(());
             }
@@ -158,7 +157,7 @@ impl Ptpchat {
         {
             self.send_to_neighbour(via, "ACK", json!({"msg_id": id.to_string()}));
         }
-        result.map(drop)
+        result.map(|_| ())
     }
 
     pub(super) fn mark_seen(&mut self, key: SeenMessage) {
@@ -307,8 +306,9 @@ impl Ptpchat {
         if let Some(delay) = message.data.get_mut("delay") {
             *delay = delay.as_u64().unwrap_or(0).saturating_add(seconds).into();
         }
-        next.into_iter()
-            .for_each(|address| self.send(address, &message));
+        for address in next {
+            self.send(address, &message);
+        }
         entry.unacked.retain(|address| {
             self.neighbours
                 .get(address)
@@ -316,7 +316,7 @@ impl Ptpchat {
         });
         entry.due_at = now + INITIAL_ACK_TIMEOUT * 2_u32.pow(entry.attempts % ATTEMPTS_PER_ROUTE);
         entry.attempts += 1;
-        message.to.is_some() || !entry.unacked.is_empty() && entry.attempts <= ATTEMPTS_PER_ROUTE
+        message.to.is_some() || (!entry.unacked.is_empty() && entry.attempts <= ATTEMPTS_PER_ROUTE)
     }
 
     /// Reports an expired message to its originator, by a NACK or an event. An expired NACK is not

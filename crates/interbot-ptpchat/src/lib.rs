@@ -339,7 +339,9 @@ impl Ptpchat {
             "CONNECT" => self.handle_connect(from, &message),
             _ => self.handle_routed(from, message),
         });
-        result.unwrap_or_else(|error| self.notify(PtpchatEvent::MessageRejected(from, error)));
+        if let Err(error) = result {
+            self.notify(PtpchatEvent::MessageRejected(from, error));
+        }
     }
 
     /// Performs all periodic work and transmissions that are due.
@@ -402,7 +404,7 @@ impl Ptpchat {
 impl fmt::Debug for Ptpchat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Ptpchat")
-            .field("own", &self.local)
+            .field("local", &self.local)
             .finish_non_exhaustive()
     }
 }

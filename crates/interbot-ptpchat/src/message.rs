@@ -27,10 +27,22 @@ const MAX_MESSAGE_LEN: usize = 8_192;
 /// Maximum length of a channel name, version string or timestamp. The reference implementation has
 /// no limit.
 pub(super) const MAX_STRING_LEN: usize = 64;
-#[rustfmt::skip]
+/// All verbs, in their canonical upper-case form.
 pub(super) const VERBS: [&str; 14] = [
-    "HELLO", "ACK", "NACK", "JOIN", "CHANNEL", "LEAVE", "GETCERTIFICATE", "CERTIFICATE", "GETKEY", "KEY", "MESSAGE", "CONNECT",
-    "ROUTING", "RELAY",
+    "HELLO",
+    "ACK",
+    "NACK",
+    "JOIN",
+    "CHANNEL",
+    "LEAVE",
+    "GETCERTIFICATE",
+    "CERTIFICATE",
+    "GETKEY",
+    "KEY",
+    "MESSAGE",
+    "CONNECT",
+    "ROUTING",
+    "RELAY",
 ];
 
 pub(super) type Object = Map<String, Value>;
@@ -93,21 +105,17 @@ impl Message {
         let mut take = |name| {
             [&mut head, &mut data]
                 .into_iter()
-                .find_map(|it| it.remove(name).filter(|it| !it.is_null()))
+                .find_map(|object| object.remove(name).filter(|value| !value.is_null()))
         };
-        let (id, from, to) = (
-            take("msg_id"),
-            take("sender_id").or_else(|| take("node_id")),
-            take("target_id"),
-        );
+        let id = take("msg_id");
+        let from = take("sender_id").or_else(|| take("node_id"));
+        let to = take("target_id");
         // On UDP, the sender's name is a separate field.
         let from = take("name").map_or(from.clone(), |name| {
             Some(json!({"node_id": from?, "name": name}))
         });
-        let (ttl, is_flood) = (
-            take("ttl").unwrap_or(MAX_TTL.into()),
-            take("flood").unwrap_or(true.into()),
-        );
+        let ttl = take("ttl").unwrap_or(MAX_TTL.into());
+        let is_flood = take("flood").unwrap_or(true.into());
         let ttl = ttl
             .as_u64()
             .filter(|ttl| *ttl > 0)
@@ -142,7 +150,8 @@ impl Message {
         let (ttl, flood) = (self.ttl, is_flood_verb(self.verb) && self.to.is_none());
         let mut head = json!({"msg_id": msg_id, "target_id": to, "ttl": ttl, "flood": flood});
         if transport == ChatTransport::Tcp {
-            (head["sender_id"], head["msg_data"]) = (from.into(), self.data.clone().into());
+            head["sender_id"] = from.into();
+            head["msg_data"] = self.data.clone().into();
         } else {
             // The data of an ACK or NACK has a `msg_id`, which replaces that of the header.
             let mut data = object(head);
@@ -163,12 +172,12 @@ impl Message {
     pub(super) fn encode(&self, transport: ChatTransport) -> Vec<u8> {
         let mut ascii = String::new();
         for c in self.to_json(transport).to_string().chars() {
-            match c {
-                c if c.is_ascii() => ascii.push(c),
-                _ => c
-                    .encode_utf16(&mut [0; 2])
-                    .iter()
-                    .for_each(|unit| ascii += &format!("\\u{unit:04x}")),
+            if c.is_ascii() {
+                ascii.push(c);
+            } else {
+                for unit in c.encode_utf16(&mut [0; 2]) {
+                    ascii += &format!("\\u{unit:04x}");
+                }
             }
         }
         ascii.into_bytes()

@@ -101,10 +101,9 @@ impl Ptpchat {
                 neighbour.expires_at = Some(self.now.instant + NEIGHBOUR_TIMEOUT);
             }
         }
-        self.neighbours
-            .get_mut(&peer)
-            .into_iter()
-            .for_each(|neighbour| neighbour.read_buffer = rest.to_vec());
+        if let Some(neighbour) = self.neighbours.get_mut(&peer) {
+            neighbour.read_buffer = rest.to_vec();
+        }
         self.run_timers();
     }
 
@@ -169,6 +168,7 @@ impl Ptpchat {
             return Ok(());
         };
         neighbour.relays = relays;
+        // PT-5: on TCP, only relays are known to send keepalives.
         neighbour.expires_at =
             Some(self.now.instant + NEIGHBOUR_TIMEOUT).filter(|_| is_udp || relays);
         if let Some(node) = hello
@@ -176,10 +176,9 @@ impl Ptpchat {
             .clone()
             .filter(|node| neighbour.node.as_ref() != Some(node))
         {
-            let before = neighbour.node.replace(node.clone());
-            before
-                .into_iter()
-                .for_each(|node| self.notify(PtpchatEvent::NeighbourDown(node)));
+            if let Some(previous) = neighbour.node.replace(node.clone()) {
+                self.notify(PtpchatEvent::NeighbourDown(previous));
+            }
             self.notify(PtpchatEvent::NeighbourUp(node, version));
             self.handle_topology_change();
         }
@@ -189,17 +188,12 @@ impl Ptpchat {
     /// If the keepalive timer is due, removes expired neighbours, retries dials, and sends
     /// keepalives.
     pub(super) fn send_keepalives(&mut self) {
-        let (now, is_udp) = (
-            self.now.instant,
-            self.config.transport == ChatTransport::Udp,
-        );
+        let now = self.now.instant;
         if now < self.next_hello {
             return;
         }
         let is_expired = |neighbour: &ChatNeighbour| {
-            neighbour
-                .expires_at
-                .is_some_and(|peer_address| peer_address <= now)
+            neighbour.expires_at.is_some_and(|deadline| deadline <= now)
         };
         let expired: Vec<_> = self
             .neighbours
@@ -207,9 +201,9 @@ impl Ptpchat {
             .filter(|(_, neighbour)| is_expired(neighbour))
             .map(|(peer_address, _)| *peer_address)
             .collect();
-        expired
-            .into_iter()
-            .for_each(|peer| self.remove_neighbour(peer));
+        for peer in expired {
+            self.remove_neighbour(peer);
+        }
         self.dials
             .retain(|_, until| until.is_none_or(|until| now < until));
         let neighbours: Vec<_> = self.neighbours.keys().copied().collect();
@@ -219,19 +213,17 @@ impl Ptpchat {
             .copied()
             .filter(|peer_address| !neighbours.contains(peer_address))
             .collect();
-        missing
-            .into_iter()
-            .for_each(|peer_address| self.contact(peer_address));
-        if is_udp {
-            neighbours
-                .into_iter()
-                .for_each(|peer_address| self.send_hello(peer_address));
-        } else {
-            self.outbox.extend(
-                neighbours
-                    .into_iter()
-                    .map(|peer_address| PtpchatAction::Send(peer_address, [0; 4].into())),
-            );
+        for address in missing {
+            self.contact(address);
+        }
+        for address in neighbours {
+            match self.config.transport {
+                ChatTransport::Udp => self.send_hello(address),
+                // PT-1: a frame of length zero is a keepalive.
+                ChatTransport::Tcp => self
+                    .outbox
+                    .push_back(PtpchatAction::Send(address, [0; 4].into())),
+            }
         }
         self.next_hello = now + self.random_duration(HELLO_INTERVAL_MS);
     }
@@ -382,9 +374,9 @@ impl Ptpchat {
         for peer_address in self.neighbours.keys().copied().collect::<Vec<_>>() {
             let entry = |(node, hops, address): Route| {
                 let mut entry = json!({"node_id": transport.format_node_id(&node), "ttl": hops});
-                address
-                    .into_iter()
-                    .for_each(|address| entry["address"] = address.to_string().into());
+                if let Some(address) = address {
+                    entry["address"] = address.to_string().into();
+                }
                 entry
             };
             let nodes: Vec<_> = self
@@ -394,8 +386,8 @@ impl Ptpchat {
                 .collect();
             self.send_to_neighbour(peer_address, "ROUTING", json!({"nodes": nodes}));
         }
-        (self.last_routing, self.next_routing) =
-            (now, now + self.random_duration(ROUTING_INTERVAL_MS));
+        self.last_routing = now;
+        self.next_routing = now + self.random_duration(ROUTING_INTERVAL_MS);
         self.discover_neighbour();
     }
 }

@@ -3,11 +3,11 @@
 //!
 //! Prints `ratio NAME VALUE` and `figure NAME VALUE` (microseconds) from interleaved rounds.
 
-use interbot_testkit::timing;
-
 use std::hint::black_box;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use interbot::crypto::{CryptoProvider, RustCrypto, Signer};
 use interbot::{Identity, Instant, LinkId};
 use interbot_ws2p::{Blockstamp, PubKey, Ws2p, Ws2pAction, Ws2pConfig, Ws2pId};
@@ -30,23 +30,8 @@ impl Author {
 
     /// Signs `line` and returns the signature as bytes and as Base64.
     fn sign(&self, line: &str) -> ([u8; 64], String) {
-        const ALPHABET: &[u8; 64] =
-            b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
         let signature = self.1.sign(line.as_bytes());
-        let parts = signature.chunks(3).flat_map(|part| {
-            let bits = part
-                .iter()
-                .fold(0, |bits, byte| bits << 8 | usize::from(*byte))
-                << (8 * (3 - part.len()));
-            (0..4).map(move |index| {
-                if index > part.len() {
-                    '='
-                } else {
-                    char::from(ALPHABET[bits >> (18 - 6 * index) & 63])
-                }
-            })
-        });
-        (signature, parts.collect())
+        (signature, STANDARD.encode(signature))
     }
 }
 
@@ -149,7 +134,8 @@ fn main() {
     let rounds = take_turns(vec![
         Case::new("new", || {
             if index == bundles.len() {
-                ((node, link), index) = (connected_node(), 0);
+                (node, link) = connected_node();
+                index = 0;
             }
             index += 1;
             assert_eq!(

@@ -88,17 +88,13 @@ pub(super) struct AccessControl {
 }
 
 impl AccessControl {
-    pub(super) fn new(own: PubKey, node: Ws2pId) -> Self {
-        let (banned, syncs) = (
-            ExpiringMap::new(BAN_DURATION, MAX_BANNED),
-            ExpiringMap::new(SYNC_RECORD_TTL, MAX_BANNED),
-        );
+    pub(super) fn new(own_key: PubKey, own_node: Ws2pId) -> Self {
         Self {
-            own_key: own,
-            own_node: node,
+            own_key,
+            own_node,
             members: None,
-            banned,
-            sync_clients: syncs,
+            banned: ExpiringMap::new(BAN_DURATION, MAX_BANNED),
+            sync_clients: ExpiringMap::new(SYNC_RECORD_TTL, MAX_BANNED),
         }
     }
 

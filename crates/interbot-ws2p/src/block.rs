@@ -66,11 +66,9 @@ pub(super) fn content_hash(block: &Map<String, Value>) -> Option<[u8; 32]> {
         write_lines(block, name, &mut out)?;
     }
     out.push_str("Transactions:\n");
-    block
-        .get("transactions")?
-        .as_array()?
-        .iter()
-        .try_for_each(|item| write_compact_transaction(item.as_object()?, &mut out))?;
+    for transaction in block.get("transactions")?.as_array()? {
+        write_compact_transaction(transaction.as_object()?, &mut out)?;
+    }
     Some(sha256(&[out.as_bytes()]))
 }
 
@@ -83,9 +81,9 @@ fn write_compact_transaction(transaction: &Map<String, Value>, out: &mut String)
         .map(|name| Some(transaction.get(*name)?.as_array()?.len()))
         .collect();
     let _ = write!(out, "TX:{}", value("version")?);
-    counts?.iter().for_each(|count| {
+    for count in counts? {
         let _ = write!(out, ":{count}");
-    });
+    }
     let comment = value("comment")?;
     let _ = writeln!(
         out,
@@ -94,9 +92,9 @@ fn write_compact_transaction(transaction: &Map<String, Value>, out: &mut String)
         value("locktime")?,
         value("blockstamp")?
     );
-    SECTIONS
-        .iter()
-        .try_for_each(|name| write_lines(transaction, name, out))?;
+    for name in SECTIONS {
+        write_lines(transaction, name, out)?;
+    }
     if !comment.is_empty() {
         let _ = writeln!(out, "{comment}");
     }

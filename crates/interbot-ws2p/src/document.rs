@@ -417,9 +417,9 @@ impl<'a> JsonFields<'a> {
                 line("PublicKey", &issuer);
                 line("Block", &stamp);
                 signed.push_str("Endpoints:\n");
-                self.list("endpoints")?
-                    .iter()
-                    .for_each(|endpoint| signed.extend([endpoint, "\n"]));
+                for endpoint in self.list("endpoints")? {
+                    signed.extend([endpoint, "\n"]);
+                }
                 (issuer, self.text(&["signature", "sig"])?, stamp)
             }
             DocumentKind::Block => {
@@ -464,9 +464,9 @@ impl<'a> JsonFields<'a> {
             ("Outputs", "outputs"),
         ] {
             let _ = writeln!(signed, "{title}:");
-            self.list(name)?
-                .iter()
-                .for_each(|item| signed.extend([item, "\n"]));
+            for line in self.list(name)? {
+                signed.extend([line, "\n"]);
+            }
         }
         let _ = writeln!(signed, "Comment: {}", self.text(&["comment"])?);
         let issuers: Result<_, _> = self

@@ -122,8 +122,9 @@ impl FromStr for Endpoint {
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.is_tor { "WS2PTOR " } else { "WS2P " })?;
-        self.version
-            .map_or(Ok(()), |version| write!(f, "{version} "))?;
+        if let Some(version) = self.version {
+            write!(f, "{version} ")?;
+        }
         write!(f, "{} {} {}", self.node, self.host, self.port)?;
         if self.path.is_empty() {
             Ok(())

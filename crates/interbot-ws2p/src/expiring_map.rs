@@ -108,7 +108,9 @@ mod tests {
             ),
             (None, 0)
         );
-        (2..=4).for_each(|key| assert!(map.insert(time(60_001), key)));
+        for key in 2..=4 {
+            assert!(map.insert(time(60_001), key));
+        }
         assert_eq!(
             [1, 2, 3, 4].map(|key| map.inserted_at(time(60_002), &key).is_some()),
             [false, true, true, true]

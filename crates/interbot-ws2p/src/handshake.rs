@@ -57,9 +57,9 @@ impl AuthMessage {
         match keyword.as_deref() {
             Some("CONNECT" | "SYNC") => {
                 let currency = text("currency");
-                let is_typed = currency.is_some() || !object.contains_key("currency");
-                let challenge =
-                    text("challenge").filter(|item| item.len() <= MAX_CHALLENGE_LEN && is_typed);
+                let is_currency_valid = currency.is_some() || !object.contains_key("currency");
+                let challenge = text("challenge")
+                    .filter(|challenge| challenge.len() <= MAX_CHALLENGE_LEN && is_currency_valid);
                 let fields = text("pub").zip(text("sig")).zip(challenge);
                 let ((key, signature), challenge) =
                     fields.ok_or(ProtocolError::MalformedConnect)?;
@@ -177,14 +177,12 @@ impl Handshake {
 
     /// Returns the CONNECT or SYNC frame. The challenge needs no JSON escaping.
     pub(super) fn connect_message(&self, local: &SigningContext<'_>) -> String {
-        let (keyword, challenge) = (
-            if self.status.is_local_sync {
-                "SYNC"
-            } else {
-                "CONNECT"
-            },
-            &self.challenge,
-        );
+        let keyword = if self.status.is_local_sync {
+            "SYNC"
+        } else {
+            "CONNECT"
+        };
+        let challenge = &self.challenge;
         let (signature, currency) = (local.sign(keyword, challenge), quoted(local.currency));
         let key = local.key;
         format!(
@@ -230,15 +228,12 @@ impl Handshake {
                 if let Err(reason) = check_access(&key, *is_sync || self.status.is_local_sync) {
                     return HandshakeStep::Rejected(reason);
                 }
-                if !local.verify(
-                    if *is_sync { "SYNC" } else { "CONNECT" },
-                    &key,
-                    challenge,
-                    signature,
-                ) {
+                let keyword = if *is_sync { "SYNC" } else { "CONNECT" };
+                if !local.verify(keyword, &key, challenge, signature) {
                     return HandshakeStep::Rejected(RejectReason::BadSignature);
                 }
-                (self.status.key, self.status.is_peer_sync) = (Some(key), *is_sync);
+                self.status.key = Some(key);
+                self.status.is_peer_sync = *is_sync;
                 self.peer_challenge = Some(challenge.clone());
                 let (own, signature) = (local.key, local.sign("ACK", challenge));
                 HandshakeStep::Reply(format!(
@@ -258,7 +253,8 @@ impl Handshake {
                 if !local.verify("ACK", &key, &self.challenge, signature) {
                     return HandshakeStep::AuthenticationFailed;
                 }
-                (self.status.key, self.status.is_authenticated) = (Some(key), true);
+                self.status.key = Some(key);
+                self.status.is_authenticated = true;
                 HandshakeStep::Reply(format!(
                     r#"{{"auth":"OK","sig":"{}"}}"#,
                     local.sign("OK", &self.challenge)

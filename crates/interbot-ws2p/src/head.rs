@@ -275,14 +275,14 @@ impl SignedHead {
     ) -> Self {
         // This node mines no blocks, so its proof-of-work prefix is a constant.
         let software = concat!("interbot:", env!("CARGO_PKG_VERSION"), ":1");
-        let line = |version| format!("{api}:HEAD:{version}:{key}:{stamp}:{node}:{software}");
-        let (line, line_v2) = (line(1), format!("{}:{members}:{others}", line(2)));
+        let format_line = |version| format!("{api}:HEAD:{version}:{key}:{stamp}:{node}:{software}");
+        let line = format_line(1);
+        let line_v2 = format!("{}:{members}:{others}", format_line(2));
         let sign = |line: &str| encode_signature(&signer.sign(line.as_bytes())).into();
-        let (signature, line_v2) = (sign(&line), Some([line_v2.as_str().into(), sign(&line_v2)]));
         Self {
-            line: line.into(),
-            signature,
-            v2: line_v2,
+            line: line.as_str().into(),
+            signature: sign(&line),
+            v2: Some([line_v2.as_str().into(), sign(&line_v2)]),
             step: Some(0),
         }
     }

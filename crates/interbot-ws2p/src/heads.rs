@@ -12,6 +12,7 @@ use super::links::LinkState;
 use super::text::{Blockstamp, PubKey, Ws2pId};
 use super::{Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer, frame};
 use interbot::LinkId;
+use interbot::macros::{debug, trace};
 use interbot::util::head_order::{HeadOrder, compare_heads};
 
 /// How long HEADs are collected before they are relayed.
@@ -34,15 +35,23 @@ const MAX_KNOWN_BLOCKS: usize = 4 * FORK_WINDOW as usize;
 /// Base58 is canonical, so duplicates are found without decoding the key. A node that supports both
 /// protocol versions has two entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct HeadKey([u8; 44], Ws2pId, bool);
+pub(super) struct HeadKey {
+    pubkey: [u8; 44],
+    node: Ws2pId,
+    is_v3: bool,
+}
 
 impl HeadKey {
     fn new(pubkey: &str, node: Ws2pId, is_v3: bool) -> Self {
-        let mut key = [0; 44];
-        key.iter_mut()
-            .zip(pubkey.bytes())
-            .for_each(|(to, from)| *to = from);
-        Self(key, node, is_v3)
+        let mut padded = [0; 44];
+        for (target, byte) in padded.iter_mut().zip(pubkey.bytes()) {
+            *target = byte;
+        }
+        Self {
+            pubkey: padded,
+            node,
+            is_v3,
+        }
     }
 
     fn of(line: &HeadLine<'_>) -> Self {
@@ -84,10 +93,13 @@ impl HeadTable {
         let is_newest = |(author, entry): &(&HeadKey, &HeadEntry)| {
             let other = self
                 .entries
-                .get(&HeadKey(author.0, author.1, !author.2))
+                .get(&HeadKey {
+                    is_v3: !author.is_v3,
+                    ..**author
+                })
                 .map(|other| other.stamp.number);
             other.is_none_or(|other| {
-                other < entry.stamp.number || author.2 && other == entry.stamp.number
+                other < entry.stamp.number || (author.is_v3 && other == entry.stamp.number)
             })
         };
         self.entries
@@ -130,11 +142,16 @@ impl Ws2p {
     ) {
         let accepts_v3 = self.links.get(&link).is_some_and(LinkState::is_v2);
         for raw in heads {
-            let Some(line) = raw.parse() else { continue };
+            let Some(line) = raw.parse() else {
+                debug!(?link, "dropping malformed HEAD");
+                continue;
+            };
+            // WS-34: version 3 HEADs exist only on version 2 links.
             if line.version == 3 && !accepts_v3 {
+                debug!(?link, "dropping version 3 HEAD on version 1 link");
                 continue;
             }
-            let author = HeadKey::of(&line);
+            let author = HeadKey::from_line(&line);
             let stored = self.heads.entries.get(&author);
             let freshness = compare_heads(
                 stored.map(|stored| (stored.stamp.number, stored.head.step())),
@@ -142,10 +159,18 @@ impl Ws2p {
             );
             // WS-19: a HEAD on another branch needs a higher block number.
             let is_same = stored.is_none_or(|stored| stored.stamp == line.stamp);
-            if !(freshness == HeadOrder::Newer || freshness == HeadOrder::FewerHops && is_same) {
+            let is_fresh =
+                freshness == HeadOrder::Newer || (freshness == HeadOrder::FewerHops && is_same);
+            if !is_fresh {
+                trace!(
+                    ?link,
+                    key = line.pubkey,
+                    "dropping duplicate or outdated HEAD"
+                );
                 continue;
             }
             let Ok(key) = line.pubkey.parse() else {
+                debug!(?link, "dropping HEAD with malformed key");
                 continue;
             };
             let is_own = key == self.key && line.node == self.config.node;
@@ -158,18 +183,28 @@ impl Ws2p {
                 .pending
                 .get(&author)
                 .is_some_and(|(_, entry)| entry.stamp == line.stamp);
-            if is_own
-                || !knows_author
-                || is_pending && self.config.head_validation == HeadValidation::Strict
-            {
+            let validation = self.config.head_validation;
+            if is_own || (is_pending && validation == HeadValidation::Strict) {
+                trace!(?link, ?key, "dropping own or already pending HEAD");
                 continue;
             }
-            let (validation, now) = (self.config.head_validation, self.now);
+            // WS-19: the key must be this node's, a member's or a linked peer's.
+            if !knows_author {
+                debug!(?link, ?key, "dropping HEAD of unlinked non-member");
+                continue;
+            }
+            // WS-14: a HEAD has two signatures.
+            let now = self.now;
             let is_within_limit = self.links.get_mut(&link).is_some_and(|state| {
                 state.verification_limiter.try_consume(now)
                     && state.verification_limiter.try_consume(now)
             });
-            if !is_within_limit || !raw.verify(&key, &line, validation, &*self.crypto) {
+            if !is_within_limit {
+                debug!(?link, "dropping HEAD over the verification rate limit");
+                continue;
+            }
+            if !raw.verify(&key, &line, validation, &*self.crypto) {
+                debug!(?link, ?key, "dropping HEAD that failed verification");
                 continue;
             }
             let entry = HeadEntry {
@@ -181,6 +216,7 @@ impl Ws2p {
             } else if self.heads.pending.len() < MAX_PENDING_HEADS
                 || self.heads.pending.contains_key(&author)
             {
+                // WS-20: hold the HEAD, and report each unknown block once.
                 if self
                     .heads
                     .pending
@@ -193,6 +229,12 @@ impl Ws2p {
                     });
                 }
                 self.heads.pending.insert(author, (link, entry));
+            } else {
+                debug!(
+                    ?link,
+                    ?key,
+                    "dropping HEAD because too many wait for their block"
+                );
             }
         }
     }
@@ -226,7 +268,9 @@ impl Ws2p {
             .filter(|author| !author.2)
             .filter_map(|author| self.heads.entries.get(author))
         {
-            json.push_str(if json.len() > 1 { "," } else { "" });
+            if json.len() > 1 {
+                json.push(',');
+            }
             entry.head.write_json(&mut json);
         }
         json.push(']');
@@ -294,30 +338,25 @@ impl Ws2p {
             let head_v3 =
                 SignedHead::sign_v3(signer, (&self.config.currency, conf), local, stamp, free);
             // Some currency names cannot be written in a version 3 line.
-            own.extend(Some(head_v3).filter(|head_v3| head_v3.as_raw().parse().is_some()));
+            if head_v3.as_raw().parse().is_some() {
+                own.push(head_v3);
+            }
         }
-        let own = own.into_iter().map(|head| {
-            (
-                HeadKey::of(&head.line()),
-                HeadEntry {
-                    stamp,
-                    head: Arc::new(head),
-                },
-            )
-        });
-        let mut published: Vec<HeadKey> = Vec::new();
-        for (author, entry) in own {
-            if self.heads.insert(author, entry) {
+        let mut published = Vec::new();
+        for head in own {
+            let author = HeadKey::from_line(&head.line());
+            let head = Arc::new(head);
+            if self.heads.insert(author, HeadEntry { stamp, head }) {
                 published.push(author);
             }
         }
-        published
-            .iter()
-            .for_each(|author| self.queue_relay(*author));
+        for author in &published {
+            self.queue_relay(*author);
+        }
         self.relay_heads();
-        published
-            .iter()
-            .for_each(|author| self.queue_relay(*author));
+        for author in published {
+            self.queue_relay(author);
+        }
     }
 
     /// Returns the number of inbound links still available to members and to non-members (WS-18).

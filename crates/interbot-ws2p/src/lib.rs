@@ -137,6 +137,7 @@ use interbot::Identity;
 use interbot::Instant;
 use interbot::LinkId;
 use interbot::crypto::{CryptoProvider, Random, Signer};
+use interbot::macros::debug;
 use interbot::util::timers::Deadlines;
 
 /// Number of [protocol errors](ProtocolError) after which a link is closed.
@@ -594,6 +595,7 @@ impl Ws2p {
             return;
         };
         let is_v2 = state.is_v2();
+        // WS-14: earlier responses may have exhausted the limit since this request arrived.
         if state.request_limiter.consume(self.now, 0).is_some() {
             return self.reply(
                 now,
@@ -718,9 +720,14 @@ impl Ws2p {
             .values()
             .filter(|state| state.is_pending_inbound())
             .count();
-        let link =
-            (pending < MAX_PENDING_HANDSHAKES).then(|| self.add_link(None, None, None, mode));
-        link.into_iter().for_each(|link| self.start_handshake(link));
+        let link = if pending < MAX_PENDING_HANDSHAKES {
+            let link = self.add_link(None, None, None, mode);
+            self.start_handshake(link);
+            Some(link)
+        } else {
+            debug!(pending, "refusing connection: too many pending handshakes");
+            None
+        };
         self.run_timers();
         link
     }
@@ -735,9 +742,9 @@ impl Ws2p {
 
     fn run_timers(&mut self) {
         let due: Vec<Ws2pTimer> = self.deadlines.due(self.now).collect();
-        for due in due {
-            self.deadlines.set(due, None);
-            match due {
+        for timer in due {
+            self.deadlines.set(timer, None);
+            match timer {
                 Ws2pTimer::Link(link) => self.handle_link_timeout(link),
                 Ws2pTimer::Query(link, query) => self.handle_request_timeout(link, query),
                 Ws2pTimer::Relay => self.relay_heads(),
@@ -761,7 +768,8 @@ impl Ws2p {
         let mut bytes = [0; 16];
         self.random.fill(&mut bytes);
         // Set the version and variant bits of a random UUID (RFC 9562, section 5.4).
-        (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
+        bytes[6] = (bytes[6] & 0x0f) | 0x40;
+        bytes[8] = (bytes[8] & 0x3f) | 0x80;
         QueryId(u128::from_be_bytes(bytes))
     }
 

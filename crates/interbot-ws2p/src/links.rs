@@ -29,6 +29,7 @@ use super::{Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent};
 use interbot::Instant;
 use interbot::LinkId;
 use interbot::crypto::sha256;
+use interbot::macros::{debug, trace, warn};
 use interbot::util::token_bucket::{Rate, TokenBucket};
 
 /// Timeouts for the dial and for the handshake, on the clearnet and over Tor, as in Duniter.
@@ -276,6 +277,7 @@ impl Ws2p {
             is_peer_sync: is_sync,
             ..
         } = *state.status();
+        // WS-25: a text frame on a version 2 link is a downgrade.
         if state.is_v2() {
             return self.close_link(link, DisconnectReason::Downgrade, false);
         }
@@ -285,10 +287,13 @@ impl Ws2p {
         match frame::decode(text) {
             Err(error) => self.record_error(link, error),
             Ok(V1Message::Auth(message)) => self.handle_auth(link, &message),
-            Ok(V1Message::Ignored) => {}
-            Ok(_) if !is_known => self.record_error(link, ProtocolError::NotAuthenticated),
+            Ok(V1Message::Ignored) => {
+                debug!(?link, len = text.len(), "ignoring unrecognised frame")
+            }
+            Ok(_) if !is_authenticated => self.record_error(link, ProtocolError::NotAuthenticated),
             Ok(V1Message::Request(id, body)) => self.handle_request(link, id, body.as_ref()),
             Ok(V1Message::Response(id, result)) => self.handle_response(link, &id, result),
+            // WS-9: the initiator of a sync link must not push.
             Ok(V1Message::Push(_) | V1Message::Heads(_)) if is_sync => {
                 self.close_link(link, DisconnectReason::SyncEnded, false)
             }
@@ -374,7 +379,8 @@ impl Ws2p {
             return self.close_link(link, DisconnectReason::Duplicate, false);
         }
         if let Some(state) = self.links.get_mut(&link) {
-            (state.is_connected, state.rejection) = (true, None);
+            state.is_connected = true;
+            state.rejection = None;
         }
         let lifetime = if is_sync {
             Some(SYNC_LINK_LIFETIME)
@@ -406,15 +412,18 @@ impl Ws2p {
             return;
         };
         state.errors += 1;
+        debug!(?link, ?error, count = state.errors, "protocol error");
         if state.errors >= MAX_ERRORS {
             self.close_link(link, DisconnectReason::Protocol(error), true);
         }
     }
 
     fn reject(&mut self, link: LinkId, rejection: RejectReason) {
+        debug!(?link, reason = ?rejection, "rejecting peer");
         if self.config.close_rejected {
             return self.close_link(link, DisconnectReason::Rejected(rejection), false);
         }
+        // WS-7: like Duniter, send nothing and let the handshake time out.
         if let Some(state) = self.links.get_mut(&link) {
             state.rejection = Some(rejection);
         }
@@ -430,15 +439,12 @@ impl Ws2p {
         if is_connected && !state.status().is_peer_sync {
             return self.keep_alive(link);
         }
-        self.close_link(
-            link,
-            if is_connected {
-                DisconnectReason::SyncEnded
-            } else {
-                DisconnectReason::Timeout
-            },
-            false,
-        );
+        let reason = if is_connected {
+            DisconnectReason::SyncEnded
+        } else {
+            DisconnectReason::Timeout
+        };
+        self.close_link(link, reason, false);
     }
 
     pub(super) fn close_link(&mut self, link: LinkId, reason: DisconnectReason, is_abrupt: bool) {
@@ -456,6 +462,7 @@ impl Ws2p {
         };
         // A rejected peer may disconnect before the timeout. Report the rejection in either case.
         let reason = state.rejection.map_or(reason, DisconnectReason::Rejected);
+        debug!(?link, ?reason, "link closed");
         self.deadlines.set(Ws2pTimer::Link(link), None);
         for (query, _) in &state.pending_requests {
             self.deadlines.set(Ws2pTimer::Query(link, *query), None);
@@ -501,6 +508,7 @@ impl Ws2p {
     pub(super) fn handle_request_timeout(&mut self, link: LinkId, query: QueryId) {
         if let Some(state) = self.links.get_mut(&link) {
             state.pending_requests.retain(|(id, _)| *id != query);
+            debug!(?link, %query, "request timed out");
             self.notify(Ws2pEvent::Response {
                 link,
                 query,
@@ -549,10 +557,9 @@ impl Ws2p {
     pub(super) fn deliver_response(&mut self, link: LinkId, query: QueryId, response: Response) {
         if let Response::Documents(documents) = &response {
             for document in documents {
-                let _ = self
-                    .links
-                    .get_mut(&link)
-                    .map(|state| state.known_documents.insert(self.now, *document.hash()));
+                if let Some(state) = self.links.get_mut(&link) {
+                    state.known_documents.insert(self.now, *document.hash());
+                }
                 self.insert_peer_document(document);
             }
         }
@@ -574,11 +581,15 @@ impl Ws2p {
     }
 
     fn handle_request(&mut self, link: LinkId, request: String, body: Option<&Value>) {
-        let Some(state) = self
-            .links
-            .get_mut(&link)
-            .filter(|_| request.len() <= MAX_REQUEST_ID_LEN)
-        else {
+        if request.len() > MAX_REQUEST_ID_LEN {
+            debug!(
+                ?link,
+                len = request.len(),
+                "dropping request with oversized id"
+            );
+            return;
+        }
+        let Some(state) = self.links.get_mut(&link) else {
             return;
         };
         let Some(key) = state.claimed_key() else {
@@ -588,11 +599,11 @@ impl Ws2p {
         if state.status().is_peer_sync && is_nameless {
             return self.close_link(link, DisconnectReason::SyncEnded, false);
         }
-        let query = match body {
-            _ if !state.request_limiter.try_consume(self.now) => {
-                Err(Reply::Error(frame::quoted("Too many requests")))
-            }
-            body => Query::decode(body.unwrap_or(&Value::Null)),
+        let query = if state.request_limiter.try_consume(self.now) {
+            Query::decode(body.unwrap_or(&Value::Null))
+        } else {
+            debug!(?link, "refusing request over the rate limit");
+            Err(Reply::Error(frame::quoted("Too many requests")))
         };
         match query {
             Ok(query) => self.outbox.push_back(Ws2pAction::HandleRequest {
@@ -608,6 +619,7 @@ impl Ws2p {
     // Documents.
 
     fn handle_push(&mut self, link: LinkId, body: &Map<String, Value>) {
+        // WS-15: the JSON key determines the kind, not `name`.
         let found = DocumentKind::ALL
             .into_iter()
             .find_map(|kind| Some((kind, body.get(kind.json_key())?)));
@@ -621,8 +633,9 @@ impl Ws2p {
                             .filter_map(|head| RawHead::deserialize(head).ok()),
                     );
                 }
+                // WS-17: `heads` is empty or not an array.
                 Some(_) => self.record_invalid_document(link, sha256(&[b"heads"])),
-                None => {}
+                None => debug!(?link, "ignoring push of unknown kind"),
             }
             return;
         };
@@ -631,18 +644,25 @@ impl Ws2p {
 
     /// Verifies a pushed document, and reports it to the host if it is new.
     pub(super) fn handle_document(&mut self, link: LinkId, kind: DocumentKind, value: &Value) {
-        let Some(state) = self.links.get_mut(&link).and_then(|state| {
-            state
-                .verification_limiter
-                .try_consume(self.now)
-                .then_some(state)
-        }) else {
+        let Some(state) = self.links.get_mut(&link) else {
             return;
         };
-        let Ok(document) = Document::from_value(kind, value, &self.config.currency, &*self.crypto)
-        else {
-            return self
-                .record_invalid_document(link, sha256(&[alloc::format!("{value}").as_bytes()]));
+        if !state.verification_limiter.try_consume(self.now) {
+            debug!(
+                ?link,
+                ?kind,
+                "dropping document over the verification rate limit"
+            );
+            return;
+        }
+        let document = match Document::from_value(kind, value, &self.config.currency, &*self.crypto)
+        {
+            Ok(document) => document,
+            Err(error) => {
+                debug!(?link, ?kind, %error, "dropping invalid document");
+                let hash = sha256(&[alloc::format!("{value}").as_bytes()]);
+                return self.record_invalid_document(link, hash);
+            }
         };
         state.known_documents.insert(self.now, *document.hash());
         // WS-16: duplicates are normal, because Duniter also relays a document back to its sender.
@@ -650,6 +670,8 @@ impl Ws2p {
             && (kind != DocumentKind::Peer || self.insert_peer_document(&document))
         {
             self.notify(Ws2pEvent::Document { link, document });
+        } else {
+            trace!(?link, ?kind, "dropping duplicate or unneeded document");
         }
     }
 
@@ -686,16 +708,21 @@ impl Ws2p {
         let count = self.invalid_documents.entry(self.now, (key, document));
         *count += 1;
         if *count >= BAN_THRESHOLD && key != self.key {
+            warn!(
+                ?link,
+                ?key,
+                "banning peer for repeating an invalid document"
+            );
             self.access.banned.insert(self.now, key);
-            let links = self
+            let links: Vec<LinkId> = self
                 .links
                 .iter()
                 .filter(|(_, state)| state.claimed_key() == Some(key))
-                .map(|(link, _)| *link);
-            links
-                .collect::<Vec<_>>()
-                .into_iter()
-                .for_each(|link| self.close_link(link, DisconnectReason::Banned, false));
+                .map(|(link, _)| *link)
+                .collect();
+            for link in links {
+                self.close_link(link, DisconnectReason::Banned, false);
+            }
         }
     }
 
@@ -717,10 +744,10 @@ impl Ws2p {
             .filter(|(_, peer)| peer.is_dialled == is_dialled && peer.key != self.key)
             .map(|(link, peer)| (self.access.priority(policy, &peer.key), link))
             .collect();
-        peer.sort_unstable_by_key(|(priority, link)| (*priority, core::cmp::Reverse(*link)));
-        let excess = (peer.len() + spare).saturating_sub(policy.max_links);
-        peer.into_iter()
-            .take(excess)
-            .for_each(|(_, link)| self.close_link(link, DisconnectReason::Evicted, false));
+        ranked.sort_unstable_by_key(|(priority, link)| (*priority, core::cmp::Reverse(*link)));
+        let excess = (ranked.len() + spare).saturating_sub(policy.max_links);
+        for (_, link) in ranked.into_iter().take(excess) {
+            self.close_link(link, DisconnectReason::Evicted, false);
+        }
     }
 }

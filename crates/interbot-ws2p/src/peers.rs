@@ -12,6 +12,7 @@ use super::text::{Blockstamp, PubKey, Ws2pId};
 use super::v2::PeerCard;
 use super::{DisconnectReason, Ws2p, Ws2pTimer};
 use interbot::LinkId;
+use interbot::macros::debug;
 use interbot::util::backoff;
 
 /// Interval between dial rounds, as in Duniter.
@@ -86,16 +87,17 @@ impl KnownPeers {
             .persistent
             .iter()
             .position(|peer| peer.url == url && peer.mode == mode);
-        known.unwrap_or_else(|| {
-            self.persistent.push(PersistentPeer {
-                url: url.into(),
-                mode,
-                link: None,
-                key: None,
-                failures: 0,
-            });
-            self.persistent.len() - 1
-        })
+        if let Some(index) = known {
+            return index;
+        }
+        self.persistent.push(PersistentPeer {
+            url: url.into(),
+            mode,
+            link: None,
+            key: None,
+            failures: 0,
+        });
+        self.persistent.len() - 1
     }
 
     pub(super) fn record_connected(&mut self, link: LinkId, key: PubKey) {
@@ -104,7 +106,8 @@ impl KnownPeers {
             .iter_mut()
             .find(|peer| peer.link == Some(link))
         {
-            (peer.key, peer.failures) = (Some(key), 0);
+            peer.key = Some(key);
+            peer.failures = 0;
         }
     }
 
@@ -149,6 +152,7 @@ impl Ws2p {
         if stored.is_none()
             && !self.has_peer_capacity(self.peers.v1.keys(), self.is_treated_as_member(&key))
         {
+            debug!(?key, "dropping peer document: peer table is full");
             return false;
         }
         let endpoints = document
@@ -188,13 +192,12 @@ impl Ws2p {
     /// Returns this node's peer document, and signs a new one before peers would consider it
     /// expired.
     pub(super) fn own_document(&mut self) -> Document {
-        let (current, none) = (
-            self.heads.current.unwrap_or(Blockstamp::before_genesis()),
-            Blockstamp::before_genesis(),
-        );
+        let before_genesis = Blockstamp::before_genesis();
+        let current = self.heads.current.unwrap_or(before_genesis);
         let is_fresh = |signed_at: Blockstamp| {
             signed_at == current
-                || signed_at != none && signed_at.number + MAX_PEER_AGE / 2 > current.number
+                || (signed_at != before_genesis
+                    && signed_at.number + MAX_PEER_AGE / 2 > current.number)
         };
         let own = self
             .peers
@@ -287,6 +290,8 @@ impl Ws2p {
                 && new.is_none_or(|new| new == *key)
                 && (*key == self.key || !has_card(*key))
             {
+                // Dial every other node of this node's own key, but only one endpoint of any other
+                // key.
                 let endpoints = if *key == self.key {
                     &card.endpoints[..]
                 } else {
@@ -335,9 +340,9 @@ impl Ws2p {
             }
         }
         // Break ties at random.
-        candidates
-            .iter_mut()
-            .for_each(|(_, tiebreak, ..)| *tiebreak = self.random.u64());
+        for (_, tiebreak, ..) in &mut candidates {
+            *tiebreak = self.random.u64();
+        }
         candidates
             .sort_unstable_by_key(|(rank, tiebreak, ..)| (core::cmp::Reverse(*rank), *tiebreak));
         let mut dialled = 0;
@@ -363,11 +368,14 @@ impl Ws2p {
     /// Returns the dial priority of a peer: first its class (own key, Tor, preferred, other), then
     /// its free slots.
     fn rank(&self, key: &PubKey, is_tor: bool) -> (u8, u64) {
-        let class = match self.config.outbound.preferred.contains(key) {
-            _ if *key == self.key => 3,
-            _ if is_tor => 2,
-            is_preferred => u8::from(is_preferred),
+        let class = if *key == self.key {
+            3
+        } else if is_tor {
+            2
+        } else {
+            u8::from(self.config.outbound.preferred.contains(key))
         };
+        // A member can use the peer's member slots (index 0), any other node its mirror slots.
         let slot_kind = usize::from(!self.access.is_member(&self.key));
         (
             class,
@@ -434,7 +442,8 @@ impl Ws2p {
             peer.failures.into(),
             &mut self.random,
         );
-        (peer.link, peer.failures) = (None, peer.failures.saturating_add(1));
+        peer.link = None;
+        peer.failures = peer.failures.saturating_add(1);
         self.deadlines
             .set(Ws2pTimer::Redial(index), Some(self.now + delay));
     }

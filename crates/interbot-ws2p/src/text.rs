@@ -75,15 +75,14 @@ pub(super) fn looks_like_key(text: &str) -> bool {
 
 /// Parses a signature in its canonical encoding: 88 characters of padded Base64.
 pub(super) fn parse_signature(text: &str) -> Option<[u8; 64]> {
+    if text.len() != 88 {
+        return None;
+    }
     let mut out = [0; 66];
-    let length = if text.len() == 88 {
-        STANDARD.decode_slice(text, &mut out).ok()
-    } else {
-        None
-    };
-    length
-        .filter(|length| *length == 64)
-        .and_then(|_| out.first_chunk().copied())
+    match STANDARD.decode_slice(text, &mut out) {
+        Ok(64) => out.first_chunk().copied(),
+        _ => None,
+    }
 }
 
 pub(super) fn encode_signature(signature: &[u8; 64]) -> String {
@@ -152,14 +151,16 @@ impl fmt::Display for HashText<'_> {
 /// Parses a hash of 64 upper-case hexadecimal digits.
 pub(super) fn parse_hash(text: &str) -> Option<[u8; 32]> {
     let mut hash = [0; 32];
-    let has_length = text.len() == 2 * hash.len();
-    for (index, byte) in text.bytes().enumerate().filter(|_| has_length) {
+    if text.len() != 2 * hash.len() {
+        return None;
+    }
+    for (index, byte) in text.bytes().enumerate() {
         let digit = char::from(byte)
             .to_digit(16)
             .filter(|_| !byte.is_ascii_lowercase())?;
         hash[index / 2] = hash[index / 2] << 4 | digit as u8;
     }
-    has_length.then_some(hash)
+    Some(hash)
 }
 
 /// Parses a decimal number of at most 19 digits without leading zeros.

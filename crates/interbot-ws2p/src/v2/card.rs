@@ -162,14 +162,12 @@ impl PeerCard {
     /// Returns the text that the card's signature covers.
     #[must_use]
     pub fn signed_text(&self) -> String {
-        let (
-            Self {
-                currency_name,
-                created_on,
-                ..
-            },
-            (key, node),
-        ) = (self, self.node());
+        let Self {
+            currency_name,
+            created_on,
+            ..
+        } = self;
+        let (key, node) = self.node();
         let endpoints = self.endpoints.iter().map(ToString::to_string);
         let lines = endpoints
             .chain(self.endpoints_str.iter().cloned())
@@ -199,7 +197,8 @@ impl PeerCard {
     /// Returns whether the card is well-formed, belongs to `currency`, and has valid signatures
     /// from its node and all its certifiers.
     pub(super) fn verify(&self, currency: &str, crypto: &dyn CryptoProvider) -> bool {
-        let (text, (key, _)) = (self.signed_text(), self.node());
+        let text = self.signed_text();
+        let (key, _) = self.node();
         let is_endpoint =
             |endpoint: &EndpointV2| endpoint.to_string().parse::<EndpointV2>().is_ok();
         let is_valid_certifier = |line: &String| {

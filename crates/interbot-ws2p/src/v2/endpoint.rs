@@ -123,15 +123,18 @@ impl EndpointV2 {
             .peek()
             .and_then(|token| token.strip_prefix('V')?.parse().ok())
         {
-            (endpoint.version, _) = (version, tokens.next());
+            endpoint.version = version;
+            tokens.next();
         }
-        let network = Self::NETWORK_KEYWORDS
-            .iter()
-            .filter(|(_, token)| tokens.next_if_eq(token).is_some());
-        let network = network.fold(0, |all, (bit, _)| all | bit);
-        endpoint
-            .network_features
-            .extend((network > 0).then_some(network));
+        let mut network = 0;
+        for (bit, keyword) in Self::NETWORK_KEYWORDS {
+            if tokens.next_if_eq(&keyword).is_some() {
+                network |= bit;
+            }
+        }
+        if network != 0 {
+            endpoint.network_features.push(network);
+        }
         if let Some(digits) = tokens.next_if(|token| token.starts_with("0x")) {
             // The first byte may be written with a single digit.
             let digits: Vec<u8> = digits[2..]
@@ -141,17 +144,19 @@ impl EndpointV2 {
             endpoint.api_features = digits
                 .rchunks(2)
                 .rev()
-                .map(|pair| pair.iter().fold(0, |all, item| all << 4 | item))
+                .map(|pair| pair.iter().fold(0, |byte, nibble| byte << 4 | nibble))
                 .collect();
         }
         if let Some(ip) = tokens.peek().and_then(|token| token.parse().ok()) {
-            (endpoint.ip_v4, _) = (Some(ip), tokens.next());
+            endpoint.ip_v4 = Some(ip);
+            tokens.next();
         }
         if let Some(ip) = tokens
             .peek()
             .and_then(|token| token.strip_prefix('[')?.strip_suffix(']')?.parse().ok())
         {
-            (endpoint.ip_v6, _) = (Some(ip), tokens.next());
+            endpoint.ip_v6 = Some(ip);
+            tokens.next();
         }
         let is_number = |token: &&str| token.bytes().all(|digit| digit.is_ascii_digit());
         endpoint.domain = tokens
@@ -195,19 +200,24 @@ impl fmt::Display for EndpointV2 {
             [byte @ ..16] => write!(f, " 0x{byte:x}")?,
             features => {
                 f.write_str(" 0x")?;
-                features
-                    .iter()
-                    .try_for_each(|byte| write!(f, "{byte:02x}"))?;
+                for byte in features {
+                    write!(f, "{byte:02x}")?;
+                }
             }
         }
-        self.ip_v4.map_or(Ok(()), |ip| write!(f, " {ip}"))?;
-        self.ip_v6.map_or(Ok(()), |ip| write!(f, " [{ip}]"))?;
-        self.domain
-            .as_ref()
-            .map_or(Ok(()), |domain| write!(f, " {domain}"))?;
+        if let Some(ip) = self.ip_v4 {
+            write!(f, " {ip}")?;
+        }
+        if let Some(ip) = self.ip_v6 {
+            write!(f, " [{ip}]")?;
+        }
+        if let Some(domain) = &self.domain {
+            write!(f, " {domain}")?;
+        }
         write!(f, " {}", self.port)?;
-        self.path
-            .as_ref()
-            .map_or(Ok(()), |path| write!(f, " {path}"))
+        if let Some(path) = &self.path {
+            write!(f, " {path}")?;
+        }
+        Ok(())
     }
 }

@@ -29,12 +29,13 @@ pub(crate) struct HeadV3 {
 impl HeadV3 {
     pub(super) fn new(head: &SignedHead) -> Option<Self> {
         let line = head.line();
-        let ([out, inn], [members, others]) = (line.api_conf?, line.free_slots?);
+        let [outgoing, incoming] = line.api_conf?;
+        let [members, others] = line.free_slots?;
         let byte = |number: u64| u8::try_from(number).unwrap_or(u8::MAX);
         Some(Self {
             currency_name: line.api.into(),
-            api_outgoing_conf: out,
-            api_incoming_conf: inn,
+            api_outgoing_conf: outgoing,
+            api_incoming_conf: incoming,
             free_member_rooms: byte(members),
             free_mirror_rooms: byte(others),
             node_id: line.node.0,
@@ -50,24 +51,20 @@ impl HeadV3 {
     pub(super) fn line(&self) -> String {
         let Self {
             currency_name,
-            api_outgoing_conf: out,
-            api_incoming_conf: inn,
-            node_id,
-            ..
-        } = self;
-        let Self {
+            api_outgoing_conf: outgoing,
+            api_incoming_conf: incoming,
             free_member_rooms: members,
             free_mirror_rooms: others,
+            node_id,
             software,
             soft_version,
             ..
         } = self;
-        let (key, stamp) = (
-            PubKey::from(self.pubkey),
-            super::super::Blockstamp::from(self.blockstamp),
-        );
+        let key = PubKey::from(self.pubkey);
+        let stamp = Blockstamp::from(self.blockstamp);
         format!(
-            "3:{currency_name}:{out}:{inn}:{members}:{others}:{node_id:x}:{key}:{stamp}:{software}:{soft_version}"
+            "3:{currency_name}:{outgoing}:{incoming}:{members}:{others}:{node_id:x}:{key}:{stamp}:\
+     {software}:{soft_version}"
         )
     }
 
@@ -150,10 +147,8 @@ impl core::fmt::Display for HeadFields {
             prefix,
             ..
         } = self;
-        let (key, stamp) = (
-            PubKey::from(self.pubkey),
-            super::super::Blockstamp::from(self.blockstamp),
-        );
+        let key = PubKey::from(self.pubkey);
+        let stamp = Blockstamp::from(self.blockstamp);
         if *version == 0 {
             return write!(f, "{api}:HEAD:{key}:{stamp}");
         }
@@ -162,19 +157,21 @@ impl core::fmt::Display for HeadFields {
             f,
             "{api}:HEAD:{version}:{key}:{stamp}:{node}:{software}:{soft_version}:{prefix}"
         )?;
-        let rooms = self.free_member_room.zip(self.free_mirror_room);
-        rooms.map_or(Ok(()), |(members, others)| write!(f, ":{members}:{others}"))
+        if let (Some(members), Some(others)) = (self.free_member_room, self.free_mirror_room) {
+            write!(f, ":{members}:{others}")?;
+        }
+        Ok(())
     }
 }
 
 impl HeadV2 {
     pub(super) fn new(head: &SignedHead) -> Option<Self> {
-        let [newer, newer_sig] = head.v2.as_ref()?;
+        let [line_v2, sig_v2] = head.v2.as_ref()?;
         Some(Self {
             message: HeadFields::new(&head.line)?,
             sig: parse_signature(&head.signature)?.into(),
-            message_v2: HeadFields::new(newer)?,
-            sig_v2: parse_signature(newer_sig)?.into(),
+            message_v2: HeadFields::new(line_v2)?,
+            sig_v2: parse_signature(sig_v2)?.into(),
             step: head.step()?.saturating_add(1),
             uid: None,
         })
@@ -186,7 +183,7 @@ impl HeadV2 {
         SignedHead {
             line: self.message.to_string().into(),
             signature: sig(&self.sig),
-            v2: newer,
+            v2,
             step: Some(self.step),
         }
     }

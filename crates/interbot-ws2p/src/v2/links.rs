@@ -25,6 +25,7 @@ use super::request::{ChainRequest, ReqRes, ReqResBody, RequestBody, SyncTarget};
 use super::session::{DecodedFrame, SessionV2};
 use interbot::LinkId;
 use interbot::crypto::sha256;
+use interbot::macros::{debug, trace};
 
 /// Maximum number of cards or HEADs per message, which keeps frames well below the size limit.
 const MAX_ITEMS_PER_MESSAGE: usize = 100;
@@ -72,7 +73,7 @@ impl Ws2p {
             return;
         };
         match session.pkstl_connect(&local) {
-            Some(hello) => self.send_binary(link, hello),
+            Some(frame) => self.send_binary(link, frame),
             None if session.is_open() => self.send_connect(link),
             None => {}
         }
@@ -156,6 +157,7 @@ impl Ws2p {
 
     pub(crate) fn dispatch_binary(&mut self, link: LinkId, bytes: &[u8]) {
         let Some(state) = self.links.get_mut(&link).filter(|state| state.is_v2()) else {
+            debug!(?link, "ignoring binary frame outside a version 2 link");
             return;
         };
         if bytes.len() > state.max_frame_len() {
@@ -164,6 +166,7 @@ impl Ws2p {
         let (now, is_dialled) = (self.now, state.is_dialled());
         // WS-14: each frame needs a signature verification or a decryption.
         if !state.verification_limiter.try_consume(now) {
+            debug!(?link, "dropping frame over the verification rate limit");
             return;
         }
         let Some((local, session)) = self.session(link) else {
@@ -174,9 +177,9 @@ impl Ws2p {
         match session.decode(&local, bytes) {
             Ok(DecodedFrame::Handshake(replies)) => {
                 let has_opened = is_dialled && !was_open && session.is_open();
-                replies
-                    .into_iter()
-                    .for_each(|reply| self.send_binary(link, reply));
+                for reply in replies {
+                    self.send_binary(link, reply);
+                }
                 if has_opened {
                     self.send_connect(link);
                 }
@@ -192,6 +195,7 @@ impl Ws2p {
             return;
         };
         let key = PubKey::from(message.issuer_pubkey);
+        // WS-25: refuse a downgrade.
         if message.version != VERSION {
             return self.close_link(link, DisconnectReason::Downgrade, false);
         }
@@ -250,7 +254,7 @@ impl Ws2p {
                 self.handle_v2_documents(link, DocumentKind::Transaction, &texts)
             }
             // As in version 1, revocations are only fetched with pending identities.
-            Payload::PendingRevocations(_) => {}
+            Payload::PendingRevocations(_) => trace!(?link, "ignoring pushed revocations"),
         }
     }
 
@@ -395,10 +399,12 @@ impl Ws2p {
             .links
             .get_mut(&link)
             .is_some_and(|state| state.request_limiter.try_consume(self.now));
+        if !is_within_limit {
+            debug!(?link, "refusing request over the rate limit");
+            let error = ReqResBody::BadRequest("Too many requests".into());
+            return self.send_v2_response(link, id, error);
+        }
         match body.to_query() {
-            _ if !is_within_limit => {
-                self.send_v2_response(link, id, ReqResBody::BadRequest("Too many requests".into()))
-            }
             None => self.send_v2_response(link, id, ReqResBody::EmptyResponse),
             Some(query) => {
                 self.outbox.push_back(Ws2pAction::HandleRequest {
@@ -434,6 +440,7 @@ impl Ws2p {
             self.charge_response(link, bytes);
             return self.send_v2_response(link, id, response);
         }
+        // WS-31: a request without a numeric id is the sync target of a handshake.
         let peer = self
             .session(link)
             .and_then(|(_, session)| session.negotiation.peer_kind);
@@ -472,7 +479,9 @@ impl Ws2p {
     /// Verifies and stores new peer cards, relays them, and considers their nodes for dialling
     /// (WS-33).
     fn handle_cards(&mut self, link: LinkId, cards: Vec<PeerCard>) {
-        let (mut new, now, local) = (Vec::new(), self.now, (self.key, self.config.node));
+        let mut new = Vec::new();
+        let now = self.now;
+        let local = (self.key, self.config.node);
         let max_created_on = self.heads.current.map_or(u64::MAX, |newest| {
             newest.number.saturating_add(MAX_PEER_AGE)
         });
@@ -488,6 +497,7 @@ impl Ws2p {
             let is_known = stored
                 .is_some_and(|(stored, _)| stored >= created_on || created_on > max_created_on);
             if is_known || self.is_too_old(created_on) {
+                trace!(?link, ?node, "dropping duplicate or outdated peer card");
                 continue;
             }
             // Charge for the card's own signature and for each certifier's.
@@ -498,6 +508,10 @@ impl Ws2p {
                     .consume(now, signatures)
                     .is_some()
             }) {
+                debug!(
+                    ?link,
+                    "dropping peer cards over the verification rate limit"
+                );
                 break;
             }
             let is_member = self.is_treated_as_member(&node.0)
@@ -508,13 +522,12 @@ impl Ws2p {
                 || self.peers.v2_nodes(node.0).count() < MAX_NODES_PER_KEY
                     && self.has_peer_capacity(self.peers.v2.keys().map(|(key, _)| key), is_member);
             if !has_capacity {
+                debug!(?link, ?node, "dropping peer card: peer table is full");
                 continue;
             }
             if card.verify(&self.config.currency, &*self.crypto) {
-                let (card, last_dial_round) = (
-                    card.canonicalize(),
-                    stored.map_or(0, |(_, last_dial_round)| last_dial_round),
-                );
+                let card = card.canonicalize();
+                let last_dial_round = stored.map_or(0, |(_, round)| round);
                 self.peers.v2.insert(
                     node,
                     V2Peer {
@@ -524,12 +537,14 @@ impl Ws2p {
                 );
                 new.push(card);
             } else {
+                debug!(?link, ?node, "dropping invalid peer card");
                 self.record_invalid_document(link, sha256(&[card.signed_text().as_bytes()]));
             }
         }
         self.send_cards(self.card_recipients(Some(link)), &new);
-        new.iter()
-            .for_each(|card| self.dial_peers(Some(card.node().0)));
+        for card in &new {
+            self.dial_peers(Some(card.node().0));
+        }
     }
 
     fn is_too_old(&self, number: u64) -> bool {
@@ -590,9 +605,9 @@ impl Ws2p {
     }
 
     fn send_cards(&mut self, links: Vec<LinkId>, cards: &[PeerCard]) {
-        cards
-            .chunks(MAX_ITEMS_PER_MESSAGE)
-            .for_each(|cards| self.send_payload_to(links.clone(), Payload::Peers(cards.into())));
+        for cards in cards.chunks(MAX_ITEMS_PER_MESSAGE) {
+            self.send_payload_to(links.clone(), Payload::Peers(cards.into()));
+        }
     }
 
     // Sending.

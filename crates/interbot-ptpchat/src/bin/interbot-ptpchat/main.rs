@@ -107,10 +107,11 @@ fn load_identity(file: Option<&Path>) -> Result<Identity, Box<dyn std::error::Er
             let written = out
                 .write_all(new.secret_text().as_bytes())
                 .and_then(|()| out.sync_all());
-            // Remove a partial file, or every later start would fail.
-            written
-                .inspect_err(|_| drop(fs::remove_file(file)))
-                .map(|()| new)
+            if written.is_err() {
+                // Remove a partial file, or every later start would fail.
+                let _ = fs::remove_file(file);
+            }
+            written.map(|()| new)
         }
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => fs::read_to_string(file)
             .and_then(|text| Identity::from_secret_text(text.trim()).map_err(io::Error::other)),
@@ -120,8 +121,9 @@ fn load_identity(file: Option<&Path>) -> Result<Identity, Box<dyn std::error::Er
 }
 
 async fn run(args: Args) -> Result<(), Box<dyn std::error::Error>> {
-    let (identity, mut seed, start) =
-        (load_identity(args.key.as_deref())?, [0; 32], Instant::now());
+    let identity = load_identity(args.key.as_deref())?;
+    let start = Instant::now();
+    let mut seed = [0; 32];
     getrandom::fill(&mut seed)?;
     let transport = match args.transport {
         Transport::Udp => ChatTransport::Udp,
@@ -241,8 +243,8 @@ impl Chat {
                 node.id.to_string() == target.trim() || *node.name == *target.trim()
             };
             let Some(index) = self.join_requests.iter().position(is_target) else {
-                let why = "nobody of that name asked";
-                return self.emit("refused", json!({"why": why}), why);
+                let reason = "no node with that name or id has asked to join";
+                return self.emit("refused", json!({"why": reason}), reason);
             };
             let node = self.join_requests.remove(index);
             self.admit(node);
@@ -300,14 +302,12 @@ impl Chat {
                     json!({"channel": channel, "members": ids}),
                     &message,
                 )?;
-                let lines = if members.len() > 1 {
-                    std::mem::take(&mut self.pending_lines)
-                } else {
-                    VecDeque::new()
-                };
-                lines
-                    .into_iter()
-                    .try_for_each(|line| self.handle_line(line))
+                if members.len() > 1 {
+                    for line in std::mem::take(&mut self.pending_lines) {
+                        self.handle_line(line)?;
+                    }
+                }
+                Ok(())
             }
             Event::JoinRequested(channel, node) if self.args.ask => {
                 if self.join_requests.contains(&node) {

@@ -84,7 +84,8 @@ impl Net {
 
     pub(crate) async fn tcp(local_addr: SocketAddr) -> io::Result<Self> {
         let listener = reusable_socket(local_addr)?.listen(64)?;
-        let ((event_sender, events), local_addr) = (channel(64), listener.local_addr()?);
+        let local_addr = listener.local_addr()?;
+        let (event_sender, events) = channel(64);
         Ok(Self::Tcp(Streams {
             listener,
             local_addr,
@@ -131,20 +132,17 @@ impl Net {
             Self::Udp(socket) => {
                 // The state machine retransmits lost messages.
                 let _ = socket.send_to(&bytes, to).await;
-                return true;
+                true
             }
-            Self::Tcp(streams)
-                if streams
-                    .open
-                    .get(&to)
-                    .is_none_or(|stream| stream.queue.try_send(bytes).is_ok()) =>
-            {
-                return true;
+            Self::Tcp(streams) => {
+                let stream = streams.open.get(&to);
+                let has_failed = stream.is_some_and(|stream| stream.queue.try_send(bytes).is_err());
+                if has_failed {
+                    self.disconnect(to);
+                }
+                !has_failed
             }
-            Self::Tcp(_) => {}
         }
-        self.disconnect(to);
-        false
     }
 
     /// Opens a TCP stream, unless one is open or being dialled.
@@ -163,12 +161,10 @@ impl Net {
     }
 
     pub(crate) fn disconnect(&mut self, peer: SocketAddr) {
-        if let Self::Tcp(streams) = self {
-            streams
-                .open
-                .remove(&peer)
-                .into_iter()
-                .for_each(|stream| stream.task.abort());
+        if let Self::Tcp(streams) = self
+            && let Some(stream) = streams.open.remove(&peer)
+        {
+            stream.task.abort();
         }
     }
 }
@@ -204,7 +200,8 @@ impl Streams {
             return None;
         }
         self.last_id += 1;
-        let ((queue, messages), id) = (channel(SEND_QUEUE_CAPACITY), self.last_id);
+        let id = self.last_id;
+        let (queue, messages) = channel(SEND_QUEUE_CAPACITY);
         let task = tokio::spawn(run_stream(
             stream,
             peer,

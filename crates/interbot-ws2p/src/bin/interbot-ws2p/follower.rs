@@ -53,9 +53,9 @@ impl Follower {
     /// Initialises the chain with `blocks`.
     pub(crate) fn load_blocks(&mut self, now: Instant, node: &mut Ws2p, blocks: Vec<Document>) {
         if let ExtendOutcome::Extended(blocks) = self.chain.extend(blocks) {
-            blocks
-                .iter()
-                .for_each(|block| node.add_block(now, block.stamp()));
+            for block in &blocks {
+                node.add_block(now, block.stamp());
+            }
             self.announce_tip(now, node);
         }
     }
@@ -163,12 +163,12 @@ impl Follower {
 
     /// Requests the tip of every peer, except on sync links.
     pub(crate) fn request_tips(&mut self, now: Instant, node: &mut Ws2p) {
-        let links: Vec<LinkId> = node.connected().map(|(link, ..)| link).collect();
-        for link in links
-            .into_iter()
+        let links: Vec<LinkId> = node
+            .connected()
+            .map(|(link, ..)| link)
             .filter(|link| !self.sources.contains_key(link))
-            .collect::<Vec<_>>()
-        {
+            .collect();
+        for link in links {
             self.request(now, node, link, Query::Current, Purpose::Tip);
         }
     }

@@ -290,9 +290,3 @@ impl Host {
             });
     }
 }
-
-impl Clock {
-    async fn sleep_until(self, deadline: Instant) {
-        tokio::time::sleep_until(self.deadline(deadline)).await;
-    }
-}

@@ -57,8 +57,10 @@ impl Clock {
         Instant::from_nanos(u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
 
-    pub(crate) fn deadline(self, instant: Instant) -> tokio::time::Instant {
-        (self.0 + Duration::from_nanos(instant.as_nanos())).into()
+    /// Waits until this clock reaches `deadline`.
+    pub(crate) async fn sleep_until(self, deadline: Instant) {
+        let deadline = self.0 + Duration::from_nanos(deadline.as_nanos());
+        tokio::time::sleep_until(deadline.into()).await;
     }
 }
 
@@ -92,7 +94,9 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.tasks.iter().for_each(AbortHandle::abort);
+        for task in &self.tasks {
+            task.abort();
+        }
     }
 }
 
