@@ -32,7 +32,11 @@ impl Guid {
     /// Derives a node's id from its Ed25519 key, so that no other key can claim the id (PT-18).
     pub(super) fn from_public_key(key: &[u8; 32]) -> Self {
         let hash = sha256(&[b"interbot ptpchat node\0", key]);
-        Self::from_random(*hash.first_chunk().expect("a hash has 32 bytes"))
+        Self::from_random(
+            *hash
+                .first_chunk()
+                .expect("SHA-256 output is longer than 16 bytes"),
+        )
     }
 
     /// Parses a GUID in any of the five .NET formats: `N` (digits), `D` (hyphens), `B` (braces),

@@ -227,7 +227,7 @@ impl ChannelKey {
             XChaCha20Poly1305::new((&*self.secret).into()).encrypt(&nonce, Payload { msg, aad });
         [
             &nonce,
-            &sealed.expect("a text is far shorter than the cipher's limit")[..],
+            &sealed.expect("text length is within the cipher's limit")[..],
         ]
         .concat()
     }

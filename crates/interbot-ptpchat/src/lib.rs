@@ -141,7 +141,7 @@ pub struct PtpchatConfig {
 ///
 /// The enum is exhaustive on purpose: ignoring a new variant would break the protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "without it others hear nothing"]
+#[must_use = "the host must execute every action"]
 pub enum PtpchatAction {
     /// Send these bytes to the address, as one datagram or on its stream.
     Send(SocketAddr, Vec<u8>),
@@ -192,16 +192,16 @@ pub enum PtpchatEvent {
 #[non_exhaustive]
 pub enum MessageError {
     /// The message is not a JSON object, or exceeds the size limit.
-    #[error("it is no JSON object, or too long")]
+    #[error("message is not a JSON object or exceeds the size limit")]
     Malformed,
     /// The named field is missing, has the wrong type, or is out of range.
-    #[error("`{0}` is missing or wrong")]
+    #[error("missing or invalid field `{0}`")]
     InvalidField(&'static str),
     /// The message names an unsupported cipher, such as the draft's `DES-CBC` or `NONE`.
-    #[error("{0} is refused: XCHACHA20-POLY1305 is the only cipher")]
+    #[error("unsupported cipher {0}, expected XCHACHA20-POLY1305")]
     UnsupportedCipher(String),
     /// A signature, certificate or wrapped key is missing or invalid.
-    #[error("it is forged")]
+    #[error("missing or invalid signature, certificate or wrapped key")]
     AuthenticationFailed,
 }
 
@@ -210,13 +210,13 @@ pub enum MessageError {
 #[non_exhaustive]
 pub enum ChatError {
     /// A channel name or a text is empty or too long.
-    #[error("a channel's name has 1 to 64 bytes, a text 1 to 4,096: choose another")]
+    #[error("invalid length: a channel name must be 1 to 64 bytes, and a text 1 to 4,096 bytes")]
     InvalidLength,
     /// This node has already joined a channel of that name. Leave it first.
-    #[error("this node is in a channel of that name: leave it first")]
+    #[error("channel is already joined")]
     AlreadyJoined,
     /// This node has not joined a matching channel.
-    #[error("this node is in no such channel: join it first")]
+    #[error("no matching channel is joined")]
     NotJoined,
 }
 
@@ -384,7 +384,7 @@ impl Ptpchat {
     fn send(&mut self, to: SocketAddr, message: &Message) {
         let mut bytes = message.encode(self.config.transport);
         if self.config.transport == ChatTransport::Tcp {
-            let length = u32::try_from(bytes.len()).expect("what is sent has a few thousand bytes");
+            let length = u32::try_from(bytes.len()).expect("messages are far shorter than 4 GiB");
             bytes.splice(..0, length.to_be_bytes());
         }
         self.outbox.push_back(PtpchatAction::Send(to, bytes));

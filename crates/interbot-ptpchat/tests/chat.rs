@@ -30,10 +30,10 @@ impl Terminal {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .expect("it starts");
+            .expect("failed to start the client");
         let (input, output) = (
-            child.stdin.take().expect("a pipe"),
-            child.stdout.take().expect("a pipe"),
+            child.stdin.take().expect("stdin is piped"),
+            child.stdout.take().expect("stdout is piped"),
         );
         let (to, lines) = channel();
         std::thread::spawn(move || {
@@ -49,7 +49,7 @@ impl Terminal {
         };
         terminal.address = terminal.next("listening")["address"]
             .as_str()
-            .expect("a text")
+            .expect("`address` is a string")
             .into();
         terminal
     }
@@ -59,7 +59,7 @@ impl Terminal {
             let line = self
                 .lines
                 .recv_timeout(EVENT_TIMEOUT)
-                .unwrap_or_else(|_| panic!("no {event} comes"));
+                .unwrap_or_else(|_| panic!("timed out waiting for the `{event}` event"));
             if line["event"] == event {
                 return line;
             }
@@ -69,14 +69,14 @@ impl Terminal {
     fn wait_for_members(&self, count: usize) {
         while self.next("channel")["members"]
             .as_array()
-            .expect("a list")
+            .expect("`members` is an array")
             .len()
             != count
         {}
     }
 
     fn type_line(&mut self, line: &str) {
-        writeln!(self.input, "{line}").expect("it reads");
+        writeln!(self.input, "{line}").expect("failed to write to the client");
     }
 
     fn expect_message(&self, name: &str, text: &str) {
@@ -102,7 +102,7 @@ fn chat(transport: &str, kind: &[&str]) {
         std::process::id(),
         kind.len()
     ));
-    std::fs::create_dir_all(&dir).expect("a folder");
+    std::fs::create_dir_all(&dir).expect("failed to create the temporary directory");
     let open = |name: &str, listen: &str, dial: &[&str]| {
         let own = ["--transport", transport, "--listen", listen];
         Terminal::open(name, &dir.join(name), &[&own, kind, dial].concat())
@@ -134,7 +134,7 @@ fn chat(transport: &str, kind: &[&str]) {
         .into_iter()
         .for_each(|terminal| terminal.expect_message("bob", "here again"));
     drop((ann, bob, cleo));
-    std::fs::remove_dir_all(&dir).expect("it is there");
+    std::fs::remove_dir_all(&dir).expect("failed to remove the temporary directory");
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn hole_punching_works_through_linux_nats() {
         let run = Command::new("bash")
             .args([script, env!("CARGO_BIN_EXE_interbot-ptpchat"), transport])
             .output()
-            .expect("bash");
+            .expect("failed to run bash");
         let stdout = String::from_utf8_lossy(&run.stdout);
         print!("{stdout}");
         assert!(

@@ -43,7 +43,12 @@ fn last_ciphertext(net: &TestNetwork, from: usize, to: usize) -> (Vec<u8>, Vec<u
         (*index == from && message.verb == "MESSAGE" && message.to.as_ref() == Some(&to))
             .then_some(message)
     };
-    let message = net.sent.iter().rev().find_map(read).expect("it was sent");
+    let message = net
+        .sent
+        .iter()
+        .rev()
+        .find_map(read)
+        .expect("no MESSAGE was sent");
     let id = message
         .required_field("channel_id", message::parse_guid)
         .unwrap();
@@ -75,12 +80,12 @@ fn leave_rotates_keys_of_closed_channel() {
             .into_iter()
             .find(|key| key.created == created)
     };
-    let mut old = keys(&mut net).expect("it was sent");
+    let mut old = keys(&mut net).expect("the current key was not received");
     net.with_node(0, |node, now| node.send_text(now, "tea", "before"))
         .unwrap();
     let (text, aad) = last_ciphertext(&net, 0, 1);
     assert_eq!(old.open(&text, &aad).unwrap(), b"before");
-    assert_eq!(old.open(&text, &aad), None, "only once");
+    assert_eq!(old.open(&text, &aad), None, "a replay must be rejected");
 
     net.with_node(1, |node, now| node.leave(now, "tea"))
         .unwrap();
@@ -126,7 +131,7 @@ fn closed_channel_is_unreadable_until_admitted() {
     assert_eq!(
         net.received_texts(2),
         ["node2: welcome"],
-        "whom one member lets in, the others do, too"
+        "admission by one member must hold for all members"
     );
 }
 
@@ -173,7 +178,7 @@ fn unreachable_member_is_skipped_until_route_returns() {
         );
         let copies = net
             .with_node(0, |node, now| {
-                node.send_text(now, "tea", "to whom is there")
+                node.send_text(now, "tea", "to reachable members")
             })
             .unwrap();
         assert_eq!(copies.len(), 1);
@@ -287,11 +292,11 @@ fn invalid_host_requests_fail_without_effect() {
             node.send_text(now, "tea", &"x".repeat(MAX_TEXT_LEN + 1)),
             Err(ChatError::InvalidLength)
         );
-        assert_eq!(node.send_text(now, "tea", "nobody is here"), Ok(vec![]));
+        assert_eq!(node.send_text(now, "tea", "no other members"), Ok(vec![]));
         assert_eq!(
             node.admit(now, "tea", &unknown_node),
             Err(ChatError::NotJoined),
-            "it is open"
+            "an open channel has no admission"
         );
     });
     assert_eq!(

@@ -90,7 +90,7 @@ fn key_from_non_member_or_with_legacy_cipher_is_rejected() {
     assert_eq!(
         verbs,
         ["GETCERTIFICATE"],
-        "it is not acknowledged before its sender is known"
+        "no ACK may be sent before the sender's certificate is known"
     );
     net.run(1_000);
     net.events[0].clear();
@@ -124,7 +124,7 @@ fn key_from_non_member_or_with_legacy_cipher_is_rejected() {
     let error = MessageError::UnsupportedCipher("DES-CBC".into()).to_string();
     assert_eq!(
         error,
-        "DES-CBC is refused: XCHACHA20-POLY1305 is the only cipher"
+        "unsupported cipher DES-CBC, expected XCHACHA20-POLY1305"
     );
     assert_eq!(net.nodes[0].channels["tea"].reachable_members(&ann), [bob]);
 }
@@ -147,7 +147,11 @@ fn replayed_or_altered_message_is_not_delivered() {
         .1
         .clone();
     net.events[0].clear();
-    assert_eq!(inject(&mut net, &text), [], "it is known by its id");
+    assert_eq!(
+        inject(&mut net, &text),
+        [],
+        "the duplicate filter must drop the replay"
+    );
     // The replay is also rejected after its id has left the duplicate filter.
     net.nodes[0].seen.clear();
     assert_eq!(inject(&mut net, &text), []);
@@ -204,7 +208,7 @@ fn open_channel_ignores_texts_from_non_members() {
     }
     assert!(
         matches!(&events(&mut node)[..], [PtpchatEvent::Message { text, .. }] if text == "hi"),
-        "once"
+        "a duplicate must be delivered only once"
     );
     node.handle_datagram(at(0), address(1), &write("LEAVE", PEER, 3, Value::Null));
     assert!(
@@ -370,7 +374,7 @@ fn forwarded_messages_are_limited_per_neighbour() {
         .into_iter()
         .filter(|action| matches!(action, PtpchatAction::Send(..)))
         .count();
-    assert_eq!(acks, 32, "what it holds is acknowledged, and nothing else");
+    assert_eq!(acks, 32, "only queued messages may be acknowledged");
     // The messages expire, and each causes a NACK.
     let hello = json!({"msg_type": "HELLO", "msg_data": {"node_id": PEER}}).to_string();
     (1..40)
@@ -466,7 +470,11 @@ fn oversized_or_malformed_input_is_rejected() {
         [rejected, PtpchatAction::Disconnect(address(1))]
     );
     node.handle_bytes(at(0), address(1), &[0; 64]);
-    assert_eq!(actions(&mut node), [], "nothing is read after the end");
+    assert_eq!(
+        actions(&mut node),
+        [],
+        "bytes of a closed stream must be ignored"
+    );
 }
 
 #[test]

@@ -50,7 +50,12 @@ pub(super) fn events(node: &mut Ptpchat) -> Vec<PtpchatEvent> {
 /// Returns the public address of a node.
 pub(super) fn address(index: usize) -> SocketAddr {
     SocketAddr::from((
-        [10, 0, 0, u8::try_from(index).expect("few nodes") + 1],
+        [
+            10,
+            0,
+            0,
+            u8::try_from(index).expect("fewer than 255 nodes") + 1,
+        ],
         9_001,
     ))
 }
@@ -79,7 +84,13 @@ impl TestNetwork {
         Self {
             ms: 0,
             nodes: (1..=count)
-                .map(|it| node(u8::try_from(it).expect("few nodes"), transport, at(0)))
+                .map(|it| {
+                    node(
+                        u8::try_from(it).expect("fewer than 255 nodes"),
+                        transport,
+                        at(0),
+                    )
+                })
                 .collect(),
             events: vec![Vec::new(); count],
             transport,
@@ -121,7 +132,7 @@ impl TestNetwork {
         let index_of = |index| {
             (0..self.nodes.len())
                 .find(|it| address(*it) == index)
-                .expect("nobody sends to strangers")
+                .expect("the address belongs to a simulated node")
         };
         match action {
             PtpchatAction::Notify(event) => self.events[who].push(event),
@@ -185,7 +196,7 @@ impl TestNetwork {
                 node.handle_disconnected(now, address(index))
             });
         }
-        let seed = u8::try_from(index + 1).expect("few nodes");
+        let seed = u8::try_from(index + 1).expect("fewer than 255 nodes");
         let (config, identity) = (
             self.nodes[index].config.clone(),
             Identity::from_seed([seed; 32]),
@@ -211,7 +222,7 @@ impl TestNetwork {
             let next = ticks
                 .chain(self.in_transit.keys().map(|(ms, _)| *ms))
                 .min()
-                .expect("there are nodes")
+                .expect("the network is not empty")
                 .max(self.ms);
             if next > end {
                 break;
@@ -236,7 +247,7 @@ impl TestNetwork {
                     self.with_node(index, Ptpchat::handle_timeout);
                     assert!(
                         self.nodes[index].wake_at() > at(next).instant,
-                        "{index} makes its host spin"
+                        "node {index} did not advance its wake-up time"
                     );
                 }
             }
@@ -285,7 +296,7 @@ impl TestNetwork {
                 self.events[index].retain(|event| join_request(event).is_none());
                 for (channel, node) in all {
                     self.with_node(index, |it, now| it.admit(now, &channel, &node))
-                        .expect("it is in there");
+                        .expect("the node has joined the channel");
                 }
             }
         }

@@ -21,7 +21,7 @@ impl ReferenceServer {
         if message["msg_type"] == "HELLO" {
             let id = message["msg_data"]["node_id"]
                 .as_str()
-                .expect("it reads no other HELLO");
+                .expect("the server requires a node id in HELLO");
             // The server keeps a client's first address.
             self.nodes.entry(id.into()).or_insert((from, ms)).1 = ms;
         }
@@ -66,7 +66,7 @@ fn nodes_discover_each_other_through_reference_server() {
             );
             assert!(
                 ms < 2_000 || server.nodes.len() == 2,
-                "it forgot somebody at {ms}"
+                "the server timed out a client at {ms} ms"
             );
         }
         if ms == 30_000 {

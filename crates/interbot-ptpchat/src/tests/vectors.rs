@@ -15,7 +15,7 @@ fn message_decoding_matches_vectors() {
     let own = ChatNode::parse(OWN).unwrap();
     let node = |node: Option<ChatNode>| node.map(|node| node.to_string());
     let read = |case: &Value| {
-        let text = case["json"].as_str().expect("a text");
+        let text = case["json"].as_str().expect("`json` is a string");
         let read = match Message::decode(text.as_bytes(), &own) {
             Ok(Message {
                 verb,
@@ -28,14 +28,19 @@ fn message_decoding_matches_vectors() {
                 let id = id.map(|id| id.to_string());
                 json!({"verb": verb, "id": id, "from": node(from), "to": node(to), "ttl": ttl, "data": data})
             }
-            Err(error) => json!({"refused": error.to_string()}),
+            Err(error) => json!({"error": error.to_string()}),
         };
-        json!({"what": case["what"], "json": text, "read": read})
+        json!({"description": case["description"], "json": text, "decoded": read})
     };
     let cases = committed("read.json");
     check(
         "read.json",
-        &cases.as_array().expect("a list").iter().map(read).collect(),
+        &cases
+            .as_array()
+            .expect("the file holds an array")
+            .iter()
+            .map(read)
+            .collect(),
     );
 }
 
@@ -81,7 +86,7 @@ fn encoding_of_each_verb_matches_vectors() {
                 .iter()
                 .position(|byte| *byte == b'{')
                 .map(|at| &bytes[at..]);
-            json.map(|json| serde_json::from_slice::<Value>(json).expect("JSON"))
+            json.map(|json| serde_json::from_slice::<Value>(json).expect("sent messages are JSON"))
         };
         let messages: Vec<Value> = net
             .sent
@@ -102,7 +107,7 @@ fn encoding_of_each_verb_matches_vectors() {
             } else {
                 13
             },
-            "only datagrams need RELAY"
+            "every verb must occur, except RELAY on TCP"
         );
         all.insert(name.into(), Value::Object(written));
     }

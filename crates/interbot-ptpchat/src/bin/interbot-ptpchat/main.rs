@@ -117,7 +117,8 @@ fn load_identity(file: Option<&Path>) -> Result<Identity, Box<dyn std::error::Er
             .and_then(|text| Identity::from_secret_text(text.trim()).map_err(io::Error::other)),
         Err(error) => Err(error),
     };
-    Ok(identity.map_err(|error| format!("the key in {}: {error}", file.display()))?)
+    Ok(identity
+        .map_err(|error| format!("cannot read or create key file {}: {error}", file.display()))?)
 }
 
 async fn run(args: Args) -> Result<(), Box<dyn std::error::Error>> {
@@ -133,7 +134,7 @@ async fn run(args: Args) -> Result<(), Box<dyn std::error::Error>> {
         Transport::Udp => Net::udp(args.listen).await,
         Transport::Tcp => Net::tcp(args.listen).await,
     };
-    let net = net.map_err(|error| format!("{} is not free: {error}", args.listen))?;
+    let net = net.map_err(|error| format!("cannot listen on {}: {error}", args.listen))?;
     let config = PtpchatConfig {
         transport,
         name: args.name.clone(),
@@ -195,7 +196,7 @@ fn now(start: Instant) -> Now {
 impl Chat {
     fn start_chat(&mut self) -> Result<(), Box<dyn std::error::Error>> {
         let (own, address) = (self.node.local_node().clone(), self.net.local_addr()?);
-        let message = format!("you are {} ({}), at {address}", own.name, own.id);
+        let message = format!("listening on {address} as {} ({})", own.name, own.id);
         self.emit(
             "listening",
             json!({"node_id": own.id.to_string(), "address": address.to_string()}),
@@ -275,7 +276,7 @@ impl Chat {
     fn handle_event(&mut self, event: Event) -> io::Result<()> {
         match event {
             Event::NeighbourUp(node, version) => {
-                let message = format!("{} is near ({version})", display_name(&node));
+                let message = format!("{} connected ({version})", display_name(&node));
                 self.emit(
                     "node",
                     json!({"node_id": node.id.to_string(), "version": version}),
@@ -285,12 +286,12 @@ impl Chat {
             Event::NeighbourDown(node) => self.emit(
                 "gone",
                 json!({"node_id": node.id.to_string()}),
-                &format!("{} is gone", display_name(&node)),
+                &format!("{} disconnected", display_name(&node)),
             ),
             Event::MembersChanged(channel, members) => {
                 let ids: Vec<String> = members.iter().map(|node| node.id.to_string()).collect();
                 let message = format!(
-                    "in {channel}: {}",
+                    "members of {channel}: {}",
                     members
                         .iter()
                         .map(display_name)
@@ -318,7 +319,7 @@ impl Chat {
                     self.join_requests.remove(0);
                 }
                 let message = format!(
-                    "{} wants to be in {channel}: type /admit {}",
+                    "{} asks to join {channel}; type /admit {} to accept",
                     display_name(&node),
                     node.id
                 );
@@ -352,7 +353,7 @@ impl Chat {
                 "",
             ),
             Event::Undelivered(to, id) => {
-                let message = format!("{} did not get a message", display_name(&to));
+                let message = format!("a message could not be delivered to {}", display_name(&to));
                 self.emit(
                     "undelivered",
                     json!({"node_id": to.id.to_string(), "msg_id": id.to_string()}),
