@@ -10,16 +10,17 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use interbot::macros::trace;
+use interbot::{Instant, Now, UnixMillis};
 use serde_json::{Value, json};
 
-use super::ids::{ChatNode, Guid};
-use super::keys::{CIPHER, ChannelKey, ChatCertificate};
-use super::message::{
+use crate::ids::{ChatNode, Guid};
+use crate::keys::{CIPHER, ChannelKey, ChatCertificate};
+use crate::message::{
     MAX_STRING_LEN, MAX_TTL, Message, Object, format_timestamp, object, parse_base64, parse_guid,
     parse_node, parse_short_string, to_base64,
 };
-use super::{ChatError, MAX_TEXT_LEN, MessageError, Ptpchat, PtpchatEvent};
-use interbot::{Instant, Now, UnixMillis};
+use crate::{ChatError, MAX_TEXT_LEN, MessageError, Ptpchat, PtpchatEvent};
 
 /// Maximum number of current and former members, so that a CHANNEL fits into 8,192 bytes.
 pub(super) const MAX_MEMBERS: usize = 48;
@@ -89,6 +90,7 @@ impl Channel {
         }
     }
 
+    /// Returns the reachable members other than `local` (PT-16).
     pub(super) fn reachable_members(&self, local: &ChatNode) -> Vec<ChatNode> {
         let is_reachable = |(node, member): &(&ChatNode, &Member)| {
             member.is_joined && !member.is_unreachable && *node != local
@@ -468,6 +470,8 @@ impl Ptpchat {
             .get(&name)
             .is_none_or(|channel| channel.is_closed != is_closed)
         {
+            trace!(%from, verb = message.verb, "ignoring message for a channel that is not joined");
+            // PT-13: correct a list that wrongly includes this node.
             if is_listed {
                 let stamp = changes
                     .iter()
@@ -499,6 +503,7 @@ impl Ptpchat {
         let Some(channel) = self.channels.get_mut(&name) else {
             return Ok(true);
         };
+        // PT-20: a node that is alone accepts a list that includes it.
         let is_invited = is_listed
             && channel
                 .members
@@ -510,6 +515,7 @@ impl Ptpchat {
             .filter(|member| member.is_joined);
         if matches!(message.verb, "JOIN" | "CHANNEL" | "LEAVE") {
             match member {
+                // PT-20: an announcement from a non-member is a request to join.
                 None if is_closed && !is_invited => {
                     self.notify(PtpchatEvent::JoinRequested(name, from.clone()))
                 }
@@ -517,6 +523,7 @@ impl Ptpchat {
             }
             return Ok(true);
         }
+        // PT-17: texts and keys are accepted only from members.
         let Some(member) = member else {
             return Ok(false);
         };
@@ -527,6 +534,7 @@ impl Ptpchat {
                     .keys
                     .unwrap_key(&message.required_field("key", parse_base64)?)
                     .ok_or(MessageError::AuthenticationFailed)?;
+                // PT-21: a replayed older key is ignored.
                 if member
                     .keys
                     .back()
@@ -549,6 +557,7 @@ impl Ptpchat {
                     let aad = associated_data(id, from, &time);
                     let Some(opened) = member.keys.iter_mut().find_map(|key| key.open(&text, &aad))
                     else {
+                        // PT-22: request the sender's current key, and await the retransmission.
                         let request = channel.message_data(&name, Value::Null);
                         self.send_signed("GETKEY", Some(from.clone()), request);
                         return Ok(false);
@@ -628,6 +637,7 @@ impl Ptpchat {
                 .is_some_and(|member| member.is_joined)
         };
         let is_listed = |node: &ChatNode| listed().any(|(listed, ..)| listed == node);
+        // PT-14: a complete announcement suppresses this node's own; an incomplete one triggers it.
         let is_complete = listed().all(|(node, ..)| is_joined(node))
             && is_listed(&self.local)
             && channel.reachable_members(&self.local).iter().all(is_listed);

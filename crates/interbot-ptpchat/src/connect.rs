@@ -5,11 +5,12 @@ use alloc::vec::Vec;
 use core::net::{Ipv4Addr, SocketAddr};
 use core::time::Duration;
 
+use interbot::macros::debug;
 use serde_json::json;
 
-use super::ids::ChatNode;
-use super::message::{Message, parse_node, parse_partial_address};
-use super::{ChatTransport, MessageError, Ptpchat};
+use crate::ids::ChatNode;
+use crate::message::{Message, parse_node, parse_partial_address};
+use crate::{ChatTransport, MessageError, Ptpchat};
 
 /// How long an address that another node supplied is contacted.
 const PUNCH_DURATION: Duration = Duration::from_secs(10);
@@ -89,9 +90,12 @@ impl Ptpchat {
                 .entry(address)
                 .or_insert(Some(self.now.instant + PUNCH_DURATION));
             self.contact(address);
+        } else {
+            debug!(%address, %rendezvous, "not starting hole punch");
         }
     }
 
+    /// Sends a CONNECT to the neighbour at `address`. `nodes` are the initiator and the target.
     fn send_connect(
         &mut self,
         address: SocketAddr,
@@ -142,6 +146,7 @@ impl Ptpchat {
             if !(is_from_initiator || neighbour.node.as_ref() == Some(&to))
                 || !neighbour.rendezvous_limiter.try_consume(self.now.instant)
             {
+                debug!(%via, "dropping CONNECT for other nodes or over the rate limit");
                 return Ok(());
             }
             let observed = |port: Option<u16>| {
@@ -152,6 +157,7 @@ impl Ptpchat {
                 .filter(|(hops, ..)| *hops == 0)
                 .min();
             let Some((.., next)) = next else {
+                debug!(%via, "dropping CONNECT for a node that is not a neighbour");
                 return Ok(());
             };
             let other = socket_addr(src_ip, src_port)

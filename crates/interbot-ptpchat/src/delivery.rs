@@ -5,14 +5,15 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
+use interbot::Instant;
+use interbot::macros::{debug, trace};
 use serde_json::{Value, json};
 
-use super::ids::{ChatNode, Guid};
-use super::message::{
+use crate::ids::{ChatNode, Guid};
+use crate::message::{
     MAX_TTL, Message, Object, is_flood_verb, object, parse_base64, parse_node, to_base64,
 };
-use super::{ChatTransport, MessageError, Ptpchat, PtpchatEvent};
-use interbot::Instant;
+use crate::{ChatTransport, MessageError, Ptpchat, PtpchatEvent};
 
 /// Maximum number of queued messages from one neighbour. Further ones are not acknowledged, which
 /// applies backpressure.
@@ -47,6 +48,7 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
+    /// Reassembles the message with its data.
     pub(super) fn to_message(&self) -> Message {
         Message {
             data: serde_json::from_str(&self.data).unwrap_or_default(),
@@ -75,6 +77,8 @@ impl Ptpchat {
         self.enqueue(message, None)
     }
 
+    /// Queues a message from the neighbour `source`, or from this node. Returns its id, or `None`
+    /// if the queue is full.
     fn enqueue(&mut self, mut message: Message, source: Option<SocketAddr>) -> Option<Guid> {
         // PT-23: peers can trigger control messages, so half of the queue is reserved for texts.
         let max = if message.verb == "MESSAGE" {
@@ -83,6 +87,10 @@ impl Ptpchat {
             MAX_LOCAL_IN_FLIGHT / 2
         };
         if source.is_none() && self.count_in_flight(source) >= max {
+            debug!(
+                verb = message.verb,
+                "dropping local message because the send queue is full"
+            );
             return None;
         }
         let (id, queued_at) = (message.id, self.now.instant);
@@ -130,14 +138,18 @@ impl Ptpchat {
         let mut result = Ok(true);
         // PT-11: a duplicate is acknowledged but not processed.
         let is_echo = from == self.local.id && transit.is_none();
-        if !is_echo && !self.seen.contains(&(from, id, transit)) {
+        if is_echo || self.seen.contains(&(from, id, transit)) {
+            trace!(%via, %id, "ignoring duplicate message");
+        } else {
             if !is_for_me && self.count_in_flight(Some(via)) >= MAX_FORWARDED_PER_NEIGHBOUR {
+                debug!(%via, %id, "dropping message because the forwarding queue is full");
                 return Ok(());
             }
             if transit.is_none() {
                 result = self.deliver(&message);
             }
             if is_for_me && result == Ok(false) {
+                debug!(%via, %id, "withholding ACK until a certificate, key or membership is known");
                 return Ok(());
             }
             if result.is_ok() {
@@ -160,6 +172,7 @@ impl Ptpchat {
         result.map(|_| ())
     }
 
+    /// Adds a message to the duplicate filter, and evicts the oldest entry if it is full (PT-11).
     pub(super) fn mark_seen(&mut self, key: SeenMessage) {
         self.seen.push_back(key);
         if self.seen.len() > MAX_SEEN {
@@ -277,6 +290,7 @@ impl Ptpchat {
             ..entry.to_message()
         };
         if ttl == 0 {
+            debug!(verb = message.verb, id = ?message.id, "dropping expired message");
             self.handle_expired(message);
             return false;
         }

@@ -10,15 +10,14 @@ use alloc::vec::Vec;
 
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
+use interbot::crypto::{CryptoProvider, Random, Signer, expand, extract};
+use interbot::util::replay_window::ReplayWindow;
+use interbot::{Identity, UnixMillis};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::ids::{ChatNode, Guid, MAX_NAME_LEN};
-use super::message::{Message, parse_base64, to_base64};
-use interbot::Identity;
-use interbot::UnixMillis;
-use interbot::crypto::{CryptoProvider, Random, Signer, expand, extract};
-use interbot::util::replay_window::ReplayWindow;
+use crate::ids::{ChatNode, Guid, MAX_NAME_LEN};
+use crate::message::{Message, parse_base64, to_base64};
 
 /// The value of the `cipher` field in KEY.
 pub(super) const CIPHER: &str = "XCHACHA20-POLY1305";
@@ -32,6 +31,7 @@ pub(super) struct ChatCertificate {
     pub(super) bytes: Vec<u8>,
 }
 
+/// Returns the bytes that a certificate's signature covers (PT-18).
 fn certificate_signing_input(contents: &[u8]) -> Vec<u8> {
     [b"interbot ptpchat certificate\0", contents].concat()
 }
@@ -103,6 +103,7 @@ pub(super) struct LocalKeys {
 }
 
 impl LocalKeys {
+    /// Derives the keys from `identity`, and signs a certificate for them.
     pub(super) fn new(crypto: Arc<dyn CryptoProvider>, identity: &Identity, name: &str) -> Self {
         let mut secret = Zeroizing::new([0; 32]);
         expand(
@@ -140,6 +141,7 @@ impl LocalKeys {
         }
     }
 
+    /// Adds the `signature` field to a message (PT-19).
     pub(super) fn sign(&self, message: &mut Message) {
         let signature = to_base64(&self.signer.sign(&message_signing_input(message)));
         message
@@ -172,6 +174,7 @@ impl LocalKeys {
         )
     }
 
+    /// Decrypts a sender key that was wrapped for this node. Returns `None` if it is invalid.
     pub(super) fn unwrap_key(&self, sealed: &[u8]) -> Option<ChannelKey> {
         let (public, sealed) = sealed.split_first_chunk()?;
         let shared = self.crypto.ephemeral(self.secret.clone()).agree(public)?;

@@ -82,17 +82,17 @@ use core::fmt;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-use channels::Channel;
-use delivery::{InFlight, SeenMessage};
-pub use ids::{ChatNode, Guid};
-use keys::{ChatCertificate, LocalKeys};
-use message::{Message, Object};
-use neighbours::ChatNeighbour;
-
-use interbot::Identity;
 use interbot::crypto::{CryptoProvider, Random};
+use interbot::macros::{debug, trace};
 use interbot::util::token_bucket::{Rate, TokenBucket};
-use interbot::{Instant, Now};
+use interbot::{Identity, Instant, Now};
+
+use crate::channels::Channel;
+use crate::delivery::{InFlight, SeenMessage};
+pub use crate::ids::{ChatNode, Guid};
+use crate::keys::{ChatCertificate, LocalKeys};
+use crate::message::{Message, Object};
+use crate::neighbours::ChatNeighbour;
 
 /// Maximum length of a text in bytes.
 ///
@@ -312,6 +312,7 @@ impl Ptpchat {
         &self.local
     }
 
+    /// Updates the current time. The monotonic clock never moves backwards.
     fn advance_time(&mut self, now: Now) {
         self.now = Now {
             instant: self.now.instant.max(now.instant),
@@ -326,11 +327,16 @@ impl Ptpchat {
             None => (false, &mut self.unknown_source_limiter),
         };
         if !limiter.try_consume(self.now.instant) {
+            trace!(%from, "dropping message over the rate limit");
             return;
         }
         let result = Message::decode(json, &self.local).and_then(|message| match message.verb {
             "HELLO" => self.handle_hello(from, &message),
-            _ if !is_known => Ok(()),
+            // PT-4: only HELLO is accepted from an address that has not identified itself.
+            _ if !is_known => {
+                trace!(%from, verb = message.verb, "dropping message from unknown sender");
+                Ok(())
+            }
             "ACK" => {
                 self.handle_ack(from, message.acked_id());
                 Ok(())
@@ -340,6 +346,7 @@ impl Ptpchat {
             _ => self.handle_routed(from, message),
         });
         if let Err(error) = result {
+            debug!(%from, %error, len = json.len(), "rejecting message");
             self.notify(PtpchatEvent::MessageRejected(from, error));
         }
     }
@@ -352,6 +359,7 @@ impl Ptpchat {
         self.transmit_due();
     }
 
+    /// Creates an unsigned message from this node, with a new id.
     fn new_message(
         &mut self,
         verb: &'static str,
@@ -369,6 +377,7 @@ impl Ptpchat {
         }
     }
 
+    /// Generates a random id for a message or a channel.
     fn new_id(&mut self) -> Guid {
         let mut id = [0; 16];
         self.random.fill(&mut id);
@@ -381,6 +390,7 @@ impl Ptpchat {
         self.send(to, &message);
     }
 
+    /// Encodes a message, frames it on TCP, and queues it for the host (PT-1).
     fn send(&mut self, to: SocketAddr, message: &Message) {
         let mut bytes = message.encode(self.config.transport);
         if self.config.transport == ChatTransport::Tcp {

@@ -10,11 +10,11 @@ use core::net::{IpAddr, SocketAddr};
 
 use base64::engine::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use interbot::UnixMillis;
 use serde_json::{Map, Value, json};
 
-use super::ids::{ChatNode, Guid};
-use super::{ChatTransport, MessageError};
-use interbot::UnixMillis;
+use crate::ids::{ChatNode, Guid};
+use crate::{ChatTransport, MessageError};
 
 /// Initial and maximum TTL, in hops and seconds. It is the reference client's default, and shorter
 /// than the interval between channel announcements.
@@ -140,6 +140,7 @@ impl Message {
         })
     }
 
+    /// Converts the message to JSON in the dialect of `transport` (PT-2).
     pub(super) fn to_json(&self, transport: ChatTransport) -> Value {
         let id = |node: &Option<ChatNode>| node.as_ref().map(|node| transport.format_node_id(node));
         let (msg_id, from, to) = (
@@ -237,6 +238,7 @@ pub(super) fn parse_node(value: &Value) -> Option<ChatNode> {
     })
 }
 
+/// Parses a string of at most [`MAX_STRING_LEN`] bytes.
 pub(super) fn parse_short_string(value: &Value) -> Option<String> {
     value
         .as_str()

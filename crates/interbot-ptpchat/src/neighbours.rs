@@ -1,17 +1,19 @@
 //! Neighbour management, TCP framing, and distance-vector routing (PT-4 to PT-6).
+
 use alloc::collections::BTreeMap;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-use serde_json::{Value, json};
-
-use super::ids::{ChatNode, Guid};
-use super::message::{MAX_FRAME_LEN, MAX_TTL, Message, parse_node, parse_short_string};
-use super::{ChatTransport, MessageError, Ptpchat, PtpchatAction, PtpchatEvent};
+use interbot::macros::debug;
 use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot::{Instant, Now};
+use serde_json::{Value, json};
+
+use crate::ids::{ChatNode, Guid};
+use crate::message::{MAX_FRAME_LEN, MAX_TTL, Message, parse_node, parse_short_string};
+use crate::{ChatTransport, MessageError, Ptpchat, PtpchatAction, PtpchatEvent};
 
 /// Maximum number of neighbours. Dialled addresses are exempt.
 const MAX_NEIGHBOURS: usize = 64;
@@ -87,6 +89,7 @@ impl Ptpchat {
         while let Some((length, after)) = rest.split_first_chunk() {
             let length = u32::from_be_bytes(*length) as usize;
             if length > MAX_FRAME_LEN {
+                debug!(%peer, length, "closing stream with oversized frame");
                 self.notify(PtpchatEvent::MessageRejected(peer, MessageError::Malformed));
                 self.remove_neighbour(peer);
                 return self.run_timers();
@@ -119,6 +122,7 @@ impl Ptpchat {
     /// Adds a neighbour and sends it HELLO, or disconnects it if the limit is reached.
     fn add_neighbour(&mut self, peer_address: SocketAddr) {
         if self.neighbours.len() >= MAX_NEIGHBOURS && !self.dials.contains_key(&peer_address) {
+            debug!(%peer_address, "refusing neighbour because the limit is reached");
             return self.disconnect(peer_address);
         }
         let since = self.now.instant;
@@ -202,6 +206,7 @@ impl Ptpchat {
             .map(|(peer_address, _)| *peer_address)
             .collect();
         for peer in expired {
+            debug!(%peer, "removing neighbour after keepalive timeout");
             self.remove_neighbour(peer);
         }
         self.dials
@@ -242,6 +247,7 @@ impl Ptpchat {
         }
     }
 
+    /// Removes a neighbour and its routes, and closes its stream.
     fn remove_neighbour(&mut self, peer: SocketAddr) {
         let Some(neighbour) = self.neighbours.remove(&peer) else {
             return;
@@ -366,6 +372,7 @@ impl Ptpchat {
         self.schedule_announce(None);
     }
 
+    /// If the routing timer is due, sends ROUTING to all neighbours and looks for a new one (PT-6).
     pub(super) fn send_routing(&mut self) {
         let (now, transport) = (self.now.instant, self.config.transport);
         if now < self.next_routing {
