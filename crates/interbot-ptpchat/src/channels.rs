@@ -477,7 +477,12 @@ impl Ptpchat {
                     .iter()
                     .map(|(_, stamp, _)| stamp + 1)
                     .fold(self.now.wall.0, u64::max);
-                let leave = json!({"channel": name, "channel_id": id.to_string(), "closed": is_closed, "stamp": stamp});
+                let leave = json!({
+                    "channel": name,
+                    "channel_id": id.to_string(),
+                    "closed": is_closed,
+                    "stamp": stamp,
+                });
                 self.send_signed("LEAVE", Some(from.clone()), object(leave));
             }
             return Ok(true);
@@ -508,7 +513,7 @@ impl Ptpchat {
             && channel
                 .members
                 .iter()
-                .all(|(node, it)| !it.is_joined || *node == self.local);
+                .all(|(node, member)| !member.is_joined || *node == self.local);
         let member = channel
             .members
             .get_mut(from)
@@ -587,14 +592,14 @@ impl Ptpchat {
         let stamp = |value: Option<&Value>| {
             value
                 .map_or(Some(self.now.wall.0), Value::as_u64)
-                .map(|it| it.min(latest))
+                .map(|stamp| stamp.min(latest))
         };
         let read = |field, is_joined| {
             let entry =
                 |entry: &Value| Some((parse_node(entry)?, stamp(entry.get("stamp"))?, is_joined));
-            message.required_field(field, |all| {
-                all.as_array()
-                    .filter(|all| all.len() <= MAX_MEMBERS)?
+            message.required_field(field, |list| {
+                list.as_array()
+                    .filter(|list| list.len() <= MAX_MEMBERS)?
                     .iter()
                     .map(entry)
                     .collect()

@@ -217,7 +217,8 @@ impl Ptpchat {
             }
             "GETCERTIFICATE" => {
                 let certificate = to_base64(&self.keys.certificate.bytes);
-                let data = json!({"recipient_id": self.config.transport.format_node_id(from), "certificate": certificate});
+                let recipient = self.config.transport.format_node_id(from);
+                let data = json!({"recipient_id": recipient, "certificate": certificate});
                 let response =
                     self.new_message("CERTIFICATE", Some(from.clone()), MAX_TTL, object(data));
                 self.enqueue(
@@ -239,8 +240,8 @@ impl Ptpchat {
 
     /// Handles an ACK, which makes the neighbour responsible for the message.
     pub(super) fn handle_ack(&mut self, from: SocketAddr, id: Option<Guid>) {
-        let is_this = |entry: &InFlight| entry.message.id == id && entry.source != Some(from);
-        let Some(index) = self.in_flight.iter().position(is_this) else {
+        let is_acked = |entry: &InFlight| entry.message.id == id && entry.source != Some(from);
+        let Some(index) = self.in_flight.iter().position(is_acked) else {
             return;
         };
         self.in_flight[index]
@@ -352,7 +353,8 @@ impl Ptpchat {
             .and_then(|inner| inner["msg_type"].as_str())
             .unwrap_or(verb);
         if from.as_ref() != Some(&self.local) && verb != "NACK" {
-            let data = json!({"msg_id": id.to_string(), "recipient_id": self.config.transport.format_node_id(&to)});
+            let recipient = self.config.transport.format_node_id(&to);
+            let data = json!({"msg_id": id.to_string(), "recipient_id": recipient});
             let nack = self.new_message("NACK", from, MAX_TTL, object(data));
             self.enqueue(nack, None);
         } else if verb == "MESSAGE" {
@@ -364,8 +366,8 @@ impl Ptpchat {
     ///
     /// Retransmission can create several copies of a text, each of which may cause a NACK.
     fn report_undelivered(&mut self, to: ChatNode, id: Guid) {
-        let own = self.local.id;
-        if let Some(index) = self.seen.iter().position(|seen| *seen == (own, id, None)) {
+        let local = self.local.id;
+        if let Some(index) = self.seen.iter().position(|seen| *seen == (local, id, None)) {
             self.seen.remove(index);
             self.notify(PtpchatEvent::Undelivered(to, id));
         }

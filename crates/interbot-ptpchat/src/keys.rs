@@ -83,7 +83,7 @@ impl ChatCertificate {
             .data
             .get("signature")
             .and_then(parse_base64)
-            .and_then(|it| it.try_into().ok());
+            .and_then(|bytes| bytes.try_into().ok());
         signature.is_some_and(|signature| {
             crypto.verify(
                 &self.verifying_key,

@@ -127,7 +127,7 @@ impl Message {
             && to.is_none();
         let node = |value: Option<Value>, name| {
             value
-                .map(|it| parse_node(&it).ok_or(MessageError::InvalidField(name)))
+                .map(|value| parse_node(&value).ok_or(MessageError::InvalidField(name)))
                 .transpose()
         };
         Ok(Self {

@@ -83,9 +83,9 @@ impl Ptpchat {
         let Some(neighbour) = self.neighbours.get_mut(&peer) else {
             return;
         };
-        let mut all = core::mem::take(&mut neighbour.read_buffer);
-        all.extend_from_slice(bytes);
-        let mut rest = &all[..];
+        let mut buffer = core::mem::take(&mut neighbour.read_buffer);
+        buffer.extend_from_slice(bytes);
+        let mut rest = &buffer[..];
         while let Some((length, after)) = rest.split_first_chunk() {
             let length = u32::from_be_bytes(*length) as usize;
             if length > MAX_FRAME_LEN {
@@ -125,15 +125,15 @@ impl Ptpchat {
             debug!(%peer_address, "refusing neighbour because the limit is reached");
             return self.disconnect(peer_address);
         }
-        let since = self.now.instant;
+        let now = self.now.instant;
         let neighbour = ChatNeighbour {
             node: None,
             relays: false,
-            message_limiter: TokenBucket::new(MESSAGE_RATE, since),
-            rendezvous_limiter: TokenBucket::new(RENDEZVOUS_RATE, since),
+            message_limiter: TokenBucket::new(MESSAGE_RATE, now),
+            rendezvous_limiter: TokenBucket::new(RENDEZVOUS_RATE, now),
             routes: BTreeMap::new(),
-            connected_at: since,
-            expires_at: Some(since + NEIGHBOUR_TIMEOUT),
+            connected_at: now,
+            expires_at: Some(now + NEIGHBOUR_TIMEOUT),
             read_buffer: Vec::new(),
         };
         self.neighbours.insert(peer_address, neighbour);
@@ -158,8 +158,8 @@ impl Ptpchat {
         let version = hello
             .optional_field("version", parse_short_string)?
             .unwrap_or_default();
-        let relays = hello.optional_field("attributes", |all| {
-            Some(all.as_object()?.contains_key("relay"))
+        let relays = hello.optional_field("attributes", |attributes| {
+            Some(attributes.as_object()?.contains_key("relay"))
         })? == Some(true);
         let is_udp = self.config.transport == ChatTransport::Udp;
         if hello.from.as_ref() == Some(&self.local) {
@@ -285,9 +285,10 @@ impl Ptpchat {
             let node = parse_node(value).filter(|_| (1..MAX_TTL).contains(&hops))?;
             Some((node.id, (node, hops, address)))
         };
-        let routes = routing.required_field("nodes", |all| {
+        let routes = routing.required_field("nodes", |nodes| {
             Some(
-                all.as_array()?
+                nodes
+                    .as_array()?
                     .iter()
                     .filter_map(route)
                     .take(MAX_ROUTES)
@@ -353,13 +354,13 @@ impl Ptpchat {
             }
         }
         best.remove(&self.local);
-        let mut all: Vec<_> = best
+        let mut routes: Vec<_> = best
             .into_iter()
             .map(|(node, (hops, address))| (node.clone(), hops, address))
             .collect();
-        all.sort_by_key(|(_, hops, _)| *hops);
-        all.truncate(MAX_ROUTES);
-        all
+        routes.sort_by_key(|(_, hops, _)| *hops);
+        routes.truncate(MAX_ROUTES);
+        routes
     }
 
     /// Schedules an early ROUTING and early channel announcements.

@@ -96,6 +96,7 @@ impl Drop for Terminal {
     }
 }
 
+/// Runs three clients with the extra arguments `kind`, and kills and restarts one of them.
 fn chat(transport: &str, kind: &[&str]) {
     let dir = std::env::temp_dir().join(format!(
         "ptpchat-{}-{transport}-{}",
@@ -104,24 +105,24 @@ fn chat(transport: &str, kind: &[&str]) {
     ));
     std::fs::create_dir_all(&dir).expect("failed to create the temporary directory");
     let open = |name: &str, listen: &str, dial: &[&str]| {
-        let own = ["--transport", transport, "--listen", listen];
-        Terminal::open(name, &dir.join(name), &[&own, kind, dial].concat())
+        let network = ["--transport", transport, "--listen", listen];
+        Terminal::open(name, &dir.join(name), &[&network, kind, dial].concat())
     };
     let mut ann = open("ann", "127.0.0.1:0", &[]);
     let dial = ["--dial", &ann.address.clone()];
     let mut bob = open("bob", "127.0.0.1:0", &dial);
     let mut cleo = open("cleo", "127.0.0.1:0", &dial);
-    [&ann, &bob, &cleo]
-        .into_iter()
-        .for_each(|terminal| terminal.wait_for_members(3));
+    for terminal in [&ann, &bob, &cleo] {
+        terminal.wait_for_members(3);
+    }
     ann.type_line("who is there?");
-    [&bob, &cleo]
-        .into_iter()
-        .for_each(|terminal| terminal.expect_message("ann", "who is there?"));
+    for terminal in [&bob, &cleo] {
+        terminal.expect_message("ann", "who is there?");
+    }
     bob.type_line("Böb 🍵");
-    [&ann, &cleo]
-        .into_iter()
-        .for_each(|terminal| terminal.expect_message("bob", "Böb 🍵"));
+    for terminal in [&ann, &cleo] {
+        terminal.expect_message("bob", "Böb 🍵");
+    }
 
     let address = bob.address.clone();
     drop(bob);
@@ -130,9 +131,9 @@ fn chat(transport: &str, kind: &[&str]) {
     let mut bob = open("bob", &address, &dial);
     bob.wait_for_members(3);
     bob.type_line("here again");
-    [&ann, &cleo]
-        .into_iter()
-        .for_each(|terminal| terminal.expect_message("bob", "here again"));
+    for terminal in [&ann, &cleo] {
+        terminal.expect_message("bob", "here again");
+    }
     drop((ann, bob, cleo));
     std::fs::remove_dir_all(&dir).expect("failed to remove the temporary directory");
 }

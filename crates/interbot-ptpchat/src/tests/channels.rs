@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use super::super::channels::{MAX_MEMBERS, associated_data};
-use super::super::*;
 use super::net::{TestNetwork, address};
+use crate::channels::{MAX_MEMBERS, associated_data};
+use crate::*;
 
 const TRANSPORTS: [ChatTransport; 2] = [ChatTransport::Udp, ChatTransport::Tcp];
 
@@ -17,7 +17,7 @@ fn three_members(transport: ChatTransport, is_closed: bool, seed: u8) -> TestNet
     }
     net.run_and_admit(10_000);
     assert_eq!(
-        [0, 1, 2].map(|it| net.members(it, "tea")),
+        [0, 1, 2].map(|index| net.members(index, "tea")),
         [[0, 1, 2]; 3],
         "{transport:?} {seed} {:#?}",
         net.events
@@ -37,7 +37,7 @@ fn concurrent_joins_converge() {
 
 /// Returns the last ciphertext that `from` sent to `to`, and its associated data.
 fn last_ciphertext(net: &TestNetwork, from: usize, to: usize) -> (Vec<u8>, Vec<u8>) {
-    let [from_node, to] = [from, to].map(|it| net.nodes[it].local_node().clone());
+    let [from_node, to] = [from, to].map(|index| net.nodes[index].local_node().clone());
     let read = |(index, bytes): &(usize, Vec<u8>)| {
         let message = Message::decode(bytes.get(4..)?, &to).ok()?;
         (*index == from && message.verb == "MESSAGE" && message.to.as_ref() == Some(&to))
@@ -90,7 +90,7 @@ fn leave_rotates_keys_of_closed_channel() {
     net.with_node(1, |node, now| node.leave(now, "tea"))
         .unwrap();
     net.run(2_000);
-    assert_eq!([0, 2].map(|it| net.members(it, "tea")), [[0, 2]; 2]);
+    assert_eq!([0, 2].map(|index| net.members(index, "tea")), [[0, 2]; 2]);
     net.with_node(0, |node, now| node.send_text(now, "tea", "after"))
         .unwrap();
     net.run(2_000);
@@ -119,7 +119,7 @@ fn closed_channel_is_unreadable_until_admitted() {
         (net.received_texts(1), net.received_texts(2)),
         (vec!["node1: secret".into()], vec![])
     );
-    assert_eq!([0, 1].map(|it| net.members(it, "tea")), [[0, 1]; 2]);
+    assert_eq!([0, 1].map(|index| net.members(index, "tea")), [[0, 1]; 2]);
 
     let applicant = net.nodes[2].local_node().clone();
     net.with_node(0, |node, now| node.admit(now, "tea", &applicant))
@@ -161,7 +161,7 @@ fn channels_with_same_name_merge_after_partition() {
         net.blocked.retain(|pair| !matches!(pair, (1, 2) | (2, 1)));
         net.run(20_000);
         assert_eq!(ids(&net), [before[0].min(before[2]); 4], "{transport:?}");
-        assert!((0..4).all(|it| net.members(it, "tea") == [0, 1, 2, 3]));
+        assert!((0..4).all(|index| net.members(index, "tea") == [0, 1, 2, 3]));
     }
 }
 
@@ -173,7 +173,7 @@ fn unreachable_member_is_skipped_until_route_returns() {
         net.blocked.extend([(1, 2), (2, 1)]);
         net.run(30_000);
         assert_eq!(
-            [0, 1, 2].map(|it| net.members(it, "tea")),
+            [0, 1, 2].map(|index| net.members(index, "tea")),
             [vec![0, 1], vec![0, 1], vec![2]]
         );
         let copies = net
@@ -184,7 +184,10 @@ fn unreachable_member_is_skipped_until_route_returns() {
         assert_eq!(copies.len(), 1);
         net.blocked.retain(|pair| !matches!(pair, (1, 2) | (2, 1)));
         net.run(10_000);
-        assert_eq!([0, 1, 2].map(|it| net.members(it, "tea")), [[0, 1, 2]; 3]);
+        assert_eq!(
+            [0, 1, 2].map(|index| net.members(index, "tea")),
+            [[0, 1, 2]; 3]
+        );
         net.with_node(0, |node, now| node.send_text(now, "tea", "to all"))
             .unwrap();
         net.run(2_000);
@@ -211,7 +214,7 @@ fn restarted_member_rejoins_without_admission() {
             // On UDP the restart goes unnoticed, so routes return only with the periodic ROUTING.
             net.run(12_000);
             assert_eq!(
-                [0, 1, 2].map(|it| net.members(it, "tea")),
+                [0, 1, 2].map(|index| net.members(index, "tea")),
                 [[0, 1, 2]; 3],
                 "{transport:?} {pause}"
             );

@@ -1,7 +1,7 @@
 //! Neighbour discovery and the delivery of texts.
 
-use super::super::*;
 use super::net::{TestNetwork, address};
+use crate::*;
 
 const TRANSPORTS: [ChatTransport; 2] = [ChatTransport::Udp, ChatTransport::Tcp];
 
@@ -70,7 +70,7 @@ fn closed_channel_delivers_over_four_lossy_hops() {
                 "seed {seed}"
             );
         }
-        assert!((1..4).all(|it| net.received_texts(it).is_empty()));
+        assert!((1..4).all(|index| net.received_texts(index).is_empty()));
     }
 }
 
@@ -84,7 +84,7 @@ fn former_member_receives_no_texts() {
         }
         net.run_and_admit(10_000);
         assert_eq!(
-            [0, 1, 2].map(|it| net.members(it, "tea")),
+            [0, 1, 2].map(|index| net.members(index, "tea")),
             [[0, 1, 2]; 3],
             "{transport:?} {:#?}",
             net.events
@@ -92,11 +92,14 @@ fn former_member_receives_no_texts() {
         net.with_node(0, |node, now| node.send_text(now, "tea", "all"))
             .unwrap();
         net.run(1_000);
-        assert_eq!([1, 2].map(|it| net.received_texts(it)), [["node1: all"]; 2]);
+        assert_eq!(
+            [1, 2].map(|index| net.received_texts(index)),
+            [["node1: all"]; 2]
+        );
         net.with_node(1, |node, now| node.leave(now, "tea"))
             .unwrap();
         net.run(2_000);
-        assert_eq!([0, 2].map(|it| net.members(it, "tea")), [[0, 2]; 2]);
+        assert_eq!([0, 2].map(|index| net.members(index, "tea")), [[0, 2]; 2]);
         net.with_node(0, |node, now| node.send_text(now, "tea", "two"))
             .unwrap();
         net.run(2_000);
@@ -113,17 +116,18 @@ fn connect_links_two_nodes_behind_nats() {
     for transport in TRANSPORTS {
         for (first, second) in [(1, 2), (2, 1)] {
             let mut net = TestNetwork::new(3, transport, 1, 0);
-            (net.nats[1], net.nats[2]) = (Some(Default::default()), Some(Default::default()));
+            net.nats[1] = Some(Default::default());
+            net.nats[2] = Some(Default::default());
             net.nodes[first].config.target_neighbours = 2;
-            for it in [1, 2] {
-                net.with_node(it, |node, now| node.dial(now, address(0)));
+            for index in [1, 2] {
+                net.with_node(index, |node, now| node.dial(now, address(0)));
             }
             net.run(30_000);
-            let is_neighbour = |it: usize, other: usize| {
+            let is_neighbour = |index: usize, other: usize| {
                 let node = net.nodes[other].local_node();
-                net.events[it]
+                net.events[index]
                     .iter()
-                    .any(|event| matches!(event, PtpchatEvent::NeighbourUp(it, _) if it == node))
+                    .any(|event| matches!(event, PtpchatEvent::NeighbourUp(up, _) if up == node))
             };
             assert!(
                 is_neighbour(first, second) && is_neighbour(second, first),

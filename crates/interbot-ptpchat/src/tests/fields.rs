@@ -1,29 +1,27 @@
 //! Parsing and formatting of field values.
 
+use interbot::UnixMillis;
 use serde_json::{Value, json};
 
-use super::super::message::{
-    format_timestamp, parse_base64, parse_partial_address, parse_short_string,
-};
-use super::super::*;
-use interbot::UnixMillis;
+use crate::message::{format_timestamp, parse_base64, parse_partial_address, parse_short_string};
+use crate::*;
 
 #[test]
 fn guid_parser_accepts_only_five_dotnet_formats() {
     let id = Guid::parse("5f715c17-4a41-482a-ab1f-45fa2cdd702b").unwrap();
     assert_eq!(id.to_string(), "5f715c17-4a41-482a-ab1f-45fa2cdd702b");
-    for same in [
+    for equivalent in [
         "5f715c174a41482aab1f45fa2cdd702b",
         " 5F715C17-4A41-482A-AB1F-45FA2CDD702B ",
         "{5f715c17-4a41-482a-ab1f-45fa2cdd702b}",
         "(5f715c17-4a41-482a-ab1f-45fa2cdd702b)",
         "{0x5f715c17,0x4a41,0x482a,{0xab,0x1f,0x45,0xfa,0x2c,0xdd,0x70,0x2b}}",
     ] {
-        assert_eq!(Guid::parse(same), Some(id), "{same}");
+        assert_eq!(Guid::parse(equivalent), Some(id), "{equivalent}");
     }
     let short = Guid::parse("{0x1,0x2,0x3,{0x4,0x5,0x6,0x7,0x8,0x9,0xa,0xb}}").unwrap();
     assert_eq!(short.to_string(), "00000001-0002-0003-0405-060708090a0b");
-    for none in [
+    for invalid in [
         "",
         "00000000-0000-0000-0000-000000000000",
         "5f715c17-4a41-482a-ab1f-45fa2cdd702",
@@ -35,7 +33,7 @@ fn guid_parser_accepts_only_five_dotnet_formats() {
         "{0x1,0x2,0x3,{0x4,0x5,0x6,0x7,0x8,0x9,0xa,0xb,0xc}}",
         "ééééééééééééééééééééééééééééééé",
     ] {
-        assert_eq!(Guid::parse(none), None, "{none}");
+        assert_eq!(Guid::parse(invalid), None, "{invalid}");
     }
 }
 
@@ -56,7 +54,7 @@ fn partial_addresses_are_parsed() {
         parse_partial_address(&json!(text)).map(|(ip, port)| (ip.map(|ip| ip.to_string()), port))
     };
     let ip = |ip: &str| Some(ip.to_string());
-    for (text, whole) in [
+    for (text, expected) in [
         ("1234", (None, Some(1_234))),
         (":1234", (None, Some(1_234))),
         ("127.0.0.1", (ip("127.0.0.1"), None)),
@@ -67,9 +65,9 @@ fn partial_addresses_are_parsed() {
         ("::1", (ip("::1"), None)),
         ("", (None, None)),
     ] {
-        assert_eq!(read(text), Some(whole), "{text}");
+        assert_eq!(read(text), Some(expected), "{text}");
     }
-    for none in [
+    for invalid in [
         "127.0.0.11234",
         "70000",
         "99999",
@@ -77,7 +75,7 @@ fn partial_addresses_are_parsed() {
         "256.1.1.1",
         "a.example:80",
     ] {
-        assert_eq!(read(none), None, "{none}");
+        assert_eq!(read(invalid), None, "{invalid}");
     }
     assert_eq!(parse_partial_address(&json!(1_234)), None);
 }
@@ -112,11 +110,11 @@ fn base64_timestamp_and_string_fields_are_converted() {
 #[test]
 fn messages_are_encoded_as_ascii() {
     let data = message::object(json!({"channel": "Café 🍵 \"\\ \u{1}"}));
-    let own = ChatNode::parse("ann@5f715c17-4a41-482a-ab1f-45fa2cdd702b").unwrap();
+    let local = ChatNode::parse("ann@5f715c17-4a41-482a-ab1f-45fa2cdd702b").unwrap();
     let message = Message {
         verb: "JOIN",
-        id: Some(own.id),
-        from: Some(own.clone()),
+        id: Some(local.id),
+        from: Some(local.clone()),
         to: None,
         ttl: 32,
         data,
@@ -124,6 +122,6 @@ fn messages_are_encoded_as_ascii() {
     for transport in [ChatTransport::Udp, ChatTransport::Tcp] {
         let bytes = message.encode(transport);
         assert!(bytes.is_ascii());
-        assert_eq!(Message::decode(&bytes, &own), Ok(message.clone()));
+        assert_eq!(Message::decode(&bytes, &local), Ok(message.clone()));
     }
 }

@@ -2,15 +2,15 @@
 
 use serde_json::{Value, json};
 
-use super::super::*;
 use super::net::{TestNetwork, actions, address, at, events, node};
+use crate::*;
 
 const PEER: &str = "11111111-1111-4111-8111-111111111111";
 
-/// Returns a datagram with arbitrary data and a valid signature of `by`.
-fn signed(by: &mut Ptpchat, verb: &'static str, to: &ChatNode, data: Value) -> Vec<u8> {
-    let mut message = by.new_message(verb, Some(to.clone()), 32, message::object(data));
-    by.keys.sign(&mut message);
+/// Returns a datagram with arbitrary data and a valid signature of `signer`.
+fn signed(signer: &mut Ptpchat, verb: &'static str, to: &ChatNode, data: Value) -> Vec<u8> {
+    let mut message = signer.new_message(verb, Some(to.clone()), 32, message::object(data));
+    signer.keys.sign(&mut message);
     message.encode(ChatTransport::Udp)
 }
 
@@ -29,7 +29,7 @@ fn closed_channel_setup() -> (TestNetwork, [ChatNode; 3], String) {
     assert_eq!(net.members(0, "tea"), [0, 1]);
     net.events[0].clear();
     let (nodes, id) = (
-        [0, 1, 2].map(|it| net.nodes[it].local_node().clone()),
+        [0, 1, 2].map(|index| net.nodes[index].local_node().clone()),
         net.nodes[0].channels["tea"].id.to_string(),
     );
     (net, nodes, id)
@@ -43,7 +43,11 @@ fn inject(net: &mut TestNetwork, bytes: &[u8]) -> Vec<PtpchatEvent> {
 #[test]
 fn forged_member_list_admits_no_node() {
     let (mut net, [ann, bob, mallory], id) = closed_channel_setup();
-    let members = json!([{"node_id": PEER}, {"node_id": mallory.id.to_string()}, {"node_id": ann.id.to_string()}]);
+    let members = json!([
+        {"node_id": PEER},
+        {"node_id": mallory.id.to_string()},
+        {"node_id": ann.id.to_string()},
+    ]);
     let list = json!({"channel": "tea", "channel_id": id, "closed": true, "members": members});
     let rejected = PtpchatEvent::MessageRejected(address(2), MessageError::AuthenticationFailed);
     // Mallory claims to be Bob, first without a signature and then with her own.
@@ -64,11 +68,11 @@ fn forged_member_list_admits_no_node() {
         [rejected]
     );
     // Under her own id, the list is only a request to join.
-    let mut own = list;
-    own["certificate"] = message::to_base64(&net.nodes[2].keys.certificate.bytes).into();
-    let own = signed(&mut net.nodes[2], "CHANNEL", &ann, own);
+    let mut request = list;
+    request["certificate"] = message::to_base64(&net.nodes[2].keys.certificate.bytes).into();
+    let request = signed(&mut net.nodes[2], "CHANNEL", &ann, request);
     assert_eq!(
-        inject(&mut net, &own),
+        inject(&mut net, &request),
         [PtpchatEvent::JoinRequested("tea".into(), mallory)]
     );
     net.run(5_000);
@@ -78,7 +82,15 @@ fn forged_member_list_admits_no_node() {
 #[test]
 fn key_from_non_member_or_with_legacy_cipher_is_rejected() {
     let (mut net, [ann, bob, mallory], id) = closed_channel_setup();
-    let key = |cipher| json!({"channel": "tea", "channel_id": id, "closed": true, "cipher": cipher, "key": "AAAA"});
+    let key = |cipher| {
+        json!({
+            "channel": "tea",
+            "channel_id": id,
+            "closed": true,
+            "cipher": cipher,
+            "key": "AAAA",
+        })
+    };
     let bytes = signed(&mut net.nodes[2], "KEY", &ann, key("XCHACHA20-POLY1305"));
     net.sent.clear();
     assert_eq!(inject(&mut net, &bytes), []);
@@ -200,9 +212,10 @@ fn open_channel_ignores_texts_from_non_members() {
     node.handle_datagram(at(0), address(1), &write("MESSAGE", PEER, 1, text.clone()));
     assert_eq!(events(&mut node), []);
     node.handle_datagram(at(0), address(1), &write("JOIN", PEER, 2, Value::Null));
-    assert!(
-        matches!(&events(&mut node)[..], [PtpchatEvent::MembersChanged(_, members)] if members.len() == 2)
-    );
+    assert!(matches!(
+        &events(&mut node)[..],
+        [PtpchatEvent::MembersChanged(_, members)] if members.len() == 2
+    ));
     for _ in 0..2 {
         node.handle_datagram(at(0), address(1), &write("MESSAGE", PEER, 1, text.clone()));
     }
@@ -211,9 +224,10 @@ fn open_channel_ignores_texts_from_non_members() {
         "a duplicate must be delivered only once"
     );
     node.handle_datagram(at(0), address(1), &write("LEAVE", PEER, 3, Value::Null));
-    assert!(
-        matches!(&events(&mut node)[..], [PtpchatEvent::MembersChanged(_, members)] if members.len() == 1)
-    );
+    assert!(matches!(
+        &events(&mut node)[..],
+        [PtpchatEvent::MembersChanged(_, members)] if members.len() == 1
+    ));
 }
 
 #[test]
@@ -273,7 +287,10 @@ fn missing_or_mistyped_field_is_named_in_error() {
 fn member_list_flood_is_bounded() {
     let (mut node, write) = open_channel_setup();
     let max = channels::MAX_MEMBERS;
-    let unknown_node = |n: usize| json!({"node_id": format!("00000000-0000-4000-8000-{n:012}"), "name": "x".repeat(32)});
+    let unknown_node = |n: usize| {
+        let id = format!("00000000-0000-4000-8000-{n:012}");
+        json!({"node_id": id, "name": "x".repeat(32)})
+    };
     for (round, ms) in (0..20).zip((0..).step_by(500)) {
         let members: Vec<Value> = (0..max)
             .map(|n| unknown_node(round * max + n + 1))
@@ -311,8 +328,8 @@ fn largest_messages_fit_8192_bytes() {
         node.send_text(at(0), &channel, &"x".repeat(MAX_TEXT_LEN))
             .unwrap();
         node.handle_timeout(at(1_500));
-        let lengths = node.in_flight.iter().map(|held| {
-            let mut message = held.to_message();
+        let lengths = node.in_flight.iter().map(|entry| {
+            let mut message = entry.to_message();
             if transport == ChatTransport::Udp {
                 // Add the overhead of a RELAY.
                 message.data =
@@ -336,7 +353,10 @@ fn largest_messages_fit_8192_bytes() {
 fn neighbours_are_limited_to_64_plus_dialled() {
     let mut node = node(1, ChatTransport::Udp, at(0));
     node.dial(at(0), address(200));
-    let hello = |n: usize| json!({"msg_type": "HELLO", "msg_data": {"node_id": format!("00000000-0000-4000-8000-{n:012}")}});
+    let hello = |n: usize| {
+        let id = format!("00000000-0000-4000-8000-{n:012}");
+        json!({"msg_type": "HELLO", "msg_data": {"node_id": id}})
+    };
     for n in 1..=10_000_u16 {
         let from = SocketAddr::from(([10, 1, 0, 1], n));
         node.handle_datagram(
@@ -360,13 +380,14 @@ fn neighbours_are_limited_to_64_plus_dialled() {
 fn forwarded_messages_are_limited_per_neighbour() {
     let (mut node, write) = open_channel_setup();
     for n in 0..1_000 {
-        let text = json!({"target_id": "33333333-3333-4333-8333-333333333333", "message": "x".repeat(4_000)});
+        let target = "33333333-3333-4333-8333-333333333333";
+        let text = json!({"target_id": target, "message": "x".repeat(4_000)});
         node.handle_datagram(at(0), address(1), &write("MESSAGE", PEER, n + 1, text));
     }
     assert_eq!(
         node.in_flight
             .iter()
-            .filter(|held| held.due_at > at(0).instant)
+            .filter(|entry| entry.due_at > at(0).instant)
             .count(),
         32
     );
@@ -377,9 +398,13 @@ fn forwarded_messages_are_limited_per_neighbour() {
     assert_eq!(acks, 32, "only queued messages may be acknowledged");
     // The messages expire, and each causes a NACK.
     let hello = json!({"msg_type": "HELLO", "msg_data": {"node_id": PEER}}).to_string();
-    (1..40)
-        .for_each(|second| node.handle_datagram(at(second * 1_000), address(1), hello.as_bytes()));
-    let is_nack = |action: &PtpchatAction| matches!(action, PtpchatAction::Send(_, bytes) if bytes.windows(6).any(|it| it == b"\"NACK\""));
+    for second in 1..40 {
+        node.handle_datagram(at(second * 1_000), address(1), hello.as_bytes());
+    }
+    let is_nack = |action: &PtpchatAction| match action {
+        PtpchatAction::Send(_, bytes) => bytes.windows(6).any(|window| window == b"\"NACK\""),
+        _ => false,
+    };
     assert!(
         actions(&mut node)
             .iter()
@@ -420,7 +445,11 @@ fn routing_loop_ends_with_one_undelivered_event() {
         let count = net
             .sent
             .iter()
-            .filter(|(_, bytes)| bytes.windows(36).any(|it| it == id.to_string().as_bytes()))
+            .filter(|(_, bytes)| {
+                bytes
+                    .windows(36)
+                    .any(|window| window == id.to_string().as_bytes())
+            })
             .count();
         assert!(count < 400, "{count}");
     }
@@ -484,7 +513,7 @@ fn connect_flood_causes_bounded_hellos() {
         json!({"msg_type": "HELLO", "msg_data": {"node_id": PEER, "attributes": {"relay": "yes"}}});
     node.handle_datagram(at(0), address(1), hello.to_string().as_bytes());
     actions(&mut node);
-    let own = node.local_node().id.to_string();
+    let local = node.local_node().id.to_string();
     for n in 0..100 {
         let ip = [
             "0.0.0.0",
@@ -495,7 +524,7 @@ fn connect_flood_causes_bounded_hellos() {
             "10.9.9.9",
         ][n % 6];
         let src = format!("{ip}:{}", 1_000 + n);
-        let data = json!({"src_node_id": PEER, "dst_node_id": own, "src": src, "dst": ""});
+        let data = json!({"src_node_id": PEER, "dst_node_id": local, "src": src, "dst": ""});
         node.handle_datagram(
             at(0),
             address(1),
@@ -523,10 +552,13 @@ fn connect_flood_causes_bounded_hellos() {
     while ms < 60_000 {
         ms += 500;
         node.handle_timeout(at(ms));
-        let is_far = |action: &PtpchatAction| matches!(action, PtpchatAction::Send(to, _) if *to != address(1));
+        let is_probe = |action: &PtpchatAction| match action {
+            PtpchatAction::Send(to, _) => *to != address(1),
+            _ => false,
+        };
         total += actions(&mut node)
             .iter()
-            .filter(|action| is_far(action))
+            .filter(|action| is_probe(action))
             .count();
     }
     assert!((8..=64).contains(&total), "{total} HELLOs");

@@ -3,9 +3,10 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::super::*;
 use interbot::UnixMillis;
 use interbot::crypto::RustCrypto;
+
+use crate::*;
 
 pub(super) const WALL: u64 = 1_800_000_000_000;
 
@@ -84,9 +85,9 @@ impl TestNetwork {
         Self {
             ms: 0,
             nodes: (1..=count)
-                .map(|it| {
+                .map(|index| {
                     node(
-                        u8::try_from(it).expect("fewer than 255 nodes"),
+                        u8::try_from(index).expect("fewer than 255 nodes"),
                         transport,
                         at(0),
                     )
@@ -112,7 +113,9 @@ impl TestNetwork {
             .flat_map(|a| (0..count).map(move |b| (a, b)))
             .filter(|(a, b)| a.abs_diff(*b) != 1)
             .collect();
-        (1..count).for_each(|it| net.with_node(it, |node, now| node.dial(now, address(it - 1))));
+        for index in 1..count {
+            net.with_node(index, |node, now| node.dial(now, address(index - 1)));
+        }
         net
     }
 
@@ -128,21 +131,23 @@ impl TestNetwork {
         result
     }
 
-    fn execute(&mut self, who: usize, action: PtpchatAction) {
-        let index_of = |index| {
+    fn execute(&mut self, from: usize, action: PtpchatAction) {
+        let index_of = |target| {
             (0..self.nodes.len())
-                .find(|it| address(*it) == index)
+                .find(|index| address(*index) == target)
                 .expect("the address belongs to a simulated node")
         };
         match action {
-            PtpchatAction::Notify(event) => self.events[who].push(event),
+            PtpchatAction::Notify(event) => self.events[from].push(event),
             PtpchatAction::Send(to, bytes) => {
-                self.sent.push((who, bytes.clone()));
-                self.nats[who].iter_mut().for_each(|nat| nat.extend([to]));
+                self.sent.push((from, bytes.clone()));
+                if let Some(nat) = &mut self.nats[from] {
+                    nat.insert(to);
+                }
                 let (to, is_udp) = (index_of(to), self.transport == ChatTransport::Udp);
                 let copies = 1 + usize::from(is_udp && self.random.below(20) == 0);
                 for copy in 0..copies {
-                    if !self.blocked.contains(&(who, to)) && self.random.below(100) >= self.loss {
+                    if !self.blocked.contains(&(from, to)) && self.random.below(100) >= self.loss {
                         let latency = if is_udp {
                             10 + self.random.below(70)
                         } else {
@@ -150,31 +155,33 @@ impl TestNetwork {
                         };
                         self.in_transit.insert(
                             (self.ms + latency, 2 * self.sent.len() + copy),
-                            (who, to, bytes.clone()),
+                            (from, to, bytes.clone()),
                         );
                     }
                 }
             }
             PtpchatAction::Connect(to) => {
-                self.nats[who].iter_mut().for_each(|nat| nat.extend([to]));
+                if let Some(nat) = &mut self.nats[from] {
+                    nat.insert(to);
+                }
                 let other = index_of(to);
-                let is_let_in = self.nats[other]
+                let passes_nat = self.nats[other]
                     .as_ref()
-                    .is_none_or(|nat| nat.contains(&address(who)));
-                if self.blocked.contains(&(who, other)) || !is_let_in {
-                    self.with_node(who, |node, now| node.handle_disconnected(now, to));
-                } else if self.streams.insert((who, other)) {
-                    self.streams.insert((other, who));
-                    self.with_node(who, |node, now| node.handle_connected(now, to));
-                    self.with_node(other, |node, now| node.handle_connected(now, address(who)));
+                    .is_none_or(|nat| nat.contains(&address(from)));
+                if self.blocked.contains(&(from, other)) || !passes_nat {
+                    self.with_node(from, |node, now| node.handle_disconnected(now, to));
+                } else if self.streams.insert((from, other)) {
+                    self.streams.insert((other, from));
+                    self.with_node(from, |node, now| node.handle_connected(now, to));
+                    self.with_node(other, |node, now| node.handle_connected(now, address(from)));
                 }
             }
             PtpchatAction::Disconnect(to) => {
                 let other = index_of(to);
-                self.streams.remove(&(who, other));
-                if self.streams.remove(&(other, who)) {
+                self.streams.remove(&(from, other));
+                if self.streams.remove(&(other, from)) {
                     self.with_node(other, |node, now| {
-                        node.handle_disconnected(now, address(who))
+                        node.handle_disconnected(now, address(from))
                     });
                 }
             }
@@ -269,7 +276,7 @@ impl TestNetwork {
 
     /// Returns the members of a channel, as a node last reported them.
     pub(super) fn members(&self, index: usize, name: &str) -> Vec<usize> {
-        let all = self.events[index]
+        let latest = self.events[index]
             .iter()
             .rev()
             .find_map(|event| match event {
@@ -277,7 +284,9 @@ impl TestNetwork {
                 _ => None,
             });
         (0..self.nodes.len())
-            .filter(|it| all.is_some_and(|all| all.contains(self.nodes[*it].local_node())))
+            .filter(|index| {
+                latest.is_some_and(|members| members.contains(self.nodes[*index].local_node()))
+            })
             .collect()
     }
 
@@ -292,10 +301,10 @@ impl TestNetwork {
                     }
                     _ => None,
                 };
-                let all: Vec<_> = self.events[index].iter().filter_map(join_request).collect();
+                let requests: Vec<_> = self.events[index].iter().filter_map(join_request).collect();
                 self.events[index].retain(|event| join_request(event).is_none());
-                for (channel, node) in all {
-                    self.with_node(index, |it, now| it.admit(now, &channel, &node))
+                for (channel, node) in requests {
+                    self.with_node(index, |member, now| member.admit(now, &channel, &node))
                         .expect("the node has joined the channel");
                 }
             }

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::super::*;
 use super::net::{actions, address, at, events, node};
+use crate::*;
 
 const SERVER: &str = "5f715c17-4a41-482a-ab1f-45fa2cdd702b";
 
@@ -28,29 +28,35 @@ impl ReferenceServer {
     }
 
     fn announce(&mut self, ms: u64) -> Vec<(SocketAddr, Vec<u8>)> {
-        let entry = |(id, (address, _)): (&String, &(SocketAddr, u64))| json!({"node_id": id, "address": address.to_string()});
-        let nodes: Vec<Value> = self.nodes.iter().map(entry).collect();
-        let hello = json!({"msg_type": "HELLO", "msg_data": {"node_id": SERVER, "version": "ptpchat-server; 0.0"}});
+        let nodes: Vec<Value> = self
+            .nodes
+            .iter()
+            .map(|(id, (address, _))| json!({"node_id": id, "address": address.to_string()}))
+            .collect();
+        let hello = json!({
+            "msg_type": "HELLO",
+            "msg_data": {"node_id": SERVER, "version": "ptpchat-server; 0.0"},
+        });
         let routing =
             json!({"msg_type": "ROUTING", "msg_data": {"node_id": SERVER, "nodes": nodes}});
-        let all = self
+        let datagrams = self
             .nodes
             .values()
             .flat_map(|(to, _)| [(*to, hello.to_string()), (*to, routing.to_string())]);
-        let all = all.map(|(to, text)| (to, text.into_bytes())).collect();
+        let datagrams = datagrams
+            .map(|(to, text)| (to, text.into_bytes()))
+            .collect();
         self.nodes.retain(|_, (_, seen)| ms - *seen <= 15_000);
-        all
+        datagrams
     }
 }
 
 #[test]
 fn nodes_discover_each_other_through_reference_server() {
     let mut nodes = [1, 2].map(|seed| node(seed, ChatTransport::Udp, at(0)));
-    let (mut server, mut received, mut in_transit) = (
-        ReferenceServer::default(),
-        [vec![], vec![]],
-        VecDeque::new(),
-    );
+    let mut server = ReferenceServer::default();
+    let mut received = [vec![], vec![]];
+    let mut in_transit = VecDeque::new();
     for node in &mut nodes {
         node.config.target_neighbours = 4;
         node.dial(at(0), address(9));
@@ -73,19 +79,19 @@ fn nodes_discover_each_other_through_reference_server() {
             nodes[0].send_text(at(ms), "tea", "hello").unwrap();
         }
         for (from, to, bytes) in core::mem::take(&mut in_transit) {
-            match (0..2).find(|it| address(*it) == to) {
-                Some(it) => nodes[it].handle_datagram(at(ms), from, &bytes),
+            match (0..2).find(|index| address(*index) == to) {
+                Some(index) => nodes[index].handle_datagram(at(ms), from, &bytes),
                 None => server.receive(ms, from, &bytes),
             }
         }
-        for it in 0..2 {
-            nodes[it].handle_timeout(at(ms));
-            for action in actions(&mut nodes[it]) {
+        for index in 0..2 {
+            nodes[index].handle_timeout(at(ms));
+            for action in actions(&mut nodes[index]) {
                 match action {
                     PtpchatAction::Send(to, bytes) => {
-                        in_transit.push_back((address(it), to, bytes))
+                        in_transit.push_back((address(index), to, bytes))
                     }
-                    PtpchatAction::Notify(event) => received[it].push((ms, event)),
+                    PtpchatAction::Notify(event) => received[index].push((ms, event)),
                     other => panic!("{other:?}"),
                 }
             }
@@ -97,7 +103,7 @@ fn nodes_discover_each_other_through_reference_server() {
         let find = |event: PtpchatEvent| {
             received
                 .iter()
-                .find(|(_, it)| *it == event)
+                .find(|(_, candidate)| *candidate == event)
                 .map(|(ms, _)| *ms)
         };
         assert!(
@@ -124,8 +130,11 @@ fn nodes_discover_each_other_through_reference_server() {
         let gone = find(PtpchatEvent::NeighbourDown(server.clone())).unwrap();
         assert!((73_000..76_000).contains(&gone), "{gone}");
     }
-    let texts = |event: &PtpchatEvent| matches!(event, PtpchatEvent::Message { text, .. } if text == "hello");
-    assert!(received[1].iter().any(|(_, event)| texts(event)));
+    let is_text = |event: &PtpchatEvent| match event {
+        PtpchatEvent::Message { text, .. } => text == "hello",
+        _ => false,
+    };
+    assert!(received[1].iter().any(|(_, event)| is_text(event)));
 }
 
 fn frame(json: &str) -> Vec<u8> {
@@ -146,9 +155,9 @@ fn tcp_neighbour_without_keepalives_never_times_out() {
     node.handle_connected(at(10), address(9));
     let hello = frame(HELLO);
     assert_eq!(hello[..4], [0, 0, 1, 8]);
-    hello
-        .iter()
-        .for_each(|byte| node.handle_bytes(at(20), address(9), &[*byte]));
+    for byte in hello {
+        node.handle_bytes(at(20), address(9), &[byte]);
+    }
     let server = ChatNode::parse("testing@5f715c17-4a41-482a-ab1f-45fa2cdd702b").unwrap();
     assert_eq!(
         events(&mut node),

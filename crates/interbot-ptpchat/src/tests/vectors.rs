@@ -1,22 +1,22 @@
 //! Checks decoding and encoding against the files in `tests/vectors`.
 
+use interbot_testkit::vectors::{check, committed};
 use serde_json::{Map, Value, json};
 
-use super::super::message::VERBS;
-use super::super::*;
 use super::net::TestNetwork;
-use interbot_testkit::vectors::{check, committed};
+use crate::message::VERBS;
+use crate::*;
 
 /// The node that receives the messages.
-const OWN: &str = "ann@22222222-2222-4222-8222-222222222222";
+const LOCAL_NODE: &str = "ann@22222222-2222-4222-8222-222222222222";
 
 #[test]
 fn message_decoding_matches_vectors() {
-    let own = ChatNode::parse(OWN).unwrap();
+    let local = ChatNode::parse(LOCAL_NODE).unwrap();
     let node = |node: Option<ChatNode>| node.map(|node| node.to_string());
     let read = |case: &Value| {
         let text = case["json"].as_str().expect("`json` is a string");
-        let read = match Message::decode(text.as_bytes(), &own) {
+        let read = match Message::decode(text.as_bytes(), &local) {
             Ok(Message {
                 verb,
                 id,
@@ -25,8 +25,14 @@ fn message_decoding_matches_vectors() {
                 ttl,
                 data,
             }) => {
-                let id = id.map(|id| id.to_string());
-                json!({"verb": verb, "id": id, "from": node(from), "to": node(to), "ttl": ttl, "data": data})
+                json!({
+                    "verb": verb,
+                    "id": id.map(|id| id.to_string()),
+                    "from": node(from),
+                    "to": node(to),
+                    "ttl": ttl,
+                    "data": data,
+                })
             }
             Err(error) => json!({"error": error.to_string()}),
         };
@@ -58,13 +64,10 @@ fn encoding_of_each_verb_matches_vectors() {
         net.run_and_admit(10_000);
         // Clear the keys and certificates, to provoke GETKEY and GETCERTIFICATE.
         net.nodes[0].certificates.clear();
-        net.nodes[0]
-            .channels
-            .get_mut("tea")
-            .unwrap()
-            .members
-            .values_mut()
-            .for_each(|member| member.keys.clear());
+        let channel = net.nodes[0].channels.get_mut("tea").unwrap();
+        for member in channel.members.values_mut() {
+            member.keys.clear();
+        }
         net.with_node(1, |node, now| node.send_text(now, "tea", "hot, é and 🍵"))
             .unwrap();
         net.run(5_000);
@@ -81,22 +84,25 @@ fn encoding_of_each_verb_matches_vectors() {
             "{:?}",
             net.events[0]
         );
-        let verb = |bytes: &[u8]| {
+        let parse = |bytes: &[u8]| {
             let json = bytes
                 .iter()
                 .position(|byte| *byte == b'{')
-                .map(|at| &bytes[at..]);
+                .map(|start| &bytes[start..]);
             json.map(|json| serde_json::from_slice::<Value>(json).expect("sent messages are JSON"))
         };
         let messages: Vec<Value> = net
             .sent
             .iter()
-            .filter_map(|(_, bytes)| verb(bytes))
+            .filter_map(|(_, bytes)| parse(bytes))
             .collect();
         let first = |verb: &&str| {
             Some((
                 (*verb).into(),
-                messages.iter().find(|it| it["msg_type"] == **verb)?.clone(),
+                messages
+                    .iter()
+                    .find(|message| message["msg_type"] == **verb)?
+                    .clone(),
             ))
         };
         let written: Map<String, Value> = VERBS.iter().filter_map(first).collect();

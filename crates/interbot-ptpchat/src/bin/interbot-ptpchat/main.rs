@@ -153,11 +153,11 @@ async fn run(args: Args) -> Result<(), Box<dyn std::error::Error>> {
 
     let (line_sender, mut lines) = tokio::sync::mpsc::channel(1);
     std::thread::spawn(move || {
-        io::stdin()
-            .lock()
-            .lines()
-            .map_while(Result::ok)
-            .try_for_each(|line| line_sender.blocking_send(line))
+        for line in io::stdin().lock().lines().map_while(Result::ok) {
+            if line_sender.blocking_send(line).is_err() {
+                break;
+            }
+        }
     });
     // Create the future once, so that a signal between two iterations is not lost.
     let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
@@ -195,11 +195,11 @@ fn now(start: Instant) -> Now {
 
 impl Chat {
     fn start_chat(&mut self) -> Result<(), Box<dyn std::error::Error>> {
-        let (own, address) = (self.node.local_node().clone(), self.net.local_addr()?);
-        let message = format!("listening on {address} as {} ({})", own.name, own.id);
+        let (local, address) = (self.node.local_node().clone(), self.net.local_addr()?);
+        let message = format!("listening on {address} as {} ({})", local.name, local.id);
         self.emit(
             "listening",
-            json!({"node_id": own.id.to_string(), "address": address.to_string()}),
+            json!({"node_id": local.id.to_string(), "address": address.to_string()}),
             &message,
         )?;
         for address in self.args.dial.clone() {
@@ -323,11 +323,9 @@ impl Chat {
                     display_name(&node),
                     node.id
                 );
-                self.emit(
-                    "asks",
-                    json!({"channel": channel, "node_id": node.id.to_string(), "name": &*node.name}),
-                    &message,
-                )
+                let (id, name) = (node.id.to_string(), &*node.name);
+                let fields = json!({"channel": channel, "node_id": id, "name": name});
+                self.emit("asks", fields, &message)
             }
             Event::JoinRequested(_, node) => {
                 self.admit(node);
@@ -340,12 +338,14 @@ impl Chat {
                 time,
             } => {
                 let message = format!("<{}> {text}", display_name(&from));
-                let (id, name) = (from.id.to_string(), &*from.name);
-                self.emit(
-                    "message",
-                    json!({"channel": channel, "from": id, "name": name, "text": text, "time": time}),
-                    &message,
-                )
+                let fields = json!({
+                    "channel": channel,
+                    "from": from.id.to_string(),
+                    "name": &*from.name,
+                    "text": text,
+                    "time": time,
+                });
+                self.emit("message", fields, &message)
             }
             Event::Acked(to, id) if self.args.json => self.emit(
                 "acked",
