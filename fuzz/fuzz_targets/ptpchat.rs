@@ -1,7 +1,8 @@
-//! ptpchat: one node, and peers that say anything. It never panics nor spins, and answers and memory are bounded.
+//! ptpchat: one node, and peers that say anything. It never panics nor spins, and answers and
+//! memory are bounded.
 //!
-//! An input is a byte for the transport, and a list of steps: a byte for what and by whom, two for a length or a time, and as many
-//! bytes of a message.
+//! An input is a byte for the transport, and a list of steps: a byte for what and by whom, two for
+//! a length or a time, and as many bytes of a message.
 #![no_main]
 
 use std::alloc::System;
@@ -106,11 +107,8 @@ fuzz_target!(|input: &[u8]| {
         instant: Instant::ZERO,
         wall: UnixMillis(WALL),
     };
-    let config = PtpchatConfig {
-        transport,
-        name: "node1".into(),
-        target_neighbours: 4,
-    };
+    let mut config = PtpchatConfig::new(transport, "node1");
+    config.target_neighbours = 4;
     let node = Ptpchat::new(
         Arc::new(RustCrypto),
         &Identity::from_seed([1; 32]),

@@ -127,6 +127,7 @@ impl ChatTransport {
 
 /// The configuration of a [`Ptpchat`] node. Create it with [`PtpchatConfig::new`].
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct PtpchatConfig {
     /// The transport protocol, which must be the same on all nodes.
     pub transport: ChatTransport,
@@ -135,6 +136,18 @@ pub struct PtpchatConfig {
     /// The node looks for more neighbours while it has fewer than this. Defaults to 0, which
     /// disables discovery.
     pub target_neighbours: usize,
+}
+
+impl PtpchatConfig {
+    /// Creates a configuration with neighbour discovery disabled.
+    #[must_use]
+    pub fn new(transport: ChatTransport, name: &str) -> Self {
+        Self {
+            transport,
+            name: name.into(),
+            target_neighbours: 0,
+        }
+    }
 }
 
 /// An action that the host must execute.

@@ -18,11 +18,7 @@ pub(super) fn at(ms: u64) -> Now {
 }
 
 pub(super) fn node(seed: u8, transport: ChatTransport, now: Now) -> Ptpchat {
-    let config = PtpchatConfig {
-        transport,
-        name: format!("node{seed}"),
-        target_neighbours: 0,
-    };
+    let config = PtpchatConfig::new(transport, &format!("node{seed}"));
     Ptpchat::new(
         Arc::new(RustCrypto),
         &Identity::from_seed([seed; 32]),

@@ -135,11 +135,8 @@ async fn run(args: Args) -> Result<(), Box<dyn std::error::Error>> {
         Transport::Tcp => Net::tcp(args.listen).await,
     };
     let net = net.map_err(|error| format!("cannot listen on {}: {error}", args.listen))?;
-    let config = PtpchatConfig {
-        transport,
-        name: args.name.clone(),
-        target_neighbours: TARGET_NEIGHBOURS,
-    };
+    let mut config = PtpchatConfig::new(transport, &args.name);
+    config.target_neighbours = TARGET_NEIGHBOURS;
     let node = Ptpchat::new(Arc::new(RustCrypto), &identity, config, seed, now(start));
     let mut chat = Chat {
         args,
