@@ -10,6 +10,7 @@ use core::net::{IpAddr, SocketAddr};
 
 use base64::engine::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use chrono::{DateTime, SecondsFormat, Utc};
 use interbot::UnixMillis;
 use serde_json::{Map, Value, json};
 
@@ -259,22 +260,11 @@ pub(super) fn to_base64(bytes: &[u8]) -> String {
 
 /// Formats a time as RFC 3339 in UTC, with milliseconds.
 pub(super) fn format_timestamp(time: UnixMillis) -> String {
-    let (days, millis) = (time.0 / 86_400_000, time.0 % 86_400_000);
-    let (era, day) = ((days + 719_468) / 146_097, (days + 719_468) % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (year, month) = (era * 400 + year + month / 10, (month + 2) % 12 + 1);
-    let (hour, minute, second) = (
-        millis / 3_600_000,
-        millis / 60_000 % 60,
-        millis / 1_000 % 60,
-    );
-    format!(
-        "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z",
-        millis % 1_000
-    )
+    i64::try_from(time.0)
+        .ok()
+        .and_then(DateTime::from_timestamp_millis)
+        .unwrap_or(DateTime::<Utc>::MAX_UTC)
+        .to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
 /// Parses a socket address of a CONNECT, in which the IP address, the port or both may be missing.
