@@ -230,6 +230,54 @@ fn open_channel_ignores_texts_from_non_members() {
     ));
 }
 
+/// Drains the node's actions, and returns the data of each message with this verb that it sent.
+fn sent_data(node: &mut Ptpchat, verb: &str) -> Vec<Value> {
+    let mut found = Vec::new();
+    for action in actions(node) {
+        if let PtpchatAction::Send(_, bytes) = action {
+            let message: Value = serde_json::from_slice(&bytes).unwrap();
+            if message["msg_type"] == verb {
+                found.push(message["msg_data"].clone());
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn node_listed_in_unjoined_channel_responds_with_leave() {
+    let (mut node, write) = open_channel_setup();
+    let unlisted = json!({"channel": "milk", "members": [PEER]});
+    node.handle_datagram(at(0), address(1), &write("CHANNEL", PEER, 1, unlisted));
+    assert!(sent_data(&mut node, "LEAVE").is_empty());
+
+    let local = node.local_node().id.to_string();
+    let listed = json!({"channel": "milk", "members": [PEER, local]});
+    node.handle_datagram(at(0), address(1), &write("CHANNEL", PEER, 2, listed));
+    let leaves = sent_data(&mut node, "LEAVE");
+    assert_eq!(leaves.len(), 1);
+    assert_eq!(leaves[0]["channel"], "milk");
+    assert_eq!(leaves[0]["target_id"], PEER);
+}
+
+#[test]
+fn certificate_response_repeats_request_id() {
+    let (mut node, write) = open_channel_setup();
+    let request = write("GETCERTIFICATE", PEER, 7, Value::Null);
+    node.handle_datagram(at(0), address(1), &request);
+    let responses = sent_data(&mut node, "CERTIFICATE");
+    assert_eq!(responses.len(), 1);
+    assert_eq!(
+        responses[0]["msg_id"],
+        "00000000-0000-4000-8000-000000000007"
+    );
+    assert_eq!(responses[0]["recipient_id"], PEER);
+    assert_eq!(
+        message::parse_base64(&responses[0]["certificate"]).as_ref(),
+        Some(&node.keys.certificate.bytes)
+    );
+}
+
 #[test]
 fn missing_or_mistyped_field_is_named_in_error() {
     let (mut node, write) = open_channel_setup();

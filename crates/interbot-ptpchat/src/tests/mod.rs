@@ -7,3 +7,8 @@ mod hostile;
 mod net;
 mod reference_server;
 mod vectors;
+
+#[test]
+fn conformance_table_cites_existing_tests() {
+    interbot_testkit::citations::check("CONFORMANCE.md", &["src", "tests"]);
+}

@@ -188,3 +188,8 @@ pub(super) fn disconnect_reasons(node: &mut Ws2p) -> Vec<DisconnectReason> {
     };
     events(node).into_iter().filter_map(select).collect()
 }
+
+#[test]
+fn conformance_table_cites_existing_tests() {
+    interbot_testkit::citations::check("CONFORMANCE.md", &["src", "tests"]);
+}
