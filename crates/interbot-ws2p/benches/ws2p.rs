@@ -10,8 +10,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use interbot::crypto::{CryptoProvider, RustCrypto, Signer};
 use interbot::{Identity, Instant, LinkId};
+use interbot_testkit::timing::{self, Case, take_turns};
 use interbot_ws2p::{Blockstamp, PubKey, Ws2p, Ws2pAction, Ws2pConfig, Ws2pId};
-use timing::{Case, take_turns};
 
 const BUNDLES: u64 = 100;
 const HEADS: usize = 100;

@@ -133,7 +133,7 @@ impl Document {
         if fields
             .0
             .get("currency")
-            .is_some_and(|item| item.as_str() != Some(currency))
+            .is_some_and(|name| name.as_str() != Some(currency))
         {
             return Err(DocumentError::CurrencyMismatch);
         }
@@ -148,14 +148,14 @@ impl Document {
                 crypto.verify(issuer.as_bytes(), signed.as_bytes(), &signature)
             })
         };
-        let is_valid =
+        let is_count_valid =
             issuers.len() == signatures.len() && (1..=MAX_ISSUERS).contains(&issuers.len());
-        if !is_valid || !issuers.iter().zip(&signatures).all(is_signed) {
+        if !is_count_valid || !issuers.iter().zip(&signatures).all(is_signed) {
             return Err(DocumentError::BadSignature);
         }
         let signatures = signatures
             .iter()
-            .fold(String::new(), |all, signature| all + signature + "\n");
+            .fold(String::new(), |text, signature| text + signature + "\n");
         let hash = sha256(&[signed.as_bytes(), signatures.as_bytes()]);
         if kind == DocumentKind::Block && hash != stamp.hash {
             return Err(DocumentError::BadSignature);
@@ -176,7 +176,7 @@ impl Document {
         } else {
             None
         };
-        let is_valid = kind != DocumentKind::Block
+        let is_content_verified = kind != DocumentKind::Block
             || content.is_some_and(|hash| {
                 fields.text(&["inner_hash"]).ok().and_then(parse_hash) == Some(hash)
             });
@@ -187,7 +187,7 @@ impl Document {
             signed_text: signed,
             hash,
             previous_hash: previous,
-            is_content_verified: is_valid,
+            is_content_verified,
             json: value.to_string(),
         })
     }
@@ -202,15 +202,21 @@ impl Document {
     ) -> Self {
         let lines = endpoints
             .iter()
-            .fold(String::new(), |all, line| all + line + "\n");
+            .fold(String::new(), |text, line| text + line + "\n");
         let signed = format!(
-            "Version: 10\nType: Peer\nCurrency: {currency}\nPublicKey: {key}\nBlock: {stamp}\nEndpoints:\n{lines}"
+            "Version: 10\nType: Peer\nCurrency: {currency}\nPublicKey: {key}\nBlock: {stamp}\n\
+             Endpoints:\n{lines}"
         );
         let signature = encode_signature(&signer.sign(signed.as_bytes()));
         let hash = sha256(&[signed.as_bytes(), signature.as_bytes(), b"\n"]);
         let json = json!({
-            "version": 10, "currency": currency, "pubkey": key.to_string(), "blockstamp": stamp.to_string(),
-            "endpoints": endpoints, "signature": signature, "status": "UP",
+            "version": 10,
+            "currency": currency,
+            "pubkey": key.to_string(),
+            "blockstamp": stamp.to_string(),
+            "endpoints": endpoints,
+            "signature": signature,
+            "status": "UP",
         });
         let json = json.to_string();
         Self {
@@ -329,12 +335,12 @@ impl<'a> JsonFields<'a> {
     }
 
     fn list(&self, name: &'static str) -> Result<Vec<&'a str>, DocumentError> {
-        let all = self
+        let items = self
             .0
             .get(name)
             .and_then(Value::as_array)
             .ok_or(DocumentError::InvalidField(name))?;
-        let texts = all
+        let texts = items
             .iter()
             .map(|item| item.as_str().filter(|text| is_single_line(text)));
         texts

@@ -16,7 +16,7 @@ use super::text::{ParseError, Ws2pId};
 ///
 /// let endpoint: Endpoint = "WS2P 2 e66254bf g1.duniter.org 443 ws2p".parse()?;
 /// assert_eq!(endpoint.url(), "wss://g1.duniter.org:443/ws2p");
-/// # Ok::<(), interbot_ws2p::Malformed>(())
+/// # Ok::<(), interbot_ws2p::ParseError>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoint {
@@ -87,7 +87,7 @@ pub(super) fn url(is_tls: bool, host: &str, port: u16, path: &str) -> String {
 fn is_host(host: &str, is_tor: bool) -> bool {
     let has_only = |is_allowed: fn(u8) -> bool| !host.is_empty() && host.bytes().all(is_allowed);
     let is_name = has_only(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'))
-        && (is_tor || host.starts_with(|byte: char| byte.is_ascii_lowercase() || byte == '_'));
+        && (is_tor || host.starts_with(|c: char| c.is_ascii_lowercase() || c == '_'));
     is_name
         || has_only(|byte| matches!(byte, b'0'..=b'9' | b'.'))
         || has_only(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b':'))
@@ -157,11 +157,11 @@ impl Reachability {
     #[must_use]
     pub fn choose(self, endpoints: &[Endpoint]) -> Option<&Endpoint> {
         let best = |is_tor| {
-            let all = endpoints
+            let candidates = endpoints
                 .iter()
                 .rev()
                 .filter(move |endpoint| endpoint.is_tor == is_tor);
-            all.max_by_key(|endpoint| endpoint.version.unwrap_or(1))
+            candidates.max_by_key(|endpoint| endpoint.version.unwrap_or(1))
         };
         self.select(best)
     }

@@ -120,7 +120,7 @@ impl<'a> HeadLine<'a> {
         ] = parts;
         let byte = |text| u8::try_from(parse_number(text)?).ok();
         let is_allowed =
-            |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'_' | b'-' | b'.');
+            |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
         let is_token =
             |token: &str, max| (1..=max).contains(&token.len()) && token.bytes().all(is_allowed);
         // In version 3 the WS2PID has no leading zeros.
@@ -296,7 +296,7 @@ impl SignedHead {
         stamp: Blockstamp,
         free_slots: [usize; 2],
     ) -> Self {
-        let [members, others] = free_slots.map(|free_slots| free_slots.min(255));
+        let [members, others] = free_slots.map(|count| count.min(255));
         let software = concat!("interbot:", env!("CARGO_PKG_VERSION"));
         let line = format!(
             "3:{currency}:{dials}:{accepts}:{members}:{others}:{:x}:{key}:{stamp}:{software}\n",

@@ -54,7 +54,7 @@ impl HeadKey {
         }
     }
 
-    fn of(line: &HeadLine<'_>) -> Self {
+    fn from_line(line: &HeadLine<'_>) -> Self {
         Self::new(line.pubkey, line.node, line.version == 3)
     }
 }
@@ -80,11 +80,11 @@ impl HeadTable {
     /// Returns the free member and non-member slots that a node of `key` advertised.
     pub(super) fn free_slots(&self, key: &PubKey) -> Option<[u64; 2]> {
         let first = HeadKey::new(&alloc::format!("{key}"), Ws2pId(0), false);
-        let key = first.0;
+        let key = first.pubkey;
         let mut nodes = self
             .entries
             .range(first..)
-            .take_while(|(author, _)| author.0 == key);
+            .take_while(|(author, _)| author.pubkey == key);
         nodes.find_map(|(_, entry)| entry.head.line().free_slots)
     }
 
@@ -116,17 +116,17 @@ impl HeadTable {
     /// returns `false` if that would be the new one.
     fn insert(&mut self, author: HeadKey, entry: HeadEntry) -> bool {
         if self.entries.len() >= MAX_HEADS && !self.entries.contains_key(&author) {
-            let last = self
+            let oldest = self
                 .entries
                 .iter()
                 .min_by_key(|(_, entry)| entry.stamp.number);
-            let Some(last) = last
-                .filter(|(_, last)| last.stamp.number < entry.stamp.number)
-                .map(|(last, _)| *last)
+            let Some(oldest) = oldest
+                .filter(|(_, oldest)| oldest.stamp.number < entry.stamp.number)
+                .map(|(oldest, _)| *oldest)
             else {
                 return false;
             };
-            self.entries.remove(&last);
+            self.entries.remove(&oldest);
         }
         self.entries.insert(author, entry);
         true
@@ -265,7 +265,7 @@ impl Ws2p {
         let mut json = String::from("[");
         for entry in queued
             .iter()
-            .filter(|author| !author.2)
+            .filter(|author| !author.is_v3)
             .filter_map(|author| self.heads.entries.get(author))
         {
             if json.len() > 1 {
@@ -375,10 +375,10 @@ impl Ws2p {
             .links
             .values()
             .filter_map(|state| state.peer())
-            .filter(|stored| !stored.is_dialled);
+            .filter(|peer| !peer.is_dialled);
         let priorities: Vec<u8> = inbound
-            .filter(|stored| stored.key != self.key)
-            .map(|stored| self.access.priority(policy, &stored.key))
+            .filter(|peer| peer.key != self.key)
+            .map(|peer| self.access.priority(policy, &peer.key))
             .collect();
         let others = policy.max_links.saturating_sub(priorities.len());
         [

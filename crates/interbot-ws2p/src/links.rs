@@ -141,9 +141,9 @@ impl LinkState {
     }
 
     pub(super) fn wants_documents(&self) -> bool {
-        let is_slow =
+        let is_low_bandwidth =
             matches!(&self.protocol, LinkProtocol::V2(session) if session.is_low_bandwidth());
-        self.is_connected && !self.status().is_for_sync() && !is_slow
+        self.is_connected && !self.status().is_for_sync() && !is_low_bandwidth
     }
 
     /// Returns the current limit on the length of received frames (WS-2).
@@ -273,7 +273,7 @@ impl Ws2p {
             return;
         };
         let HandshakeStatus {
-            is_authenticated: is_known,
+            is_authenticated,
             is_peer_sync: is_sync,
             ..
         } = *state.status();
@@ -740,7 +740,7 @@ impl Ws2p {
             .links
             .iter()
             .filter_map(|(link, state)| Some((*link, state.peer()?)));
-        let mut peer: Vec<(u8, LinkId)> = others
+        let mut ranked: Vec<(u8, LinkId)> = others
             .filter(|(_, peer)| peer.is_dialled == is_dialled && peer.key != self.key)
             .map(|(link, peer)| (self.access.priority(policy, &peer.key), link))
             .collect();

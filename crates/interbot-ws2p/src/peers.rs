@@ -1,4 +1,5 @@
 //! The table of known peers, and outbound dialling (WS-10 to WS-12).
+
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -121,13 +122,13 @@ impl KnownPeers {
     }
 
     pub(super) fn to_json(&self) -> String {
-        let all: Vec<&str> = self
+        let documents: Vec<&str> = self
             .own_document
             .iter()
-            .chain(self.v1.values().map(|card| &card.document))
+            .chain(self.v1.values().map(|peer| &peer.document))
             .map(Document::json)
             .collect();
-        alloc::format!("[{}]", all.join(","))
+        alloc::format!("[{}]", documents.join(","))
     }
 }
 
@@ -248,11 +249,11 @@ impl Ws2p {
             self.peers.v2.retain(|_, known| is_current(&known.card));
         }
         let active_links = |is_dialled| {
-            let all = self
+            let peers = self
                 .links
                 .iter()
                 .filter_map(|(link, state)| Some((*link, state.peer()?)));
-            all.filter(move |(_, peer)| peer.is_dialled == is_dialled)
+            peers.filter(move |(_, peer)| peer.is_dialled == is_dialled)
         };
         let is_full = active_links(false)
             .filter(|(_, peer)| peer.key != self.key)
@@ -284,16 +285,16 @@ impl Ws2p {
         let mut candidates: Vec<((u8, u64), u64, PubKey, DialTarget)> = Vec::new();
         let is_reachable = |known: &V2Peer| known.card.address(self.config.reachability).is_some();
         let has_card = |key| self.peers.v2_nodes(key).any(is_reachable);
-        for (key, card) in &self.peers.v1 {
+        for (key, peer) in &self.peers.v1 {
             // WS-25: do not use version 1 for a peer that is reachable with version 2.
-            if card.last_dial_round < round
+            if peer.last_dial_round < round
                 && new.is_none_or(|new| new == *key)
                 && (*key == self.key || !has_card(*key))
             {
                 // Dial every other node of this node's own key, but only one endpoint of any other
                 // key.
                 let endpoints = if *key == self.key {
-                    &card.endpoints[..]
+                    &peer.endpoints[..]
                 } else {
                     &[]
                 };
@@ -304,7 +305,7 @@ impl Ws2p {
                 let best = self
                     .config
                     .reachability
-                    .choose(&card.endpoints)
+                    .choose(&peer.endpoints)
                     .filter(|_| *key != self.key);
                 let mode = LinkMode::V1 { is_sync: false };
                 candidates.extend(siblings.chain(best).map(|endpoint| {
@@ -350,8 +351,8 @@ impl Ws2p {
             if dialled == DIAL_BATCH_SIZE || !self.may_dial(key, node) {
                 continue;
             }
-            if let Some(card) = self.peers.v1.get_mut(&key) {
-                card.last_dial_round = round;
+            if let Some(peer) = self.peers.v1.get_mut(&key) {
+                peer.last_dial_round = round;
             }
             if let Some(known) = self.peers.v2.get_mut(&(key, node)) {
                 known.last_dial_round = round;
@@ -432,8 +433,8 @@ impl Ws2p {
 
     /// If `link` belonged to a persistent peer, schedules a redial with backoff (WS-12).
     pub(super) fn schedule_redial(&mut self, link: LinkId) {
-        let mut all = self.peers.persistent.iter_mut().enumerate();
-        let Some((index, peer)) = all.find(|(_, peer)| peer.link == Some(link)) else {
+        let mut peers = self.peers.persistent.iter_mut().enumerate();
+        let Some((index, peer)) = peers.find(|(_, peer)| peer.link == Some(link)) else {
             return;
         };
         let delay = backoff::delay(

@@ -184,7 +184,7 @@ impl Query {
             // Duniter also accepts numeric strings.
             let value = params
                 .get(name)
-                .and_then(|item| item.as_u64().or_else(|| item.as_str()?.parse().ok()));
+                .and_then(|param| param.as_u64().or_else(|| param.as_str()?.parse().ok()));
             value.ok_or_else(|| Reply::Error(quoted(&format!("Wrong param `{name}`"))))
         };
         let Some(name) = body.get("name") else {
@@ -298,8 +298,9 @@ impl Response {
         document: impl Fn(DocumentKind, Value) -> Option<Document>,
     ) -> Self {
         let list = |kind, body| match body {
-            Value::Array(all) => Self::Documents(
-                all.into_iter()
+            Value::Array(items) => Self::Documents(
+                items
+                    .into_iter()
                     .map_while(|item| document(kind, item))
                     .collect(),
             ),

@@ -144,7 +144,10 @@ pub(super) struct HashText<'a>(pub(super) &'a [u8; 32]);
 
 impl fmt::Display for HashText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02X}"))
+        for byte in self.0 {
+            write!(f, "{byte:02X}")?;
+        }
+        Ok(())
     }
 }
 

@@ -131,18 +131,21 @@ fn chain(dir: &Path) -> (PathBuf, String) {
             format!("PreviousHash: {previous}\nPreviousIssuer: {issuer}\n")
         };
         let inner = hex(&format!(
-            "Version: 10\nType: Block\nCurrency: g1\nNumber: {number}\nPoWMin: 1\nTime: 1\nMedianTime: 1\nUnitBase: 0\n\
-             Issuer: {issuer}\nIssuersFrame: 1\nIssuersFrameVar: 0\nDifferentIssuersCount: 1\n{before}MembersCount: 1\n\
-             Identities:\nJoiners:\nActives:\nLeavers:\nRevoked:\nExcluded:\nCertifications:\nTransactions:\n"
+            "Version: 10\nType: Block\nCurrency: g1\nNumber: {number}\nPoWMin: 1\nTime: 1\n\
+             MedianTime: 1\nUnitBase: 0\nIssuer: {issuer}\nIssuersFrame: 1\nIssuersFrameVar: 0\n\
+             DifferentIssuersCount: 1\n{before}MembersCount: 1\nIdentities:\nJoiners:\nActives:\n\
+             Leavers:\nRevoked:\nExcluded:\nCertifications:\nTransactions:\n"
         ));
         let text = format!("InnerHash: {inner}\nNonce: 1\n");
         let signature = STANDARD.encode(signer.sign(text.as_bytes()));
         let hash = hex(&format!("{text}{signature}\n"));
         let block = json!({
-            "number": number, "hash": hash, "issuer": issuer, "inner_hash": inner, "nonce": 1, "signature": signature,
-            "previousHash": previous, "previousIssuer": if number == 0 { "" } else { &issuer }, "version": 10, "currency": "g1",
-            "powMin": 1, "time": 1, "medianTime": 1, "dividend": null, "unitbase": 0, "issuersFrame": 1, "issuersFrameVar": 0,
-            "issuersCount": 1, "parameters": "", "membersCount": 1, "identities": [], "joiners": [], "actives": [],
+            "number": number, "hash": hash, "issuer": issuer, "inner_hash": inner, "nonce": 1,
+            "signature": signature, "previousHash": previous,
+            "previousIssuer": if number == 0 { "" } else { &issuer }, "version": 10,
+            "currency": "g1", "powMin": 1, "time": 1, "medianTime": 1, "dividend": null,
+            "unitbase": 0, "issuersFrame": 1, "issuersFrameVar": 0, "issuersCount": 1,
+            "parameters": "", "membersCount": 1, "identities": [], "joiners": [], "actives": [],
             "leavers": [], "revoked": [], "excluded": [], "certifications": [], "transactions": [],
         });
         lines += &format!("{block}\n");
@@ -158,10 +161,8 @@ fn chain_syncs_between_v2_processes_and_reaches_v1_node() {
     let dir = std::env::temp_dir().join(format!("ws2p_node-{}", std::process::id()));
     std::fs::create_dir_all(&dir).expect("a folder");
     let (blocks, last) = chain(&dir);
-    let (newest, has_head) = (
-        json!({ "type": "BLOCK", "blockstamp": last }),
-        |key: &str| json!({ "pubkey": key, "blockstamp": last }),
-    );
+    let newest = json!({ "type": "BLOCK", "blockstamp": last });
+    let has_head = |key: &str| json!({ "pubkey": key, "blockstamp": last });
 
     // The first two nodes use a plaintext link.
     let mut first = NodeProcess::start(

@@ -38,7 +38,9 @@ fn connected_peers(node: &Ws2p) -> Vec<u8> {
 #[test]
 fn full_node_evicts_for_higher_priority_peer() {
     let mut node = node_with_three_slots();
-    (2..7).for_each(|name| connect_peer(&mut node, name));
+    for name in 2..7 {
+        connect_peer(&mut node, name);
+    }
     assert_eq!(
         connected_peers(&node),
         [2, 3, 4],
@@ -78,7 +80,9 @@ fn only_preferred_policy_rejects_other_keys() {
 #[test]
 fn full_node_frees_one_slot_every_ten_minutes() {
     let mut node = node_with_three_slots();
-    (2..5).for_each(|name| connect_peer(&mut node, name));
+    for name in 2..5 {
+        connect_peer(&mut node, name);
+    }
     actions(&mut node);
     node.handle_timeout(secs(600));
     assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Evicted]);
@@ -120,10 +124,13 @@ fn nodes_discover_each_other_through_peer_documents() {
         net.nodes[index].set_current(secs(1), stamp(5));
     }
     let mut index = 0;
-    while index < net.events.len() || {
-        net.run_until(secs(60));
-        index < net.events.len()
-    } {
+    loop {
+        if index == net.events.len() {
+            net.run_until(secs(60));
+            if index == net.events.len() {
+                break;
+            }
+        }
         if let (node, Ws2pEvent::Document { document, .. }) = net.events[index].clone() {
             net.nodes[node].publish(net.now, &document);
             net.settle();
@@ -171,9 +178,9 @@ fn concurrent_handshakes_of_one_key_leave_one_link() {
         );
     }
     actions(&mut node);
-    links
-        .iter()
-        .for_each(|link| node.handle_text(secs(1), *link, &peer.ok("mine")));
+    for link in links {
+        node.handle_text(secs(1), link, &peer.ok("mine"));
+    }
     let events = events(&mut node);
     assert_eq!(
         events,
@@ -199,12 +206,13 @@ fn endpoint_choice_follows_reachability() {
         "WS2P 2 00000001 b.example 2",
         "WS2PTOR 00000001 c.onion 3",
     ];
-    let all = lines.map(|line| line.parse().unwrap());
-    let port =
-        |reach: Reachability, all: &[Endpoint]| reach.choose(all).map(|endpoint| endpoint.port);
-    assert_eq!(port(Reachability::Clearnet, &all), Some(2));
-    assert_eq!(port(Reachability::Mixed, &all), Some(3));
-    assert_eq!(port(Reachability::TorOnly, &all[..2]), None);
-    assert_eq!(port(Reachability::AllThroughTor, &all[..2]), Some(2));
-    assert_eq!(port(Reachability::Clearnet, &all[2..]), None);
+    let endpoints = lines.map(|line| line.parse().unwrap());
+    let port = |reach: Reachability, endpoints: &[Endpoint]| {
+        reach.choose(endpoints).map(|endpoint| endpoint.port)
+    };
+    assert_eq!(port(Reachability::Clearnet, &endpoints), Some(2));
+    assert_eq!(port(Reachability::Mixed, &endpoints), Some(3));
+    assert_eq!(port(Reachability::TorOnly, &endpoints[..2]), None);
+    assert_eq!(port(Reachability::AllThroughTor, &endpoints[..2]), Some(2));
+    assert_eq!(port(Reachability::Clearnet, &endpoints[2..]), None);
 }

@@ -1,12 +1,20 @@
+//! Verification, deduplication and relaying of documents.
+
 use super::*;
 
 /// Returns a push of an identity that `peer` signed.
 fn identity(peer: &ScriptedPeer, uid: &str) -> String {
     let (key, stamp) = (peer.key(), stamp(5));
     let text = format!(
-        "Version: 10\nType: Identity\nCurrency: g1\nIssuer: {key}\nUniqueID: {uid}\nTimestamp: {stamp}\n"
+        "Version: 10\nType: Identity\nCurrency: g1\nIssuer: {key}\nUniqueID: {uid}\n\
+         Timestamp: {stamp}\n"
     );
-    let identity = serde_json::json!({ "pubkey": key.to_string(), "uid": uid, "buid": stamp.to_string(), "sig": peer.sign(&text) });
+    let identity = serde_json::json!({
+        "pubkey": key.to_string(),
+        "uid": uid,
+        "buid": stamp.to_string(),
+        "sig": peer.sign(&text),
+    });
     frame::push("IDENTITY", "identity", &identity.to_string())
 }
 
@@ -42,15 +50,15 @@ fn document_is_reported_once_and_relayed_to_peers_that_lack_it() {
     );
     node.publish(secs(1), document);
     node.publish(secs(2), document);
-    let all = actions(&mut node);
+    let output = actions(&mut node);
     let [
         Ws2pAction::Send {
             link,
             text: relayed,
         },
-    ] = &all[..]
+    ] = &output[..]
     else {
-        panic!("{all:?}")
+        panic!("{output:?}")
     };
     assert_eq!(*link, links[2]);
     assert_eq!(
@@ -58,7 +66,9 @@ fn document_is_reported_once_and_relayed_to_peers_that_lack_it() {
         serde_json::from_str::<Value>(&text).unwrap()
     );
     // A document that is echoed back is ignored.
-    (0..10).for_each(|_| node.handle_text(secs(3), links[2], relayed));
+    for _ in 0..10 {
+        node.handle_text(secs(3), links[2], relayed);
+    }
     assert_eq!(actions(&mut node), []);
     // After a minute the per-link caches have expired.
     node.publish(secs(62), document);
@@ -131,12 +141,12 @@ fn peer_document_is_accepted_only_if_newer_and_not_expired() {
             link,
             &frame::push("PEER", "peer", document.json()),
         );
-        let all = actions(&mut node);
-        let notified = all
+        let output = actions(&mut node);
+        let notified = output
             .iter()
-            .any(|item| matches!(item, Ws2pAction::Notify(Ws2pEvent::Document { .. })));
-        let dialled = all.iter().any(
-            |item| matches!(item, Ws2pAction::Dial { url, .. } if url == "ws://n3.example:80"),
+            .any(|action| matches!(action, Ws2pAction::Notify(Ws2pEvent::Document { .. })));
+        let dialled = output.iter().any(
+            |action| matches!(action, Ws2pAction::Dial { url, .. } if url == "ws://n3.example:80"),
         );
         (notified, dialled)
     };

@@ -1,3 +1,5 @@
+//! The version 1 handshake, redialling and sync links.
+
 use super::net::TestNetwork;
 use super::*;
 
@@ -138,8 +140,8 @@ fn bad_ack_or_ok_signature_closes_link() {
             link,
             &peer.ok(if wrong_ok { &challenge } else { "mine" }),
         );
-        let all = actions(&mut node);
-        assert!(all.contains(&Ws2pAction::Close {
+        let output = actions(&mut node);
+        assert!(output.contains(&Ws2pAction::Close {
             link,
             is_abrupt: false
         }));
@@ -148,7 +150,7 @@ fn bad_ack_or_ok_signature_closes_link() {
             key: None,
             reason: DisconnectReason::AuthenticationFailed,
         };
-        assert_eq!(all.last(), Some(&Ws2pAction::Notify(disconnected)));
+        assert_eq!(output.last(), Some(&Ws2pAction::Notify(disconnected)));
     }
 }
 
@@ -266,7 +268,7 @@ fn sync_link_carries_only_requests_and_server_heads() {
             .is_some()
     );
     net.settle();
-    let answered = |(_, event): &(usize, Ws2pEvent)| {
+    let is_response = |(_, event): &(usize, Ws2pEvent)| {
         matches!(
             event,
             Ws2pEvent::Response {
@@ -275,7 +277,7 @@ fn sync_link_carries_only_requests_and_server_heads() {
             }
         )
     };
-    assert!(net.events.iter().any(answered));
+    assert!(net.events.iter().any(is_response));
     let peer = ScriptedPeer::new("3");
     let link = peer.handshake(&mut net.nodes[1], secs(3), "SYNC");
     net.nodes[1].handle_text(

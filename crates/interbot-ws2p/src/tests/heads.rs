@@ -1,3 +1,5 @@
+//! Validation and gossip of HEADs.
+
 use super::net::TestNetwork;
 use super::*;
 
@@ -77,9 +79,9 @@ fn relay_delay_is_not_reset_by_further_heads() {
     assert_eq!(node.wake_at(), Instant::from_millis(1_100));
     node.handle_timeout(Instant::from_millis(1_100));
     // Each peer receives all three HEADs, with the step increased.
-    let all = actions(&mut node);
-    assert_eq!(all.len(), 3);
-    for action in all {
+    let output = actions(&mut node);
+    assert_eq!(output.len(), 3);
+    for action in output {
         let Ws2pAction::Send { text, .. } = action else {
             panic!("{action:?}")
         };
@@ -184,17 +186,17 @@ fn head_for_unknown_block_is_accepted_when_block_arrives() {
 fn heads_are_accepted_from_members_linked_peers_and_own_key() {
     let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
     let link = peer.handshake(&mut node, secs(0), "CONNECT");
-    let all =
+    let signed =
         ["1", "2", "3", "4"].map(|name| ScriptedPeer::new(name).head(&stamp(5).to_string(), 1));
     node.set_members(secs(0), [ScriptedPeer::new("3").key()].into());
     actions(&mut node);
-    node.handle_text(secs(1), link, &heads_frame(&all));
+    node.handle_text(secs(1), link, &heads_frame(&signed));
     assert_eq!(heads(&mut node).len(), 3);
     assert_eq!(node.heads().count(), 3);
     // Without a member list, all HEADs are accepted.
     let mut node = new_node("1", config(1));
     let link = peer.handshake(&mut node, secs(0), "CONNECT");
-    node.handle_text(secs(1), link, &heads_frame(&all));
+    node.handle_text(secs(1), link, &heads_frame(&signed));
     assert_eq!(node.heads().count(), 4);
 }
 
@@ -209,7 +211,8 @@ fn strict_validation_requires_both_signatures_and_matching_lines() {
         head
     };
     let mut mixed = good.clone();
-    (mixed["messageV2"], mixed["sigV2"]) = (other["messageV2"].clone(), other["sigV2"].clone());
+    mixed["messageV2"] = other["messageV2"].clone();
+    mixed["sigV2"] = other["sigV2"].clone();
     let mut without = good.clone();
     without.as_object_mut().unwrap().remove("step");
     let mut old = good.clone();

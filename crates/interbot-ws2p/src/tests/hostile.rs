@@ -13,9 +13,9 @@ fn connected_node() -> (Ws2p, ScriptedPeer, LinkId) {
 
 #[test]
 fn fifth_protocol_error_closes_link_but_invalid_json_is_ignored() {
-    let error = |text: &str, is_known: bool| {
+    let error = |text: &str, is_authenticated: bool| {
         let (mut node, _, mut link) = connected_node();
-        if !is_known {
+        if !is_authenticated {
             link = node.handle_accepted(secs(0)).unwrap();
             actions(&mut node);
         }
@@ -24,17 +24,17 @@ fn fifth_protocol_error_closes_link_but_invalid_json_is_ignored() {
             assert_eq!(disconnect_reasons(&mut node), [], "{text}");
         }
         node.handle_text(secs(1), link, text);
-        let all = actions(&mut node);
+        let output = actions(&mut node);
         assert_eq!(
-            all.is_empty(),
-            all.first()
+            output.is_empty(),
+            output.first()
                 != Some(&Ws2pAction::Close {
                     link,
                     is_abrupt: true
                 }),
-            "{all:?}"
+            "{output:?}"
         );
-        all.iter().find_map(|action| match action {
+        output.iter().find_map(|action| match action {
             Ws2pAction::Notify(Ws2pEvent::Disconnected {
                 reason: DisconnectReason::Protocol(error),
                 ..
@@ -225,19 +225,21 @@ fn same_invalid_document_five_times_bans_for_two_minutes() {
         node.handle_text(secs(second), link, &heads_frame(&[]));
     }
     assert_eq!(node.connected().count(), 1);
-    (0..3).for_each(|_| node.handle_text(secs(193), link, &heads_frame(&[])));
+    for _ in 0..3 {
+        node.handle_text(secs(193), link, &heads_frame(&[]));
+    }
     assert_eq!(node.connected().count(), 0);
 }
 
 #[test]
 fn head_flood_is_limited_by_verification_rate() {
     let (mut node, peer, link) = connected_node();
-    let item = peer.head(&stamp(5).to_string(), 1);
+    let valid = peer.head(&stamp(5).to_string(), 1);
     // Each HEAD claims another WS2PID, so none is a duplicate and all are invalid.
     let heads: Vec<Value> = (0..10_000_u32)
         .map(|index| {
-            let mut head = item.clone();
-            let line = item["messageV2"]
+            let mut head = valid.clone();
+            let line = valid["messageV2"]
                 .as_str()
                 .unwrap()
                 .replace("0000abcd", &Ws2pId(index).to_string());
@@ -256,9 +258,9 @@ fn head_flood_is_limited_by_verification_rate() {
     node.handle_text(secs(1), link, &heads_frame(&heads));
     assert_eq!((node.heads().count(), node.connected().count()), (0, 1));
     // The verification rate limit is exhausted, and then refills.
-    node.handle_text(secs(1), link, &heads_frame(core::slice::from_ref(&item)));
+    node.handle_text(secs(1), link, &heads_frame(core::slice::from_ref(&valid)));
     assert_eq!(node.heads().count(), 0);
-    node.handle_text(secs(2), link, &heads_frame(&[item]));
+    node.handle_text(secs(2), link, &heads_frame(&[valid]));
     assert_eq!(node.heads().count(), 1);
 }
 
@@ -295,13 +297,13 @@ fn requests_over_rate_limit_get_error() {
             &format!(r#"{{"reqId":"{index}","body":{{"name":"CURRENT","params":{{}}}}}}"#),
         );
     }
-    let all = actions(&mut node);
-    let dispatched = all
+    let output = actions(&mut node);
+    let dispatched = output
         .iter()
         .filter(|action| matches!(action, Ws2pAction::HandleRequest { .. }))
         .count();
-    assert_eq!((dispatched, all.len()), (200, 300));
-    let Some(Ws2pAction::Send { text, .. }) = all.last() else {
+    assert_eq!((dispatched, output.len()), (200, 300));
+    let Some(Ws2pAction::Send { text, .. }) = output.last() else {
         panic!("the last one is refused")
     };
     assert_eq!(&**text, r#"{"resId":"299","err":"Too many requests"}"#);
@@ -320,13 +322,19 @@ fn sync_links_are_limited_per_key_and_in_total() {
     let handshake = |node: &mut Ws2p, name: u8| {
         ScriptedPeer::new(&name.to_string()).handshake(node, secs(0), "SYNC")
     };
-    (0..6).for_each(|_| _ = handshake(&mut node, 2));
+    for _ in 0..6 {
+        handshake(&mut node, 2);
+    }
     assert_eq!(node.connected().count(), 4, "of one key");
     for name in 3..30 {
         let link = handshake(&mut node, name);
         node.close(secs(0), link);
     }
-    (3..30).for_each(|name| (0..4).for_each(|_| _ = handshake(&mut node, name)));
+    for name in 3..30 {
+        for _ in 0..4 {
+            handshake(&mut node, name);
+        }
+    }
     assert_eq!(node.connected().count(), 60, "of all");
 }
 

@@ -1,3 +1,5 @@
+//! Tests of version 1, and the helpers that the tests of version 2 share.
+
 mod access;
 mod documents;
 mod handshakes;
@@ -158,7 +160,11 @@ impl ScriptedPeer {
         );
         let line_v2 = format!("{}:20:19", line.replace("HEAD:1", "HEAD:2"));
         serde_json::json!({
-            "message": line, "sig": self.sign(&line), "messageV2": line_v2, "sigV2": self.sign(&line_v2), "step": step,
+            "message": line,
+            "sig": self.sign(&line),
+            "messageV2": line_v2,
+            "sigV2": self.sign(&line_v2),
+            "step": step,
         })
     }
 }

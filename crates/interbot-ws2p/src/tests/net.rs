@@ -119,10 +119,9 @@ impl TestNetwork {
                 "somebody wants to be woken all the time, at {next:?}"
             );
             self.now = self.now.max(next);
-            let now = self.now;
-            self.nodes
-                .iter_mut()
-                .for_each(|node| node.handle_timeout(now));
+            for node in &mut self.nodes {
+                node.handle_timeout(self.now);
+            }
             self.settle();
         }
         self.now = end;

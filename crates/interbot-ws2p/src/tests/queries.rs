@@ -1,3 +1,5 @@
+//! Version 1 requests and responses.
+
 use super::*;
 use crate::frame;
 
@@ -36,19 +38,19 @@ fn response_to(count: u64, body: &str) -> String {
         link,
         &format!(r#"{{"reqId":"q\"1","body":{body}}}"#),
     );
-    let mut all = actions(&mut node);
+    let mut output = actions(&mut node);
     if let Some(Ws2pAction::HandleRequest {
         link,
         request,
         query,
         ..
-    }) = all.first().cloned()
+    }) = output.first().cloned()
     {
         node.reply_from_store(secs(1), link, &request, query, &MemoryChain::new(count));
-        all = actions(&mut node);
+        output = actions(&mut node);
     }
-    let [Ws2pAction::Send { text, .. }] = &all[..] else {
-        panic!("{all:?}")
+    let [Ws2pAction::Send { text, .. }] = &output[..] else {
+        panic!("{output:?}")
     };
     let value: Value = serde_json::from_str(text).unwrap();
     assert_eq!(value["resId"], "q\"1");
@@ -66,11 +68,11 @@ fn response_to(count: u64, body: &str) -> String {
 #[test]
 fn responses_and_errors_match_duniter() {
     let list = |numbers: &[u64]| {
-        let all: Vec<String> = numbers
+        let blocks: Vec<String> = numbers
             .iter()
             .map(|number| format!(r#"{{"number":{number}}}"#))
             .collect();
-        format!("body [{}]", all.join(","))
+        format!("body [{}]", blocks.join(","))
     };
     for (body, expected) in [
         (
@@ -164,7 +166,7 @@ fn milestones_are_every_250th_block_outside_fork_window() {
         .as_array()
         .unwrap()
         .iter()
-        .map(|item| item["number"].as_u64().unwrap())
+        .map(|block| block["number"].as_u64().unwrap())
         .collect();
     assert_eq!(
         (numbers.len(), numbers[0], numbers[49], &page["currentPage"]),
@@ -212,18 +214,18 @@ fn request_ends_with_response_error_or_timeout() {
         (query, id)
     };
     let response_for = |node: &mut Ws2p, query| {
-        let all = events(node);
+        let output = events(node);
         let [
             Ws2pEvent::Response {
-                query: answered,
+                query: completed,
                 response,
                 ..
             },
-        ] = &all[..]
+        ] = &output[..]
         else {
-            panic!("{all:?}")
+            panic!("{output:?}")
         };
-        assert_eq!(*answered, query);
+        assert_eq!(*completed, query);
         response.clone()
     };
     let (query, id) = send_request(&mut node);

@@ -265,8 +265,8 @@ fn recorded_documents_verify_and_altered_ones_do_not() {
             assert_eq!(hash.split_once('-').unwrap().1, text(&value["hash"]));
         }
         // An identity has no currency field, but its signed text includes the currency.
-        let says_currency = value.get("currency").is_some();
-        let error = if says_currency {
+        let has_currency = value.get("currency").is_some();
+        let error = if has_currency {
             DocumentError::CurrencyMismatch
         } else {
             DocumentError::BadSignature

@@ -53,7 +53,7 @@ macro_rules! write_numbers {
 }
 
 /// Implements serializer methods that fail, for types that no message uses.
-macro_rules! refuse {
+macro_rules! unsupported {
     ($($name:ident($($argument:ty),*) -> $value:ty),* $(,)?) => { $(
         fn $name(self, $(_: $argument),*) -> Result<$value, BincodeError> {
             Err(BincodeError)
@@ -73,7 +73,7 @@ impl<'a> ser::Serializer for BincodeWriter<'a> {
     type SerializeStructVariant = CompoundWriter<'a>;
 
     write_numbers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
-    refuse! {
+    unsupported! {
         serialize_bool(bool) -> (),
         serialize_i8(i8) -> (),
         serialize_i16(i16) -> (),
@@ -86,7 +86,8 @@ impl<'a> ser::Serializer for BincodeWriter<'a> {
         serialize_unit() -> (),
         serialize_unit_struct(&'static str) -> (),
         serialize_tuple_struct(&'static str, usize) -> Self::SerializeTupleStruct,
-        serialize_tuple_variant(&'static str, u32, &'static str, usize) -> Self::SerializeTupleVariant,
+        serialize_tuple_variant(&'static str, u32, &'static str, usize)
+            -> Self::SerializeTupleVariant,
         serialize_map(Option<usize>) -> Self::SerializeMap,
     }
 
@@ -161,13 +162,17 @@ impl<'a> ser::Serializer for BincodeWriter<'a> {
     }
 }
 
-macro_rules! write_parts {
+macro_rules! impl_compound {
     ($($kind:ident: $add:ident($($name:ident)?)),*) => { $(
         impl ser::$kind for CompoundWriter<'_> {
             type Ok = ();
             type Error = BincodeError;
 
-            fn $add<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? value: &T) -> Result<(), BincodeError> {
+            fn $add<T: Serialize + ?Sized>(
+                &mut self,
+                $($name: &'static str,)?
+                value: &T,
+            ) -> Result<(), BincodeError> {
                 value.serialize(BincodeWriter(self.0))
             }
 
@@ -179,7 +184,7 @@ macro_rules! write_parts {
     )* };
 }
 
-write_parts!(
+impl_compound!(
     SerializeSeq: serialize_element(),
     SerializeTuple: serialize_element(),
     SerializeStruct: serialize_field(_name),
@@ -301,7 +306,8 @@ impl<'de> de::Deserializer<'de> for &mut BincodeReader<'de> {
     }
 
     serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 f32 f64 char bytes byte_buf unit unit_struct tuple_struct map ignored_any
+        bool i8 i16 i32 i64 f32 f64 char bytes byte_buf unit unit_struct tuple_struct map
+        ignored_any
     }
 }
 

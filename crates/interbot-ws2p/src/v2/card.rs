@@ -171,7 +171,7 @@ impl PeerCard {
         let endpoints = self.endpoints.iter().map(ToString::to_string);
         let lines = endpoints
             .chain(self.endpoints_str.iter().cloned())
-            .fold(String::new(), |all, line| all + &line + "\n");
+            .fold(String::new(), |text, line| text + &line + "\n");
         format!(
             "11:{currency_name}:{:x}:{key}:{created_on}\n{lines}",
             node.0
@@ -202,9 +202,13 @@ impl PeerCard {
         let is_endpoint =
             |endpoint: &EndpointV2| endpoint.to_string().parse::<EndpointV2>().is_ok();
         let is_valid_certifier = |line: &String| {
-            let verifies = |item: Certifier| {
-                let text = Certifier::signed_text(currency, key, item.stamp);
-                crypto.verify(item.key.as_bytes(), text.as_bytes(), &item.signature)
+            let verifies = |certifier: Certifier| {
+                let text = Certifier::signed_text(currency, key, certifier.stamp);
+                crypto.verify(
+                    certifier.key.as_bytes(),
+                    text.as_bytes(),
+                    &certifier.signature,
+                )
             };
             !line.starts_with("CERTIFIER") || line.parse().is_ok_and(verifies)
         };
@@ -226,7 +230,7 @@ impl PeerCard {
         let usable = |via_tor| {
             self.endpoints
                 .iter()
-                .find(move |item| item.is_supported() && is_tor(item) == via_tor)
+                .find(move |endpoint| endpoint.is_supported() && is_tor(endpoint) == via_tor)
         };
         let endpoint = reachability.select(usable)?;
         Some((endpoint.url()?, is_tor(endpoint)))

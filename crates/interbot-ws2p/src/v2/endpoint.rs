@@ -20,7 +20,7 @@ use super::super::text::ParseError;
 ///
 /// let endpoint: EndpointV2 = "WS2P V2 S 0x7 5.135.188.170 g1.dunitrust.org 443 ws2p".parse()?;
 /// assert_eq!(endpoint.url().as_deref(), Some("wss://g1.dunitrust.org:443/ws2p"));
-/// # Ok::<(), interbot_ws2p::Malformed>(())
+/// # Ok::<(), interbot_ws2p::ParseError>(())
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointV2 {
@@ -98,7 +98,7 @@ impl EndpointV2 {
     pub(super) fn is_supported(&self) -> bool {
         let known = Self::NETWORK_KEYWORDS
             .iter()
-            .fold(0, |all, (bit, _)| all | bit);
+            .fold(0, |mask, (bit, _)| mask | bit);
         let has_unknown_features = self.network_features.iter().skip(1).any(|byte| *byte != 0)
             || self.network() & !known != 0;
         self.api == "WS2P" && self.version == 2 && !has_unknown_features
@@ -112,9 +112,9 @@ impl EndpointV2 {
                     .all(|c| c.is_ascii_alphanumeric() || others.contains(c))
         };
         let mut tokens = line.split(' ').peekable();
-        let api = tokens.next().filter(|api| {
-            has_only(api, "_") && !api.contains(|item: char| item.is_ascii_lowercase())
-        })?;
+        let api = tokens
+            .next()
+            .filter(|api| has_only(api, "_") && !api.contains(|c: char| c.is_ascii_lowercase()))?;
         let mut endpoint = Self {
             api: api.into(),
             ..Self::default()
@@ -139,7 +139,7 @@ impl EndpointV2 {
             // The first byte may be written with a single digit.
             let digits: Vec<u8> = digits[2..]
                 .chars()
-                .map(|digit| digit.to_digit(16).map(|item| item as u8))
+                .map(|digit| digit.to_digit(16).map(|nibble| nibble as u8))
                 .collect::<Option<_>>()?;
             endpoint.api_features = digits
                 .rchunks(2)

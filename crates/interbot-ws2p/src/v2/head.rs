@@ -6,7 +6,7 @@ use alloc::string::{String, ToString};
 use serde::{Deserialize, Serialize};
 
 use super::super::head::{HeadLine, SignedHead};
-use super::super::text::{PubKey, Ws2pId, encode_signature, parse_signature};
+use super::super::text::{Blockstamp, PubKey, Ws2pId, encode_signature, parse_signature};
 use super::message::{Sig, WireKey, WireStamp};
 
 /// A version 3 HEAD. Its signature covers its [`line`](Self::line) and a trailing LF.
@@ -64,7 +64,7 @@ impl HeadV3 {
         let stamp = Blockstamp::from(self.blockstamp);
         format!(
             "3:{currency_name}:{outgoing}:{incoming}:{members}:{others}:{node_id:x}:{key}:{stamp}:\
-     {software}:{soft_version}"
+             {software}:{soft_version}"
         )
     }
 
@@ -179,7 +179,7 @@ impl HeadV2 {
 
     pub(super) fn to_head(&self) -> SignedHead {
         let sig = |sig: &Sig| encode_signature(&sig.content).into();
-        let newer = Some([self.message_v2.to_string().into(), sig(&self.sig_v2)]);
+        let v2 = Some([self.message_v2.to_string().into(), sig(&self.sig_v2)]);
         SignedHead {
             line: self.message.to_string().into(),
             signature: sig(&self.sig),

@@ -517,7 +517,7 @@ impl Ws2p {
             let is_member = self.is_treated_as_member(&node.0)
                 || card
                     .certifiers()
-                    .any(|item| self.access.is_member(&item.key()));
+                    .any(|certifier| self.access.is_member(&certifier.key()));
             let has_capacity = stored.is_some()
                 || self.peers.v2_nodes(node.0).count() < MAX_NODES_PER_KEY
                     && self.has_peer_capacity(self.peers.v2.keys().map(|(key, _)| key), is_member);
@@ -598,10 +598,10 @@ impl Ws2p {
 
     /// Returns the links to which new cards are relayed, without `except`.
     fn card_recipients(&self, except: Option<LinkId>) -> Vec<LinkId> {
-        let all = self.links.iter().filter(|(link, state)| {
+        let recipients = self.links.iter().filter(|(link, state)| {
             state.is_v2() && state.wants_documents() && Some(**link) != except
         });
-        all.map(|(link, _)| *link).collect()
+        recipients.map(|(link, _)| *link).collect()
     }
 
     fn send_cards(&mut self, links: Vec<LinkId>, cards: &[PeerCard]) {

@@ -77,9 +77,9 @@ impl From<[u8; 64]> for Sig {
 /// Serialises a 64-byte array. serde's own implementations end at 32 elements.
 fn write_64<S: Serializer>(bytes: &[u8; 64], serializer: S) -> Result<S::Ok, S::Error> {
     let mut tuple = serializer.serialize_tuple(bytes.len())?;
-    bytes
-        .iter()
-        .try_for_each(|byte| tuple.serialize_element(byte))?;
+    for byte in bytes {
+        tuple.serialize_element(byte)?;
+    }
     tuple.end()
 }
 
@@ -240,14 +240,14 @@ pub(super) struct Envelope {
 impl Envelope {
     /// Encodes the envelope for PKSTL, without a signature.
     pub(super) fn encode(&self, encoding: Encoding) -> Vec<u8> {
-        let mut bytes = Vec::new();
         match encoding {
             Encoding::Cbor => {
-                ciborium::into_writer(self, &mut bytes).expect("memory takes everything")
+                let mut bytes = Vec::new();
+                ciborium::into_writer(self, &mut bytes).expect("writing to a `Vec` cannot fail");
+                bytes
             }
-            Encoding::Bincode => bytes = bincode::to_vec(&(self, None::<Hash>, None::<Sig>)),
+            Encoding::Bincode => bincode::to_vec(&(self, None::<Hash>, None::<Sig>)),
         }
-        bytes
     }
 
     /// Decodes an envelope that PKSTL decrypted, detecting its encoding.

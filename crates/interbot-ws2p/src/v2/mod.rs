@@ -76,7 +76,7 @@ impl V2Config {
         let accepts = self
             .endpoints
             .iter()
-            .fold(0, |all, endpoint| all | endpoint.network());
+            .fold(0, |mask, endpoint| mask | endpoint.network());
         [
             if dials {
                 EndpointV2::WEBSOCKET | EndpointV2::TLS

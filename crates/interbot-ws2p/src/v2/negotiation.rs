@@ -3,6 +3,8 @@
 //! The initiator sends CONNECT. The responder sends its own CONNECT and an ACK that echoes the
 //! challenge. The initiator sends ACK too. After a valid ACK, each side sends OK.
 
+use alloc::vec;
+
 use super::super::DisconnectReason;
 use super::super::access::RejectReason;
 use super::super::frame::ProtocolError;
@@ -91,15 +93,13 @@ pub enum KoReason {
 
 impl From<u16> for KoReason {
     fn from(number: u16) -> Self {
-        [
-            Self::Timeout,
-            Self::Full,
-            Self::LowPriority,
-            Self::OtherBranch,
-        ]
-        .get(usize::from(number))
-        .copied()
-        .unwrap_or(Self::Unknown(number))
+        match number {
+            0 => Self::Timeout,
+            1 => Self::Full,
+            2 => Self::LowPriority,
+            3 => Self::OtherBranch,
+            _ => Self::Unknown(number),
+        }
     }
 }
 
@@ -120,11 +120,11 @@ impl KoReason {
 
 /// Returns the features that both sides support, or `None` if only the peer has the low-bandwidth
 /// feature (WS-27).
-pub(super) const fn negotiate_features(own: u8, other: u8) -> Option<u8> {
-    if other & !own & EndpointV2::LOW_BANDWIDTH != 0 {
+pub(super) const fn negotiate_features(local: u8, remote: u8) -> Option<u8> {
+    if remote & !local & EndpointV2::LOW_BANDWIDTH != 0 {
         None
     } else {
-        Some(own & other)
+        Some(local & remote)
     }
 }
 
@@ -188,7 +188,7 @@ impl Negotiation {
         Payload::Connect(Connect {
             challenge: self.challenge,
             api_features: [features, 0, 0, 0],
-            flags_queries: (flags != 0).then_some(flags).into_iter().collect(),
+            flags_queries: if flags == 0 { vec![] } else { vec![flags] },
             peer_card,
             chunkstamp: self.kind.last_block().map(Into::into),
         })
@@ -218,8 +218,10 @@ impl Negotiation {
                 ))?;
                 check_access(kind.is_sync() || self.kind.is_sync())
                     .map_err(DisconnectReason::Rejected)?;
-                (self.status.key, self.status.is_peer_sync) = (Some(key), kind.is_sync());
-                (self.peer_kind, self.card) = (Some(kind), connect.peer_card);
+                self.status.key = Some(key);
+                self.status.is_peer_sync = kind.is_sync();
+                self.peer_kind = Some(kind);
+                self.card = connect.peer_card;
                 Ok(NegotiationStep::SendAck(connect.challenge))
             }
             Payload::Ack(challenge)
@@ -229,16 +231,18 @@ impl Negotiation {
                     return Err(DisconnectReason::AuthenticationFailed);
                 }
                 self.status.is_authenticated = true;
-                let fetches = self.peer_kind.filter(|kind| kind.is_sync());
-                Ok(fetches.map_or(NegotiationStep::SendOk, |kind| {
-                    NegotiationStep::SendSyncTarget(kind.last_block())
-                }))
+                Ok(match self.peer_kind {
+                    Some(kind) if kind.is_sync() => {
+                        NegotiationStep::SendSyncTarget(kind.last_block())
+                    }
+                    _ => NegotiationStep::SendOk,
+                })
             }
-            Payload::Ok(accepted) if self.peer_kind.is_some() && !self.ok_received => {
-                (self.ok_received, self.status.is_confirmed) = (true, true);
-                let fetches = matches!(self.kind, ConnectKind::Sync(_));
-                Ok(if fetches {
-                    NegotiationStep::ConfirmedWithTarget(accepted.sync_target)
+            Payload::Ok(ok) if self.peer_kind.is_some() && !self.ok_received => {
+                self.ok_received = true;
+                self.status.is_confirmed = true;
+                Ok(if matches!(self.kind, ConnectKind::Sync(_)) {
+                    NegotiationStep::ConfirmedWithTarget(ok.sync_target)
                 } else {
                     NegotiationStep::Confirmed
                 })

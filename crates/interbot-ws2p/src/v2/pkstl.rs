@@ -192,8 +192,11 @@ impl Pkstl {
         let number = u64::from_be_bytes(*number);
         let is_valid = kind == USER
             && (self.recv_seq..self.recv_seq.saturating_add(MAX_SEQUENCE_GAP)).contains(&number);
-        self.recv_seq = if is_valid { number + 1 } else { self.recv_seq };
-        is_valid.then(|| text.into())
+        if !is_valid {
+            return None;
+        }
+        self.recv_seq = number + 1;
+        Some(text.into())
     }
 }
 
@@ -222,18 +225,20 @@ pub(super) fn derive_keys(shared: &[u8; 32], salt: &[u8; 32]) -> Zeroizing<[u8; 
     let round = |input: &[&[u8]]| {
         let mut mac = <Hmac<Sha384> as hmac::KeyInit>::new_from_slice(shared)
             .expect("HMAC takes keys of any length");
-        input.iter().for_each(|part| mac.update(part));
+        for part in input {
+            mac.update(part);
+        }
         Zeroizing::new(<[u8; 48]>::from(mac.finalize().into_bytes()))
     };
     let mut last = round(&[salt, &1_u32.to_be_bytes()]);
-    let mut all = last.clone();
+    let mut keys = last.clone();
     for _ in 1..3 {
         last = round(&[&last[..]]);
-        all.iter_mut()
-            .zip(last.iter())
-            .for_each(|(all, byte)| *all ^= byte);
+        for (output, byte) in keys.iter_mut().zip(last.iter()) {
+            *output ^= byte;
+        }
     }
-    all
+    keys
 }
 
 /// Splits the key material into key, nonce and associated data.

@@ -297,12 +297,12 @@ impl ReqResBody {
     /// request.
     fn from_pending(pending: &str, max_count: u64) -> Self {
         let pending: Value = serde_json::from_str(pending).unwrap_or_default();
-        let folders = pending["identities"]
+        let identities = pending["identities"]
             .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(WotFolder::new);
-        let folders = folders
+            .map_or(&[][..], Vec::as_slice);
+        let folders = identities
+            .iter()
+            .filter_map(WotFolder::new)
             .take(usize::try_from(max_count).unwrap_or(usize::MAX))
             .collect();
         Self::WotPool {
@@ -391,13 +391,13 @@ impl WotFolder {
         let stamp = |value: &Value| value.as_str()?.parse::<Blockstamp>().ok();
         let pubkey = key(&identity["pubkey"])?;
         let membership = identity["pendingMemberships"].get(0)?;
-        let certification = |item: &Value| {
-            let block_number = WireStamp::from(stamp(&item["blockstamp"])?).number;
+        let certification = |cert: &Value| {
+            let block_number = WireStamp::from(stamp(&cert["blockstamp"])?).number;
             Some(CompactCert {
-                issuer: key(&item["from"])?,
+                issuer: key(&cert["from"])?,
                 target: pubkey,
                 block_number,
-                signature: sig(&item["sig"])?,
+                signature: sig(&cert["sig"])?,
             })
         };
         Some(Self {
@@ -421,11 +421,25 @@ impl WotFolder {
         let sig = |sig: &Sig| encode_signature(&sig.content);
         let key = |key: WireKey| PubKey::from(key).to_string();
         let stamp = |stamp: WireStamp| Blockstamp::from(stamp).to_string();
-        let certification = |item: &CompactCert| json!({ "from": key(item.issuer), "to": key(item.target), "block_number": item.block_number, "sig": sig(&item.signature) });
+        let certification = |cert: &CompactCert| {
+            json!({
+                "from": key(cert.issuer),
+                "to": key(cert.target),
+                "block_number": cert.block_number,
+                "sig": sig(&cert.signature),
+            })
+        };
+        let membership = json!({
+            "type": "IN",
+            "blockstamp": stamp(self.membership.0),
+            "sig": sig(&self.membership.1),
+        });
         json!({
-            "pubkey": key(self.pubkey), "uid": self.username, "sig": sig(&self.signature),
+            "pubkey": key(self.pubkey),
+            "uid": self.username,
+            "sig": sig(&self.signature),
             "meta": { "timestamp": stamp(self.blockstamp) },
-            "pendingMemberships": [{ "type": "IN", "blockstamp": stamp(self.membership.0), "sig": sig(&self.membership.1) }],
+            "pendingMemberships": [membership],
             "pendingCerts": self.certifications.iter().map(certification).collect::<Vec<_>>(),
         })
     }

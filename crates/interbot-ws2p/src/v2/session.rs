@@ -107,9 +107,9 @@ impl SessionV2 {
                     let is_from_peer = |message: &Envelope| {
                         self.pkstl.peer() == Some(message.issuer_pubkey.into())
                     };
-                    Envelope::decode(&message).and_then(|item| {
-                        if is_from_peer(&item) {
-                            Ok(item)
+                    Envelope::decode(&message).and_then(|envelope| {
+                        if is_from_peer(&envelope) {
+                            Ok(envelope)
                         } else {
                             Err(EnvelopeError::BadSignature)
                         }

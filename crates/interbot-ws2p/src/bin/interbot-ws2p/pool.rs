@@ -37,9 +37,20 @@ impl Pool {
             DocumentKind::Identity => {
                 let meta = json!({ "timestamp": stamp });
                 let entry = json!({
-                    "pubkey": issuer, "uid": fields["uid"], "sig": sig, "meta": meta, "revocation_sig": fields["revocation_sig"],
-                    "revoked": false, "revoked_on": null, "expired": false, "outdistanced": false, "isSentry": false,
-                    "wasMember": false, "certifications": [], "membershipPendingExpiresIn": 0, "membershipExpiresIn": 0,
+                    "pubkey": issuer,
+                    "uid": fields["uid"],
+                    "sig": sig,
+                    "meta": meta,
+                    "revocation_sig": fields["revocation_sig"],
+                    "revoked": false,
+                    "revoked_on": null,
+                    "expired": false,
+                    "outdistanced": false,
+                    "isSentry": false,
+                    "wasMember": false,
+                    "certifications": [],
+                    "membershipPendingExpiresIn": 0,
+                    "membershipExpiresIn": 0,
                 });
                 (&mut self.identities, entry)
             }
@@ -53,8 +64,13 @@ impl Pool {
             DocumentKind::Membership => {
                 let (direction, certts) = (any(&["type", "membership"]), any(&["certts"]));
                 let entry = json!({
-                    "membership": direction, "type": direction, "issuer": issuer, "userid": fields["userid"], "certts": certts,
-                    "blockstamp": stamp, "sig": sig,
+                    "membership": direction,
+                    "type": direction,
+                    "issuer": issuer,
+                    "userid": fields["userid"],
+                    "certts": certts,
+                    "blockstamp": stamp,
+                    "sig": sig,
                 });
                 (&mut self.memberships, entry)
             }
@@ -75,19 +91,20 @@ impl Pool {
         let matching = |documents: &Documents, field: &str, key: &Value| -> Vec<Value> {
             documents
                 .iter()
-                .filter(|(_, item)| item[field] == *key)
-                .map(|(_, item)| item.clone())
+                .filter(|(_, entry)| entry[field] == *key)
+                .map(|(_, entry)| entry.clone())
                 .collect()
         };
         let identities = self.identities.iter().filter_map(|(_, identity)| {
             let key = &identity["pubkey"];
             let certifications = matching(&self.certifications, "to", key);
-            (certifications.len() as u64 >= min_cert).then(|| {
-                let mut identity = identity.clone();
-                identity["pendingCerts"] = certifications.into();
-                identity["pendingMemberships"] = matching(&self.memberships, "issuer", key).into();
-                identity
-            })
+            if (certifications.len() as u64) < min_cert {
+                return None;
+            }
+            let mut identity = identity.clone();
+            identity["pendingCerts"] = certifications.into();
+            identity["pendingMemberships"] = matching(&self.memberships, "issuer", key).into();
+            Some(identity)
         });
         json!({ "identities": identities.collect::<Vec<_>>() }).to_string()
     }

@@ -7,33 +7,33 @@ use super::*;
 
 /// Returns the two ends of a completed PKSTL handshake.
 fn pkstl_pair() -> [(Pkstl, ScriptedPeer); 2] {
-    let [first, other] = ["1", "2"].map(ScriptedPeer::new);
+    let [alice, bob] = ["1", "2"].map(ScriptedPeer::new);
     let layer = |byte| Pkstl::new(&RustCrypto, zeroize::Zeroizing::new([byte; 32]));
     let (mut initiator, mut responder) = (layer(1), layer(2));
-    let hello = initiator.connect_message(&first.signing_context());
-    let Ok(PkstlOutput::Handshake(replies)) = responder.handle(&other.signing_context(), &hello)
+    let hello = initiator.connect_message(&alice.signing_context());
+    let Ok(PkstlOutput::Handshake(replies)) = responder.handle(&bob.signing_context(), &hello)
     else {
         panic!("it answers")
     };
     assert_eq!(replies.len(), 2, "CONNECT and ACK");
-    let Ok(PkstlOutput::Handshake(acks)) = initiator.handle(&first.signing_context(), &replies[0])
+    let Ok(PkstlOutput::Handshake(acks)) = initiator.handle(&alice.signing_context(), &replies[0])
     else {
         panic!("it acknowledges")
     };
     // The ACK needs no response.
     assert_eq!(
-        initiator.handle(&first.signing_context(), &replies[1]),
+        initiator.handle(&alice.signing_context(), &replies[1]),
         Ok(PkstlOutput::Handshake(vec![]))
     );
     assert_eq!(
-        responder.handle(&other.signing_context(), &acks[0]),
+        responder.handle(&bob.signing_context(), &acks[0]),
         Ok(PkstlOutput::Handshake(vec![]))
     );
     assert_eq!(
         (initiator.peer(), responder.peer()),
-        (Some(other.key()), Some(first.key()))
+        (Some(bob.key()), Some(alice.key()))
     );
-    [(initiator, first), (responder, other)]
+    [(initiator, alice), (responder, bob)]
 }
 
 #[test]
@@ -93,8 +93,8 @@ fn downgrade_to_v1_or_plaintext_is_rejected() {
         &["WS2P 00000001 n9.example 80".into()],
     );
     node.insert_peer_document(&old);
-    let urls = actions(&mut node).into_iter().filter_map(|item| {
-        if let Ws2pAction::Dial { url, .. } = item {
+    let urls = actions(&mut node).into_iter().filter_map(|action| {
+        if let Ws2pAction::Dial { url, .. } = action {
             Some(url)
         } else {
             None
@@ -105,37 +105,37 @@ fn downgrade_to_v1_or_plaintext_is_rejected() {
 
 #[test]
 fn pkstl_rejects_replayed_tampered_and_forged_frames() {
-    let [(mut initiator, first), (mut responder, other)] = pkstl_pair();
+    let [(mut initiator, alice), (mut responder, bob)] = pkstl_pair();
     let sealed = [b"a", b"b"].map(|text| initiator.seal(text).unwrap());
     assert_eq!(
-        responder.handle(&other.signing_context(), &sealed[0]),
+        responder.handle(&bob.signing_context(), &sealed[0]),
         Ok(PkstlOutput::Message(b"a".into()))
     );
     assert_eq!(
-        responder.handle(&other.signing_context(), &sealed[0]),
+        responder.handle(&bob.signing_context(), &sealed[0]),
         Err(PkstlError),
         "again"
     );
     assert_eq!(
-        responder.handle(&other.signing_context(), &sealed[1]),
+        responder.handle(&bob.signing_context(), &sealed[1]),
         Ok(PkstlOutput::Message(b"b".into()))
     );
     for index in 0..sealed[1].len() {
-        let mut other_bytes = sealed[1].clone();
-        other_bytes[index] ^= 1;
+        let mut tampered = sealed[1].clone();
+        tampered[index] ^= 1;
         assert_eq!(
-            initiator.handle(&first.signing_context(), &other_bytes),
+            initiator.handle(&alice.signing_context(), &tampered),
             Err(PkstlError)
         );
     }
     // An unencrypted USER message, a second CONNECT and a truncated header are rejected.
-    let mut clear = super::super::pkstl::message(0, &[&9_u64.to_be_bytes(), b"c"]);
-    clear.extend(sha256(&[&clear]));
+    let mut plaintext = super::super::pkstl::message(0, &[&9_u64.to_be_bytes(), b"c"]);
+    plaintext.extend(sha256(&[&plaintext]));
     let again = Pkstl::new(&RustCrypto, zeroize::Zeroizing::new([3; 32]))
-        .connect_message(&first.signing_context());
-    for frame in [&clear, &again, &again[..17].to_vec()] {
+        .connect_message(&alice.signing_context());
+    for frame in [&plaintext, &again, &again[..17].to_vec()] {
         assert_eq!(
-            responder.handle(&other.signing_context(), frame),
+            responder.handle(&bob.signing_context(), frame),
             Err(PkstlError)
         );
     }
@@ -144,22 +144,19 @@ fn pkstl_rejects_replayed_tampered_and_forged_frames() {
     let mut forged = again.clone();
     forged[20] ^= 1;
     assert_eq!(
-        fresh.handle(&other.signing_context(), &forged),
+        fresh.handle(&bob.signing_context(), &forged),
         Err(PkstlError)
     );
-    let mut zero = super::super::pkstl::message(1, &[&[0; 32], &[0; 4], first.key().as_bytes()]);
-    zero.extend(first.signing_context().signer.sign(&zero));
-    assert_eq!(
-        fresh.handle(&other.signing_context(), &zero),
-        Err(PkstlError)
-    );
+    let mut zero = super::super::pkstl::message(1, &[&[0; 32], &[0; 4], alice.key().as_bytes()]);
+    zero.extend(alice.signing_context().signer.sign(&zero));
+    assert_eq!(fresh.handle(&bob.signing_context(), &zero), Err(PkstlError));
 }
 
 /// A peer cannot send envelopes under another key inside its PKSTL session.
 #[test]
 fn envelope_issuer_must_match_pkstl_peer() {
     let mut node = new_node("2", v2_config(1));
-    let (link, first) = (
+    let (link, alice) = (
         node.handle_accepted_v2(secs(0)).unwrap(),
         ScriptedPeer::new("1"),
     );
@@ -167,19 +164,19 @@ fn envelope_issuer_must_match_pkstl_peer() {
     node.handle_binary(
         secs(0),
         link,
-        &layer.connect_message(&first.signing_context()),
+        &layer.connect_message(&alice.signing_context()),
     );
     for action in actions(&mut node) {
         let Ws2pAction::SendBinary { bytes, .. } = action else {
             panic!("{action:?}")
         };
-        let Ok(PkstlOutput::Handshake(replies)) = layer.handle(&first.signing_context(), &bytes)
+        let Ok(PkstlOutput::Handshake(replies)) = layer.handle(&alice.signing_context(), &bytes)
         else {
             panic!("it is good")
         };
-        replies
-            .iter()
-            .for_each(|reply| node.handle_binary(secs(0), link, reply));
+        for reply in replies {
+            node.handle_binary(secs(0), link, &reply);
+        }
     }
     let message = ScriptedV2Peer::new("3")
         .envelope(Payload::Connect(connect(0)))
@@ -264,9 +261,9 @@ fn reordered_forged_or_forked_chunk_is_invalid() {
                 body: ReqResBody::Chunk(texts),
             }),
         );
-        let all = events(&mut node);
-        let [Ws2pEvent::Response { response, .. }] = &all[..] else {
-            panic!("{all:?}")
+        let output = events(&mut node);
+        let [Ws2pEvent::Response { response, .. }] = &output[..] else {
+            panic!("{output:?}")
         };
         assert_eq!(
             matches!(response, Response::Documents(_)),
@@ -320,7 +317,9 @@ fn card_with_invalid_certifier_is_rejected() {
     };
     let good = card(&owner, core::slice::from_ref(&certification));
     assert_eq!(
-        good.certifiers().map(|item| item.key()).collect::<Vec<_>>(),
+        good.certifiers()
+            .map(|certifier| certifier.key())
+            .collect::<Vec<_>>(),
         [certifier.key()]
     );
     let stolen = card(&thief, &[certification]);
@@ -347,7 +346,9 @@ fn card_with_invalid_certifier_is_rejected() {
         !tampered.verify("g1", &RustCrypto) && !card(&thief, &[]).verify("g1-test", &RustCrypto)
     );
     // Repeating an invalid card leads to a ban, as for any invalid document.
-    (0..4).for_each(|_| peer.send(&mut node, 2, link, Payload::Peers(vec![stolen.clone()])));
+    for _ in 0..4 {
+        peer.send(&mut node, 2, link, Payload::Peers(vec![stolen.clone()]));
+    }
     assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Banned]);
 }
 
@@ -378,8 +379,7 @@ fn relayed_card_is_canonicalized_from_signed_text() {
         let tampered: PeerCard = serde_json::from_value(tampered).unwrap();
         assert!(tampered != card && tampered.signed_text() == card.signed_text());
         peer.send(&mut node, 1, link, Payload::Peers(vec![tampered]));
-        let dialled =
-            |item| matches!(item, Ws2pAction::Dial { url: endpoints, .. } if endpoints == url(5));
+        let dialled = |action| matches!(action, Ws2pAction::Dial { url: to, .. } if to == url(5));
         assert!(actions(&mut node).into_iter().any(dialled));
         assert_eq!(
             node.peers
@@ -458,11 +458,9 @@ fn peer_with_empty_card_is_dialled_with_v1() {
         Blockstamp::before_genesis(),
         &lines,
     ));
-    assert!(
-        actions(&mut node).iter().any(
-            |item| matches!(item, Ws2pAction::Dial { url, .. } if *url == TestNetwork::url(9))
-        )
-    );
+    assert!(actions(&mut node).iter().any(
+        |action| matches!(action, Ws2pAction::Dial { url, .. } if *url == TestNetwork::url(9))
+    ));
 }
 
 #[test]
@@ -490,8 +488,8 @@ fn sibling_nodes_are_dialled_with_their_own_version() {
         Blockstamp::before_genesis(),
         &lines,
     ));
-    let dialled = |item| {
-        if let Ws2pAction::Dial { url, .. } = item {
+    let dialled = |action| {
+        if let Ws2pAction::Dial { url, .. } = action {
             Some(url)
         } else {
             None
@@ -556,10 +554,9 @@ fn plaintext_is_rejected_unless_enabled() {
 #[test]
 fn oversized_chunk_is_refused_and_block_range_is_truncated() {
     let mut store = chain(250, "a");
-    store
-        .0
-        .iter_mut()
-        .for_each(|block| block.push_str(&" ".repeat(40_000)));
+    for block in &mut store.0 {
+        block.push_str(&" ".repeat(40_000));
+    }
     let last = store.stamp(249).unwrap();
     assert!(matches!(
         ReqResBody::from_store(Query::Chunk { last }, &store),
@@ -576,9 +573,10 @@ fn oversized_chunk_is_refused_and_block_range_is_truncated() {
         "{bytes}"
     );
     let read = |text: &str| Document::from_json(DocumentKind::Block, text, "g1", &RustCrypto).ok();
-    assert!(
-        matches!(response.into_response(query, read), Response::Documents(blocks) if blocks.len() > 100)
-    );
+    assert!(matches!(
+        response.into_response(query, read),
+        Response::Documents(blocks) if blocks.len() > 100
+    ));
     // A chunk whose first block is not stored is not announced.
     store = chain(600, "a");
     let target = |store: &MemoryChain| {
@@ -641,6 +639,8 @@ fn malformed_unexpected_or_oversized_v2_frames_close_link() {
         disconnect_reasons(&mut node),
         [DisconnectReason::Protocol(ProtocolError::Malformed)]
     );
+    // Runs `work` on a link and returns why it was closed. Link 0 is new, and link 1 is
+    // established.
     let end = |index: usize, work: &dyn Fn(&mut Ws2p, LinkId)| {
         let (mut node, _, mut link) = connected_node();
         if index == 0 {

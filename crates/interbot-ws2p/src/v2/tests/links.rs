@@ -1,3 +1,5 @@
+//! Version 2 links: handshakes, chain synchronisation, peer cards and bridging to version 1.
+
 use super::*;
 
 fn responses(net: &TestNetwork, node: usize) -> Vec<Response> {
@@ -27,7 +29,8 @@ fn v2_handshake_succeeds_with_and_without_pkstl() {
     for (dial_plaintext, features) in [(false, 6), (false, EndpointV2::LOW_BANDWIDTH), (true, 6)] {
         let mut configs = vec![v2_config(0), v2_config(1)];
         let v2 = configs[0].v2.as_mut().unwrap();
-        (v2.dial_plaintext, v2.features) = (dial_plaintext, features);
+        v2.dial_plaintext = dial_plaintext;
+        v2.features = features;
         let mut net = network(configs);
         net.nodes[0].dial_v2(Instant::ZERO, &url(1));
         net.settle();
@@ -73,7 +76,9 @@ fn heads_and_documents_are_bridged_between_versions() {
     }
     net.run_until(secs(2));
     let mut received = [1, 2].map(|node| heads(&net, node));
-    received.iter_mut().for_each(|heads| heads.sort_unstable());
+    for heads in &mut received {
+        heads.sort_unstable();
+    }
     let mut expected = [
         // Node 1 gets no version 3 HEADs, but node 2 also signs its HEAD in version 2.
         vec![
@@ -89,7 +94,9 @@ fn heads_and_documents_are_bridged_between_versions() {
             (keys[3], 2, 7),
         ],
     ];
-    expected.iter_mut().for_each(|heads| heads.sort_unstable());
+    for heads in &mut expected {
+        heads.sort_unstable();
+    }
     assert_eq!(received, expected);
     // Documents are bridged too.
     let block =
@@ -108,7 +115,8 @@ fn heads_and_documents_are_bridged_between_versions() {
 #[test]
 fn chain_syncs_in_chunks_from_two_peers() {
     let mut net = network(vec![v2_config(0), v2_config(1), v2_config(2)]);
-    (net.stores[1], net.stores[2]) = (chain(600, "a"), chain(500, "a"));
+    net.stores[1] = chain(600, "a");
+    net.stores[2] = chain(500, "a");
     let links = [1, 2].map(|peer| {
         net.nodes[0]
             .dial_v2_for_sync(Instant::ZERO, &url(peer), None)
@@ -156,7 +164,8 @@ fn chain_syncs_in_chunks_from_two_peers() {
 #[test]
 fn single_chunk_sync_succeeds_or_reports_other_branch() {
     let mut net = network(vec![v2_config(0), v2_config(1), v2_config(2)]);
-    (net.stores[1], net.stores[2]) = (chain(300, "a"), chain(300, "b"));
+    net.stores[1] = chain(300, "a");
+    net.stores[2] = chain(300, "b");
     let last = net.stores[1].stamp(249);
     for peer in [1, 2] {
         net.nodes[0]
@@ -258,11 +267,15 @@ fn wot_pool_response_converts_to_v1_json() {
     let date = stamp(5).to_string();
     let membership = serde_json::json!({ "type": "IN", "blockstamp": date, "sig": sig });
     let mut identity = serde_json::json!({
-        "pubkey": key, "uid": "toc", "sig": sig, "meta": { "timestamp": date }, "pendingMemberships": [membership],
+        "pubkey": key,
+        "uid": "toc",
+        "sig": sig,
+        "meta": { "timestamp": date },
+        "pendingMemberships": [membership],
         "pendingCerts": [{ "from": key, "to": key, "blockstamp": date, "sig": sig }],
     });
     let pool = PendingPool(
-        serde_json::json!({ "identities": [identity, { "uid": "nobody" }, identity] }).to_string(),
+        serde_json::json!({ "identities": [identity, { "uid": "invalid" }, identity] }).to_string(),
     );
     let query = Query::WotPool {
         max_count: 1,
@@ -311,9 +324,9 @@ fn idle_v2_link_times_out_after_two_minutes() {
 #[test]
 fn peer_cards_reach_all_nodes_and_trigger_dials() {
     let mut configs: Vec<Ws2pConfig> = (0..4).map(v2_config).collect();
-    configs
-        .iter_mut()
-        .for_each(|config| config.outbound.max_links = 1);
+    for config in &mut configs {
+        config.outbound.max_links = 1;
+    }
     let mut net = network(configs);
     for node in 1..4 {
         net.nodes[node].dial_v2(Instant::ZERO, &url(node - 1));
@@ -353,10 +366,10 @@ fn low_bandwidth_peer_gets_heads_but_no_documents() {
     net.nodes[0].publish(secs(1), &block);
     net.nodes[0].set_current(secs(1), stamp(1));
     net.settle();
-    let notified = |event: fn(&Ws2pEvent) -> bool| {
+    let notified = |predicate: fn(&Ws2pEvent) -> bool| {
         net.events
             .iter()
-            .any(|(index, item)| *index == 1 && event(item))
+            .any(|(index, event)| *index == 1 && predicate(event))
     };
     assert!(!notified(|event| matches!(
         event,

@@ -1,3 +1,5 @@
+//! Tests of version 2.
+
 mod hostile;
 mod links;
 mod tables;
@@ -67,22 +69,23 @@ fn chain(count: u64, branch: &str) -> MemoryChain {
 
 /// Returns a signed block whose `parameters` field is `branch`.
 fn block(number: u64, branch: &str, previous: [u8; 32]) -> String {
-    let (issuer, hex_hash) = (ScriptedPeer::new("9"), |hash| {
-        Blockstamp { number: 0, hash }.to_string().split_off(2)
-    });
+    let issuer = ScriptedPeer::new("9");
+    let hex_hash = |hash| Blockstamp { number: 0, hash }.to_string().split_off(2);
     let key = issuer.key().to_string();
     let mut block = serde_json::json!({
-        "version": 10, "currency": "g1", "number": number, "powMin": 1, "time": 1, "medianTime": 1, "dividend": null,
-        "unitbase": 0, "issuer": key, "issuersFrame": 1, "issuersFrameVar": 0, "issuersCount": 1,
-        "previousHash": hex_hash(previous), "previousIssuer": key, "parameters": branch, "membersCount": 1, "identities": [],
-        "joiners": [], "actives": [], "leavers": [], "revoked": [], "excluded": [], "certifications": [],
-        "transactions": [], "nonce": 1,
+        "version": 10, "currency": "g1", "number": number, "powMin": 1, "time": 1,
+        "medianTime": 1, "dividend": null, "unitbase": 0, "issuer": key, "issuersFrame": 1,
+        "issuersFrameVar": 0, "issuersCount": 1, "previousHash": hex_hash(previous),
+        "previousIssuer": key, "parameters": branch, "membersCount": 1, "identities": [],
+        "joiners": [], "actives": [], "leavers": [], "revoked": [], "excluded": [],
+        "certifications": [], "transactions": [], "nonce": 1,
     });
     let inner = hex_hash(crate::block::content_hash(block.as_object().unwrap()).unwrap());
     let text = format!("InnerHash: {inner}\nNonce: 1\n");
     let signature = issuer.sign(&text);
     block["hash"] = hex_hash(sha256(&[text.as_bytes(), signature.as_bytes(), b"\n"])).into();
-    (block["inner_hash"], block["signature"]) = (inner.into(), signature.into());
+    block["inner_hash"] = inner.into();
+    block["signature"] = signature.into();
     block.to_string()
 }
 
@@ -148,13 +151,14 @@ fn sent_payloads(node: &mut Ws2p) -> Vec<Payload> {
             None
         }
     };
-    let all = actions(node).into_iter().filter_map(select);
-    all.map(|bytes| {
-        Envelope::decode_signed(&bytes, &RustCrypto)
-            .unwrap()
-            .payload
-    })
-    .collect()
+    let frames = actions(node).into_iter().filter_map(select);
+    frames
+        .map(|bytes| {
+            Envelope::decode_signed(&bytes, &RustCrypto)
+                .unwrap()
+                .payload
+        })
+        .collect()
 }
 
 /// Returns a node with one established plaintext link.

@@ -21,7 +21,7 @@ fn payload_types_have_specified_indices_and_names() {
         id: 1,
         body: ReqResBody::EmptyResponse,
     };
-    let all = [
+    let payloads = [
         (Payload::Connect(connect(0)), "CONNECT"),
         (Payload::Ack([0; 32]), "ACK"),
         (Payload::SecretFlags(SecretFlags::default()), "SECRET_FLAGS"),
@@ -39,7 +39,7 @@ fn payload_types_have_specified_indices_and_names() {
         (Payload::PendingRevocations(vec![]), "PENDING_REVOCATIONS"),
         (Payload::PendingTxs(vec![]), "PENDING_TXS"),
     ];
-    for (number, (payload, name)) in (0..).zip(&all) {
+    for (number, (payload, name)) in (0..).zip(&payloads) {
         assert_eq!(
             (
                 index(payload),
@@ -192,7 +192,7 @@ fn ko_reasons_map_to_specified_codes() {
     ] {
         assert_eq!(KoReason::from(number), reason);
     }
-    let number = |why| KoReason::code_for(why);
+    let number = KoReason::code_for;
     assert_eq!(number(DisconnectReason::Timeout), Some(0));
     assert_eq!(
         number(DisconnectReason::Rejected(RejectReason::Full)),
@@ -295,9 +295,9 @@ fn v2_responses_have_specified_status_codes() {
             Response::Json(r#"{"identities":[]}"#.into()),
         ),
     ] {
-        let answer = ReqResBody::from_store(query, &store);
-        assert_eq!(index(&answer), code, "{query:?}");
-        assert_eq!(answer.into_response(query, read), response);
+        let body = ReqResBody::from_store(query, &store);
+        assert_eq!(index(&body), code, "{query:?}");
+        assert_eq!(body.into_response(query, read), response);
     }
 }
 
@@ -344,9 +344,9 @@ fn v2_handshake_accepts_only_expected_messages_in_each_state() {
         let mut negotiation = Negotiation::new([1; 32], None, ConnectKind::Server);
         let mut receive =
             |message_kind| negotiation.handle((key, 7), payload(message_kind), |_| Ok(()));
-        history
-            .chars()
-            .for_each(|message_kind| assert!(receive(message_kind).is_ok(), "{history}"));
+        for message_kind in history.chars() {
+            assert!(receive(message_kind).is_ok(), "{history}");
+        }
         receive(last)
     };
     let unexpected = Err(DisconnectReason::Protocol(ProtocolError::UnexpectedMessage));
@@ -386,22 +386,24 @@ fn v2_handshake_accepts_only_expected_messages_in_each_state() {
     );
     // On a sync link, the initiator receives a target and the responder must send one.
     let target = SyncTarget::from_store(&chain(3, "a"), ConnectKind::Sync(None)).unwrap();
-    let mut fetches = Negotiation::new([1; 32], None, ConnectKind::Sync(None));
-    fetches.handle((key, 7), payload('C'), |_| Ok(())).unwrap();
-    let accepted = Payload::Ok(OkMessage {
+    let mut initiator = Negotiation::new([1; 32], None, ConnectKind::Sync(None));
+    initiator
+        .handle((key, 7), payload('C'), |_| Ok(()))
+        .unwrap();
+    let ok = Payload::Ok(OkMessage {
         prefix: None,
         sync_target: Some(target.clone()),
     });
     assert_eq!(
-        fetches.handle((key, 7), accepted, |_| Ok(())),
+        initiator.handle((key, 7), ok, |_| Ok(())),
         Ok(NegotiationStep::ConfirmedWithTarget(Some(target)))
     );
-    let mut serves = Negotiation::new([1; 32], None, ConnectKind::Incoming);
-    serves
+    let mut responder = Negotiation::new([1; 32], None, ConnectKind::Incoming);
+    responder
         .handle((key, 7), Payload::Connect(connect(1)), |_| Ok(()))
         .unwrap();
     assert_eq!(
-        serves.handle((key, 7), payload('A'), |_| Ok(())),
+        responder.handle((key, 7), payload('A'), |_| Ok(())),
         Ok(NegotiationStep::SendSyncTarget(None))
     );
 }
