@@ -3,9 +3,10 @@
 use alloc::collections::BTreeSet;
 use core::time::Duration;
 
-use super::expiring_map::ExpiringMap;
-use super::text::{PubKey, Ws2pId};
 use interbot::Instant;
+
+use crate::expiring_map::ExpiringMap;
+use crate::text::{PubKey, Ws2pId};
 
 /// The reason why this node rejected a peer.
 ///

@@ -7,10 +7,10 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
+use interbot::crypto::sha256;
 use serde_json::{Map, Value};
 
-use super::text::is_single_line;
-use interbot::crypto::sha256;
+use crate::text::is_single_line;
 
 /// The single-value lines of a block: label, JSON field, and whether the line is omitted if the
 /// value is empty or zero.

@@ -8,13 +8,13 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
+use interbot::crypto::{CryptoProvider, Signer, sha256};
 use serde_json::{Map, Value, json};
 
-use super::block::content_hash;
-use super::text::{
+use crate::block::content_hash;
+use crate::text::{
     Blockstamp, HashText, PubKey, encode_signature, is_single_line, parse_hash, parse_signature,
 };
-use interbot::crypto::{CryptoProvider, Signer, sha256};
 
 /// The type of a document. The discriminants are Duniter's type ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -5,7 +5,7 @@ use alloc::string::String;
 use core::fmt;
 use core::str::FromStr;
 
-use super::text::{ParseError, Ws2pId};
+use crate::text::{ParseError, Ws2pId};
 
 /// An address at which a node accepts version 1 links.
 ///

@@ -7,9 +7,9 @@ use alloc::vec::Vec;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::handshake::AuthMessage;
-use super::head::RawHead;
-use super::query::Reply;
+use crate::handshake::AuthMessage;
+use crate::head::RawHead;
+use crate::query::Reply;
 
 /// A protocol violation by a peer.
 ///

@@ -15,12 +15,12 @@
 use alloc::format;
 use alloc::string::String;
 
+use interbot::crypto::{CryptoProvider, Signer};
 use serde_json::{Map, Value};
 
-use super::access::RejectReason;
-use super::frame::{ProtocolError, quoted};
-use super::text::{PubKey, encode_signature, parse_signature};
-use interbot::crypto::{CryptoProvider, Signer};
+use crate::access::RejectReason;
+use crate::frame::{ProtocolError, quoted};
+use crate::text::{PubKey, encode_signature, parse_signature};
 
 /// Maximum length of a challenge in bytes. Duniter sends two UUIDs (72 bytes) and has no limit.
 const MAX_CHALLENGE_LEN: usize = 256;

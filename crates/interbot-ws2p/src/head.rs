@@ -7,12 +7,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
+use interbot::crypto::{CryptoProvider, Signer};
 use serde::Deserialize;
 
-use super::text::{
+use crate::text::{
     Blockstamp, PubKey, Ws2pId, encode_signature, looks_like_key, parse_number, parse_signature,
 };
-use interbot::crypto::{CryptoProvider, Signer};
 
 /// The fields of one signed line of a HEAD.
 ///

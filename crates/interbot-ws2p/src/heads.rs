@@ -7,13 +7,14 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::head::{HeadLine, HeadValidation, RawHead, SignedHead};
-use super::links::LinkState;
-use super::text::{Blockstamp, PubKey, Ws2pId};
-use super::{Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer, frame};
 use interbot::LinkId;
 use interbot::macros::{debug, trace};
 use interbot::util::head_order::{HeadOrder, compare_heads};
+
+use crate::head::{HeadLine, HeadValidation, RawHead, SignedHead};
+use crate::links::LinkState;
+use crate::text::{Blockstamp, PubKey, Ws2pId};
+use crate::{Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer, frame};
 
 /// How long HEADs are collected before they are relayed.
 ///

@@ -117,28 +117,26 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-use access::AccessControl;
-pub use access::{LinkPolicy, RejectReason};
-pub use document::{Document, DocumentError, DocumentKind};
-pub use endpoint::{Endpoint, Reachability};
-use expiring_map::ExpiringMap;
-pub use frame::ProtocolError;
-use handshake::SigningContext;
-pub use head::{HeadLine, HeadValidation, SignedHead};
-use heads::HeadTable;
-use links::{LinkMode, LinkState};
-use peers::{DIAL_ROUND_INTERVAL, KnownPeers};
-pub use query::{BlockSource, MAX_BLOCKS, Query, Reply, Response};
-pub use text::{Blockstamp, ParseError, PubKey, Ws2pId, parse_pubsec};
-use v2::ConnectKind;
-pub use v2::{Certifier, EndpointV2, KoReason, PeerCard, SyncTarget, V2Config};
-
-use interbot::Identity;
-use interbot::Instant;
-use interbot::LinkId;
 use interbot::crypto::{CryptoProvider, Random, Signer};
 use interbot::macros::debug;
 use interbot::util::timers::Deadlines;
+use interbot::{Identity, Instant, LinkId};
+
+use crate::access::AccessControl;
+pub use crate::access::{LinkPolicy, RejectReason};
+pub use crate::document::{Document, DocumentError, DocumentKind};
+pub use crate::endpoint::{Endpoint, Reachability};
+use crate::expiring_map::ExpiringMap;
+pub use crate::frame::ProtocolError;
+use crate::handshake::SigningContext;
+pub use crate::head::{HeadLine, HeadValidation, SignedHead};
+use crate::heads::HeadTable;
+use crate::links::{LinkMode, LinkState};
+use crate::peers::{DIAL_ROUND_INTERVAL, KnownPeers};
+pub use crate::query::{BlockSource, MAX_BLOCKS, Query, Reply, Response};
+pub use crate::text::{Blockstamp, ParseError, PubKey, Ws2pId, parse_pubsec};
+use crate::v2::ConnectKind;
+pub use crate::v2::{Certifier, EndpointV2, KoReason, PeerCard, SyncTarget, V2Config};
 
 /// Number of [protocol errors](ProtocolError) after which a link is closed.
 pub const MAX_ERRORS: u8 = 5;

@@ -7,30 +7,29 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use serde::Deserialize;
-use serde_json::{Map, Value};
-
-use super::access::{
-    AccessControl, LinkPeer, MAX_SYNC_LINKS_PER_KEY, RejectReason, SYNC_LINK_LIFETIME,
-};
-use super::document::{Document, DocumentKind};
-use super::expiring_map::ExpiringMap;
-use super::frame::{self, ProtocolError, V1Message};
-use super::handshake::{AuthMessage, Handshake, HandshakeStatus, HandshakeStep};
-use super::head::RawHead;
-use super::query::{Query, Reply, Response};
-use super::text::{PubKey, Ws2pId};
-use super::v2::{ChainRequest, ConnectKind, IDLE_TIMEOUT, Payload, SessionV2};
-use super::{
-    BAN_THRESHOLD, DOCUMENT_CACHE_TTL, DisconnectReason, MAX_ERRORS, MAX_FRAME_LEN,
-    MAX_HANDSHAKE_FRAME_LEN, MAX_RESPONSE_LEN, QueryId, Ws2pTimer,
-};
-use super::{Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent};
-use interbot::Instant;
-use interbot::LinkId;
 use interbot::crypto::sha256;
 use interbot::macros::{debug, trace, warn};
 use interbot::util::token_bucket::{Rate, TokenBucket};
+use interbot::{Instant, LinkId};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use crate::access::{
+    AccessControl, LinkPeer, MAX_SYNC_LINKS_PER_KEY, RejectReason, SYNC_LINK_LIFETIME,
+};
+use crate::document::{Document, DocumentKind};
+use crate::expiring_map::ExpiringMap;
+use crate::frame::{self, ProtocolError, V1Message};
+use crate::handshake::{AuthMessage, Handshake, HandshakeStatus, HandshakeStep};
+use crate::head::RawHead;
+use crate::query::{Query, Reply, Response};
+use crate::text::{PubKey, Ws2pId};
+use crate::v2::{ChainRequest, ConnectKind, IDLE_TIMEOUT, Payload, SessionV2};
+use crate::{
+    BAN_THRESHOLD, DOCUMENT_CACHE_TTL, DisconnectReason, MAX_ERRORS, MAX_FRAME_LEN,
+    MAX_HANDSHAKE_FRAME_LEN, MAX_RESPONSE_LEN, QueryId, Ws2pTimer,
+};
+use crate::{Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent};
 
 /// Timeouts for the dial and for the handshake, on the clearnet and over Tor, as in Duniter.
 const HANDSHAKE_TIMEOUT: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(30)];

@@ -5,16 +5,17 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::access::LinkPeer;
-use super::document::{Document, DocumentKind};
-use super::endpoint::Endpoint;
-use super::links::{LinkMode, LinkState};
-use super::text::{Blockstamp, PubKey, Ws2pId};
-use super::v2::PeerCard;
-use super::{DisconnectReason, Ws2p, Ws2pTimer};
 use interbot::LinkId;
 use interbot::macros::debug;
 use interbot::util::backoff;
+
+use crate::access::LinkPeer;
+use crate::document::{Document, DocumentKind};
+use crate::endpoint::Endpoint;
+use crate::links::{LinkMode, LinkState};
+use crate::text::{Blockstamp, PubKey, Ws2pId};
+use crate::v2::PeerCard;
+use crate::{DisconnectReason, Ws2p, Ws2pTimer};
 
 /// Interval between dial rounds, as in Duniter.
 pub(super) const DIAL_ROUND_INTERVAL: Duration = Duration::from_secs(600);

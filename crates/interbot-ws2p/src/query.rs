@@ -6,10 +6,10 @@ use alloc::vec::Vec;
 
 use serde_json::Value;
 
-use super::document::{Document, DocumentKind};
-use super::frame::quoted;
-use super::text::{Blockstamp, parse_hash};
-use super::{MAX_FRAME_LEN, MAX_RESPONSE_LEN};
+use crate::document::{Document, DocumentKind};
+use crate::frame::quoted;
+use crate::text::{Blockstamp, parse_hash};
+use crate::{MAX_FRAME_LEN, MAX_RESPONSE_LEN};
 
 /// Maximum number of blocks in one response, as in Duniter.
 pub const MAX_BLOCKS: u64 = 5_000;

@@ -16,12 +16,12 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
+use interbot::crypto::RustCrypto;
+use interbot_testkit::vectors::{array, committed};
 use serde_json::Value;
 
 use super::handshake::SigningContext;
 use super::*;
-use interbot::crypto::RustCrypto;
-use interbot_testkit::vectors::{array, committed};
 
 /// Returns a named key from Duniter's tests, or a key whose seed is the number in `name`.
 pub(super) fn test_identity(name: &str) -> Identity {

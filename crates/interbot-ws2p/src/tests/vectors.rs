@@ -1,5 +1,6 @@
 //! Test vectors from Duniter and its clients, and a transcript of a link with Duniter 1.8.6.
 
+use interbot::crypto::sha256;
 use serde::Deserialize;
 
 use super::*;
@@ -8,7 +9,6 @@ use crate::frame::{self, V1Message};
 use crate::handshake::{Handshake, HandshakeStep};
 use crate::head::RawHead;
 use crate::text::parse_signature;
-use interbot::crypto::sha256;
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap()

@@ -6,17 +6,17 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::str::FromStr;
 
-use serde::{Deserialize, Serialize};
-
-use super::super::endpoint::Reachability;
-use super::super::peers::MAX_ENDPOINTS;
-use super::super::text::{
-    Blockstamp, ParseError, PubKey, Ws2pId, encode_signature, is_single_line, parse_signature,
-};
-use super::endpoint::EndpointV2;
-use super::message::{Sig, WireKey};
 use interbot::Identity;
 use interbot::crypto::{CryptoProvider, Signer};
+use serde::{Deserialize, Serialize};
+
+use super::endpoint::EndpointV2;
+use super::message::{Sig, WireKey};
+use crate::endpoint::Reachability;
+use crate::peers::MAX_ENDPOINTS;
+use crate::text::{
+    Blockstamp, ParseError, PubKey, Ws2pId, encode_signature, is_single_line, parse_signature,
+};
 
 /// Maximum length of a card's signed text in bytes, so that the card fits into a CONNECT.
 const MAX_CARD_LEN: usize = 2_048;

@@ -8,8 +8,8 @@ use core::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::super::endpoint::{MAX_ENDPOINT_LEN, url};
-use super::super::text::ParseError;
+use crate::endpoint::{MAX_ENDPOINT_LEN, url};
+use crate::text::ParseError;
 
 /// An endpoint in a [`PeerCard`](super::PeerCard).
 ///

@@ -5,9 +5,9 @@ use alloc::string::{String, ToString};
 
 use serde::{Deserialize, Serialize};
 
-use super::super::head::{HeadLine, SignedHead};
-use super::super::text::{Blockstamp, PubKey, Ws2pId, encode_signature, parse_signature};
 use super::message::{Sig, WireKey, WireStamp};
+use crate::head::{HeadLine, SignedHead};
+use crate::text::{Blockstamp, PubKey, Ws2pId, encode_signature, parse_signature};
 
 /// A version 3 HEAD. Its signature covers its [`line`](Self::line) and a trailing LF.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

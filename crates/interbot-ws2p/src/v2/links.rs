@@ -4,18 +4,11 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use interbot::LinkId;
+use interbot::crypto::sha256;
+use interbot::macros::{debug, trace};
 use serde_json::Value;
 
-use super::super::access::{LinkPeer, RejectReason};
-use super::super::document::{Document, DocumentKind};
-use super::super::frame::ProtocolError;
-use super::super::handshake::SigningContext;
-use super::super::head::SignedHead;
-use super::super::links::{LinkProtocol, check_link_access};
-use super::super::peers::{MAX_NODES_PER_KEY, MAX_PEER_AGE, V2Peer};
-use super::super::query::{BlockSource, Query, Reply};
-use super::super::text::{PubKey, Ws2pId};
-use super::super::{DisconnectReason, Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer};
 use super::IDLE_TIMEOUT;
 use super::card::PeerCard;
 use super::head::{HeadV2, HeadV3};
@@ -23,9 +16,16 @@ use super::message::{Envelope, OkMessage, Payload, SecretFlags, VERSION};
 use super::negotiation::{ConnectKind, KoReason, NegotiationStep};
 use super::request::{ChainRequest, ReqRes, ReqResBody, RequestBody, SyncTarget};
 use super::session::{DecodedFrame, SessionV2};
-use interbot::LinkId;
-use interbot::crypto::sha256;
-use interbot::macros::{debug, trace};
+use crate::access::{LinkPeer, RejectReason};
+use crate::document::{Document, DocumentKind};
+use crate::frame::ProtocolError;
+use crate::handshake::SigningContext;
+use crate::head::SignedHead;
+use crate::links::{LinkProtocol, check_link_access};
+use crate::peers::{MAX_NODES_PER_KEY, MAX_PEER_AGE, V2Peer};
+use crate::query::{BlockSource, Query, Reply};
+use crate::text::{PubKey, Ws2pId};
+use crate::{DisconnectReason, Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer};
 
 /// Maximum number of cards or HEADs per message, which keeps frames well below the size limit.
 const MAX_ITEMS_PER_MESSAGE: usize = 100;

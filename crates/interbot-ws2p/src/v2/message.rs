@@ -11,17 +11,17 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
+use interbot::crypto::{CryptoProvider, Signer, sha256};
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::ser::SerializeTuple as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::super::document::{Document, DocumentKind};
-use super::super::text::{Blockstamp, PubKey};
 use super::bincode::{self, BincodeError, BincodeReader};
 use super::card::PeerCard;
 use super::head::{HeadV2, HeadV3};
 use super::request::{ChainRequest, ReqRes, SyncTarget};
-use interbot::crypto::{CryptoProvider, Signer, sha256};
+use crate::document::{Document, DocumentKind};
+use crate::text::{Blockstamp, PubKey};
 
 pub(super) type Hash = [u8; 32];
 

@@ -21,14 +21,14 @@ mod tests;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-pub use card::{Certifier, PeerCard};
-pub use endpoint::EndpointV2;
-pub(super) use message::Payload;
-pub(super) use negotiation::ConnectKind;
-pub use negotiation::KoReason;
-pub(super) use request::ChainRequest;
-pub use request::SyncTarget;
-pub(super) use session::SessionV2;
+pub use self::card::{Certifier, PeerCard};
+pub use self::endpoint::EndpointV2;
+pub(super) use self::message::Payload;
+pub(super) use self::negotiation::ConnectKind;
+pub use self::negotiation::KoReason;
+pub(super) use self::request::ChainRequest;
+pub use self::request::SyncTarget;
+pub(super) use self::session::SessionV2;
 
 /// A link is closed after this long without a received frame, as in Dunitrust.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(120);

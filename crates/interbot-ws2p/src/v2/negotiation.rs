@@ -5,15 +5,15 @@
 
 use alloc::vec;
 
-use super::super::DisconnectReason;
-use super::super::access::RejectReason;
-use super::super::frame::ProtocolError;
-use super::super::handshake::HandshakeStatus;
-use super::super::text::{Blockstamp, PubKey};
 use super::card::PeerCard;
 use super::endpoint::EndpointV2;
 use super::message::{Connect, Hash, Payload, SecretFlags};
 use super::request::SyncTarget;
+use crate::DisconnectReason;
+use crate::access::RejectReason;
+use crate::frame::ProtocolError;
+use crate::handshake::HandshakeStatus;
+use crate::text::{Blockstamp, PubKey};
 
 /// The purpose for which a node takes part in a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,12 +20,12 @@ use alloc::vec::Vec;
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{ChaCha20Poly1305, KeyInit as _};
 use hmac::{Hmac, Mac};
+use interbot::crypto::{CryptoProvider, sha256};
 use sha2::Sha384;
 use zeroize::Zeroizing;
 
-use super::super::handshake::SigningContext;
-use super::super::text::PubKey;
-use interbot::crypto::{CryptoProvider, sha256};
+use crate::handshake::SigningContext;
+use crate::text::PubKey;
 
 const MAGIC: [u8; 4] = [0xe2, 0xc2, 0xe2, 0xd2];
 const VERSION: [u8; 4] = 1_u32.to_be_bytes();

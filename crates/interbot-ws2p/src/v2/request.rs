@@ -6,13 +6,13 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::super::document::Document;
-use super::super::frame::quoted;
-use super::super::query::{BlockSource, CHUNK_SIZE, MAX_BLOCKS, Query, Reply, blocks_that_fit};
-use super::super::text::{Blockstamp, PubKey, encode_signature, parse_signature};
-use super::super::{QueryId, Response};
 use super::message::{Hash, Sig, WireKey, WireStamp};
 use super::negotiation::ConnectKind;
+use crate::document::Document;
+use crate::frame::quoted;
+use crate::query::{BlockSource, CHUNK_SIZE, MAX_BLOCKS, Query, Reply, blocks_that_fit};
+use crate::text::{Blockstamp, PubKey, encode_signature, parse_signature};
+use crate::{QueryId, Response};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ChainRequest {

@@ -3,16 +3,16 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use interbot::Instant;
+use interbot::crypto::CryptoProvider;
 use zeroize::Zeroizing;
 
-use super::super::DisconnectReason;
-use super::super::handshake::{HandshakeStatus, SigningContext};
-use super::super::text::PubKey;
 use super::message::{Encoding, Envelope, EnvelopeError, Hash};
 use super::negotiation::{ConnectKind, Negotiation};
 use super::pkstl::{self, Pkstl, PkstlOutput};
-use interbot::Instant;
-use interbot::crypto::CryptoProvider;
+use crate::DisconnectReason;
+use crate::handshake::{HandshakeStatus, SigningContext};
+use crate::text::PubKey;
 
 /// The result of decoding a frame.
 pub(super) enum DecodedFrame {

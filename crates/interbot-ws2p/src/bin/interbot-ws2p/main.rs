@@ -25,10 +25,10 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
 
-use follower::Follower;
-use options::Options;
-use report::Reporter;
-use sockets::{Clock, Input, V2_PATH, Writer};
+use crate::follower::Follower;
+use crate::options::Options;
+use crate::report::Reporter;
+use crate::sockets::{Clock, Input, V2_PATH, Writer};
 
 /// Capacity of the input queue. When it is full, the socket tasks wait.
 const INPUT_QUEUE_CAPACITY: usize = 256;

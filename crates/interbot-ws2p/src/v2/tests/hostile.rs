@@ -1,9 +1,9 @@
 //! Downgrades, forgeries, malformed input and floods on version 2 links.
 
-use super::super::message::Encoding;
-use super::super::pkstl::{Pkstl, PkstlError, PkstlOutput};
-use super::super::request::{ReqRes, ReqResBody, RequestBody};
 use super::*;
+use crate::v2::message::Encoding;
+use crate::v2::pkstl::{Pkstl, PkstlError, PkstlOutput};
+use crate::v2::request::{ReqRes, ReqResBody, RequestBody};
 
 /// Returns the two ends of a completed PKSTL handshake.
 fn pkstl_pair() -> [(Pkstl, ScriptedPeer); 2] {
@@ -129,7 +129,7 @@ fn pkstl_rejects_replayed_tampered_and_forged_frames() {
         );
     }
     // An unencrypted USER message, a second CONNECT and a truncated header are rejected.
-    let mut plaintext = super::super::pkstl::message(0, &[&9_u64.to_be_bytes(), b"c"]);
+    let mut plaintext = crate::v2::pkstl::message(0, &[&9_u64.to_be_bytes(), b"c"]);
     plaintext.extend(sha256(&[&plaintext]));
     let again = Pkstl::new(&RustCrypto, zeroize::Zeroizing::new([3; 32]))
         .connect_message(&alice.signing_context());
@@ -147,7 +147,7 @@ fn pkstl_rejects_replayed_tampered_and_forged_frames() {
         fresh.handle(&bob.signing_context(), &forged),
         Err(PkstlError)
     );
-    let mut zero = super::super::pkstl::message(1, &[&[0; 32], &[0; 4], alice.key().as_bytes()]);
+    let mut zero = crate::v2::pkstl::message(1, &[&[0; 32], &[0; 4], alice.key().as_bytes()]);
     zero.extend(alice.signing_context().signer.sign(&zero));
     assert_eq!(fresh.handle(&bob.signing_context(), &zero), Err(PkstlError));
 }
@@ -567,7 +567,7 @@ fn oversized_chunk_is_refused_and_block_range_is_truncated() {
         from: 0,
     };
     let response = ReqResBody::from_store(query, &store);
-    let bytes = super::super::bincode::to_vec(&response).len();
+    let bytes = crate::v2::bincode::to_vec(&response).len();
     assert!(
         (MAX_RESPONSE_LEN / 2..MAX_RESPONSE_LEN).contains(&bytes),
         "{bytes}"

@@ -281,7 +281,7 @@ fn wot_pool_response_converts_to_v1_json() {
         max_count: 1,
         min_cert: 0,
     };
-    let response = super::super::request::ReqResBody::from_store(query, &pool);
+    let response = crate::v2::request::ReqResBody::from_store(query, &pool);
     let Response::Json(json) = response.into_response(query, |_| None) else {
         panic!("it is JSON")
     };
@@ -304,7 +304,7 @@ fn idle_v2_link_times_out_after_two_minutes() {
         request,
         &ChainRequest {
             id: 0,
-            body: super::super::request::RequestBody::EmptyRequest
+            body: crate::v2::request::RequestBody::EmptyRequest
         }
     );
     peer.send(&mut node, 100, link, Payload::Request(request.clone()));

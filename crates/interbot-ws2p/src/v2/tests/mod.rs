@@ -10,6 +10,10 @@ use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
 
+use interbot::crypto::{RustCrypto, sha256};
+use interbot::{Instant, LinkId};
+use interbot_testkit::vectors::{committed, hex, unhex};
+
 use super::message::{Connect, Envelope, OkMessage, Payload, VERSION};
 use super::*;
 use crate::tests::net::TestNetwork;
@@ -18,10 +22,6 @@ use crate::tests::{
     ScriptedPeer, actions, config, disconnect_reasons, events, new_node, secs, stamp,
 };
 use crate::*;
-use interbot::Instant;
-use interbot::LinkId;
-use interbot::crypto::{RustCrypto, sha256};
-use interbot_testkit::vectors::{committed, hex, unhex};
 
 /// Returns the version 2 URL of a node in a [`TestNetwork`].
 fn url(node: usize) -> String {

@@ -1,11 +1,11 @@
 //! The constants and field layouts that the version 2 drafts define, one test per table.
 
-use super::super::bincode;
-use super::super::endpoint::EndpointV2;
-use super::super::message::SecretFlags;
-use super::super::negotiation::{Negotiation, NegotiationStep, negotiate_features};
-use super::super::request::{ReqResBody, RequestBody};
 use super::*;
+use crate::v2::bincode;
+use crate::v2::endpoint::EndpointV2;
+use crate::v2::message::SecretFlags;
+use crate::v2::negotiation::{Negotiation, NegotiationStep, negotiate_features};
+use crate::v2::request::{ReqResBody, RequestBody};
 
 fn index(value: &impl serde::Serialize) -> u32 {
     u32::from_le_bytes(*bincode::to_vec(value).first_chunk().unwrap())
@@ -17,7 +17,7 @@ fn payload_types_have_specified_indices_and_names() {
         id: 1,
         body: RequestBody::EmptyRequest,
     };
-    let response = super::super::request::ReqRes {
+    let response = crate::v2::request::ReqRes {
         id: 1,
         body: ReqResBody::EmptyResponse,
     };

@@ -1,14 +1,14 @@
 //! Test vectors from Dunitrust and the `pkstl` crate.
 
+use interbot_testkit::vectors::{array, check};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::super::bincode::{self, BincodeReader};
-use super::super::message::Encoding;
-use super::super::{card, head, pkstl};
 use super::*;
 use crate::head::HeadLine;
-use interbot_testkit::vectors::{array, check};
+use crate::v2::bincode::{self, BincodeReader};
+use crate::v2::message::Encoding;
+use crate::v2::{card, head, pkstl};
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap()
