@@ -80,14 +80,16 @@ fn connected_node() -> (Ws2p, LinkId) {
         [1; 32],
         now,
     );
-    let link = node.handle_accepted(now).expect("it is the first");
+    let link = node
+        .handle_accepted(now)
+        .expect("no handshakes are pending");
     let Some(Ws2pAction::Send { text, .. }) = node.poll() else {
-        panic!("it says who it is")
+        panic!("expected a CONNECT frame")
     };
     let challenge = text
         .split_once(r#""challenge":""#)
         .and_then(|(_, rest)| rest.split_once('"'))
-        .expect("one")
+        .expect("CONNECT has a challenge")
         .0;
     let key = peer.0;
     let sign = |keyword: &str, challenge: &str| {

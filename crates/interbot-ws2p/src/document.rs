@@ -76,13 +76,13 @@ const MAX_ISSUERS: usize = 100;
 #[non_exhaustive]
 pub enum DocumentError {
     /// The named field is missing or malformed.
-    #[error("the field {0} is missing or wrong")]
+    #[error("missing or invalid document field `{0}`")]
     InvalidField(&'static str),
     /// The document belongs to another currency.
-    #[error("it is of another currency")]
+    #[error("document belongs to another currency")]
     CurrencyMismatch,
     /// A signature is invalid, or a block's hash does not match its signed text and signature.
-    #[error("it is not signed by its issuer")]
+    #[error("document has an invalid signature or hash")]
     BadSignature,
 }
 

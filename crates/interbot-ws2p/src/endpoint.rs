@@ -115,7 +115,7 @@ impl FromStr for Endpoint {
         let is_short = line.len() <= MAX_ENDPOINT_LEN && super::text::is_single_line(line);
         read(line)
             .filter(|_| is_short)
-            .ok_or(ParseError("a WS2P endpoint"))
+            .ok_or(ParseError("WS2P endpoint"))
     }
 }
 

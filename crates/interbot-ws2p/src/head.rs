@@ -330,7 +330,7 @@ impl SignedHead {
     #[must_use]
     pub fn line(&self) -> HeadLine<'_> {
         let newest = self.v2.as_ref().map_or(&self.line, |[line, _]| line);
-        HeadLine::parse(newest).expect("it was read before it was kept")
+        HeadLine::parse(newest).expect("the line was validated when the HEAD was created")
     }
 
     /// Returns the number of hops from the HEAD's author, if the sender reported it. The number is

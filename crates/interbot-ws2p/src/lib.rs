@@ -241,7 +241,7 @@ impl fmt::Display for QueryId {
 ///
 /// The enum is exhaustive on purpose: ignoring a new variant would break the protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "without it the node falls silent"]
+#[must_use = "the host must execute every action"]
 pub enum Ws2pAction {
     /// Open a WebSocket without a subprotocol. Then call [`Ws2p::handle_dialled`], or
     /// [`Ws2p::handle_disconnected`] if that fails.

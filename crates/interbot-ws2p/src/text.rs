@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 /// A string is not in the format that Duniter uses. The field names the expected format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is not {0}, as Duniter writes it")]
+#[error("invalid {0}")]
 pub struct ParseError(pub &'static str);
 
 /// An Ed25519 public key. Its text form is Base58, with 43 or 44 characters.
@@ -48,7 +48,7 @@ impl FromStr for PubKey {
         if is_valid {
             Ok(Self(key))
         } else {
-            Err(ParseError("a public key"))
+            Err(ParseError("public key"))
         }
     }
 }
@@ -118,7 +118,7 @@ impl FromStr for Blockstamp {
             .and_then(|(number, hash)| Some((parse_number(number)?, parse_hash(hash)?)));
         stamp
             .map(|(number, hash)| Self { number, hash })
-            .ok_or(ParseError("a blockstamp"))
+            .ok_or(ParseError("blockstamp"))
     }
 }
 
@@ -190,7 +190,7 @@ impl FromStr for Ws2pId {
             .ok()
             .filter(|_| is_id)
             .map(Self)
-            .ok_or(ParseError("a WS2PID"))
+            .ok_or(ParseError("WS2PID"))
     }
 }
 
@@ -224,14 +224,14 @@ pub fn parse_pubsec(text: &str) -> Result<Identity, ParseError> {
         .and_then(|secret| secret.first_chunk().copied());
     let identity = seed
         .map(Identity::from_seed)
-        .ok_or(ParseError("the secret of a PubSec file"))?;
+        .ok_or(ParseError("PubSec secret key"))?;
     let is_consistent = secret.is_some_and(|secret| secret.ends_with(identity.id().as_bytes()));
     let matches_public_key =
         line("pub:").is_some_and(|key| key.parse() == Ok(PubKey::from_identity(&identity)));
     if is_consistent && matches_public_key {
         Ok(identity)
     } else {
-        Err(ParseError("a PubSec file of one key"))
+        Err(ParseError("PubSec key pair"))
     }
 }
 

@@ -33,22 +33,23 @@ impl NodeProcess {
     /// Starts a node with one of Duniter's test keys.
     fn start(dir: &Path, name: &str, extra_args: &[&str]) -> Self {
         let vectors = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors/signatures.json");
-        let vectors: Value =
-            serde_json::from_str(&std::fs::read_to_string(vectors).expect("vectors"))
-                .expect("JSON");
-        let keys = vectors["keys"].as_array().expect("a list");
+        let vectors: Value = serde_json::from_str(
+            &std::fs::read_to_string(vectors).expect("failed to read the vectors"),
+        )
+        .expect("the vectors are JSON");
+        let keys = vectors["keys"].as_array().expect("`keys` is an array");
         let key = keys
             .iter()
             .find(|key| key["name"] == name)
-            .expect("a known name");
+            .expect("the vectors have a key of this name");
         let [public, secret] =
-            ["public", "secret"].map(|field| key[field].as_str().expect("a text"));
+            ["public", "secret"].map(|field| key[field].as_str().expect("keys are strings"));
         let path = dir.join(name);
         std::fs::write(
             &path,
             format!("Type: PubSec\nVersion: 1\npub: {public}\nsec: {secret}\n"),
         )
-        .expect("a file");
+        .expect("failed to write the key file");
         let mut command = Command::new(env!("CARGO_BIN_EXE_interbot-ws2p"));
         command
             .args([
@@ -61,8 +62,11 @@ impl NodeProcess {
             ])
             .arg(path)
             .args(extra_args);
-        let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
-        let output = child.stdout.take().expect("a pipe");
+        let mut child = command
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("failed to start the node");
+        let output = child.stdout.take().expect("stdout is piped");
         let (to, lines) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
@@ -78,14 +82,14 @@ impl NodeProcess {
         };
         node.address = node.wait("listening", &json!({}))["address"]
             .as_str()
-            .expect("a text")
+            .expect("`address` is a string")
             .into();
         node
     }
 
     /// Waits until the node has printed `event` with these fields.
     fn wait(&mut self, event: &str, fields: &Value) -> Value {
-        let fields = fields.as_object().expect("an object");
+        let fields = fields.as_object().expect("`fields` is an object");
         let matches = |line: &&Value| {
             line["event"] == event && fields.iter().all(|(name, value)| line[name] == *value)
         };
@@ -94,8 +98,9 @@ impl NodeProcess {
                 return line.clone();
             }
             let line = self.lines.recv_timeout(EVENT_TIMEOUT);
-            self.events
-                .push(line.unwrap_or_else(|_| panic!("no {event} {fields:?} comes")));
+            self.events.push(
+                line.unwrap_or_else(|_| panic!("timed out waiting for `{event}` with {fields:?}")),
+            );
         }
     }
 
@@ -152,14 +157,14 @@ fn chain(dir: &Path) -> (PathBuf, String) {
         previous = hash;
     }
     let path = dir.join("blocks");
-    std::fs::write(&path, lines).expect("a file");
+    std::fs::write(&path, lines).expect("failed to write the chain");
     (path, format!("{}-{previous}", BLOCKS - 1))
 }
 
 #[test]
 fn chain_syncs_between_v2_processes_and_reaches_v1_node() {
-    let dir = std::env::temp_dir().join(format!("ws2p_node-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).expect("a folder");
+    let dir = std::env::temp_dir().join(format!("interbot-ws2p-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).expect("failed to create the temporary directory");
     let (blocks, last) = chain(&dir);
     let newest = json!({ "type": "BLOCK", "blockstamp": last });
     let has_head = |key: &str| json!({ "pubkey": key, "blockstamp": last });
@@ -172,7 +177,7 @@ fn chain_syncs_between_v2_processes_and_reaches_v1_node() {
             "--v2",
             "--clear",
             "--blocks",
-            blocks.to_str().expect("a text"),
+            blocks.to_str().expect("the path is UTF-8"),
         ],
     );
     let mut second =
@@ -198,5 +203,5 @@ fn chain_syncs_between_v2_processes_and_reaches_v1_node() {
     let mut again = NodeProcess::start(&dir, "cat", &["--v2", "--dial-v2", &second.v2()]);
     again.wait("document", &newest);
     again.wait("head", &has_head(&second.key));
-    std::fs::remove_dir_all(dir).expect("it is there");
+    std::fs::remove_dir_all(dir).expect("failed to remove the temporary directory");
 }

@@ -44,19 +44,31 @@ fn full_node_evicts_for_higher_priority_peer() {
     assert_eq!(
         connected_peers(&node),
         [2, 3, 4],
-        "equals come first who come first"
+        "among equal priorities the earliest links must stay"
     );
     connect_peer(&mut node, 15);
-    assert_eq!(connected_peers(&node), [2, 3, 15], "a member");
+    assert_eq!(
+        connected_peers(&node),
+        [2, 3, 15],
+        "a member must evict a non-member"
+    );
     connect_peer(&mut node, 26);
-    assert_eq!(connected_peers(&node), [2, 15, 26], "a preferred key");
+    assert_eq!(
+        connected_peers(&node),
+        [2, 15, 26],
+        "a preferred key must evict a non-member"
+    );
     connect_peer(&mut node, 21);
-    assert_eq!(connected_peers(&node), [15, 26, 21], "a preferred member");
+    assert_eq!(
+        connected_peers(&node),
+        [15, 26, 21],
+        "a preferred member must evict a non-member"
+    );
     connect_peer(&mut node, 16);
     assert_eq!(
         connected_peers(&node),
         [15, 26, 21],
-        "another member counts no more than the last"
+        "a member must not evict another member"
     );
     // Links to the node's own key do not count towards the limit.
     connect_peer(&mut node, 1);
@@ -91,7 +103,7 @@ fn full_node_frees_one_slot_every_ten_minutes() {
     assert_eq!(
         connected_peers(&node),
         [2, 3],
-        "with room left nobody has to go"
+        "no link may be evicted while a slot is free"
     );
 }
 
@@ -151,7 +163,11 @@ fn nodes_discover_each_other_through_peer_documents() {
         let mut keys: Vec<PubKey> = net.nodes[node].connected().map(|(_, key, _)| key).collect();
         keys.sort_unstable();
         keys.dedup();
-        assert_eq!(keys.len(), net.links(node), "one link for each key");
+        assert_eq!(
+            keys.len(),
+            net.links(node),
+            "each key must have only one link"
+        );
     }
 }
 

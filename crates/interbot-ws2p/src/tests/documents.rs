@@ -84,7 +84,11 @@ fn document_rejected_by_host_five_times_bans_sender() {
     for second in 1..=5 {
         node.handle_text(secs(second), link, &text);
         let documents = documents(&mut node);
-        assert_eq!(documents.len(), 1, "it is asked about again");
+        assert_eq!(
+            documents.len(),
+            1,
+            "a rejected document must be reported again"
+        );
         node.reject_document(secs(second), link, &documents[0]);
     }
     assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Banned]);
@@ -150,10 +154,18 @@ fn peer_document_is_accepted_only_if_newer_and_not_expired() {
         );
         (notified, dialled)
     };
-    assert_eq!(push(799), (false, false), "it is too old");
-    assert_eq!(push(800), (true, true), "it is dialled at once");
-    assert_eq!(push(0), (false, false), "older than what is known");
-    assert_eq!(push(900), (true, false), "newer, and being dialled");
+    assert_eq!(
+        push(799),
+        (false, false),
+        "an expired document must be dropped"
+    );
+    assert_eq!(push(800), (true, true), "a new peer must be dialled");
+    assert_eq!(push(0), (false, false), "an older document must be dropped");
+    assert_eq!(
+        push(900),
+        (true, false),
+        "a renewal must not cause a second dial"
+    );
 }
 
 #[test]

@@ -61,7 +61,7 @@ fn unreachable_address_is_redialled_with_backoff() {
 fn silent_handshake_times_out_after_15_seconds() {
     let mut node = new_node("1", config(1));
     let link = node.handle_accepted(Instant::ZERO).unwrap();
-    assert_eq!(sent(&mut node).len(), 1, "it says who it is at once");
+    assert_eq!(sent(&mut node).len(), 1, "CONNECT must be sent immediately");
     assert_eq!(node.wake_at(), secs(15));
     node.handle_timeout(Instant::from_millis(14_999));
     assert_eq!(actions(&mut node), []);
@@ -197,7 +197,11 @@ fn early_ok_is_ignored_and_repeated_auth_messages_are_errors() {
         node.handle_text(secs(2), link, &peer.ack(&challenge));
         node.handle_text(secs(2), link, &peer.ok("mine"));
     }
-    assert_eq!(actions(&mut node), [], "four errors");
+    assert_eq!(
+        actions(&mut node),
+        [],
+        "four errors must not close the link"
+    );
     node.handle_text(secs(2), link, &peer.connect("CONNECT", "again"));
     assert!(actions(&mut node).contains(&Ws2pAction::Close {
         link,
@@ -256,11 +260,11 @@ fn sync_link_carries_only_requests_and_server_heads() {
         .events
         .iter()
         .filter(|(node, event)| matches!(event, Ws2pEvent::Head { .. }) && *node == 0);
-    assert_eq!(heads.count(), 1, "the one who serves says its HEAD");
+    assert_eq!(heads.count(), 1, "the responder must send its HEAD");
     assert_eq!(
         net.links(0),
         1,
-        "the one who fetches does not: its link would end"
+        "the initiator must not send a HEAD, which would close the link"
     );
     assert!(
         net.nodes[0]

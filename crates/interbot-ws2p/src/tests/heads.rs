@@ -172,7 +172,7 @@ fn head_for_unknown_block_is_accepted_when_block_arrives() {
         assert_eq!(
             heads(&mut node).len(),
             usize::from(validation == HeadValidation::Lax),
-            "the reference takes the second one"
+            "only lax validation accepts the repeated HEAD"
         );
         node.add_block(secs(2), stamp(5));
         assert_eq!(
@@ -222,14 +222,14 @@ fn strict_validation_requires_both_signatures_and_matching_lines() {
     for (name, head, is_strict, is_lax) in [
         ("good", good.clone(), true, true),
         ("no step", without, true, true),
-        ("version 1 alone", old, true, true),
+        ("only a version 1 line", old, true, true),
         (
             "wrong second signature",
             with("sigV2", good["sig"].clone()),
             false,
             true,
         ),
-        ("lines of two blocks", mixed, false, true),
+        ("lines for different blocks", mixed, false, true),
         (
             "wrong first signature",
             with("sig", good["sigV2"].clone()),
@@ -243,7 +243,7 @@ fn strict_validation_requires_both_signatures_and_matching_lines() {
             false,
         ),
         (
-            "hex in place of Base64",
+            "hex instead of Base64",
             with("sig", "ab".repeat(64).into()),
             false,
             false,
@@ -259,14 +259,19 @@ fn strict_validation_requires_both_signatures_and_matching_lines() {
         ),
         ("negative step", with("step", (-1).into()), false, false),
         ("textual step", with("step", "1".into()), false, false),
-        ("broken step", with("step", 1.5.into()), false, false),
+        ("fractional step", with("step", 1.5.into()), false, false),
         (
             "version 2 twice",
             with("message", good["messageV2"].clone()),
             false,
             false,
         ),
-        ("no text", with("message", 7.into()), false, false),
+        (
+            "line is not a string",
+            with("message", 7.into()),
+            false,
+            false,
+        ),
     ] {
         for (validation, is_accepted) in [
             (HeadValidation::Strict, is_strict),
@@ -320,6 +325,6 @@ fn head_gossip_crosses_line_topology_and_terminates() {
     assert_eq!(notified, 4);
     assert!(
         net.nodes.iter().all(|node| node.wake_at() >= secs(600)),
-        "nobody has anything more to say"
+        "gossip must have stopped"
     );
 }

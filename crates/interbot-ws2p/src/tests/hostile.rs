@@ -212,7 +212,11 @@ fn same_invalid_document_five_times_bans_for_two_minutes() {
             &invalid.replace("toc", &format!("{second}")),
         );
     }
-    assert_eq!(actions(&mut node), [], "different ones are counted apart");
+    assert_eq!(
+        actions(&mut node),
+        [],
+        "different documents must be counted separately"
+    );
     node.handle_text(secs(5), link, invalid);
     assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Banned]);
     peer.handshake(&mut node, secs(124), "CONNECT");
@@ -304,7 +308,7 @@ fn requests_over_rate_limit_get_error() {
         .count();
     assert_eq!((dispatched, output.len()), (200, 300));
     let Some(Ws2pAction::Send { text, .. }) = output.last() else {
-        panic!("the last one is refused")
+        panic!("expected an error response to the last request")
     };
     assert_eq!(&**text, r#"{"resId":"299","err":"Too many requests"}"#);
 }
@@ -325,7 +329,7 @@ fn sync_links_are_limited_per_key_and_in_total() {
     for _ in 0..6 {
         handshake(&mut node, 2);
     }
-    assert_eq!(node.connected().count(), 4, "of one key");
+    assert_eq!(node.connected().count(), 4, "sync links of one key");
     for name in 3..30 {
         let link = handshake(&mut node, name);
         node.close(secs(0), link);
@@ -335,7 +339,7 @@ fn sync_links_are_limited_per_key_and_in_total() {
             handshake(&mut node, name);
         }
     }
-    assert_eq!(node.connected().count(), 60, "of all");
+    assert_eq!(node.connected().count(), 60, "sync links of all keys");
 }
 
 #[test]

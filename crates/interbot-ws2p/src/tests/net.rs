@@ -116,7 +116,7 @@ impl TestNetwork {
             steps += 1;
             assert!(
                 steps < 10_000,
-                "somebody wants to be woken all the time, at {next:?}"
+                "a node's timer does not advance past {next:?}"
             );
             self.now = self.now.max(next);
             for node in &mut self.nodes {

@@ -253,7 +253,11 @@ fn request_ends_with_response_error_or_timeout() {
     );
     assert_eq!(response_for(&mut node, query), Response::Invalid);
     let (query, _) = send_request(&mut node);
-    assert_eq!(node.wake_at(), secs(17), "the time does not go back");
+    assert_eq!(
+        node.wake_at(),
+        secs(17),
+        "the timeout must start at the latest known time"
+    );
     node.handle_timeout(secs(17));
     assert_eq!(response_for(&mut node, query), Response::NoResponse);
     // A disconnection fails the pending requests.

@@ -34,12 +34,12 @@ fn pubsec_key_files_are_parsed() {
         let cut = &file[..file.len() - 5];
         assert_eq!(
             parse_pubsec(cut).err(),
-            Some(ParseError("the secret of a PubSec file"))
+            Some(ParseError("PubSec secret key"))
         );
         let other = file.replace(public, "D9D2zaJoWYWveii1JRYLVK3J4Z7ZH3QczoKrnQeiM6mx");
         assert_eq!(
             parse_pubsec(&other).err(),
-            Some(ParseError("a PubSec file of one key"))
+            Some(ParseError("PubSec key pair"))
         );
     }
 }
@@ -133,7 +133,7 @@ fn endpoint_parsing_and_formatting_match_vectors() {
     for line in vectors["bad"].as_array().unwrap() {
         assert_eq!(
             text(line).parse::<Endpoint>(),
-            Err(ParseError("a WS2P endpoint")),
+            Err(ParseError("WS2P endpoint")),
             "{line}"
         );
     }

@@ -15,7 +15,7 @@ const PUBKEY_STRUCT: &str = "PubKey";
 
 /// The input is malformed, or a value has an unsupported type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is no message of version 2")]
+#[error("invalid bincode in WS2P version 2 message")]
 pub(super) struct BincodeError;
 
 impl ser::Error for BincodeError {
@@ -34,7 +34,7 @@ pub(super) fn to_vec(value: &impl Serialize) -> Vec<u8> {
     let mut out = Vec::new();
     value
         .serialize(BincodeWriter(&mut out))
-        .expect("no message has what cannot be written");
+        .expect("messages contain only supported types");
     out
 }
 

@@ -81,7 +81,7 @@ impl FromStr for Certifier {
                 signature: parse_signature(signature)?,
             })
         };
-        read().ok_or(ParseError("a certifier"))
+        read().ok_or(ParseError("certifier line"))
     }
 }
 

@@ -179,7 +179,7 @@ impl FromStr for EndpointV2 {
     type Err = ParseError;
 
     fn from_str(line: &str) -> Result<Self, ParseError> {
-        Self::parse(line).ok_or(ParseError("an endpoint of version 2"))
+        Self::parse(line).ok_or(ParseError("version 2 endpoint"))
     }
 }
 

@@ -224,7 +224,7 @@ fn signed_message(local: &SigningContext<'_>, kind: u16, content: &[&[u8]]) -> V
 pub(super) fn derive_keys(shared: &[u8; 32], salt: &[u8; 32]) -> Zeroizing<[u8; 48]> {
     let round = |input: &[&[u8]]| {
         let mut mac = <Hmac<Sha384> as hmac::KeyInit>::new_from_slice(shared)
-            .expect("HMAC takes keys of any length");
+            .expect("HMAC accepts keys of any length");
         for part in input {
             mac.update(part);
         }
@@ -243,8 +243,12 @@ pub(super) fn derive_keys(shared: &[u8; 32], salt: &[u8; 32]) -> Zeroizing<[u8; 
 
 /// Splits the key material into key, nonce and associated data.
 fn split_keys(keys: &[u8; 48]) -> (&[u8; 32], &[u8; 12], &[u8]) {
-    let (key, rest) = keys.split_first_chunk().expect("48 bytes have 32");
-    let (nonce, associated) = rest.split_first_chunk().expect("16 bytes have 12");
+    let (key, rest) = keys
+        .split_first_chunk()
+        .expect("the key material includes a 32-byte key");
+    let (nonce, associated) = rest
+        .split_first_chunk()
+        .expect("the key material includes a 12-byte nonce");
     (key, nonce, associated)
 }
 
@@ -259,5 +263,5 @@ pub(super) fn seal(keys: &[u8; 48], text: &[u8]) -> Vec<u8> {
                 aad: associated,
             },
         )
-        .expect("no frame is that long")
+        .expect("frame length is within the cipher's limit")
 }

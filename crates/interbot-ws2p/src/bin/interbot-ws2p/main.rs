@@ -61,17 +61,19 @@ async fn run(options: Options) -> Result<(), String> {
         is_json,
     } = options;
     let mut seed = [0; 32];
-    getrandom::fill(&mut seed).map_err(|error| format!("no randomness: {error}"))?;
+    getrandom::fill(&mut seed).map_err(|error| format!("cannot read random bytes: {error}"))?;
     // This program runs one node per key, so a WS2PID derived from the key is unique and stable.
     let key = PubKey::from_identity(&identity);
     let id = Ws2pId(u32::from_be_bytes(
-        *key.as_bytes().first_chunk().expect("a key is longer"),
+        *key.as_bytes()
+            .first_chunk()
+            .expect("a key has more than 4 bytes"),
     ));
     let listener = match listen {
         Some(address) => Some(
             TcpListener::bind(address)
                 .await
-                .map_err(|error| format!("cannot listen at {address}: {error}"))?,
+                .map_err(|error| format!("cannot listen on {address}: {error}"))?,
         ),
         None => None,
     };

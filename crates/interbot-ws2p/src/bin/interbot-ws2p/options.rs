@@ -7,17 +7,21 @@ use interbot::crypto::RustCrypto;
 use interbot_ws2p::{Document, DocumentKind, parse_pubsec};
 
 const USAGE: &str = "\
-Usage: ws2p_node --key FILE --currency NAME [--listen IP:PORT] [--dial ws://HOST:PORT]… [--v2] [--json]
+Usage: interbot-ws2p --key FILE --currency NAME [OPTIONS]
 
-  --key FILE        Duniter's key file, PubSec version 1
-  --currency NAME   for example g1 or g1-test
-  --listen IP:PORT  accept other nodes there; port 0 takes a free one
-  --dial URL        keep a link to this node; may be given several times
-  --v2              speak version 2 of the protocol as well: others reach it at the path /v2
-  --dial-v2 URL     as --dial, in version 2; fetches the peer's chain first
-  --clear           dial version 2 without its secure layer, as Dunitrust's nodes expect it, and let others do so
-  --blocks FILE     begin with these blocks, one JSON object a line
-  --json            say what happens in lines of JSON instead of a table";
+Runs a WS2P node. At least one of --listen, --dial and --dial-v2 is required.
+
+Options:
+  --key FILE        The node's key, in Duniter's PubSec format (version 1)
+  --currency NAME   The currency, such as g1 or g1-test
+  --listen IP:PORT  Accept links on this address; port 0 selects a free port
+  --dial URL        Maintain a version 1 link to this node; may be repeated
+  --v2              Also accept version 2 links, at the path /v2
+  --dial-v2 URL     Download this node's chain, then maintain a version 2 link; implies --v2
+  --clear           Dial version 2 without encryption, as Dunitrust requires, and accept such links
+  --blocks FILE     Load the initial chain from this file, with one JSON block per line
+  --json            Print events as JSON lines instead of a table of HEADs
+  -h, --help        Print this help";
 
 pub(crate) struct Options {
     pub(crate) identity: Identity,
@@ -40,24 +44,22 @@ impl Options {
         while let Some(arg) = args.next() {
             let mut value = || {
                 args.next()
-                    .ok_or_else(|| format!("{arg} needs a value\n\n{USAGE}"))
+                    .ok_or_else(|| format!("{arg} requires a value\n\n{USAGE}"))
             };
             match arg.as_str() {
                 "--key" => key = Some(value()?),
                 "--currency" => currency = Some(value()?),
                 "--listen" => {
                     let address = value()?;
-                    let read = address
-                        .parse()
-                        .map_err(|_| format!("--listen {address}: this is no IP:PORT"));
+                    let read = address.parse().map_err(|_| {
+                        format!("--listen {address}: invalid address, expected IP:PORT")
+                    });
                     listen = Some(read?);
                 }
                 "--dial" | "--dial-v2" => {
                     let url = value()?;
                     if !url.starts_with("ws://") && !url.starts_with("wss://") {
-                        return Err(format!(
-                            "{arg} {url}: an address begins with ws:// or wss://"
-                        ));
+                        return Err(format!("{arg} {url}: URL must start with ws:// or wss://"));
                     }
                     if arg == "--dial" {
                         dial.push(url)
@@ -73,18 +75,18 @@ impl Options {
                     println!("{USAGE}");
                     std::process::exit(0);
                 }
-                _ => return Err(format!("{arg} is not known\n\n{USAGE}")),
+                _ => return Err(format!("unknown option {arg}\n\n{USAGE}")),
             }
         }
         let (Some(key), Some(currency)) = (key, currency) else {
-            return Err(format!("--key and --currency are needed\n\n{USAGE}"));
+            return Err(format!("--key and --currency are required\n\n{USAGE}"));
         };
         let text =
             std::fs::read_to_string(&key).map_err(|error| format!("--key {key}: {error}"))?;
         let identity = parse_pubsec(&text).map_err(|error| format!("--key {key}: {error}"))?;
         if listen.is_none() && dial.is_empty() && dial_v2.is_empty() {
             return Err(format!(
-                "without --listen and --dial nobody is there\n\n{USAGE}"
+                "one of --listen, --dial and --dial-v2 is required\n\n{USAGE}"
             ));
         }
         let blocks = blocks.map_or_else(|| Ok(Vec::new()), |path| read_blocks(&path, &currency))?;

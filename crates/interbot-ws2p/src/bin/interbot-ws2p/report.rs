@@ -99,7 +99,7 @@ impl Reporter {
         });
         let mut table = format!(
             "\n{:<9} {:>9} {:<9} {:>4}  {:<9} {}\n",
-            "key", "block", "hash", "step", "rooms", "software"
+            "key", "block", "hash", "step", "slots", "software"
         );
         for head in heads {
             let line = head.line();
@@ -125,29 +125,32 @@ impl Reporter {
 /// Prints why a configured address could not be linked.
 pub(crate) fn dial_failure(url: &str, reason: DisconnectReason) {
     let reason = match reason {
-        DisconnectReason::ConnectionLost => "nobody answers there yet",
+        DisconnectReason::ConnectionLost => "connection failed",
         DisconnectReason::Timeout => {
-            "it does not shake hands: it may have no room, know another link of this key, or be of another currency"
+            "handshake timed out (the peer may be full, be linked to this key, or use another \
+             currency)"
         }
         DisconnectReason::Rejected(RejectReason::CurrencyMismatch) => {
-            "it is of another currency than --currency says"
+            "the peer's currency differs from --currency"
         }
         DisconnectReason::Rejected(RejectReason::OwnNode) => {
-            "it is a node of this very key: each needs a --key of its own"
+            "the peer has the same key, but each node needs its own --key"
         }
         DisconnectReason::Rejected(RejectReason::AlreadyLinked) | DisconnectReason::Duplicate => {
-            "there is another link to the same node"
+            "the peer is already linked"
         }
         DisconnectReason::AuthenticationFailed
         | DisconnectReason::Rejected(RejectReason::BadSignature) => {
-            "it does not have the key that it says"
+            "the peer failed authentication"
         }
-        DisconnectReason::Downgrade => "it speaks no version 2 there: try --dial",
-        DisconnectReason::PeerKo(KoReason::Full | KoReason::LowPriority) => "it has no room",
-        DisconnectReason::PeerKo(KoReason::OtherBranch) => "its chain is another branch",
-        _ => "the link was given up",
+        DisconnectReason::Downgrade => "the peer does not support version 2 here (try --dial)",
+        DisconnectReason::PeerKo(KoReason::Full | KoReason::LowPriority) => {
+            "the peer has no free slot"
+        }
+        DisconnectReason::PeerKo(KoReason::OtherBranch) => "the peer's chain is on another branch",
+        _ => "the link was closed during the handshake",
     };
-    eprintln!("{url}: {reason}; it is dialled again");
+    eprintln!("{url}: {reason}; retrying");
 }
 
 /// Writes to standard output, and exits if that is closed.

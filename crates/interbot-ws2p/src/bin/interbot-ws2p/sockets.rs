@@ -122,7 +122,10 @@ pub(crate) async fn accept(listener: TcpListener, inputs: mpsc::Sender<Input>) {
         tokio::spawn(async move {
             let _ = stream.set_nodelay(true);
             let mut is_v2 = false;
-            #[allow(clippy::result_large_err, reason = "the library's own type")]
+            #[allow(
+                clippy::result_large_err,
+                reason = "tungstenite defines the error type"
+            )]
             let inspect_path = |request: &Request, response: Response| {
                 is_v2 = request.uri().path() == V2_PATH;
                 Ok(response)

@@ -13,12 +13,12 @@ fn pkstl_pair() -> [(Pkstl, ScriptedPeer); 2] {
     let hello = initiator.connect_message(&alice.signing_context());
     let Ok(PkstlOutput::Handshake(replies)) = responder.handle(&bob.signing_context(), &hello)
     else {
-        panic!("it answers")
+        panic!("the responder rejected CONNECT")
     };
-    assert_eq!(replies.len(), 2, "CONNECT and ACK");
+    assert_eq!(replies.len(), 2, "expected CONNECT and ACK");
     let Ok(PkstlOutput::Handshake(acks)) = initiator.handle(&alice.signing_context(), &replies[0])
     else {
-        panic!("it acknowledges")
+        panic!("the initiator rejected CONNECT")
     };
     // The ACK needs no response.
     assert_eq!(
@@ -114,7 +114,7 @@ fn pkstl_rejects_replayed_tampered_and_forged_frames() {
     assert_eq!(
         responder.handle(&bob.signing_context(), &sealed[0]),
         Err(PkstlError),
-        "again"
+        "a replay must be rejected"
     );
     assert_eq!(
         responder.handle(&bob.signing_context(), &sealed[1]),
@@ -172,7 +172,7 @@ fn envelope_issuer_must_match_pkstl_peer() {
         };
         let Ok(PkstlOutput::Handshake(replies)) = layer.handle(&alice.signing_context(), &bytes)
         else {
-            panic!("it is good")
+            panic!("the node's PKSTL handshake is invalid")
         };
         for reply in replies {
             node.handle_binary(secs(0), link, &reply);
@@ -250,7 +250,7 @@ fn reordered_forged_or_forked_chunk_is_invalid() {
         let (mut node, peer, link) = connected_node();
         node.send_request(secs(1), link, query).unwrap();
         let Some(Payload::Request(ChainRequest { id, .. })) = sent_payloads(&mut node).pop() else {
-            panic!("it asks")
+            panic!("expected a request")
         };
         peer.send(
             &mut node,
@@ -339,7 +339,7 @@ fn card_with_invalid_certifier_is_rejected() {
     );
     // An altered card and a card of another currency are invalid too.
     let mut value = serde_json::to_value(&good).unwrap();
-    value["endpoints_str"] = serde_json::json!(["CERTIFIER nobody"]);
+    value["endpoints_str"] = serde_json::json!(["CERTIFIER invalid"]);
     value["node_id"] = 2.into();
     let tampered: PeerCard = serde_json::from_value(value).unwrap();
     assert!(
@@ -545,7 +545,7 @@ fn plaintext_is_rejected_unless_enabled() {
     config.v2.as_mut().unwrap().accept_plaintext = false;
     let mut node = new_node("1", config);
     let link = node.handle_accepted_v2(secs(0)).unwrap();
-    assert_eq!(actions(&mut node), [], "who is called waits");
+    assert_eq!(actions(&mut node), [], "the responder must not send first");
     ScriptedV2Peer::new("2").send(&mut node, 0, link, Payload::Connect(connect(0)));
     assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Downgrade]);
 }
@@ -633,7 +633,11 @@ fn malformed_unexpected_or_oversized_v2_frames_close_link() {
     ] {
         node.handle_binary(secs(1), link, frame);
     }
-    assert_eq!(disconnect_reasons(&mut node), [], "four errors");
+    assert_eq!(
+        disconnect_reasons(&mut node),
+        [],
+        "four errors must not close the link"
+    );
     node.handle_binary(secs(1), link, b"hello");
     assert_eq!(
         disconnect_reasons(&mut node),

@@ -174,7 +174,7 @@ fn single_chunk_sync_succeeds_or_reports_other_branch() {
         net.settle();
     }
     let [Response::Documents(blocks)] = &responses(&net, 0)[..] else {
-        panic!("one has it")
+        panic!("expected exactly one chunk")
     };
     assert_eq!(
         (blocks.len(), blocks.last().map(Document::stamp)),
@@ -220,13 +220,13 @@ fn v2_request_ends_with_response_or_timeout() {
         Some(Response::Empty)
     );
     let Some(Response::Block(Some(block))) = request(Query::Block { number: 2 }) else {
-        panic!("there is one")
+        panic!("expected a block")
     };
     assert_eq!(block.stamp(), stamps[2]);
     assert_eq!(
         (request(Query::KnownPeers), request(Query::MilestonesPage)),
         (None, None),
-        "only version 1 can say that"
+        "these requests exist only in version 1"
     );
     let (mut node, _, link) = connected_node();
     let query = node.send_request(secs(1), link, Query::Current).unwrap();
@@ -283,7 +283,7 @@ fn wot_pool_response_converts_to_v1_json() {
     };
     let response = crate::v2::request::ReqResBody::from_store(query, &pool);
     let Response::Json(json) = response.into_response(query, |_| None) else {
-        panic!("it is JSON")
+        panic!("expected a JSON response")
     };
     identity["pendingCerts"][0] =
         serde_json::json!({ "from": key, "to": key, "block_number": 5, "sig": sig });
@@ -298,7 +298,7 @@ fn idle_v2_link_times_out_after_two_minutes() {
     let (mut node, peer, link) = connected_node();
     node.handle_timeout(secs(60));
     let [Payload::Request(request)] = &sent_payloads(&mut node)[..] else {
-        panic!("it asks whether anybody is there")
+        panic!("expected a keepalive request")
     };
     assert_eq!(
         request,
@@ -334,12 +334,16 @@ fn peer_cards_reach_all_nodes_and_trigger_dials() {
     }
     net.run_until(secs(1_300));
     for node in &net.nodes {
-        assert_eq!(node.peers.v2.len(), 3, "everybody else");
+        assert_eq!(
+            node.peers.v2.len(),
+            3,
+            "each node must know the three others"
+        );
     }
     assert_eq!(
         net.links(0),
         2,
-        "it was dialled, and dials somebody of whom it heard"
+        "node 0 must have its inbound link and one link to a discovered peer"
     );
     // A renewed card reaches all nodes.
     net.nodes[0].set_current(secs(1_300), stamp(500));
@@ -385,12 +389,16 @@ fn rejected_evicted_or_timed_out_peer_receives_ko() {
     let other = ScriptedV2Peer::new("3");
     let link = node.handle_accepted_v2(secs(1)).unwrap();
     other.send(&mut node, 1, link, Payload::Connect(connect(0)));
-    assert_eq!(sent_payloads(&mut node), [Payload::Ko(1)], "full");
+    assert_eq!(
+        sent_payloads(&mut node),
+        [Payload::Ko(1)],
+        "a full node must send KO 1"
+    );
     node.set_members(secs(1), [other.0.key()].into());
     other.handshake(&mut node, 1, connect(0));
     assert!(
         sent_payloads(&mut node).contains(&Payload::Ko(2)),
-        "somebody who counts more came"
+        "the evicted peer must receive KO 2"
     );
     let link = node.handle_accepted_v2(secs(2)).unwrap();
     ScriptedV2Peer::new("4").send(&mut node, 2, link, Payload::Connect(connect(1)));
@@ -399,7 +407,7 @@ fn rejected_evicted_or_timed_out_peer_receives_ko() {
     assert_eq!(
         sent_payloads(&mut node),
         [Payload::Ko(0)],
-        "the time is over"
+        "a handshake timeout must send KO 0"
     );
     let (mut node, peer, link) = connected_node();
     peer.send(&mut node, 1, link, Payload::Ko(9));

@@ -119,7 +119,7 @@ impl ScriptedV2Peer {
     /// rejects it.
     fn handshake(&self, node: &mut Ws2p, second: u64, connect: Connect) -> LinkId {
         let link = node.handle_accepted_v2(secs(second)).unwrap();
-        assert_eq!(actions(node), [], "who is called waits");
+        assert_eq!(actions(node), [], "the responder must not send first");
         self.send(node, second, link, Payload::Connect(connect));
         for payload in sent_payloads(node) {
             if let Payload::Connect(connect) = payload {

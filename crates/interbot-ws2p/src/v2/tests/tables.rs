@@ -174,7 +174,7 @@ fn v2_endpoint_parser_accepts_only_canonical_text() {
     ] {
         assert_eq!(
             bad.parse::<EndpointV2>(),
-            Err(ParseError("an endpoint of version 2")),
+            Err(ParseError("version 2 endpoint")),
             "{bad}"
         );
     }
@@ -382,7 +382,7 @@ fn v2_handshake_accepts_only_expected_messages_in_each_state() {
     assert_eq!(
         after("C", 'a'),
         Err(DisconnectReason::AuthenticationFailed),
-        "another challenge"
+        "an ACK with the wrong challenge must fail"
     );
     // On a sync link, the initiator receives a target and the responder must send one.
     let target = SyncTarget::from_store(&chain(3, "a"), ConnectKind::Sync(None)).unwrap();

@@ -78,7 +78,7 @@ fn endpoints_cards_and_heads_match_dunitrust_vectors() {
     assert!(RustCrypto.verify(key.as_bytes(), end.as_bytes(), &signature));
     assert!(
         !RustCrypto.verify(key.as_bytes(), line.as_bytes(), &signature),
-        "the end of the line is signed, too"
+        "the signature must cover the trailing LF"
     );
     let card = &vectors["card"];
     let endpoints: Vec<EndpointV2> = card["endpoints"]
