@@ -1,8 +1,10 @@
-//! Version 2 of Duniter's protocol: a node, and a peer that says anything, with whatever signatures. Nothing panics, each link ends once,
-//! memory is bounded, and the host is never made to spin.
+//! Version 2 of Duniter's protocol: a node, and a peer that says anything, with whatever
+//! signatures. Nothing panics, each link ends once, memory is bounded, and the host is never made
+//! to spin.
 //!
-//! An input is a sequence of frames, each after its length in two bytes; after a length of 0 one byte says how many seconds pass. 32
-//! bytes of 0xcc stand for the node's challenge, which nobody could guess.
+//! An input is a sequence of frames, each after its length in two bytes; after a length of 0 one
+//! byte says how many seconds pass. 32 bytes of 0xcc stand for the node's challenge, which nobody
+//! could guess.
 #![no_main]
 
 use std::alloc::System;
@@ -37,15 +39,12 @@ fuzz_target!(|input: &[u8]| {
             .parse()
             .expect("it is one"),
     ];
-    let v2 = Some(V2Config {
-        endpoints,
-        accept_plaintext: true,
-        ..V2Config::default()
-    });
-    let mut scene = Scene::new(Ws2pConfig {
-        v2,
-        ..Ws2pConfig::new("g1", Ws2pId(1))
-    });
+    let mut v2 = V2Config::default();
+    v2.endpoints = endpoints;
+    v2.accept_plaintext = true;
+    let mut config = Ws2pConfig::new("g1", Ws2pId(1));
+    config.v2 = Some(v2);
+    let mut scene = Scene::new(config);
     let mut rest = input;
     while let Some((length, more)) = rest.split_first_chunk() {
         let length = usize::from(u16::from_le_bytes(*length));

@@ -38,6 +38,7 @@ pub enum RejectReason {
 
 /// The limit and the priorities for the links of one direction, inbound or outbound.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct LinkPolicy {
     /// Maximum number of links. Sync links and links to this node's own key do not count.
     pub max_links: usize,

@@ -162,6 +162,7 @@ const BAN_THRESHOLD: u8 = 5;
 
 /// The configuration of a [`Ws2p`] node. Create it with [`Ws2pConfig::new`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Ws2pConfig {
     /// The name of the currency, such as `g1`.
     pub currency: String,

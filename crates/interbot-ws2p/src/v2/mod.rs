@@ -35,6 +35,7 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The configuration of WS2P version 2. Start from [`V2Config::default`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct V2Config {
     /// The endpoints in this node's peer card. Empty by default, for a node that does not listen.
     pub endpoints: Vec<EndpointV2>,

@@ -83,12 +83,13 @@ async fn run(options: Options) -> Result<(), String> {
     let mut config = Ws2pConfig::new(&currency, id);
     // A wildcard address cannot be advertised.
     let public = address.filter(|address| !address.ip().is_unspecified());
-    config.v2 = enable_v2.then(|| V2Config {
-        endpoints: public.map(endpoint_v2).into_iter().collect(),
-        dial_plaintext: plaintext,
-        accept_plaintext: plaintext,
-        ..V2Config::default()
-    });
+    if enable_v2 {
+        let mut v2 = V2Config::default();
+        v2.endpoints.extend(public.map(endpoint_v2));
+        v2.dial_plaintext = plaintext;
+        v2.accept_plaintext = plaintext;
+        config.v2 = Some(v2);
+    }
     config.endpoints.extend(public.map(|address| Endpoint {
         is_tor: false,
         version: None,
