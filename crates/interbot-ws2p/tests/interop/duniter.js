@@ -1,7 +1,7 @@
-// One node of Duniter: its own WS2P module, with a small store in memory in place of the rest.
+// A Duniter node that consists of Duniter's real WS2P module and an in-memory store.
 //
-// Settings come as JSON in the first argument: { seed, currency, uuid, port, members, dials }. What happens is told on standard output, one
-// JSON object a line; commands are read from standard input in the same form.
+// The first argument is a JSON object: { seed, currency, uuid, port, members, dials }. The node
+// reads commands from standard input and prints events to standard output, both as JSON lines.
 'use strict';
 const { Duplex } = require('stream');
 const native = require('./shims');
@@ -15,24 +15,24 @@ const { BlockDTO } = require('duniter/app/lib/dto/BlockDTO');
 const { NewLogger } = require('duniter/app/lib/logger');
 const { Key } = require('duniter/app/lib/common-libs/crypto/keyring');
 
-// Standard output is for what is told here.
+// Standard output is reserved for events.
 NewLogger().mute();
 const settings = JSON.parse(process.argv[2]);
 const seed = Buffer.from(settings.seed, 'hex');
 const signer = new native.Ed25519Signator(seed);
 const pair = { pub: signer.getPublicKey(), sec: native.seedToSecretKey(seed) };
 const { currency } = settings;
-const tell = (event, fields) => process.stdout.write(JSON.stringify({ event, ...fields }) + '\n');
-process.on('unhandledRejection', (error) => tell('trouble', { text: String(error && error.stack || error) }));
+const emit = (event, fields) => process.stdout.write(JSON.stringify({ event, ...fields }) + '\n');
+process.on('unhandledRejection', (error) => emit('error', { text: String(error && error.stack || error) }));
 
-// ---- the store ----
+// The block store.
 
 const blocks = [];
 const peers = [];
 const newest = () => blocks[blocks.length - 1] || null;
 const stamp = (block) => `${block.number}-${block.hash}`;
 
-function keep(block) {
+function storeBlock(block) {
   const last = newest();
   if (blocks[block.number] && blocks[block.number].hash === block.hash) throw 'Block already known';
   if (block.number !== blocks.length || (last && block.previousHash !== last.hash)) throw `block ${block.number} does not follow`;
@@ -57,20 +57,20 @@ function nextBlock() {
   return block;
 }
 
-// ---- what the module sees of Duniter ----
+// The parts of Duniter's server that the WS2P module uses.
 
-// What is pushed into it goes out to all connections.
+// The module broadcasts every document that is pushed into this stream.
 const server = new Duplex({ objectMode: true, read() {}, write(_, __, done) { done(); } });
 const silent = () => {};
 server.setMaxListeners(0);
 server.logger = { trace: silent, debug: silent, info: silent, error: silent, warn: silent };
-if (process.env.VERBOSE) server.logger.warn = (...all) => process.stderr.write(all.join(' ') + '\n');
+if (process.env.VERBOSE) server.logger.warn = (...parts) => process.stderr.write(parts.join(' ') + '\n');
 server.conf = {
   currency, pair, forksize: 100,
   ws2p: {
     privateAccess: true, publicAccess: true, uuid: settings.uuid, maxPublic: settings.maxPublic || 20, maxPrivate: 5,
     remotehost: '127.0.0.1', remoteport: settings.port, privilegedNodes: [],
-    // It dials nobody else, or all would soon be linked with all.
+    // Dial only these keys, or the nodes would soon form a full mesh.
     preferedNodes: settings.dials, preferedOnly: true,
   },
 };
@@ -99,7 +99,8 @@ const ownPeer = () => {
 server.PeeringService = { peer: async () => ownPeer() };
 server.milestones = async () => ({ totalPages: 0, chunkSize: 250, milestonesPerPage: 50 });
 
-// Documents come as signed text. Everything under the last line is signed; of a block, only its last two lines.
+// Documents arrive as text whose last line is the signature. It covers all preceding lines, but in
+// a block only the last two.
 function receiver(type, parser, forward) {
   return async (raw) => {
     const lines = raw.trimEnd().split('\n');
@@ -108,48 +109,48 @@ function receiver(type, parser, forward) {
     const text = (type === 'BLOCK' ? lines.slice(-2) : lines).join('\n') + '\n';
     const issuer = document.issuer || document.pubkey || (document.issuers || [])[0];
     if (!native.verify(text, signature, issuer)) {
-      tell('forged', { type, raw });
+      emit('forged', { type, raw });
       throw `${type}: wrong signature`;
     }
     forward(document);
-    tell('document', { type, issuer, blockstamp: type === 'BLOCK' ? stamp(document) : undefined });
+    emit('document', { type, issuer, blockstamp: type === 'BLOCK' ? stamp(document) : undefined });
     return document;
   };
 }
 const seen = new Set();
-const once = (document) => {
+const relayOnce = (document) => {
   const name = JSON.stringify(document);
   if (seen.has(name)) throw 'already known';
   seen.add(name);
   server.push(document);
 };
-server.writeRawBlock = receiver('BLOCK', parsers.parseBlock, (block) => keep(BlockDTO.fromJSONObject(block)));
-server.writeRawIdentity = receiver('IDENTITY', parsers.parseIdentity, once);
-server.writeRawCertification = receiver('CERTIFICATION', parsers.parseCertification, once);
-server.writeRawMembership = receiver('MEMBERSHIP', parsers.parseMembership, once);
-server.writeRawTransaction = receiver('TRANSACTION', parsers.parseTransaction, once);
-server.writeRawPeer = receiver('PEER', parsers.parsePeer, (peer) => { peers.push(peer); once(peer); });
+server.writeRawBlock = receiver('BLOCK', parsers.parseBlock, (block) => storeBlock(BlockDTO.fromJSONObject(block)));
+server.writeRawIdentity = receiver('IDENTITY', parsers.parseIdentity, relayOnce);
+server.writeRawCertification = receiver('CERTIFICATION', parsers.parseCertification, relayOnce);
+server.writeRawMembership = receiver('MEMBERSHIP', parsers.parseMembership, relayOnce);
+server.writeRawTransaction = receiver('TRANSACTION', parsers.parseTransaction, relayOnce);
+server.writeRawPeer = receiver('PEER', parsers.parsePeer, (peer) => { peers.push(peer); relayOnce(peer); });
 
-// ---- the module ----
+// The WS2P module.
 
 const cluster = WS2PCluster.plugOn(server);
 server.on('data', (data) => {
-  if (data.ws2p === 'connected') tell('connected', { pubkey: data.to.pubkey });
-  if (data.ws2p === 'disconnected') tell('closed', { pubkey: data.peer.pub });
+  if (data.ws2p === 'connected') emit('connected', { pubkey: data.to.pubkey });
+  if (data.ws2p === 'disconnected') emit('closed', { pubkey: data.peer.pub });
 });
 
 const requester = (pubkey) =>
-  WS2PRequester.fromConnection(cluster.getAllConnections().find((one) => one.pubkey === pubkey));
+  WS2PRequester.fromConnection(cluster.getAllConnections().find((other) => other.pubkey === pubkey));
 
 const commands = {
-  // The next block of this node, for all to hear.
-  block: async () => { const block = nextBlock(); keep(block); return { blockstamp: stamp(block) }; },
-  // The same, told to nobody.
-  quietly: async ({ count }) => {
+  // Creates the next block and broadcasts it.
+  block: async () => { const block = nextBlock(); storeBlock(block); return { blockstamp: stamp(block) }; },
+  // Creates `count` blocks without broadcasting them.
+  generate: async ({ count }) => {
     for (let n = 0; n < count; n += 1) blocks.push(nextBlock());
     return { blockstamp: stamp(newest()) };
   },
-  // A document of this node's key, as an object that goes out to all.
+  // Broadcasts a document.
   push: async ({ document }) => { server.push(document); return {}; },
   sign: async ({ text }) => ({ signature: signer.sign(text) }),
   peer: async () => { server.push(ownPeer()); return {}; },
@@ -160,15 +161,15 @@ const commands = {
   heads: async () => ({ heads: await cluster.getKnownHeads() }),
   newest: async () => ({ blockstamp: newest() && stamp(newest()) }),
   connections: async () => ({ keys: cluster.getAllConnections().map((connection) => connection.pubkey) }),
-  // A request to a peer, by the name of the requester's method.
-  ask: async ({ pubkey, method, params }) => ({ answer: await requester(pubkey)[method](...(params || [])) }),
-  // All blocks of a peer from here on, told to nobody.
+  // Sends a request by calling a method of Duniter's requester.
+  request: async ({ pubkey, method, params }) => ({ response: await requester(pubkey)[method](...(params || [])) }),
+  // Downloads a peer's newer blocks without broadcasting them.
   fetch: async ({ pubkey }) => {
     const more = await requester(pubkey).getBlocks(5000, blocks.length);
     blocks.push(...more.map((block) => BlockDTO.fromJSONObject(block)));
     return { blockstamp: stamp(newest()) };
   },
-  // The same as a stranger that does not even know the currency, on a link for that.
+  // Downloads a peer's chain on a sync link, with a new key and without knowing the currency.
   sync: async ({ port }) => {
     const seed = native.generateRandomSeed();
     const key = new Key(new native.Ed25519Signator(seed).getPublicKey(), native.seedToSecretKey(seed));
@@ -176,11 +177,11 @@ const commands = {
     const connection = WS2PConnection.newConnectionToAddress(
       1, `ws://127.0.0.1:${port}`, handler, new WS2PPubkeySyncLocalAuth('', key, '00000000'), new WS2PPubkeyRemoteAuth('', key),
     );
-    const all = WS2PRequester.fromConnection(connection);
-    const peer = await all.getPeer();
-    const answer = await all.getBlocks(5000, 0);
+    const syncRequester = WS2PRequester.fromConnection(connection);
+    const peer = await syncRequester.getPeer();
+    const response = await syncRequester.getBlocks(5000, 0);
     connection.close();
-    return { currency: peer.currency, count: answer.length };
+    return { currency: peer.currency, count: response.length };
   },
 };
 
@@ -191,12 +192,12 @@ process.stdin.on('data', (text) => {
   for (const line of lines) {
     const command = JSON.parse(line);
     Promise.resolve(commands[command.do](command)).then(
-      (result) => tell('done', { id: command.id, ...result }),
-      (error) => tell('failed', { id: command.id, why: String(error && error.stack || error) }),
+      (result) => emit('done', { id: command.id, ...result }),
+      (error) => emit('failed', { id: command.id, reason: String(error && error.stack || error) }),
     );
   }
 });
 process.stdin.on('end', () => process.exit(0));
 
 cluster.listenServerFlow();
-cluster.listen('127.0.0.1', settings.port).then(() => tell('listening', { pubkey: pair.pub, port: settings.port }));
+cluster.listen('127.0.0.1', settings.port).then(() => emit('listening', { pubkey: pair.pub, port: settings.port }));

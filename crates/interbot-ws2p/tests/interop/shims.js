@@ -1,5 +1,5 @@
-// Stands in for what Duniter's WS2P module loads and does not use here, such as a database and a web server, and for Duniter's
-// cryptography, which needs a compiler.
+// Replaces Duniter's native cryptography, which needs a compiler, and stubs the dependencies that
+// its WS2P module loads but does not use here, such as the database and the web server.
 'use strict';
 const Module = require('module');
 const crypto = require('crypto');
@@ -36,10 +36,10 @@ const native = {
   Wot: class {},
 };
 
-// Whatever is asked of it, it is there.
+// A stub that has every property and can be called or constructed.
 const anything = new Proxy(function () {}, {
-  get(it, name) {
-    if (name === 'prototype') return it.prototype;
+  get(target, name) {
+    if (name === 'prototype') return target.prototype;
     if (name === Symbol.toPrimitive) return () => '';
     return name === '__esModule' ? undefined : anything;
   },
@@ -54,8 +54,8 @@ Module._load = function (request, parent, ...rest) {
   try {
     return load.call(this, request, parent, ...rest);
   } catch (error) {
-    const isLeftOut = error.code === 'MODULE_NOT_FOUND' && !request.startsWith('.') && /node_modules.duniter./.test(from);
-    if (!isLeftOut) throw error;
+    const isOmitted = error.code === 'MODULE_NOT_FOUND' && !request.startsWith('.') && /node_modules.duniter./.test(from);
+    if (!isOmitted) throw error;
     return anything;
   }
 };
