@@ -3,6 +3,7 @@
 Checks the handshake, the signatures, and the responses against duniterpy's schemas. The client acts
 as a node whose only block comes from the recorded Duniter transcript.
 """
+
 import json
 import sys
 from unittest.mock import MagicMock
@@ -22,7 +23,9 @@ from duniterpy.key import SigningKey
 from websocket import create_connection
 
 url, currency, transcript = sys.argv[1:]
-frames = [json.loads(frame["text"]) for frame in json.load(open(transcript, encoding="utf-8"))["frames"]]
+frames = [
+    json.loads(frame["text"]) for frame in json.load(open(transcript, encoding="utf-8"))["frames"]
+]
 pushed = {frame["body"]["name"]: frame for frame in frames if "body" in frame}
 block = pushed["BLOCK"]["body"]["block"]
 
@@ -90,18 +93,35 @@ def main():
     head = node.heads[0]
     for kind, line, signature in [(HeadV1, "message", "sig"), (HeadV2, "messageV2", "sigV2")]:
         parsed, _ = kind.from_inline(head[line], head[signature])
-        assert parsed.check_signature(parsed.pubkey) and parsed.block_id.number == block["number"], head
+        assert (
+            parsed.check_signature(parsed.pubkey) and parsed.block_id.number == block["number"]
+        ), head
     print("ok: duniterpy verifies both signatures of the HEAD")
 
-    assert node.request(requests.get_current("current1"), requests.BLOCK_RESPONSE_SCHEMA)["hash"] == block["hash"]
-    assert node.request(requests.get_block("block001", 3), requests.BLOCK_RESPONSE_SCHEMA)["number"] == 3
-    assert len(node.request(requests.get_blocks("blocks01", 3, 50), requests.BLOCKS_RESPONSE_SCHEMA)) == 1
+    assert (
+        node.request(requests.get_current("current1"), requests.BLOCK_RESPONSE_SCHEMA)["hash"]
+        == block["hash"]
+    )
+    assert (
+        node.request(requests.get_block("block001", 3), requests.BLOCK_RESPONSE_SCHEMA)["number"]
+        == 3
+    )
+    assert (
+        len(node.request(requests.get_blocks("blocks01", 3, 50), requests.BLOCKS_RESPONSE_SCHEMA))
+        == 1
+    )
     for name in ["IDENTITY", "CERTIFICATION", "MEMBERSHIP"]:
         node.link.send_str(json.dumps(pushed[name]))
     pending = requests.get_requirements_pending("pending1", 1)
     [identity] = node.request(pending, requests.REQUIREMENTS_RESPONSE_SCHEMA)["identities"]
-    assert (identity["uid"], len(identity["pendingCerts"]), len(identity["pendingMemberships"])) == ("toc", 1, 1)
-    peer = node.request(json.dumps({"reqId": "peer0001", "body": {"name": "PEER_DOCUMENT", "params": {}}}))
+    assert (
+        identity["uid"],
+        len(identity["pendingCerts"]),
+        len(identity["pendingMemberships"]),
+    ) == ("toc", 1, 1)
+    peer = node.request(
+        json.dumps({"reqId": "peer0001", "body": {"name": "PEER_DOCUMENT", "params": {}}})
+    )
     endpoints = "".join(f"{line}\n" for line in peer["endpoints"])
     raw = (
         f"Version: 10\nType: Peer\nCurrency: {currency}\nPublicKey: {peer['pubkey']}\nBlock: {peer['blockstamp']}\n"
