@@ -15,8 +15,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use interbot::LinkId;
 use interbot::crypto::RustCrypto;
-use interbot::{Instant, LinkId};
 use interbot_ws2p::{
     DisconnectReason, Endpoint, EndpointV2, PubKey, V2Config, Ws2p, Ws2pAction, Ws2pConfig,
     Ws2pEvent, Ws2pId,
