@@ -156,7 +156,7 @@ impl Requests {
         Some(Expiry::Retransmit(pending))
     }
 
-    pub(super) const fn wake_at(&self) -> Option<Instant> {
+    pub(super) fn wake_at(&self) -> Option<Instant> {
         self.deadlines.earliest()
     }
 }
