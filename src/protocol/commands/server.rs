@@ -1,4 +1,4 @@
-//! The serving side: admits, deduplicates and answers the calls of other members (K-1 to K-5).
+//! The serving side: admits, deduplicates and responds to incoming calls (K-1 to K-5).
 
 use core::time::Duration;
 

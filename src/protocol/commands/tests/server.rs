@@ -73,14 +73,14 @@ fn call_runs_after_persisting_and_duplicates_get_stored_status() {
     assert_eq!(
         bot.respond(
             now(4),
-            &&invocation_id,
+            &invocation_id,
             HandlerResult::Done([0; MAX_PAYLOAD + 1][..].into())
         ),
         Err(RespondError::ResultTooLarge)
     );
-    assert_eq!(bot.respond(now(4), &&invocation_id, result.clone()), Ok(()));
+    assert_eq!(bot.respond(now(4), &invocation_id, result.clone()), Ok(()));
     assert_eq!(
-        bot.respond(now(4), &&invocation_id, result),
+        bot.respond(now(4), &invocation_id, result),
         Err(RespondError::NotRunning)
     );
     assert!(matches!(
@@ -265,7 +265,7 @@ fn dedup_limit_is_per_caller_and_later_call_evicts_expired_entries() {
             call: next_call.id,
         };
         let has_run = bot
-            .respond(now(ms), &&invocation_id, HandlerResult::Done(large.clone()))
+            .respond(now(ms), &invocation_id, HandlerResult::Done(large.clone()))
             .is_ok();
         drain_and_persist(bot, now(ms));
         (
@@ -329,7 +329,7 @@ fn unanswered_invocation_expires_and_frees_its_slot() {
     assert_eq!(
         bot.respond(
             now(30_001),
-            &&invocation_id,
+            &invocation_id,
             HandlerResult::Done(NULL.into())
         ),
         Err(RespondError::NotRunning)

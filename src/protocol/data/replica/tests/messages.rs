@@ -337,7 +337,11 @@ fn summary_vectors() -> Vec<Json> {
             Ok(summary),
             "{name}"
         );
-        json!({ "name": name, "summary": hex(&summary.to_bytes()), "fields": summary_json(&summary) })
+        json!({
+            "name": name,
+            "summary": hex(&summary.to_bytes()),
+            "fields": summary_json(&summary),
+        })
     });
     vectors.into()
 }
