@@ -156,6 +156,7 @@ pub enum CallTarget {
 /// The parameters of an outgoing command call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
 pub struct CallRequest {
     /// The members on which the command is called.
     pub target: CallTarget,
