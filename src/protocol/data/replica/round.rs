@@ -328,7 +328,7 @@ impl Replica {
                 return Ok(());
             }
             QueryCheck::RateLimited => {
-                debug!(?link, requester = %query.requester, "dropping root query: rate limit exceeded");
+                debug!(?link, requester = %query.requester, "dropping rate-limited root query");
                 return Err(DataMessageError::Dropped);
             }
         }
@@ -384,7 +384,7 @@ impl Replica {
             self.members.current().count(),
         );
         if !self.is_member(&report.member) || !(is_neighbour || in_sample) {
-            debug!(?link, member = %report.member, "dropping root report of an ineligible reporter");
+            debug!(?link, member = %report.member, "dropping ineligible root report");
             return Err(DataMessageError::Dropped);
         }
         if !report.verify(&self.community, &*self.crypto) {
@@ -408,7 +408,7 @@ impl Replica {
             .query
             .is_none_or(|(id, cutoff)| id != report.query || cutoff != report.summary.cutoff)
         {
-            trace!(member = %report.member, "dropping root report that does not match the latest query");
+            trace!(member = %report.member, "dropping root report for another query or cutoff");
             return;
         }
         self.round.reports.insert(report.member, report.summary);

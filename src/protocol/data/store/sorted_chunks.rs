@@ -144,13 +144,17 @@ mod tests {
     proptest! {
         #[test]
         fn sorted_chunks_match_btree_set(
-            changes in proptest::collection::vec((0_u16..3_000, proptest::bool::weighted(0.7)), 0..6_000),
+            changes in prop::collection::vec((0_u16..3_000, prop::bool::weighted(0.7)), 0..6_000),
             pivot in 0_u16..3_000,
         ) {
-            let (mut list, mut model) = (SortedChunks::default(), alloc::collections::BTreeSet::new());
+            let (mut list, mut model) =
+                (SortedChunks::default(), alloc::collections::BTreeSet::new());
             for (item, is_new) in changes {
                 let position = list.partition_point(|other| other < item);
-                prop_assert_eq!(list.iter_from(position).next(), model.range(item..).next().copied());
+                prop_assert_eq!(
+                    list.iter_from(position).next(),
+                    model.range(item..).next().copied()
+                );
                 let is_present = list.iter_from(position).next() == Some(item);
                 if is_new && !is_present {
                     list.insert(position, item);
@@ -163,8 +167,15 @@ mod tests {
             prop_assert!(list.iter().eq(model.iter().copied()));
             let position = list.partition_point(|other| other < pivot);
             prop_assert!(list.iter_from(position).eq(model.range(pivot..).copied()));
-            prop_assert!(list.iter_before(position).eq(model.range(..pivot).rev().copied()));
-            prop_assert!(list.0.iter().all(|chunk| !chunk.is_empty() && chunk.len() <= MAX_CHUNK_LEN));
+            prop_assert!(
+                list.iter_before(position)
+                    .eq(model.range(..pivot).rev().copied())
+            );
+            prop_assert!(
+                list.0
+                    .iter()
+                    .all(|chunk| !chunk.is_empty() && chunk.len() <= MAX_CHUNK_LEN)
+            );
         }
     }
 }

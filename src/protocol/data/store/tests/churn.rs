@@ -29,7 +29,8 @@ fn any_operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
         5 => (bot.clone(), namespace.clone(), key.clone(), 0..200_u8)
             .prop_map(|(bot, namespace, key, value)| Operation::Write(bot, namespace, key, value)),
-        4 => (bot.clone(), namespace, key).prop_map(|(bot, namespace, key)| Operation::Delete(bot, namespace, key)),
+        4 => (bot.clone(), namespace, key)
+            .prop_map(|(bot, namespace, key)| Operation::Delete(bot, namespace, key)),
         1 => bot.prop_map(Operation::Leave),
     ]
 }
@@ -214,7 +215,11 @@ proptest! {
         group.run(&days);
         // All members come online, and every entry ever written is replayed to them.
         group.exchange_all(15);
-        for (signed, store) in group.history.iter().flat_map(|signed| (0..4).map(move |store| (signed, store))) {
+        for (signed, store) in group
+            .history
+            .iter()
+            .flat_map(|signed| (0..4).map(move |store| (signed, store)))
+        {
             let _ = group.stores[store].merge(clock(group.now, store), signed);
         }
         group.exchange_all(15);

@@ -8,24 +8,50 @@ use super::*;
 proptest! {
     #[test]
     fn signed_entry_round_trips_through_codec_and_store(signed in any_entry()) {
-        prop_assert_eq!(SignedEntry::decode(signed.bytes().clone()), Ok(signed.clone()));
+        prop_assert_eq!(
+            SignedEntry::decode(signed.bytes().clone()),
+            Ok(signed.clone())
+        );
         let mut store = store_with(9, Arc::new(InsecureCrypto), &[1, 2, 3, 4, 5]);
         prop_assert_eq!(store.merge(T0, &signed), MergeOutcome::New);
-        prop_assert_eq!(store.signed_entry(&store.tree_entry(&signed).key), Some(signed));
+        prop_assert_eq!(
+            store.signed_entry(&store.tree_entry(&signed).key),
+            Some(signed)
+        );
     }
 
     #[test]
-    fn decoded_entry_is_canonical(mut bytes in any_entry().prop_map(|entry| entry.bytes().to_vec()), index: prop::sample::Index, byte: u8) {
+    fn decoded_entry_is_canonical(
+        mut bytes in any_entry().prop_map(|entry| entry.bytes().to_vec()),
+        index: prop::sample::Index,
+        byte: u8,
+    ) {
         let index = index.index(bytes.len());
         bytes[index] = byte;
         if let Ok(entry) = SignedEntry::decode(bytes.clone().into()) {
             let signed = entry.signed_bytes(&community());
             prop_assert_eq!(&signed[49..], &bytes[..bytes.len() - 64]);
-            let (author, version, since, expiry) = (entry.author(), entry.version(), entry.since(), entry.expiry());
+            let (author, version, since, expiry) = (
+                entry.author(),
+                entry.version(),
+                entry.since(),
+                entry.expiry(),
+            );
             let (namespace, key, value) = (entry.namespace(), entry.key(), entry.value());
-            let unsigned = UnsignedEntry { author, version, since, expiry, namespace, key, value: value.as_ref() };
+            let unsigned = UnsignedEntry {
+                author,
+                version,
+                since,
+                expiry,
+                namespace,
+                key,
+                value: value.as_ref(),
+            };
             let again = unsigned.sign(&community(), &*InsecureCrypto.signer(&[1; 32]));
-            prop_assert_eq!(&again.bytes()[..bytes.len() - 64], &bytes[..bytes.len() - 64]);
+            prop_assert_eq!(
+                &again.bytes()[..bytes.len() - 64],
+                &bytes[..bytes.len() - 64]
+            );
         }
     }
 }

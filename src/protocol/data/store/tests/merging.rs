@@ -63,8 +63,15 @@ proptest! {
         let [one, other] = &mut stores;
         merge_in_order(one, &signed_entries, &all);
         merge_in_order(other, &signed_entries, &some);
-        prop_assert!(one.tree.iter().eq(expected_tree(&signed_entries, &members())));
-        let seen: Vec<SignedEntry> = some.iter().map(|index| signed_entries[*index].clone()).collect();
+        prop_assert!(
+            one.tree
+                .iter()
+                .eq(expected_tree(&signed_entries, &members()))
+        );
+        let seen: Vec<SignedEntry> = some
+            .iter()
+            .map(|index| signed_entries[*index].clone())
+            .collect();
         prop_assert!(other.tree.iter().eq(expected_tree(&seen, &members())));
         // The store that received everything learns nothing from the other.
         prop_assert_eq!(merge_all(other, one), 0);
@@ -85,7 +92,8 @@ proptest! {
 
     #[test]
     fn stores_converge_whenever_removals_and_floors_arrive(
-        (signed_entries, all, some) in deliveries_of(prop_oneof![6 => any_entry(), 1 => any_floor_entry()]),
+        (signed_entries, all, some) in
+            deliveries_of(prop_oneof![6 => any_entry(), 1 => any_floor_entry()]),
         leave in 0..60_usize,
     ) {
         let mut stores = [store(1), store(2)];
@@ -108,6 +116,10 @@ proptest! {
             let _ = one.merge(T0, signed);
         }
         assert_consistent(one);
-        prop_assert!(one.tree.iter().eq(expected_tree(&signed_entries, &members())));
+        prop_assert!(
+            one.tree
+                .iter()
+                .eq(expected_tree(&signed_entries, &members()))
+        );
     }
 }

@@ -81,7 +81,10 @@ pub(super) fn any_entry() -> impl Strategy<Value = SignedEntry> {
     let version = (0..7 * 4_u64, 0..2_u64).prop_map(|(quarter, count)| {
         EntryVersion(EntryVersion::at(T0).0 + count).0 - ((quarter * DAY / 4) << 16)
     });
-    let expiring = prop_oneof![4 => Just(None), 1 => (0..14_u64).prop_map(|days| Some(UnixMillis(T0.0 + days * DAY - 7 * DAY)))];
+    let expiring = prop_oneof![
+        4 => Just(None),
+        1 => (0..14_u64).prop_map(|days| Some(UnixMillis(T0.0 + days * DAY - 7 * DAY))),
+    ];
     (
         1..=5_u8,
         version,

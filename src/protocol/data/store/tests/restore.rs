@@ -208,7 +208,10 @@ proptest! {
     /// Simulates a crash after every write. Announced entries must survive, and the restored root
     /// must match once all writes are applied.
     #[test]
-    fn announced_entries_survive_crash_after_any_write(signed_entries in vec(any_entry(), 1..20), own in vec((0..20_usize, 0..4_u8), 0..6)) {
+    fn announced_entries_survive_crash_after_any_write(
+        signed_entries in vec(any_entry(), 1..20),
+        own in vec((0..20_usize, 0..4_u8), 0..6),
+    ) {
         let (mut store, mut disk) = (store(1), StoreDisk::new());
         let mut announcements: Vec<SignedEntry> = Vec::new();
         for (step, signed) in signed_entries.iter().enumerate() {
@@ -222,7 +225,10 @@ proptest! {
                 prop_assert_eq!(corrupted, Vec::<String>::new());
                 for signed in &announcements {
                     let entry = reloaded.tree_entry(signed);
-                    let found = reloaded.tree.get(&entry.key).expect("announced entry was persisted");
+                    let found = reloaded
+                        .tree
+                        .get(&entry.key)
+                        .expect("announced entry was persisted");
                     prop_assert!(found.version >= entry.version);
                 }
             }

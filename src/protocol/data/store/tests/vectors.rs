@@ -347,7 +347,11 @@ fn entry_vectors_are_current() {
             "com": hex(community().as_bytes()),
             "entries": entries,
             "refused": invalid_entries(),
-            "unions": { "until": BASE_MS + DAY, "max_entries": 2 * SMALL_QUOTA.entries, "cases": unions() },
+            "unions": {
+                "until": BASE_MS + DAY,
+                "max_entries": 2 * SMALL_QUOTA.entries,
+                "cases": unions(),
+            },
             "scenarios": super::scenarios::scenarios(),
         }),
     );

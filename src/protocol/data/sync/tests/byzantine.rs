@@ -205,13 +205,11 @@ fn any_response() -> impl Strategy<Value = SyncResponse> {
     let hash = any::<[u8; 32]>().prop_map(SubtreeHash);
     let entries = || {
         prop::collection::vec(any::<([u8; 32], u64, [u8; 32])>(), 0..20).prop_map(|entries| {
-            let entries = entries
-                .into_iter()
-                .map(|(key, version, hash)| TreeEntry {
-                    key: TreeKey(key),
-                    version: EntryVersion(version),
-                    hash: EntryHash(hash),
-                });
+            let entries = entries.into_iter().map(|(key, version, hash)| TreeEntry {
+                key: TreeKey(key),
+                version: EntryVersion(version),
+                hash: EntryHash(hash),
+            });
             encode_entries(
                 &TestStore::new([]),
                 &entries.collect::<Vec<_>>(),
@@ -244,7 +242,10 @@ proptest! {
     fn requests_and_responses_round_trip(request in any_request(), response in any_response()) {
         prop_assert_eq!(SyncRequest::decode(&request.encode()), Ok(request));
         let tag = RequestTag([1, 2, 3, 4]);
-        prop_assert_eq!(SyncResponse::decode(&response.encode(tag)), Ok((tag, response)));
+        prop_assert_eq!(
+            SyncResponse::decode(&response.encode(tag)),
+            Ok((tag, response))
+        );
     }
 
     #[test]
@@ -255,7 +256,10 @@ proptest! {
     ) {
         let mut responder = TestStore::new((0..size).map(|number| entry(number, 1)));
         let mut out = Vec::new();
-        prop_assert_eq!(respond(&mut responder, &request.encode(), &mut out), Ok(Vec::new()));
+        prop_assert_eq!(
+            respond(&mut responder, &request.encode(), &mut out),
+            Ok(Vec::new())
+        );
         prop_assert!(out.len() == 1 && out[0].len() <= MAX_SYNC_MESSAGE_LEN);
         let _ = respond(&mut responder, &bytes, &mut out);
     }
@@ -266,12 +270,20 @@ proptest! {
         size in 0..2_000_u64,
     ) {
         let mut initiator = TestStore::new((0..size).map(|number| entry(number, 1)));
-        let (mut session, mut outbound, mut responses) = (SyncInitiator::default(), Vec::new(), responses.into_iter().cycle());
+        let (mut session, mut outbound, mut responses) = (
+            SyncInitiator::default(),
+            Vec::new(),
+            responses.into_iter().cycle(),
+        );
         session.start(&mut initiator, 0, &mut outbound);
         for _ in 0..200 {
             let Some(request) = outbound.pop() else { break };
             let response = responses.next().expect("a cycle never ends");
-            if let Ok(progress) = session.handle_response(&mut initiator, &response.encode(RequestTag::of(&request)), &mut outbound) {
+            if let Ok(progress) = session.handle_response(
+                &mut initiator,
+                &response.encode(RequestTag::of(&request)),
+                &mut outbound,
+            ) {
                 prop_assert_eq!(progress.received, Vec::new());
             }
             prop_assert!(outbound.len() <= 64);

@@ -241,8 +241,13 @@ proptest! {
         events in prop::collection::vec((0..8_u8, colliding_entry()), 0..40),
     ) {
         let mut union = BTreeMap::new();
-        let mut written: Vec<TreeEntry> = initiator.entries().into_iter().chain(responder.entries()).collect();
-        let (mut session, mut outbound, mut events) = (SyncInitiator::default(), Vec::new(), events.into_iter());
+        let mut written: Vec<TreeEntry> = initiator
+            .entries()
+            .into_iter()
+            .chain(responder.entries())
+            .collect();
+        let (mut session, mut outbound, mut events) =
+            (SyncInitiator::default(), Vec::new(), events.into_iter());
         session.start(&mut initiator, diff_estimate, &mut outbound);
         'over: loop {
             let mut inbound = Vec::new();
@@ -260,11 +265,14 @@ proptest! {
                     }
                     _ => {}
                 }
-                let uploaded = respond(&mut responder, &request, &mut inbound).expect("message from an honest peer is valid");
+                let uploaded = respond(&mut responder, &request, &mut inbound)
+                    .expect("message from an honest peer is valid");
                 responder.merge(uploaded);
             }
             for response in inbound {
-                let progress = session.handle_response(&mut initiator, &response, &mut outbound).expect("message from an honest peer is valid");
+                let progress = session
+                    .handle_response(&mut initiator, &response, &mut outbound)
+                    .expect("message from an honest peer is valid");
                 initiator.merge(progress.received);
                 if progress.outcome.is_some() {
                     break 'over;

@@ -127,7 +127,8 @@ fn steps() -> impl Strategy<Value = TreeStep> {
         8 => any_entry().prop_map(TreeStep::Insert),
         5 => keys().prop_map(TreeStep::Remove),
         1 => Just(TreeStep::Root),
-        2 => (0_u16..256, vec(changes(), 0..40)).prop_map(|(bits, changes)| TreeStep::HashAfter(bits, changes)),
+        2 => (0_u16..256, vec(changes(), 0..40))
+            .prop_map(|(bits, changes)| TreeStep::HashAfter(bits, changes)),
     ]
 }
 
@@ -187,10 +188,18 @@ proptest! {
                     }
                     prop_assert_eq!(tree.root_after(&changes), changed.root());
 
-                    let prefix = changes.first().map_or(Prefix::ALL, |first| Prefix::new(first.key(), bits));
+                    let prefix = changes
+                        .first()
+                        .map_or(Prefix::ALL, |first| Prefix::new(first.key(), bits));
                     changes.retain(|change| prefix.contains(change.key()));
-                    let expected = reference_hash(&changed.with_prefix(&prefix), bits.min(prefix.bits()).into());
-                    prop_assert_eq!(tree.subtree_hash_after(&prefix, &changes), SubtreeHash(expected));
+                    let expected = reference_hash(
+                        &changed.with_prefix(&prefix),
+                        bits.min(prefix.bits()).into(),
+                    );
+                    prop_assert_eq!(
+                        tree.subtree_hash_after(&prefix, &changes),
+                        SubtreeHash(expected)
+                    );
                 }
             }
         }
@@ -214,10 +223,14 @@ proptest! {
         shuffled.sort_by_key(|entry| sha256(&[&order.to_be_bytes(), &entry.to_bytes()]));
         let mut grown = Tree::new(SEED);
         // Entries that are inserted and later removed must not affect the root.
-        let transient: Vec<TreeKey> = transient.iter().filter(|entry| !model.0.contains_key(&entry.key)).map(|entry| {
-            grown.insert(*entry);
-            entry.key
-        }).collect();
+        let transient: Vec<TreeKey> = transient
+            .iter()
+            .filter(|entry| !model.0.contains_key(&entry.key))
+            .map(|entry| {
+                grown.insert(*entry);
+                entry.key
+            })
+            .collect();
         for (number, entry) in shuffled.iter().enumerate() {
             grown.insert(*entry);
             if number % 7 == 0 {

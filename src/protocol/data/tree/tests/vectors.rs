@@ -19,7 +19,12 @@ fn symbol(number: u64) -> Value {
         .filter(|index| cells[*index] != 0)
         .collect();
     let value = hex(&cells[occupied[0]].to_be_bytes());
-    json!({ "entry": hex(&entry.to_bytes()), "weight": tree.sketch_codec(&Prefix::ALL).weight(&entry), "symbol": value, "cells": occupied })
+    json!({
+        "entry": hex(&entry.to_bytes()),
+        "weight": tree.sketch_codec(&Prefix::ALL).weight(&entry),
+        "symbol": value,
+        "cells": occupied,
+    })
 }
 
 fn sketch((count, bits): (u64, u16)) -> Value {
