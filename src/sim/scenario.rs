@@ -127,7 +127,7 @@ impl ChatWorkload {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct AdversarySpec {
-    /// Index of the bot.
+    /// Index of the bot that becomes Byzantine.
     pub bot: usize,
     /// The attack that the bot carries out.
     pub attack: Attack,
@@ -165,7 +165,7 @@ pub(super) enum InjectedBug {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Scenario {
-    /// A free-form description.
+    /// A free-form description of the scenario.
     #[serde(default)]
     pub description: String,
     /// Number of bots, including adversaries and applicants.
@@ -185,7 +185,7 @@ pub struct Scenario {
     /// 900.
     #[serde(default = "default_settle_seconds")]
     pub settle_seconds: u64,
-    /// Random posts, if any.
+    /// Posts to publish at random times, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub posts: Option<PostWorkload>,
     /// Messages per second that a bot accepts on each link, or `None` for the node's default.

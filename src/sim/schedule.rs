@@ -23,14 +23,14 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 pub enum ScheduleStep {
     /// Publishes a post. Skipped if the bot is down, paused or busy.
     Publish {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
         /// Size of the post body in bytes.
         bytes: usize,
     },
     /// Crashes a bot.
     Crash {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
         /// The point at which the crash happens.
         point: FaultPoint,
@@ -38,12 +38,12 @@ pub enum ScheduleStep {
     /// Restarts a bot from its stored state and redials its peers. If the bot is still up, this
     /// only cancels a pending crash.
     Restart {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
     },
     /// Shuts a bot down gracefully.
     Stop {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
     },
     /// Partitions the network. Unlisted bots form one more partition.
@@ -62,21 +62,21 @@ pub enum ScheduleStep {
     Heal,
     /// Suspends a host.
     Pause {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
-        /// Duration in milliseconds.
+        /// Duration of the fault in milliseconds.
         ms: u64,
     },
     /// Steps the monotonic clock of a host.
     JumpClock {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
-        /// Size of the step in milliseconds. Negative values go backwards.
+        /// Size of the clock jump in milliseconds. Negative values go backwards.
         ms: i64,
     },
     /// Sets the drift of a host's monotonic clock.
     SetDrift {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
         /// Rate error in parts per million. Positive values run fast.
         ppm: i32,
@@ -93,7 +93,7 @@ pub enum ScheduleStep {
     },
     /// Crashes a bot permanently. With voting, this is skipped if it would cost the quorum.
     Kill {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
     },
     /// Blocks traffic to the listed bots from all other bots. The reverse direction stays open.
@@ -103,12 +103,12 @@ pub enum ScheduleStep {
     },
     /// Resets random open streams, losing the bytes in flight.
     BreakLinks {
-        /// Probability for each stream, in percent.
+        /// Probability that each open stream is reset, in percent.
         percent: u32,
     },
     /// Offsets the wall clock of a host. Its timers are unaffected.
     SetClockOffset {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
         /// Offset from true time in milliseconds. 0 corrects the clock.
         ms: i64,
@@ -116,7 +116,7 @@ pub enum ScheduleStep {
     /// Writes a unique value. Skipped unless the scenario has `writes` and the bot is a running
     /// member.
     Put {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
         /// The key to modify.
         key: DataKey,
@@ -125,51 +125,51 @@ pub enum ScheduleStep {
     },
     /// Deletes a value, if it exists. Skipped under the same conditions as [`Put`](Self::Put).
     Delete {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
         /// The key to modify.
         key: DataKey,
     },
     /// Sends a user message to a bot's [`App`](super::App). Skipped if the bot is down or paused.
     SendText {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
-        /// The message.
+        /// The text that the user sends to the bot.
         text: String,
     },
     /// Fills a disk, so that no write becomes durable for a while.
     FillDisk {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
-        /// Duration in milliseconds.
+        /// Duration of the fault in milliseconds.
         ms: u64,
     },
     /// Takes a backup of a bot's stored state.
     BackUpDisk {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
     },
     /// Crashes a bot and replaces its stored state with the latest [backup](Self::BackUpDisk).
     ReplaceDisk {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
         /// If `true`, the new disk is empty.
         backup_lost: bool,
     },
     /// Restarts a bot at a new address. Dials to its previous address fail.
     ChangeAddress {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
     },
     /// Makes the other owners propose and vote for a member's removal. Requires voting, and is
     /// skipped if it would cost the quorum.
     Remove {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
     },
     /// Makes a member invite an applicant or a removed bot. Requires voting.
     Invite {
-        /// Index of the bot.
+        /// Index of the bot that the step applies to.
         bot: usize,
     },
 }
@@ -223,43 +223,44 @@ pub struct TimedStep {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Faults {
-    /// Crashes at a random [`FaultPoint`], each followed by a restart within 30 seconds.
+    /// Number of crashes at a random [`FaultPoint`], each followed by a restart within 30 seconds.
     pub crashes: u32,
-    /// Splits of the network into two partitions, for up to a minute.
+    /// Number of splits of the network into two partitions, for up to a minute.
     pub partitions: u32,
-    /// Blocks of one direction between two bots, for up to a minute.
+    /// Number of blocks of one direction between two bots, for up to a minute.
     pub blocks: u32,
-    /// Suspensions of a host, for up to two minutes.
+    /// Number of suspensions of a host, for up to two minutes.
     pub pauses: u32,
-    /// Steps of a monotonic clock, by up to an hour forwards or five minutes backwards.
+    /// Number of steps of a monotonic clock, by up to an hour forwards or five minutes backwards.
     ///
     /// A node's timers stall until a clock that stepped back has caught up, so allow enough
     /// settling time.
     pub clock_jumps: u32,
-    /// Changes of a host's clock rate, by up to ±10 %.
+    /// Number of changes of a host's clock rate, by up to ±10 %.
     pub drifts: u32,
-    /// Bots that crash at the same instant and never restart.
+    /// Number of bots that crash at the same instant and never restart.
     pub permanent_crashes: u32,
-    /// Rolling restarts of all bots, five seconds apart.
+    /// Number of rolling restarts of all bots, five seconds apart.
     pub rolling_restarts: u32,
-    /// Asymmetric partitions in which a random half of the bots receives nothing from the rest, for
-    /// up to a minute.
+    /// Number of asymmetric partitions in which a random half of the bots receives nothing from the
+    /// rest, for up to a minute.
     pub one_way_partitions: u32,
-    /// Resets of a random 15 % of all streams.
+    /// Number of resets of a random 15 % of all streams.
     pub link_breaks: u32,
-    /// Permanent wall-clock offsets of up to ±11 hours, so any two hosts differ by less than a day.
+    /// Number of permanent wall-clock offsets of up to ±11 hours, so any two hosts differ by less
+    /// than a day.
     pub clock_offsets: u32,
-    /// Wall-clock offsets of minutes, hours or years, corrected within three days.
+    /// Number of wall-clock offsets of minutes, hours or years, corrected within three days.
     pub temporary_clock_offsets: u32,
-    /// Shutdowns of a bot for one to five weeks.
+    /// Number of shutdowns of a bot for one to five weeks.
     pub long_outages: u32,
-    /// Full disks, for up to an hour.
+    /// Number of full disks, for up to an hour.
     pub full_disks: u32,
-    /// Disk failures followed by a restore from a backup of random age.
+    /// Number of disk failures followed by a restore from a backup of random age.
     pub backup_restores: u32,
-    /// Disk failures without a backup.
+    /// Number of disk failures without a backup.
     pub lost_disks: u32,
-    /// Address changes of a bot.
+    /// Number of address changes of a bot.
     pub address_changes: u32,
 }
 
@@ -331,7 +332,7 @@ impl ActivityWindows {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Schedule {
-    /// The steps. Those with equal times are applied in list order.
+    /// The steps of the schedule. Steps with equal times are applied in list order.
     pub steps: Vec<TimedStep>,
 }
 

@@ -15,7 +15,7 @@ use crate::time::Instant;
 pub(super) struct Segment {
     pub(super) arrives_at: Instant,
     pub(super) bytes: Bytes,
-    /// Index of its log entry, if logging is enabled.
+    /// Index of this segment's log entry, if logging is enabled.
     pub(super) log_index: Option<usize>,
 }
 

@@ -36,44 +36,50 @@ use crate::time::Instant;
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum Attack {
-    /// Does not attack by itself. With the feature `internals`, a test can script its messages.
+    /// The adversary does not attack by itself. With the feature `internals`, a test can script its
+    /// messages.
     Scripted,
-    /// Signs two different posts for each id, and sends each to half of its links.
+    /// The adversary signs two different posts for each id, and sends each to half of its links.
     Equivocator,
-    /// Publishes posts continuously.
+    /// The adversary publishes posts continuously.
     Flooder {
-        /// Publication rate, rounded up to a multiple of 10.
+        /// Posts that the flooder publishes per second, rounded up to a multiple of 10.
         posts_per_second: u32,
     },
-    /// Completes the handshake and then sends nothing, not even keepalive responses.
+    /// The adversary completes the handshake and then sends nothing, not even keepalive responses.
     Silent,
-    /// Runs its link timers 1,000 times too fast, so it constantly pings, times out and rekeys.
+    /// The adversary runs its link timers 1,000 times too fast, so it constantly pings, times out
+    /// and rekeys.
     FastClock,
-    /// Resends the last 64 posts that it received on all links, ten times per second.
+    /// The adversary resends the last 64 posts that it received on all links, ten times per second.
     Replayer,
-    /// Sends one byte per second.
+    /// The adversary sends one byte per second.
     SlowLoris,
-    /// Withholds the posts and HEADs of some authors. With the overlay, it also advertises itself
-    /// as the best possible parent.
+    /// The adversary withholds the posts and HEADs of some authors. With the overlay, it also
+    /// advertises itself as the best possible parent.
     SelectiveForwarder {
         /// Withholds the messages of about one in this many authors. 1 withholds all.
         drops_one_in: u32,
     },
-    /// Resends other members' HEADs as fresh, and alters some, which invalidates their signatures.
+    /// The adversary resends other members' HEADs as fresh, and alters some, which invalidates
+    /// their signatures.
     HeadForger,
-    /// Replays superseded data entries, withholds others, and claims to have each neighbour's root.
+    /// The adversary replays superseded data entries, withholds others, and claims to have each
+    /// neighbour's root.
     DataReplayer,
-    /// Signs its HEADs with a wrong wall clock.
+    /// The adversary signs its HEADs with a wrong wall clock.
     ClockOffset {
         /// Offset of the wall clock in days.
         days: i32,
     },
-    /// Uses the key of another bot, like a clone of its host that was started a minute later.
+    /// The adversary uses the key of another bot, like a clone of its host that was started a
+    /// minute later.
     DuplicateIdentity {
         /// Index of the honest bot whose key is used.
         of: usize,
     },
-    /// Keeps dialling each peer many times in parallel, with a new non-member key for each link.
+    /// The adversary keeps dialling each peer many times in parallel, with a new non-member key for
+    /// each link.
     Sybil {
         /// Number of concurrent dials per peer.
         links: u32,

@@ -42,7 +42,7 @@ use crate::time::Instant;
 /// The events of a run, arranged in one lane per bot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timeline {
-    /// The title, which may be empty.
+    /// The title of the diagram, which may be empty.
     pub title: String,
     /// The name of each lane.
     pub lanes: Vec<String>,
@@ -71,7 +71,7 @@ pub enum EventKind {
         to: usize,
         /// A description of the content, such as `CONNECT`.
         label: String,
-        /// Size in bytes.
+        /// Size of the frame in bytes.
         bytes: usize,
         /// Whether and when the frame arrived.
         delivery: Delivery,
@@ -80,9 +80,9 @@ pub enum EventKind {
     },
     /// An annotation on the lane.
     Note {
-        /// The text. A diagram may truncate it.
+        /// The text of the note, which a diagram may truncate.
         text: String,
-        /// Selects the icon and colour.
+        /// The severity of the note, which selects its icon and colour.
         severity: Severity,
     },
     /// The bot crashed or stopped.
