@@ -55,14 +55,14 @@ pub(super) fn namespaces() -> Namespaces {
 }
 
 /// A key, with its author if the namespace is per-author.
-type Slot = (Option<usize>, DataKey);
+type ModelSlot = (Option<usize>, DataKey);
 
 /// An index into `DataModel::writes`.
 type WriteId = usize;
 
 struct ModelWrite {
     author: usize,
-    slot: Slot,
+    slot: ModelSlot,
     /// The value, or `None` for a delete.
     value: Option<Value>,
     version: EntryVersion,
@@ -82,7 +82,7 @@ struct DiskModel {
 #[derive(Default)]
 pub(super) struct DataModel {
     writes: Vec<ModelWrite>,
-    writes_by_slot: BTreeMap<Slot, Vec<WriteId>>,
+    writes_by_slot: BTreeMap<ModelSlot, Vec<WriteId>>,
     disks: BTreeMap<usize, DiskModel>,
     backups: BTreeMap<usize, DiskModel>,
     pub(super) violations: Vec<Violation>,
@@ -173,7 +173,7 @@ impl DataModel {
                 .filter(|id| authors.insert(self.writes[**id].author))
                 .all(is_stored)
         };
-        let changed: Vec<(&Slot, &Vec<WriteId>)> = self
+        let changed: Vec<(&ModelSlot, &Vec<WriteId>)> = self
             .writes_by_slot
             .iter()
             .filter(|(_, ids)| !is_up_to_date(ids))
@@ -372,7 +372,7 @@ impl DataModel {
         &self,
         net: &Network,
         bot: usize,
-        (key_author, key): Slot,
+        (key_author, key): ModelSlot,
     ) -> Result<Option<WriteId>, String> {
         let wall = net.hosts[bot].wall_clock(net.now);
         let id = key_author.map(|key_author| net.id(BotRef(key_author)));

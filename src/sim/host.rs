@@ -54,11 +54,11 @@ pub(super) struct SimHost {
     pub(super) reads_paused_from: BTreeSet<usize>,
     /// Whether the host is suspended.
     pub(super) paused: bool,
-    pub(super) cold: Box<ColdState>,
+    pub(super) cold: Box<HostColdState>,
 }
 
 /// The rarely accessed state of a host.
-pub(super) struct ColdState {
+pub(super) struct HostColdState {
     pub(super) identity: Identity,
     pub(super) seed: [u8; 32],
     pub(super) config: Config,
@@ -100,7 +100,7 @@ impl SimHost {
         attack: Option<Attack>,
         actor: Actor,
     ) -> Self {
-        let cold = ColdState {
+        let cold = HostColdState {
             identity,
             seed,
             config,

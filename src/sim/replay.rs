@@ -167,7 +167,7 @@ enum LineKind {
 
 /// The recorded entries between two inputs.
 #[derive(Default)]
-struct Segment {
+struct RecordedStep {
     crypto_results: Vec<CryptoResponse>,
     /// The return value of the input, and the outputs.
     lines: Vec<(LineKind, String)>,
@@ -359,8 +359,8 @@ impl Replay {
     }
 
     /// Consumes the entries up to the next input.
-    fn next_segment(&mut self) -> Segment {
-        let mut segment = Segment::default();
+    fn next_segment(&mut self) -> RecordedStep {
+        let mut segment = RecordedStep::default();
         while let Some(entry) = self
             .entries
             .next_if(|entry| !matches!(entry, RecordingEntry::Input(..)))

@@ -141,7 +141,8 @@ fn no_module_imports_from_higher_layer() {
     }
 }
 
-/// Within one package, a type name identifies one type, so that it can be searched for.
+/// Within one library, a type name identifies one type, so that it can be searched for. Test
+/// modules and programs have names of their own.
 #[test]
 fn type_names_are_unique() {
     let mut all_names = BTreeSet::new();
@@ -149,6 +150,13 @@ fn type_names_are_unique() {
     for directory in SANS_IO_SOURCES {
         let mut files_by_name: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
         for path in source_files(&Path::new(crate::ROOT).join(directory)) {
+            let relative = path
+                .strip_prefix(crate::ROOT)
+                .expect("the file is in the repository")
+                .with_extension("");
+            if relative.iter().any(|name| name == "tests" || name == "bin") {
+                continue;
+            }
             for name in declared_types(&read(&path)) {
                 files_by_name.entry(name).or_default().push(path.clone());
             }
@@ -161,7 +169,7 @@ fn type_names_are_unique() {
         }
     }
     // Guard against a scan that silently finds too little.
-    assert!(all_names.len() > 500, "only {} types", all_names.len());
+    assert!(all_names.len() > 400, "only {} types", all_names.len());
     assert!(all_names.contains("Node") && all_names.contains("TreeKey"));
     assert!(duplicates.is_empty(), "{duplicates:#?}");
 }

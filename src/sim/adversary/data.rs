@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::Attack;
-use super::gossip::Outgoing;
+use super::gossip::AdversaryOutput;
 use crate::crypto::Random;
 use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
@@ -80,15 +80,20 @@ impl DataAdversary {
         self.replica.wake_at()
     }
 
-    pub(super) fn handle_timeout(&mut self, now: Instant) -> Outgoing {
+    pub(super) fn handle_timeout(&mut self, now: Instant) -> AdversaryOutput {
         self.drive_replica(now, Replica::handle_timeout)
     }
 
-    pub(super) fn handle_link_up(&mut self, now: Instant, id: LinkId, peer: BotId) -> Outgoing {
+    pub(super) fn handle_link_up(
+        &mut self,
+        now: Instant,
+        id: LinkId,
+        peer: BotId,
+    ) -> AdversaryOutput {
         self.drive_replica(now, |replica, now| replica.handle_link_up(now, id, peer))
     }
 
-    pub(super) fn handle_link_down(&mut self, now: Instant, id: LinkId) -> Outgoing {
+    pub(super) fn handle_link_down(&mut self, now: Instant, id: LinkId) -> AdversaryOutput {
         self.neighbour_roots.remove(&id);
         self.drive_replica(now, |replica, now| replica.handle_link_down(now, id))
     }
@@ -99,7 +104,7 @@ impl DataAdversary {
         now: Instant,
         from: LinkId,
         bytes: &Bytes,
-    ) -> Option<Outgoing> {
+    ) -> Option<AdversaryOutput> {
         if MessageKind::of(bytes) != Some(MessageKind::Data) {
             return None;
         }
@@ -124,14 +129,18 @@ impl DataAdversary {
         self.received.get(index).cloned()
     }
 
-    fn drive_replica(&mut self, now: Instant, f: impl FnOnce(&mut Replica, Now)) -> Outgoing {
+    fn drive_replica(
+        &mut self,
+        now: Instant,
+        f: impl FnOnce(&mut Replica, Now),
+    ) -> AdversaryOutput {
         let elapsed_ms = u64::try_from(now.since(self.started).as_millis()).unwrap_or(u64::MAX);
         let clocks = Now {
             instant: now,
             wall: UnixMillis(self.wall.0.saturating_add(elapsed_ms)),
         };
         f(&mut self.replica, clocks);
-        let mut messages = Outgoing::new();
+        let mut messages = AdversaryOutput::new();
         while let Some(action) = self.replica.poll() {
             match action {
                 DataAction::HasMessages(link) => {

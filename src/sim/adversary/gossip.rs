@@ -27,7 +27,7 @@ const ROOT_TIMEOUT: Duration = Duration::from_secs(200);
 const DAY_MS: i64 = 24 * 3_600_000;
 
 /// Encoded messages and the links to send them on.
-pub(super) type Outgoing = Vec<(LinkId, Bytes)>;
+pub(super) type AdversaryOutput = Vec<(LinkId, Bytes)>;
 
 /// The gossip side of an adversary. It follows the protocol except where its attack deviates.
 pub(super) struct GossipAdversary {
@@ -101,7 +101,7 @@ impl GossipAdversary {
         plumtree_at.into_iter().chain(self.heads.wake_at()).min()
     }
 
-    pub(super) fn handle_timeout(&mut self, now: Instant) -> Outgoing {
+    pub(super) fn handle_timeout(&mut self, now: Instant) -> AdversaryOutput {
         let mut messages = self.drive_heads(now, Heads::handle_timeout);
         messages.extend(self.drive_plumtree(|plumtree| plumtree.handle_timeout(now)));
         messages
@@ -113,7 +113,7 @@ impl GossipAdversary {
         id: LinkId,
         peer: BotId,
         dialled: bool,
-    ) -> Outgoing {
+    ) -> AdversaryOutput {
         self.links.insert(id, dialled);
         let mut messages = self.drive_heads(now, |heads, now| {
             heads.handle_link_up(now, id, peer, dialled)
@@ -143,7 +143,7 @@ impl GossipAdversary {
         messages
     }
 
-    pub(super) fn handle_link_down(&mut self, now: Instant, id: LinkId) -> Outgoing {
+    pub(super) fn handle_link_down(&mut self, now: Instant, id: LinkId) -> AdversaryOutput {
         self.links.remove(&id);
         let _ = self.drive_plumtree(|plumtree| plumtree.handle_link_down(now, id));
         self.drive_heads(now, |heads, now| heads.handle_link_down(now, id))
@@ -155,7 +155,7 @@ impl GossipAdversary {
         now: Instant,
         from: LinkId,
         bytes: &Bytes,
-    ) -> Option<Outgoing> {
+    ) -> Option<AdversaryOutput> {
         if MessageKind::of(bytes) == Some(MessageKind::Overlay) {
             let message = OverlayMessage::decode(bytes)
                 .ok()
@@ -163,12 +163,12 @@ impl GossipAdversary {
             return Some(if let Some(OverlayMessage::Position(position)) = message {
                 self.handle_position(now, &position)
             } else {
-                Outgoing::new()
+                AdversaryOutput::new()
             });
         }
         if MessageKind::of(bytes) == Some(MessageKind::Plumtree) {
             let message = PlumtreeMessage::decode(bytes).ok();
-            return Some(message.map_or_else(Outgoing::new, |message| {
+            return Some(message.map_or_else(AdversaryOutput::new, |message| {
                 self.drive_plumtree(|plumtree| plumtree.handle_message(now, from, message))
             }));
         }
@@ -210,7 +210,7 @@ impl GossipAdversary {
         from: LinkId,
         post: &Post,
         is_new: bool,
-    ) -> Option<Outgoing> {
+    ) -> Option<AdversaryOutput> {
         if !self.attracts_children() {
             return None;
         }
@@ -248,14 +248,14 @@ impl GossipAdversary {
         &mut self,
         now: Instant,
         Position { heartbeat: new, .. }: &Position,
-    ) -> Outgoing {
+    ) -> AdversaryOutput {
         let is_newer = self.heartbeat.is_none_or(|(heartbeat, at)| {
             new.root < heartbeat.root
                 || now.since(at) > ROOT_TIMEOUT
                 || (new.root == heartbeat.root && new.count > heartbeat.count)
         });
         if new.count == 0 || !is_newer {
-            return Outgoing::new();
+            return AdversaryOutput::new();
         }
         self.heartbeat = Some((*new, now));
         self.links
@@ -264,14 +264,14 @@ impl GossipAdversary {
             .collect()
     }
 
-    fn drive_heads(&mut self, now: Instant, f: impl FnOnce(&mut Heads, Now)) -> Outgoing {
+    fn drive_heads(&mut self, now: Instant, f: impl FnOnce(&mut Heads, Now)) -> AdversaryOutput {
         let elapsed_ms = u64::try_from(now.since(self.started).as_millis()).unwrap_or(u64::MAX);
         let clocks = Now {
             instant: now,
             wall: UnixMillis(self.wall.0.saturating_add(elapsed_ms)),
         };
         f(&mut self.heads, clocks);
-        let mut messages = Outgoing::new();
+        let mut messages = AdversaryOutput::new();
         while let Some(action) = self.heads.poll() {
             match action {
                 HeadAction::HasMessages(id) => {
@@ -291,12 +291,12 @@ impl GossipAdversary {
     /// Calls `f` on Plumtree and returns its output, without the posts that the attack withholds.
     ///
     /// Plumtree considers those posts sent. An attack that withholds all posts also empties IHAVEs.
-    fn drive_plumtree(&mut self, f: impl FnOnce(&mut Plumtree)) -> Outgoing {
+    fn drive_plumtree(&mut self, f: impl FnOnce(&mut Plumtree)) -> AdversaryOutput {
         let Some(plumtree) = &mut self.plumtree else {
-            return Outgoing::new();
+            return AdversaryOutput::new();
         };
         f(plumtree);
-        let mut messages = Outgoing::new();
+        let mut messages = AdversaryOutput::new();
         while let Some(action) = plumtree.poll() {
             let (id, bytes) = match action {
                 PlumtreeAction::Forward { link: id, bytes } => {

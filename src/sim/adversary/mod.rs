@@ -17,7 +17,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use self::data::DataAdversary;
-use self::gossip::{GossipAdversary, Outgoing};
+use self::gossip::{AdversaryOutput, GossipAdversary};
 use crate::crypto::Random;
 use crate::identity::{BotId, Identity};
 use crate::node::{Action, Config, Event, LinkId, Output};
@@ -130,7 +130,7 @@ impl AdversaryLink {
     }
 }
 
-struct DialTarget {
+struct AdversaryDialTarget {
     peer: BotId,
     address: String,
     link: Option<LinkId>,
@@ -151,7 +151,7 @@ pub struct Adversary {
     links: BTreeMap<LinkId, Option<AdversaryLink>>,
     gossip: GossipAdversary,
     data: Option<DataAdversary>,
-    dial_targets: Vec<DialTarget>,
+    dial_targets: Vec<AdversaryDialTarget>,
     last_link_id: u64,
     started: Instant,
     tick_at: Option<Instant>,
@@ -285,7 +285,7 @@ impl Adversary {
             1
         };
         for _ in 0..count {
-            self.dial_targets.push(DialTarget {
+            self.dial_targets.push(AdversaryDialTarget {
                 peer,
                 address: address.clone(),
                 link: None,
@@ -500,7 +500,7 @@ impl Adversary {
         }
     }
 
-    fn send_all(&mut self, now: Instant, messages: Outgoing) {
+    fn send_all(&mut self, now: Instant, messages: AdversaryOutput) {
         for (link, bytes) in messages {
             self.send_raw(now, link, &bytes);
         }
@@ -515,7 +515,7 @@ impl Adversary {
         for index in 0..self.dial_targets.len() {
             if self.dial_targets[index].link.is_none() && self.dial_targets[index].dial_at <= now {
                 let link = self.next_link();
-                let DialTarget { peer, address, .. } = &self.dial_targets[index];
+                let AdversaryDialTarget { peer, address, .. } = &self.dial_targets[index];
                 let (peer, address) = (*peer, address.clone());
                 self.actions.push_back(Action::Dial {
                     link,

@@ -10,7 +10,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::Replica;
-use super::events::{DataAction, DataEvent, Divergence, MergeReport};
+use super::events::{DataAction, DataEvent, MergeReport, ReplicaDivergence};
 use super::message::DataMessage;
 use super::root_query::RootSummary;
 use crate::ids::LinkId;
@@ -242,7 +242,7 @@ impl Replica {
                 && now.since(since) >= DIVERGENCE_REPORT_DELAY
             {
                 peer.divergence_reported = true;
-                let divergence = Divergence {
+                let divergence = ReplicaDivergence {
                     peer: peer.id,
                     local_root: self.store.root(),
                     remote_root,

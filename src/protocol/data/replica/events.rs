@@ -69,7 +69,7 @@ pub enum DataEvent {
     /// resolve it.
     ///
     /// One of the two bots is faulty or Byzantine, or they declare different namespaces.
-    Diverged(Box<Divergence>),
+    Diverged(Box<ReplicaDivergence>),
 }
 
 impl DataEvent {
@@ -146,7 +146,7 @@ pub struct MergeReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
-pub struct Divergence {
+pub struct ReplicaDivergence {
     /// The neighbour whose root differs.
     pub peer: BotId,
     /// Merkle root of the local replica.

@@ -35,7 +35,7 @@ use core::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use blobs::BlobIndex;
-pub use events::{DataAction, DataEvent, DataStatus, Divergence, MergeReport, SyncState};
+pub use events::{DataAction, DataEvent, DataStatus, MergeReport, ReplicaDivergence, SyncState};
 pub use message::{DataMessage, MAX_DATA_MESSAGE_LEN};
 use peers::DataPeer;
 use push::{Outgoing, PushQueue};

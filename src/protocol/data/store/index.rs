@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::ops::Bound;
 
-use super::sorted_chunks::{Position, SortedChunks};
+use super::sorted_chunks::{ChunkPosition, SortedChunks};
 use crate::identity::BotId;
 use crate::protocol::data::entry::{SignedEntry, TreeKeyHasher};
 use crate::protocol::data::ids::{EntryVersion, TreeKey};
@@ -243,7 +243,7 @@ impl EntryIndex {
         Some(last)
     }
 
-    fn tree_key_position(&self, tree_key: &TreeKey) -> Position {
+    fn tree_key_position(&self, tree_key: &TreeKey) -> ChunkPosition {
         let first = key_prefix(tree_key);
         self.by_tree_key
             .partition_point(|(other, slot)| match other.cmp(&first) {
@@ -257,7 +257,7 @@ impl EntryIndex {
         ns: NamespaceId,
         author: &BotId,
         age: (EntryVersion, EntrySlot),
-    ) -> Position {
+    ) -> ChunkPosition {
         let name = self.namespaces.name(ns);
         self.by_version.partition_point(|slot| {
             let signed = self.get(slot);
@@ -269,7 +269,7 @@ impl EntryIndex {
         })
     }
 
-    fn name_position(&self, ns: NamespaceId, key: &str, author: Option<&BotId>) -> Position {
+    fn name_position(&self, ns: NamespaceId, key: &str, author: Option<&BotId>) -> ChunkPosition {
         let name = self.namespaces.name(ns);
         self.by_name.partition_point(|slot| {
             let signed = self.get(slot);

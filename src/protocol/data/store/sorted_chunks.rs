@@ -22,7 +22,7 @@ impl<T> Default for SortedChunks<T> {
 
 /// A position between two items. Any insertion or removal invalidates it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Position {
+pub(super) struct ChunkPosition {
     chunk: usize,
     offset: usize,
 }
@@ -31,7 +31,7 @@ impl<T: Copy> SortedChunks<T> {
     /// Returns the position before the first item for which `is_before` returns `false`.
     ///
     /// `is_before` must return `true` for a prefix of the list and `false` for the rest.
-    pub(super) fn partition_point(&self, is_before: impl Fn(T) -> bool) -> Position {
+    pub(super) fn partition_point(&self, is_before: impl Fn(T) -> bool) -> ChunkPosition {
         let chunk = self
             .0
             .partition_point(|chunk| chunk.last().is_some_and(|item| is_before(*item)));
@@ -39,11 +39,11 @@ impl<T: Copy> SortedChunks<T> {
             .0
             .get(chunk)
             .map_or(0, |chunk| chunk.partition_point(|item| is_before(*item)));
-        Position { chunk, offset }
+        ChunkPosition { chunk, offset }
     }
 
     /// Iterates over the items after `position`, in ascending order.
-    pub(super) fn iter_from(&self, position: Position) -> impl Iterator<Item = T> {
+    pub(super) fn iter_from(&self, position: ChunkPosition) -> impl Iterator<Item = T> {
         let first = self
             .0
             .get(position.chunk)
@@ -53,7 +53,7 @@ impl<T: Copy> SortedChunks<T> {
     }
 
     /// Iterates over the items before `position`, in descending order.
-    pub(super) fn iter_before(&self, position: Position) -> impl Iterator<Item = T> {
+    pub(super) fn iter_before(&self, position: ChunkPosition) -> impl Iterator<Item = T> {
         let first = self
             .0
             .get(position.chunk)
@@ -71,8 +71,8 @@ impl<T: Copy> SortedChunks<T> {
     }
 
     /// Inserts `item` at `position`.
-    pub(super) fn insert(&mut self, position: Position, item: T) {
-        let Position {
+    pub(super) fn insert(&mut self, position: ChunkPosition, item: T) {
+        let ChunkPosition {
             mut chunk,
             mut offset,
         } = position;
@@ -108,7 +108,7 @@ impl<T: Copy> SortedChunks<T> {
     }
 
     /// Removes and returns the item after `position`.
-    pub(super) fn remove(&mut self, position: Position) -> Option<T> {
+    pub(super) fn remove(&mut self, position: ChunkPosition) -> Option<T> {
         let chunk = self.0.get_mut(position.chunk)?;
         let item = if position.offset < chunk.len() {
             Some(chunk.remove(position.offset))
