@@ -229,8 +229,8 @@ mod wire;
 pub use identity::{BotId, CommunityId, IdError, Identity};
 pub use ids::LinkId;
 pub use node::{
-    AcceptError, Action, Config, DialError, Event, Input, Limits, LinkInfo, Node, Output,
-    OutputQueueFull, PersistId, PublishError, RestoreError, Stats, StorageItem,
+    AcceptError, Action, Config, DialError, Direction, Event, Input, Limits, LinkInfo, Monitor,
+    Node, Output, OutputQueueFull, PersistId, PublishError, RestoreError, Stats, StorageItem,
 };
 pub use protocol::broadcast::{MAX_POST_BODY, Post, PostId};
 pub use time::{Instant, Now, UnixMillis};
@@ -314,13 +314,13 @@ pub mod link {
 /// offline, without a node. The [specification](manual::ledger) defines the protocol.
 pub mod membership {
     pub use crate::protocol::join::{
-        Invitation, InvitationError, InvitationExpired, InviteError, InviteWishError, JoinState,
-        Origin,
+        CreateInvitationError, Invitation, InvitationError, InvitationExpired, InviteError,
+        JoinState, Origin,
     };
     pub use crate::protocol::ledger::{
-        Application, Ask, Explanation, Founding, Genesis, GenesisError, Health, Journal, Ledger,
-        LedgerEvent, LedgerState, Preset, Proof, ProofError, Question, Rules, RulesError,
-        StatementId, Vote, WishError,
+        Application, Ask, Explanation, Founding, Genesis, GenesisError, GovernanceError, Health,
+        Journal, Ledger, LedgerEvent, LedgerState, Preset, Proof, ProofError, Question, Rules,
+        RulesError, StatementId, Vote,
     };
 }
 

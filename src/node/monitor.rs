@@ -25,8 +25,7 @@ use crate::time::Instant;
 /// use std::sync::Arc;
 /// use std::sync::atomic::{AtomicUsize, Ordering};
 ///
-/// use interbot::node::Monitor;
-/// use interbot::{CommunityId, Config, Identity, Input, Instant, Node, UnixMillis};
+/// use interbot::{CommunityId, Config, Identity, Input, Instant, Monitor, Node, UnixMillis};
 ///
 /// #[derive(Debug, Default)]
 /// struct InputCounter(AtomicUsize);

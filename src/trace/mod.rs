@@ -39,7 +39,7 @@
 //! | `schema` | number | The schema version, [`SCHEMA`]. |
 //! | `node` | string | The id of the traced bot. |
 //! | `t_mono` | number | The host's monotonic clock, in nanoseconds. |
-//! | `t_wall` | number | The [wall clock](crate::node::Node::set_wall_clock), in milliseconds since the Unix epoch. |
+//! | `t_wall` | number | The [wall clock](crate::Node::set_wall_clock), in milliseconds since the Unix epoch. |
 //! | `kind` | string | The kind of event; see the next table. |
 //! | `peer` | string or null | The id of the remote bot. Before a dialled link is open, this is the expected peer. |
 //! | `link` | number or null | The id of the link that the event concerns. |
