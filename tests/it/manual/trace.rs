@@ -164,7 +164,7 @@ impl Page {
             .and_then(|rest| rest.strip_prefix(&[0]))
             .expect("the payload starts with the domain string");
         self.line(&format!(
-            "The signature payload is\n`\"{text}\" ‖ 0x00 ‖ {}`.\n",
+            "Signature payload:\n`\"{text}\" ‖ 0x00 ‖ {}`\n",
             hex(hash)
         ));
     }
