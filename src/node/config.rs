@@ -105,6 +105,7 @@ pub struct Config {
     pub monitors: Vec<Arc<dyn Monitor>>,
 }
 
+/// Returns the crypto provider that a node uses unless the host supplies another.
 fn default_crypto() -> Arc<dyn CryptoProvider> {
     #[cfg(feature = "std")]
     let provider = crate::crypto::CachingRustCrypto::default();

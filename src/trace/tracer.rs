@@ -25,6 +25,7 @@ use crate::wire::MessageKind;
 /// one tracer per bot; it can be reused when that bot restarts.
 pub struct Tracer(Mutex<TracerState>);
 
+/// The mutable state of a [`Tracer`].
 struct TracerState {
     sink: Box<dyn FnMut(TraceEvent) + Send>,
     /// The id of the traced bot, or `None` until the node has started.
@@ -225,7 +226,11 @@ fn event_parts(event: &Event) -> Option<EventParts> {
             channel_bound,
             ..
         } => {
-            let fields = json!({ "side": lowercase_name(side), "suite": suite.to_string(), "channel_bound": channel_bound });
+            let fields = json!({
+                "side": lowercase_name(side),
+                "suite": suite.to_string(),
+                "channel_bound": channel_bound,
+            });
             (TraceKind::LinkUp, Some(*peer), Some(*link), fields)
         }
         Event::LinkDown {

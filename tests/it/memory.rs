@@ -251,6 +251,7 @@ fn challenge_cache_of_member_is_bounded() {
     assert_bound("challenge strings", bytes, 2 * 8 * KIB + 32 * KIB);
 }
 
+/// Rule L-24: challenge strings are remembered for members only.
 #[test]
 fn authenticated_non_members_retain_no_memory() {
     let bytes = [4..=13, 4..=253].map(|non_members| {

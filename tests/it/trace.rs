@@ -274,7 +274,7 @@ fn membership() -> Vec<TraceEvent> {
         let line = network.invite(0);
         network.invited(&line);
         run(&mut network, 400, |network| {
-            (0..2).all(|at| network.is_member(at, 1))
+            (0..2).all(|bot| network.is_member(bot, 1))
         });
         network.run(2);
         run(&mut network, 1, |_| true);
@@ -360,6 +360,8 @@ fn lines(events: &[TraceEvent]) -> String {
     out
 }
 
+/// Compares a trace with the file `tests/golden/<name>` and returns the file's contents.
+/// `INTERBOT_WRITE_GOLDEN=1` rewrites the file first.
 fn golden(name: &str, got: &str) -> String {
     let path = format!("{}/tests/golden/{name}", crate::ROOT);
     if std::env::var_os("INTERBOT_WRITE_GOLDEN").is_some() {
@@ -367,8 +369,8 @@ fn golden(name: &str, got: &str) -> String {
     }
     let golden =
         std::fs::read_to_string(&path).expect("the golden file; INTERBOT_WRITE_GOLDEN=1 writes it");
-    for (at, (ours, other)) in got.lines().zip(golden.lines()).enumerate() {
-        assert_eq!(ours, other, "line {} of {name}", at + 1);
+    for (index, (actual, expected)) in got.lines().zip(golden.lines()).enumerate() {
+        assert_eq!(actual, expected, "line {} of {name}", index + 1);
     }
     assert_eq!(got.lines().count(), golden.lines().count(), "{name}");
     golden

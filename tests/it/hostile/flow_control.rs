@@ -129,6 +129,7 @@ fn envelopes_count_towards_author_rate_limit() {
     );
 }
 
+/// Rule L-61: the penalty for relaying a forged signature doubles with each offence.
 #[test]
 fn forged_signature_bans_peer_for_ten_then_twenty_minutes() {
     let mut node = node();
@@ -195,6 +196,7 @@ fn posts_from_many_incarnations_are_delivered_once() {
     assert_eq!(node.stats().broadcast.duplicates, 9);
 }
 
+/// Rule L-49: the keepalive is suspended while a link is not being read.
 #[test]
 fn paused_link_does_not_time_out() {
     let mut node = node_with(|config| {
@@ -325,6 +327,7 @@ fn slow_reader_is_kept_while_it_makes_progress() {
     );
 }
 
+/// Rule P-10: reading resumes when the congested send queue falls below 8 KiB.
 #[test]
 fn reading_resumes_only_below_low_watermark() {
     const POSTS: usize = 100;

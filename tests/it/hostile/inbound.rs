@@ -181,12 +181,12 @@ fn non_members_and_applicants_are_refused_without_ledger() {
         (2, LinkKind::Applicant),
     ] {
         let mut node = node();
-        let at = node
+        let link_id = node
             .handle_accepted(T0, ChannelBinding::None)
             .expect("a handshake slot is free");
         let mut scripted = ScriptedPeer {
             link: dial_as(seed, kind, 1),
-            id: at,
+            id: link_id,
         };
         let (drained, steps) = exchange(&mut node, &mut scripted, T0);
         let expected = CloseReason::Peer {
@@ -194,12 +194,14 @@ fn non_members_and_applicants_are_refused_without_ledger() {
             retry_after: Duration::ZERO,
         };
         assert_eq!(steps, [LinkStep::Closed(expected)]);
-        assert!(
-            matches!(&drained.events[..], [Event::LinkDown { peer: Some(peer), .. }] if *peer == id(seed))
-        );
+        assert!(matches!(
+        &drained.events[..],
+                    [Event::LinkDown { peer: Some(peer), .. }] if *peer == id(seed)
+                ));
     }
 }
 
+/// Rule L-24.
 #[test]
 fn reused_challenge_closes_link_without_response() {
     let mut node = node();
@@ -248,6 +250,7 @@ fn duplicate_link_is_refused_and_existing_link_is_probed() {
     assert!(has_opened(&steps));
 }
 
+/// Rule L-23: the duplicate check precedes the check for a free slot.
 #[test]
 fn duplicate_link_gets_already_connected_even_when_full() {
     let mut node = node_with(|config| config.limits.max_inbound_links = 1);
@@ -259,6 +262,7 @@ fn duplicate_link_gets_already_connected_even_when_full() {
     );
 }
 
+/// Rule L-54.
 #[test]
 fn link_dialled_by_higher_id_is_closed_as_replaced() {
     assert!(id(2) < id(1), "the peer must have the lower id");
@@ -354,7 +358,7 @@ fn crossing_dials_leave_one_link_per_peer() {
         panic!("the node dials")
     };
     let link_in = |node: &mut Node, link_seed| {
-        let at = node
+        let link_id = node
             .handle_accepted(T0, ChannelBinding::None)
             .expect("a handshake slot is free");
         let (expect, challenges) = (id(ours), &mut ChallengeCache::default());
@@ -368,7 +372,7 @@ fn crossing_dials_leave_one_link_per_peer() {
             challenges,
             LinkTimeouts::default(),
         );
-        let mut scripted = ScriptedPeer { link, id: at };
+        let mut scripted = ScriptedPeer { link, id: link_id };
         exchange(node, &mut scripted, T0)
     };
     let (drained, steps) = link_in(&mut node, 1);

@@ -25,6 +25,7 @@ use interbot::{
 
 const T0: Instant = Instant::from_millis(1_000);
 
+/// Returns the instant `millis` milliseconds after [`T0`].
 fn at(millis: u64) -> Instant {
     Instant::from_millis(1_000 + millis)
 }
@@ -82,6 +83,7 @@ impl Drained {
     }
 }
 
+/// Executes the node's actions as a well-behaved host would, and collects them.
 fn drain(node: &mut Node, now: Instant) -> Drained {
     let mut drained = Drained::default();
     while let Output::Do(action) = node.poll() {
@@ -177,23 +179,26 @@ fn exchange(
     }
 }
 
+/// Connects the bot with identity `seed` to the node. Returns the peer, the node's actions and the
+/// peer's link steps.
 fn connect_at(
     node: &mut Node,
     seed: u8,
     link_seed: u8,
     now: Instant,
 ) -> (ScriptedPeer, Drained, Vec<LinkStep>) {
-    let at = node
+    let link_id = node
         .handle_accepted(now, ChannelBinding::None)
         .expect("a handshake slot is free");
     let mut scripted = ScriptedPeer {
         link: dial_as(seed, LinkKind::Member, link_seed),
-        id: at,
+        id: link_id,
     };
     let (drained, steps) = exchange(node, &mut scripted, now);
     (scripted, drained, steps)
 }
 
+/// Opens an inbound link from the member with identity `seed`.
 fn connect(node: &mut Node, seed: u8) -> ScriptedPeer {
     let (scripted, _, steps) = connect_at(node, seed, seed, T0);
     assert!(has_opened(&steps));
@@ -208,6 +213,7 @@ fn has_opened(steps: &[LinkStep]) -> bool {
             .all(|step| matches!(step, LinkStep::Message(_)))
 }
 
+/// Returns a signer of posts for the bot with identity `seed`, starting at sequence number `next`.
 fn author(seed: u8, next: u64) -> PostSequencer {
     author_in_incarnation(7, seed, next)
 }
@@ -234,10 +240,10 @@ fn encoded(post: &Post) -> Vec<u8> {
 
 /// Answers the node's pending dial as bot 2, up to the point where bot 2 must admit or refuse it.
 fn answer_dial(node: &mut Node, now: Instant, link_seed: u8) -> ScriptedPeer {
-    let Output::Do(Action::Dial { link: at, .. }) = node.poll() else {
+    let Output::Do(Action::Dial { link: link_id, .. }) = node.poll() else {
         panic!("the node dials")
     };
-    node.handle_dialled(now, at, ChannelBinding::None);
+    node.handle_dialled(now, link_id, ChannelBinding::None);
     let mut link = Link::accept(
         handshake_config(2),
         now,
@@ -248,7 +254,7 @@ fn answer_dial(node: &mut Node, now: Instant, link_seed: u8) -> ScriptedPeer {
     for _ in 0..2 {
         let sent = drain(node, now)
             .sent
-            .remove(&at)
+            .remove(&link_id)
             .expect("the node sends a handshake message");
         match link.step(now, &mut &sent[..]) {
             LinkStep::ConnectReceived => {
@@ -257,8 +263,8 @@ fn answer_dial(node: &mut Node, now: Instant, link_seed: u8) -> ScriptedPeer {
             step => assert_eq!(step, LinkStep::PeerAuthenticated),
         }
         let bytes = link.take_output();
-        node.handle_bytes(now, at, &bytes)
+        node.handle_bytes(now, link_id, &bytes)
             .expect("the output queue has room");
     }
-    ScriptedPeer { link, id: at }
+    ScriptedPeer { link, id: link_id }
 }

@@ -165,7 +165,11 @@ fn replay_supports_stepping_and_yields_trace_events() {
         (0, "start", T0, 1)
     );
     let first = replay.step().expect("the replay has an input");
-    let expected = "       1  1.000000s  Accepted(None)\n            returned link#1\n            Persist(PersistId(1), b\"heads/incarnation\", 77 bytes, ";
+    let expected = concat!(
+        "       1  1.000000s  Accepted(None)\n",
+        "            returned link#1\n",
+        "            Persist(PersistId(1), b\"heads/incarnation\", 77 bytes, ",
+    );
     assert!(
         first.number == 1 && first.to_string().starts_with(expected) && first.divergence.is_none(),
         "{first}"

@@ -114,7 +114,11 @@ fn apply(harness: &mut Harness, step: Step) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 96, max_shrink_iters: 300, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 96,
+        max_shrink_iters: 300,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn random_run_replays_identically(
@@ -138,7 +142,8 @@ proptest! {
         let (stats, links) = (harness.node.stats(), harness.node.links().count());
         drop(harness);
         prop_assert_eq!(recorder.error(), None);
-        let mut replay = Replay::new(Recording::read(&file.bytes()).expect("the recording is valid"));
+        let recording = Recording::read(&file.bytes()).expect("the recording is valid");
+        let mut replay = Replay::new(recording);
         let outcome = replay.run();
         prop_assert!(matches!(outcome, ReplayOutcome::Identical { .. }), "{}", outcome);
         let replayed = replay.node().expect("the node has started");
