@@ -99,7 +99,7 @@ use crate::neighbours::ChatNeighbour;
 /// An encrypted text of this length fits into the 8,192-byte datagrams that the reference server
 /// reads.
 pub const MAX_TEXT_LEN: usize = 4_096;
-/// Rate limit for messages from all addresses that are not neighbours, taken together.
+/// Shared rate limit for messages from all addresses that are not neighbours.
 const UNKNOWN_SOURCE_RATE: Rate = Rate {
     per_second: 100,
     burst: 200,

@@ -103,20 +103,20 @@ impl Message {
             Some(Value::Object(data)) => data,
             _ => return Err(MessageError::InvalidField("msg_data")),
         };
-        let mut take = |name| {
+        let mut extract = |name| {
             [&mut head, &mut data]
                 .into_iter()
                 .find_map(|object| object.remove(name).filter(|value| !value.is_null()))
         };
-        let id = take("msg_id");
-        let from = take("sender_id").or_else(|| take("node_id"));
-        let to = take("target_id");
+        let id = extract("msg_id");
+        let from = extract("sender_id").or_else(|| extract("node_id"));
+        let to = extract("target_id");
         // On UDP, the sender's name is a separate field.
-        let from = take("name").map_or(from.clone(), |name| {
+        let from = extract("name").map_or(from.clone(), |name| {
             Some(json!({"node_id": from?, "name": name}))
         });
-        let ttl = take("ttl").unwrap_or(MAX_TTL.into());
-        let is_flood = take("flood").unwrap_or(true.into());
+        let ttl = extract("ttl").unwrap_or(MAX_TTL.into());
+        let is_flood = extract("flood").unwrap_or(true.into());
         let ttl = ttl
             .as_u64()
             .filter(|ttl| *ttl > 0)

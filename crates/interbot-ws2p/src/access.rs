@@ -10,7 +10,7 @@ use crate::text::{PubKey, Ws2pId};
 
 /// The reason why this node rejected a peer.
 ///
-/// As in Duniter, a version 1 peer is not told the reason.
+/// As in Duniter, the reason is not sent to a version 1 peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RejectReason {
@@ -100,12 +100,14 @@ impl AccessControl {
         }
     }
 
+    /// Returns whether `key` is in the member list. Without a list, no key is.
     pub(super) fn is_member(&self, key: &PubKey) -> bool {
         self.members
             .as_ref()
             .is_some_and(|members| members.contains(key))
     }
 
+    /// Returns the priority of `key` for a link slot. Higher values win (WS-8).
     pub(super) fn priority(&self, policy: &LinkPolicy, key: &PubKey) -> u8 {
         u8::from(self.is_member(key)) * MEMBER_PRIORITY
             + u8::from(policy.preferred.contains(key)) * PREFERRED_PRIORITY

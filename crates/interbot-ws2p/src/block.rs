@@ -33,6 +33,7 @@ const SCALAR_FIELDS: [(&str, &str, bool); 16] = [
     ("Parameters", "parameters", true),
 ];
 
+/// The list sections of a block: label and JSON field.
 const LIST_FIELDS: [(&str, &str); 7] = [
     ("Identities", "identities"),
     ("Joiners", "joiners"),
@@ -101,6 +102,7 @@ fn write_compact_transaction(transaction: &Map<String, Value>, out: &mut String)
     write_lines(transaction, "signatures", out)
 }
 
+/// Appends each string of the array `name` as a line. Returns `None` if the array is malformed.
 fn write_lines(object: &Map<String, Value>, name: &str, out: &mut String) -> Option<()> {
     for line in object.get(name)?.as_array()? {
         out.extend([line.as_str().filter(|line| is_single_line(line))?, "\n"]);

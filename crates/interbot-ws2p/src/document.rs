@@ -119,6 +119,7 @@ impl Document {
         Self::from_value(kind, &value, currency, crypto)
     }
 
+    /// Builds a document from parsed JSON and verifies its signatures.
     pub(super) fn from_value(
         kind: DocumentKind,
         value: &Value,
@@ -363,6 +364,7 @@ impl<'a> JsonFields<'a> {
         })
     }
 
+    /// Rebuilds the signed text of a document, and extracts its issuers and signatures.
     fn parts(
         &self,
         kind: DocumentKind,
@@ -456,6 +458,8 @@ impl<'a> JsonFields<'a> {
         })
     }
 
+    /// Appends a transaction's fields to the header `signed`, and extracts its issuers and
+    /// signatures.
     fn transaction(&self, mut signed: String) -> Result<DocumentParts<'a>, DocumentError> {
         let stamp: Blockstamp = self.parsed(&["blockstamp"])?;
         let _ = write!(

@@ -45,6 +45,7 @@ pub enum ProtocolError {
     UnexpectedMessage,
 }
 
+/// A decoded version 1 frame.
 pub(super) enum V1Message<'a> {
     Auth(AuthMessage),
     /// A request id and the body. A response likewise starts with the id of its request.
@@ -73,6 +74,7 @@ struct HeadsBody<'a> {
     heads: Vec<RawHead<'a>>,
 }
 
+/// Decodes a text frame. An error counts against the sender (WS-3).
 pub(super) fn decode(text: &str) -> Result<V1Message<'_>, ProtocolError> {
     if let Ok(HeadsFrame {
         body: HeadsBody {

@@ -154,6 +154,7 @@ impl<'a> HeadLine<'a> {
     }
 }
 
+/// Returns whether `api` is `WS2P` followed by valid dial and listen codes.
 fn is_api(api: &str) -> bool {
     let Some(mut rest) = api.strip_prefix("WS2P") else {
         return false;

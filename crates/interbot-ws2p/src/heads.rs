@@ -60,12 +60,14 @@ impl HeadKey {
     }
 }
 
+/// A stored HEAD and the block that it announces.
 #[derive(Debug)]
 pub(super) struct HeadEntry {
     stamp: Blockstamp,
     pub(super) head: Arc<SignedHead>,
 }
 
+/// The latest HEAD of each node, and the blocks that HEADs may refer to.
 #[derive(Debug, Default)]
 pub(super) struct HeadTable {
     pub(super) current: Option<Blockstamp>,
@@ -109,6 +111,7 @@ impl HeadTable {
             .map(|(_, entry)| &*entry.head)
     }
 
+    /// Returns whether `stamp` is a known block, or `true` if the host has reported no blocks.
     fn knows_block(&self, stamp: &Blockstamp) -> bool {
         self.blocks.is_empty() || self.blocks.contains(stamp)
     }
@@ -240,6 +243,7 @@ impl Ws2p {
         }
     }
 
+    /// Stores a verified HEAD, queues it for relaying, and reports it to the host.
     fn accept_head(&mut self, link: LinkId, author: HeadKey, entry: HeadEntry) {
         let head = entry.head.clone();
         self.heads.pending.remove(&author);
@@ -249,6 +253,7 @@ impl Ws2p {
         }
     }
 
+    /// Adds a HEAD to the next batch, and starts the relay timer if the batch was empty.
     fn queue_relay(&mut self, author: HeadKey) {
         if self.heads.relay_queue.is_empty() {
             self.deadlines

@@ -146,7 +146,7 @@ pub const MAX_ERRORS: u8 = 5;
 pub const MAX_RESPONSE_LEN: usize = 8 << 20;
 /// Maximum frame length in bytes while no request to the peer is pending.
 ///
-/// It fits several blocks or a thousand HEADs. Decoded JSON can take 16 times as much memory.
+/// It fits several blocks or a thousand HEADs. Decoded JSON can use 16 times as much memory.
 pub const MAX_FRAME_LEN: usize = 1 << 20;
 /// Maximum frame length in bytes until the peer is authenticated.
 pub const MAX_HANDSHAKE_FRAME_LEN: usize = 4 << 10;

@@ -139,6 +139,7 @@ impl LinkState {
         self.is_connected && !self.status().is_local_sync
     }
 
+    /// Returns whether documents are pushed on this link. Sync and low-bandwidth links get none.
     pub(super) fn wants_documents(&self) -> bool {
         let is_low_bandwidth =
             matches!(&self.protocol, LinkProtocol::V2(session) if session.is_low_bandwidth());
@@ -198,6 +199,7 @@ pub(super) fn check_link_access(
 }
 
 impl Ws2p {
+    /// Creates a link and starts its handshake timer. If `url` is given, asks the host to dial it.
     pub(super) fn add_link(
         &mut self,
         url: Option<String>,
@@ -267,6 +269,7 @@ impl Ws2p {
 
     // Frames and link lifecycle.
 
+    /// Decodes a version 1 frame and passes it to its handler.
     pub(super) fn dispatch_text(&mut self, link: LinkId, text: &str) {
         let Some(state) = self.links.get(&link) else {
             return;
@@ -301,6 +304,7 @@ impl Ws2p {
         }
     }
 
+    /// Advances the version 1 handshake of `link` by one message.
     fn handle_auth(&mut self, link: LinkId, message: &AuthMessage) {
         let Some(mut state) = self.links.remove(&link) else {
             return;
@@ -417,6 +421,7 @@ impl Ws2p {
         }
     }
 
+    /// Rejects a version 1 peer, by closing the link or by letting its handshake time out.
     fn reject(&mut self, link: LinkId, rejection: RejectReason) {
         debug!(?link, reason = ?rejection, "rejecting peer");
         if self.config.close_rejected {
@@ -446,6 +451,7 @@ impl Ws2p {
         self.close_link(link, reason, false);
     }
 
+    /// Sends KO where applicable, asks the host to close the socket, and removes the link.
     pub(super) fn close_link(&mut self, link: LinkId, reason: DisconnectReason, is_abrupt: bool) {
         if self.links.contains_key(&link) {
             self.send_ko(link, reason);
@@ -481,6 +487,7 @@ impl Ws2p {
 
     // Requests.
 
+    /// Sends a request and starts its timeout. Returns `None` if it cannot be sent on this link.
     pub(super) fn send_query(&mut self, link: LinkId, query: Query) -> Option<QueryId> {
         let mut id = self.random_uuid();
         let state = self.links.get(&link).filter(|state| {
@@ -579,6 +586,7 @@ impl Ws2p {
         }
     }
 
+    /// Passes a version 1 request to the host, or responds with an error.
     fn handle_request(&mut self, link: LinkId, request: String, body: Option<&Value>) {
         if request.len() > MAX_REQUEST_ID_LEN {
             debug!(
@@ -674,6 +682,7 @@ impl Ws2p {
         }
     }
 
+    /// Pushes a document to each peer that is not known to have it (WS-16).
     pub(super) fn broadcast_document(&mut self, document: &Document) {
         self.seen_documents.insert(self.now, *document.hash());
         let (name, key) = (document.kind().name(), document.kind().json_key());

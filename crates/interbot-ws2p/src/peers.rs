@@ -72,6 +72,7 @@ struct PersistentPeer {
     failures: u8,
 }
 
+/// The peers that this node can dial, and its own peer document and peer card.
 #[derive(Debug, Default)]
 pub(super) struct KnownPeers {
     v1: BTreeMap<PubKey, V1Peer>,
@@ -84,6 +85,7 @@ pub(super) struct KnownPeers {
 }
 
 impl KnownPeers {
+    /// Adds a persistent peer unless it exists, and returns its index.
     pub(super) fn add_persistent(&mut self, url: &str, mode: LinkMode) -> usize {
         let known = self
             .persistent
@@ -102,6 +104,7 @@ impl KnownPeers {
         self.persistent.len() - 1
     }
 
+    /// If `link` belongs to a persistent peer, remembers its key and resets its backoff.
     pub(super) fn record_connected(&mut self, link: LinkId, key: PubKey) {
         if let Some(peer) = self
             .persistent
@@ -122,6 +125,7 @@ impl KnownPeers {
         nodes.map(|(_, known)| known)
     }
 
+    /// Returns this node's peer document and all stored ones as a JSON array.
     pub(super) fn to_json(&self) -> String {
         let documents: Vec<&str> = self
             .own_document
@@ -410,6 +414,7 @@ impl Ws2p {
 
     // Persistent peers.
 
+    /// Dials the persistent peer with this index, unless it is linked or being dialled.
     pub(super) fn dial_persistent(&mut self, index: usize) {
         let Some(peer) = self
             .peers

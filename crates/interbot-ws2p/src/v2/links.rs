@@ -140,6 +140,7 @@ impl Ws2p {
         }
     }
 
+    /// Sends HEADs on version 2 links, in messages of at most [`MAX_ITEMS_PER_MESSAGE`].
     pub(crate) fn send_heads(&mut self, links: Vec<LinkId>, heads: Vec<Arc<SignedHead>>) {
         for heads in heads.chunks(MAX_ITEMS_PER_MESSAGE) {
             let heads_v3: Vec<HeadV3> = heads.iter().filter_map(|head| HeadV3::new(head)).collect();
@@ -155,6 +156,7 @@ impl Ws2p {
 
     // Frames.
 
+    /// Decodes a version 2 frame and passes it to its handler.
     pub(crate) fn dispatch_binary(&mut self, link: LinkId, bytes: &[u8]) {
         let Some(state) = self.links.get_mut(&link).filter(|state| state.is_v2()) else {
             debug!(?link, "ignoring binary frame outside a version 2 link");
@@ -190,6 +192,7 @@ impl Ws2p {
         }
     }
 
+    /// Checks an envelope's version, currency and issuer, and dispatches its payload.
     fn handle_envelope(&mut self, link: LinkId, message: Envelope) {
         let Some(state) = self.links.get(&link) else {
             return;
@@ -275,6 +278,7 @@ impl Ws2p {
 
     // Handshake.
 
+    /// Advances the version 2 handshake of `link` by one message.
     fn negotiate(&mut self, link: LinkId, (key, node): (PubKey, Ws2pId), payload: Payload) {
         let features = self.features();
         let Some(mut state) = self.links.remove(&link) else {
@@ -547,6 +551,7 @@ impl Ws2p {
         }
     }
 
+    /// Returns whether a peer card signed at block `number` has expired. Cards of block 0 have not.
     fn is_too_old(&self, number: u64) -> bool {
         number > 0
             && self
@@ -634,6 +639,7 @@ impl Ws2p {
         self.send_payload_to(Vec::from([link]), payload);
     }
 
+    /// Wraps a payload in an envelope, and encodes and sends it separately for each link.
     pub(crate) fn send_payload_to(&mut self, links: Vec<LinkId>, payload: Payload) {
         let message = Envelope {
             version: VERSION,

@@ -133,6 +133,7 @@ impl From<WireStamp> for Blockstamp {
     }
 }
 
+/// The first message of each side in the version 2 handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Connect {
     pub(super) challenge: Hash,
@@ -145,6 +146,7 @@ pub(crate) struct Connect {
     pub(super) chunkstamp: Option<WireStamp>,
 }
 
+/// An optional handshake message with flags that are disclosed only to an authenticated peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SecretFlags {
     pub(super) flags: Vec<u8>,
@@ -159,6 +161,7 @@ impl SecretFlags {
     pub(super) const LOW_FLOW_DEMAND: u8 = 1;
 }
 
+/// The last message of each side in the version 2 handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OkMessage {
     /// The sender's proof-of-work prefix, if it discloses one.
@@ -228,6 +231,7 @@ impl From<BincodeError> for EnvelopeError {
     }
 }
 
+/// A version 2 message: the sender's identity and a payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Envelope {
     pub(super) version: u32,

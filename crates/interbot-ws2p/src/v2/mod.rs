@@ -2,7 +2,7 @@
 //!
 //! Version 2 is a draft that Dunitrust partly implemented and that was never deployed. Its links
 //! share the limits, HEADs and documents of a [`Ws2p`](super::Ws2p) with version 1 links. Section
-//! 3.1 of the [specification](crate::spec) says which details are published and which were decided
+//! 3.1 of the [specification](crate::spec) lists which details are published and which were decided
 //! here.
 
 mod bincode;

@@ -15,7 +15,7 @@ use crate::frame::ProtocolError;
 use crate::handshake::HandshakeStatus;
 use crate::text::{Blockstamp, PubKey};
 
-/// The purpose for which a node takes part in a link.
+/// The purpose for which a node participates in a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectKind {
     /// The node is the responder.

@@ -105,6 +105,7 @@ impl Pkstl {
         )
     }
 
+    /// Handles a received frame, which is a handshake message or an encrypted USER message.
     pub(super) fn handle(
         &mut self,
         local: &SigningContext<'_>,
@@ -207,6 +208,7 @@ pub(super) fn message(kind: u16, content: &[&[u8]]) -> Vec<u8> {
     [&MAGIC[..], &VERSION, &length, &kind.to_be_bytes(), &content].concat()
 }
 
+/// Validates a message's header, and returns its type and its content.
 fn parse(bytes: &[u8]) -> Option<(u16, &[u8])> {
     let (kind, content) = bytes.get(16..)?.split_first_chunk()?;
     let kind = u16::from_be_bytes(*kind);
@@ -252,6 +254,7 @@ fn split_keys(keys: &[u8; 48]) -> (&[u8; 32], &[u8; 12], &[u8]) {
     (key, nonce, associated)
 }
 
+/// Encrypts `text` with the key, nonce and associated data in `keys`.
 pub(super) fn seal(keys: &[u8; 48], text: &[u8]) -> Vec<u8> {
     let (key, nonce, associated) = split_keys(keys);
     let cipher = ChaCha20Poly1305::new(key.into());

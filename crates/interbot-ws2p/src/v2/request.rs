@@ -14,6 +14,7 @@ use crate::query::{BlockSource, CHUNK_SIZE, MAX_BLOCKS, Query, Reply, blocks_tha
 use crate::text::{Blockstamp, PubKey, encode_signature, parse_signature};
 use crate::{QueryId, Response};
 
+/// A version 2 request with its id. The id 0 marks a keepalive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ChainRequest {
     pub(super) id: u32,
@@ -44,6 +45,7 @@ pub(super) enum RequestBody {
     },
 }
 
+/// A version 2 response with the id of its request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReqRes {
     pub(super) id: u32,
@@ -67,6 +69,7 @@ pub(super) enum ReqResBody {
     },
 }
 
+/// A certification of an identity, dated by a block number without a hash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CompactCert {
     issuer: WireKey,

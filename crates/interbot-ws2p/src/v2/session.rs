@@ -22,6 +22,7 @@ pub(super) enum DecodedFrame {
     Malformed,
 }
 
+/// The encryption layer and the handshake of one version 2 link.
 pub(crate) struct SessionV2 {
     pub(super) negotiation: Negotiation,
     /// Whether the link omits PKSTL. `None` if the initiator's first frame will decide.

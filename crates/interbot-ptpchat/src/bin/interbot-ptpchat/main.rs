@@ -69,6 +69,7 @@ enum Transport {
     Tcp,
 }
 
+/// Connects the state machine to the sockets and the terminal.
 struct Chat {
     args: Args,
     node: Ptpchat,
@@ -191,6 +192,7 @@ fn now(start: Instant) -> Now {
 }
 
 impl Chat {
+    /// Reports the local address, dials the configured peers, and joins the channel.
     fn start_chat(&mut self) -> Result<(), Box<dyn std::error::Error>> {
         let (local, address) = (self.node.local_node().clone(), self.net.local_addr()?);
         let message = format!("listening on {address} as {} ({})", local.name, local.id);

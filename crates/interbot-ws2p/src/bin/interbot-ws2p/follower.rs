@@ -36,6 +36,7 @@ struct SyncSource {
     remaining: VecDeque<Blockstamp>,
 }
 
+/// Downloads blocks from peers, and relays new blocks and documents.
 #[derive(Default)]
 pub(crate) struct Follower {
     pub(crate) chain: Chain,
@@ -268,6 +269,7 @@ impl Follower {
         self.request(now, node, link, query, Purpose::Chunk { from_fork_point });
     }
 
+    /// Adds downloaded blocks to the chain, and requests the next ones or the start of a fork.
     fn handle_chunk(
         &mut self,
         now: Instant,
