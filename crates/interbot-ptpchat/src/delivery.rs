@@ -149,7 +149,7 @@ impl Ptpchat {
                 result = self.deliver(&message);
             }
             if is_for_me && result == Ok(false) {
-                debug!(%via, %id, "withholding ACK until a certificate, key or membership is known");
+                debug!(%via, %id, "withholding ACK: missing certificate, key or membership");
                 return Ok(());
             }
             if result.is_ok() {
