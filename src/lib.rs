@@ -171,6 +171,8 @@
 //! | `internals` | Exposes the individual state machines and their wire formats. These are exempt from semantic versioning. |
 #![cfg_attr(not(feature = "std"), no_std)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// Every type in a stable signature must have a stable path.
+#![cfg_attr(not(feature = "internals"), warn(unnameable_types))]
 
 extern crate alloc;
 
@@ -232,7 +234,7 @@ pub use node::{
     AcceptError, Action, Config, DialError, Direction, Event, Input, Limits, LinkInfo, Monitor,
     Node, Output, OutputQueueFull, PersistId, PublishError, RestoreError, Stats, StorageItem,
 };
-pub use protocol::broadcast::{MAX_POST_BODY, Post, PostId};
+pub use protocol::broadcast::{BroadcastStats, MAX_POST_BODY, Post, PostId};
 pub use time::{Instant, Now, UnixMillis};
 pub use util::token_bucket::Rate;
 pub use wire::DecodeError;
@@ -271,7 +273,9 @@ pub mod commands {
 /// [`Node::delete`], and read through [`Node::data`]. Each namespace resolves concurrent writes
 /// with a [`MergePolicy`]. The [specification](manual::data) defines the protocol.
 pub mod data {
-    pub use crate::protocol::data::replica::{DataEvent, DataStatus, SyncState};
+    pub use crate::protocol::data::replica::{
+        DataEvent, DataStatus, MergeReport, ReplicaDivergence, SyncState,
+    };
     pub use crate::protocol::data::store::{
         EntryStore, Provenance, ResolvedValue, StoreEvent, ValueSource, WriteError,
     };
@@ -288,7 +292,8 @@ pub mod data {
 /// define the protocol.
 pub mod heads {
     pub use crate::protocol::heads::{
-        BotInfo, BotInfoError, CommandInfo, Freshness, HeadEntry, HeadEvent, Heads,
+        BotInfo, BotInfoError, BotInfoHash, CommandInfo, Epoch, Freshness, Head, HeadEntry,
+        HeadEvent, HeadState, HeadVersion, Heads,
     };
 }
 
@@ -318,9 +323,11 @@ pub mod membership {
         JoinState, Origin,
     };
     pub use crate::protocol::ledger::{
-        Application, Ask, Explanation, Founding, Genesis, GenesisError, GovernanceError, Health,
-        Journal, Ledger, LedgerEvent, LedgerState, Preset, Proof, ProofError, Question, Rules,
-        RulesError, StatementId, Vote,
+        Application, Ask, Certificate, ChainError, Change, ContentsId, Decision, Explanation, Fork,
+        Founding, Genesis, GenesisError, GovernanceError, Header, HeaderId, Health, Height,
+        Journal, Known, Ledger, LedgerEvent, LedgerState, Misfit, Numbers, Place, Preset, Proof,
+        ProofError, Question, Rules, RulesError, Silence, Standing, StatementId, Tally, Tolerance,
+        View, Vote,
     };
 }
 

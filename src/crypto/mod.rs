@@ -13,6 +13,7 @@ mod insecure;
 mod key_cache;
 mod keys;
 mod rust_crypto;
+#[cfg(feature = "internals")]
 mod sealed_box;
 
 use alloc::boxed::Box;
@@ -36,8 +37,8 @@ pub use keys::passes_strict_checks;
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) use keys::{is_canonical, is_small_order, is_wire_key};
 pub use rust_crypto::RustCrypto;
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) use sealed_box::{SEALED_BOX_OVERHEAD, open, seal};
+#[cfg(feature = "internals")]
+pub use sealed_box::{SEALED_BOX_OVERHEAD, open, seal};
 
 /// Length in bytes of an AEAD authentication tag, in both cipher suites.
 pub const TAG_LEN: usize = 16;
@@ -67,7 +68,8 @@ impl fmt::Display for CipherSuite {
 impl CipherSuite {
     /// Returns the cipher suite with this wire number, or `None` if the number is unknown.
     #[must_use]
-    pub const fn from_wire(number: u8) -> Option<Self> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn from_wire(number: u8) -> Option<Self> {
         match number {
             1 => Some(Self::Aes256Gcm),
             2 => Some(Self::ChaCha20Poly1305),
@@ -77,7 +79,8 @@ impl CipherSuite {
 
     /// Returns the wire number of the cipher suite.
     #[must_use]
-    pub const fn to_wire(self) -> u8 {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn to_wire(self) -> u8 {
         self as u8
     }
 }
@@ -278,8 +281,8 @@ impl Random {
 
     /// Removes random elements from `items` until at most `max_len` remain. Does not preserve
     /// order.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn retain_sample<T>(&mut self, items: &mut Vec<T>, max_len: usize) {
+    #[cfg(feature = "internals")]
+    pub fn retain_sample<T>(&mut self, items: &mut Vec<T>, max_len: usize) {
         while items.len() > max_len {
             let index = self.below(items.len() as u64);
             items.swap_remove(usize::try_from(index).unwrap_or(0));

@@ -14,12 +14,10 @@ use zeroize::Zeroizing;
 use super::{Aead, CipherSuite, CryptoProvider, Random, TAG_LEN, expand, extract};
 
 /// Bytes that a sealed box adds to its plaintext: the ephemeral public key and the AEAD tag.
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) const SEALED_BOX_OVERHEAD: usize = 32 + TAG_LEN;
+pub const SEALED_BOX_OVERHEAD: usize = 32 + TAG_LEN;
 
 /// Encrypts `text` to the Ed25519 public key `to`. Returns `None` if the key is invalid.
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) fn seal(
+pub fn seal(
     crypto: &dyn CryptoProvider,
     random: &mut Random,
     to: &[u8; 32],
@@ -39,8 +37,7 @@ pub(crate) fn seal(
 }
 
 /// Decrypts a sealed box with the recipient's Ed25519 seed. Returns `None` if decryption fails.
-#[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) fn open(
+pub fn open(
     crypto: &dyn CryptoProvider,
     seed: &[u8; 32],
     sealed: &[u8],

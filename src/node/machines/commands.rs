@@ -154,7 +154,8 @@ impl Node {
 
     /// Returns read access to the commands that this bot and the other members have registered.
     #[must_use]
-    pub fn commands(&self) -> &Commands {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn commands(&self) -> &Commands {
         &self.machines.commands
     }
 }

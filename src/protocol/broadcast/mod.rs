@@ -45,7 +45,7 @@ pub use sequencer::{PostCounter, PostSequencer, PostVerdict};
 use crate::crypto::{CryptoProvider, CryptoProviders};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
-use crate::macros::{redacted_debug, debug, trace};
+use crate::macros::{debug, redacted_debug, trace};
 use crate::protocol::heads::{HeadVersion, Heads};
 use crate::protocol::link::PeerError;
 use crate::protocol::{OpenLink, StateMachine};

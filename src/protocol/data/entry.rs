@@ -155,7 +155,8 @@ impl SignedEntry {
     /// # Errors
     ///
     /// Returns [`DecodeError`] if `bytes` is not exactly one canonically encoded entry.
-    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         if Self::validate_first(&bytes)? == bytes.len() {
             Ok(Self(bytes))
         } else {
@@ -215,7 +216,8 @@ impl SignedEntry {
 
     /// Returns the canonical encoding, including the signature.
     #[must_use]
-    pub const fn bytes(&self) -> &Bytes {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn bytes(&self) -> &Bytes {
         &self.0
     }
 
@@ -287,7 +289,8 @@ impl SignedEntry {
     /// Returns the SHA-256 hash of the [signed bytes](Self::signed_bytes), which identifies the
     /// entry.
     #[must_use]
-    pub fn hash(&self, community: &CommunityId) -> EntryHash {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn hash(&self, community: &CommunityId) -> EntryHash {
         EntryHash(sha256(&[
             ENTRY_DOMAIN,
             community.as_bytes(),
@@ -297,14 +300,16 @@ impl SignedEntry {
 
     /// Returns `true` if the signature is the author's and was made for `community`.
     #[must_use]
-    pub fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
         let signature = self.array(self.0.len() - SIGNATURE_LEN);
         crypto.verify(&self.array(1), &self.signed_bytes(community), &signature)
     }
 
     /// Returns the message that the signature covers, for verification with external tools.
     #[must_use]
-    pub fn signed_bytes(&self, community: &CommunityId) -> Vec<u8> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn signed_bytes(&self, community: &CommunityId) -> Vec<u8> {
         [ENTRY_DOMAIN, community.as_bytes(), self.unsigned()].concat()
     }
 

@@ -356,13 +356,15 @@ impl Heads {
     /// Returns the version of this bot's latest HEAD. Its `seq` is 0 before the first HEAD of an
     /// incarnation.
     #[must_use]
-    pub const fn version(&self) -> HeadVersion {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn version(&self) -> HeadVersion {
         self.local.version
     }
 
     /// Returns this bot's current state, which its next HEAD will report.
     #[must_use]
-    pub const fn state(&self) -> &HeadState {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn state(&self) -> &HeadState {
         &self.local.state
     }
 

@@ -165,7 +165,8 @@ impl Head {
 
     /// Returns the wire encoding of the HEAD.
     #[must_use]
-    pub const fn as_bytes(&self) -> &[u8; HEAD_LEN] {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn as_bytes(&self) -> &[u8; HEAD_LEN] {
         &self.bytes
     }
 

@@ -36,7 +36,8 @@ const JOINING: &[u8] = b"join/applicant";
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum JoinState {
-    /// The inviter is dialled. A bot that was a member stays one until the inviter's history says otherwise.
+    /// The inviter is dialled. A bot that was a member stays one until the inviter's history says
+    /// otherwise.
     Dialling,
     /// Its history is read and checked, from the genesis.
     Reading {
@@ -54,7 +55,8 @@ pub enum JoinState {
     Declined,
     /// The members decided, and this bot is not in.
     Refused,
-    /// The inviter's history does not match the invitation: its genesis or checkpoint differs. Ask somebody else.
+    /// The inviter's history does not match the invitation: its genesis or checkpoint differs. Ask
+    /// somebody else.
     OtherHistory,
     /// This bot is a member.
     Member,
@@ -78,7 +80,8 @@ impl JoinState {
 
     /// The same in words for the owner, with what can be done.
     #[must_use]
-    pub const fn words(&self) -> &'static str {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn words(&self) -> &'static str {
         match self {
             Self::Dialling => "the inviter is dialled",
             Self::Reading { .. } => {
@@ -119,13 +122,16 @@ pub enum ApplicantAction {
         /// The value.
         value: Bytes,
     },
-    /// Start the ledger from this genesis with [`Applicant::begin_ledger`], and tell it of the link with the inviter.
+    /// Start the ledger from this genesis with [`Applicant::begin_ledger`], and tell it of the link
+    /// with the inviter.
     Begin(Box<Genesis>),
     /// Tell the application.
     Notify(JoinState),
-    /// There is nothing more to be had from the inviter: close the link with it, and dial it no more.
+    /// There is nothing more to be had from the inviter: close the link with it, and dial it no
+    /// more.
     Leave,
-    /// The invitation has done what it can: this machine is not needed any more. Whether the bot is a member by it.
+    /// The invitation has done what it can: this machine is not needed any more. Whether the bot is
+    /// a member by it.
     End {
         /// Whether it is.
         has_joined: bool,
@@ -138,7 +144,8 @@ enum Prospect {
     Unknown,
     Asked(StatementId),
     Refused,
-    /// The invitation has done what it can. It is remembered, so that a start with the same one does not follow it again.
+    /// The invitation has done what it can. It is remembered, so that a start with the same one
+    /// does not follow it again.
     Over,
 }
 
@@ -171,7 +178,8 @@ pub struct Applicant {
 }
 
 impl Applicant {
-    /// Follows an invitation. `words` are what the members' owners read about this bot, in UTF-8, of which the first [`MAX_TEXT`] bytes count.
+    /// Follows an invitation. `words` are what the members' owners read about this bot, in UTF-8,
+    /// of which the first [`MAX_TEXT`] bytes count.
     #[must_use]
     pub fn new(
         invitation: Invitation,
@@ -212,7 +220,8 @@ impl Applicant {
 
     // ---- what happened ----
 
-    /// Tells that a link with the inviter is open on which this bot applies, and at which height the inviter stands.
+    /// Tells that a link with the inviter is open on which this bot applies, and at which height
+    /// the inviter stands.
     pub fn handle_link_up(&mut self, link: LinkId, height: u32, ledger: Option<&Ledger>) {
         self.inviter_link = Some(InviterLink {
             link,
@@ -229,13 +238,14 @@ impl Applicant {
         }
     }
 
-    /// Tells that a link with the inviter ended, whether it was ever open, and whether this bot applied on it. The next attempt may go to
-    /// the inviter's next [address](Self::address).
+    /// Tells that a link with the inviter ended, whether it was ever open, and whether this bot
+    /// applied on it. The next attempt may go to the inviter's next [address](Self::address).
     pub fn handle_link_down(&mut self, link: LinkId, was_open: bool, was_to_apply: bool) {
         let it = self.inviter_link.take_if(|it| it.link == link);
         let was_of_use = !was_to_apply || it.is_some_and(|it| it.has_applied);
         self.genesis = Assembly::default();
-        // Whoever holds the inviter's key and tells no history may not be where the next address leads.
+        // Whoever holds the inviter's key and tells no history may not be where the next address
+        // leads.
         if !was_open || !was_of_use {
             self.address = self.address.wrapping_add(1);
         }
@@ -252,7 +262,8 @@ impl Applicant {
         }
     }
 
-    /// Takes the inviter's message about the ledger, as long as this bot has none: only the genesis counts.
+    /// Takes the inviter's message about the ledger, as long as this bot has none: only the genesis
+    /// counts.
     pub fn handle_message(&mut self, message: &LedgerMessage) {
         let LedgerMessage::Part {
             whole: Whole::Genesis,
@@ -292,7 +303,8 @@ impl Applicant {
         }
     }
 
-    /// Does what is to be done next, going by the ledger: call it after each of the above, and when the ledger did something.
+    /// Does what is to be done next, going by the ledger: call it after each of the above, and when
+    /// the ledger did something.
     pub fn follow(&mut self, ledger: Option<&Ledger>) {
         let checkpoint = self.invitation.checkpoint();
         let place = ledger.and_then(|ledger| ledger.place_at(checkpoint.height));
@@ -402,7 +414,8 @@ impl Applicant {
         }
     }
 
-    /// Whether the inviter did not take the invitation: it was used, is over, or is none of the inviter's. Its owner is asked instead.
+    /// Whether the inviter did not take the invitation: it was used, is over, or is none of the
+    /// inviter's. Its owner is asked instead.
     #[must_use]
     pub const fn is_uninvited(&self) -> bool {
         matches!(self.receipt, Some(Receipt::Waiting))
@@ -452,7 +465,8 @@ impl Applicant {
         Bytes::copy_from_slice(&self.invitation.token().name().0)
     }
 
-    /// A ledger that begins at the genesis that [`ApplicantAction::Begin`] gave. `seed` is 32 random bytes.
+    /// A ledger that begins at the genesis that [`ApplicantAction::Begin`] gave. `seed` is 32
+    /// random bytes.
     #[must_use]
     pub fn begin_ledger(&self, genesis: &Genesis, seed: [u8; 32], now: UnixMillis) -> Ledger {
         // Whether this key was a member before is not known yet.

@@ -1,7 +1,8 @@
-//! An invitation: one line of text that tells a newcomer whom to dial, which key to expect, and which history is the true one.
+//! An invitation: one line of text that tells a newcomer whom to dial, which key to expect, and
+//! which history is the true one.
 //!
-//! The line is Bech32m with the prefix `ibot`, as a bot's id is with `bot`: letters and digits that no chat changes, whatever their case, and
-//! a checksum.
+//! The line is Bech32m with the prefix `ibot`, as a bot's id is with `bot`: letters and digits that
+//! no chat changes, whatever their case, and a checksum.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -23,11 +24,13 @@ const MAX_ADDRESSES: usize = 80;
 
 /// One line of text that invites one newcomer, until it expires.
 ///
-/// It carries the community's id (so no other genesis is taken), the inviter's key (so no other bot is trusted at the addresses), a
-/// [`Token`] that is good once, an end, a checkpoint (without one, the founders could show a newcomer a forged history), and addresses that
-/// mean something to the host only.
+/// It carries the community's id (so no other genesis is taken), the inviter's key (so no other bot
+/// is trusted at the addresses), a token that is good once, an end, a checkpoint (without one, the
+/// founders could show a newcomer a forged history), and addresses that mean something to the host
+/// only.
 ///
-/// Reading ignores what chats do to a line: IRC's formatting codes, and all that is no letter and no digit.
+/// Reading ignores what chats do to a line: IRC's formatting codes, and all that is no letter and
+/// no digit.
 ///
 /// ```
 /// use interbot::protocol::join::Token;
@@ -98,12 +101,13 @@ pub struct InvitationExpired {
 }
 
 impl Invitation {
-    /// Makes an invitation. `addresses` are one or more, printable ASCII as `bot.example.org:7700` or `[2001:db8::1]:7700`; `checkpoint` is where the
-    /// inviter stands.
+    /// Makes an invitation. `addresses` are one or more, printable ASCII as `bot.example.org:7700`
+    /// or `[2001:db8::1]:7700`; `checkpoint` is where the inviter stands.
     ///
     /// # Errors
     /// [`InviteError`].
-    pub fn new(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn new(
         community: CommunityId,
         inviter: BotId,
         addresses: &[&str],
@@ -147,7 +151,8 @@ impl Invitation {
 
     /// What to show to the inviter, once.
     #[must_use]
-    pub const fn token(&self) -> &Token {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn token(&self) -> &Token {
         &self.token
     }
 
@@ -177,9 +182,11 @@ impl Invitation {
         }
     }
 
-    /// Where the inviter stood: a history with another header at this height is another one, and a shorter one is not to be trusted yet.
+    /// Where the inviter stood: a history with another header at this height is another one, and a
+    /// shorter one is not to be trusted yet.
     #[must_use]
-    pub const fn checkpoint(&self) -> Place {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn checkpoint(&self) -> Place {
         self.checkpoint
     }
 

@@ -1,4 +1,5 @@
-//! Where a bot begins in a community that votes: with its records, with the genesis, or with an invitation.
+//! Where a bot begins in a community that votes: with its records, with the genesis, or with an
+//! invitation.
 
 use alloc::boxed::Box;
 
@@ -11,7 +12,8 @@ use crate::protocol::ledger::{Genesis, Journal, Ledger, RestoreError};
 use crate::storage::StoredState;
 use crate::time::UnixMillis;
 
-/// What a bot knows of its community before it has records. Records of the same community that it is started with go before it.
+/// What a bot knows of its community before it has records. Records of the same community that it
+/// is started with go before it.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(
@@ -50,7 +52,8 @@ type LedgerAndApplicant = (Option<Box<Ledger>>, Option<Box<Applicant>>);
 impl Origin {
     /// The community.
     #[must_use]
-    pub fn community(&self) -> CommunityId {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn community(&self) -> CommunityId {
         match self {
             Self::Records { community } => *community,
             Self::Genesis { genesis, .. } => genesis.founding().community(),
@@ -58,7 +61,8 @@ impl Origin {
         }
     }
 
-    /// Goes on from the records, or begins where the host says: a ledger, and the way into its community.
+    /// Goes on from the records, or begins where the host says: a ledger, and the way into its
+    /// community.
     pub(crate) fn begin(
         self,
         community: CommunityId,
@@ -112,7 +116,8 @@ impl Origin {
                 let is_member = ledger
                     .as_ref()
                     .is_some_and(|ledger| ledger.state().get(&identity.id()).is_some());
-                // A new one is followed, whatever the records say: the members may have removed this bot while it was off.
+                // A new one is followed, whatever the records say: the members may have removed
+                // this bot while it was off.
                 let known = applicant.as_ref().or(used.as_ref().filter(|_| is_member));
                 if !known.is_some_and(|known| {
                     links.observe_comparison(*known.invitation() == *invitation)

@@ -10,7 +10,8 @@ use crate::identity::{BotId, CommunityId};
 use crate::macros::redacted_debug;
 use crate::wire::{DecodeError, FixedReader};
 
-/// An applicant's own words under its key: proof that it holds the key, and wants this member to ask for it.
+/// An applicant's own words under its key: proof that it holds the key, and wants this member to
+/// ask for it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Application {
     /// Who wants to be a member.
@@ -26,7 +27,8 @@ pub struct Application {
 impl Application {
     /// Signs an application.
     #[must_use]
-    pub fn new(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn new(
         community: &CommunityId,
         key: BotId,
         by: BotId,
@@ -48,7 +50,8 @@ impl Application {
 
     /// Whether the key signed it for this community.
     #[must_use]
-    pub fn is_genuine(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn is_genuine(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
         crypto.verify(
             self.key.as_bytes(),
             &self.signed(community),
@@ -71,7 +74,8 @@ impl Application {
 
     /// The one encoding.
     #[must_use]
-    pub fn to_bytes(&self) -> Vec<u8> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.put_unsigned(&mut out);
         out.extend(self.signature);
@@ -82,7 +86,8 @@ impl Application {
     ///
     /// # Errors
     /// [`DecodeError`] for any other bytes, and for a key that no member may have.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
         let application = Self::read(&mut r)?;
         r.end()?;

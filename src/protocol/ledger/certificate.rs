@@ -1,4 +1,5 @@
-//! How a community begins, and how its history is checked: a genesis, then one certificate for each height.
+//! How a community begins, and how its history is checked: a genesis, then one certificate for each
+//! height.
 //!
 //! Checking needs no clock, no network and no memory of the past but the newest state.
 
@@ -30,7 +31,7 @@ pub struct Founding {
     pub rules: Rules,
     /// So that two communities of the same founders differ.
     pub nonce: [u8; 16],
-    /// For people: a name, a purpose; UTF-8, at most [`MAX_TEXT`] bytes.
+    /// For people: a name, a purpose; UTF-8, at most 2,048 bytes.
     pub text: Bytes,
     /// The founders, in any order.
     pub founders: Vec<BotId>,
@@ -235,7 +236,8 @@ serde_as_encoded!(Certificate, Self::to_bytes, |bytes: bytes::Bytes| {
 impl Certificate {
     /// Puts Commits together; nothing when they are not a quorum of the voters before.
     #[must_use]
-    pub fn new<'a>(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn new<'a>(
         header: Header,
         view: View,
         before: &LedgerState,
@@ -342,7 +344,8 @@ impl LedgerState {
     ///
     /// # Errors
     /// [`ChainError`].
-    pub fn follow(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn follow(
         &self,
         certificate: &Certificate,
         crypto: &dyn CryptoProvider,

@@ -91,7 +91,8 @@ impl Header {
 
     /// The one encoding.
     #[must_use]
-    pub fn to_bytes(&self) -> Vec<u8> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(192);
         out.extend(self.height.0.to_be_bytes());
         out.extend(self.previous.0);

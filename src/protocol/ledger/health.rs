@@ -34,8 +34,8 @@ pub struct Health {
     pub away: Vec<BotId>,
     /// Voters without their records: they sign again in a day or two.
     pub without_records: Vec<BotId>,
-    /// Voters whose clocks differ from this bot's by more than ten minutes, and by how many seconds they are ahead. Decisions do not wait for
-    /// them; HEADs and shared data do.
+    /// Voters whose clocks differ from this bot's by more than ten minutes, and by how many seconds
+    /// they are ahead. Decisions do not wait for them; HEADs and shared data do.
     pub wrong_clocks: Vec<(BotId, i64)>,
 }
 
@@ -45,7 +45,8 @@ const TOLERANCE_SECS: u64 = 600;
 impl Ledger {
     /// Says whether anything can be decided, by what this bot knows of each voter.
     #[must_use]
-    pub fn health(&self, presence: impl Fn(&BotId) -> Presence) -> Health {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn health(&self, presence: impl Fn(&BotId) -> Presence) -> Health {
         let (mut away, mut without_records, mut wrong_clocks) =
             (Vec::new(), Vec::new(), Vec::new());
         for voter in self.state().voters() {

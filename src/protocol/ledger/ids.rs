@@ -10,7 +10,8 @@ pub struct Height(pub u64);
 impl Height {
     /// The next one.
     #[must_use]
-    pub const fn next(self) -> Self {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 }

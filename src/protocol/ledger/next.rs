@@ -28,7 +28,8 @@ impl LedgerState {
     ///
     /// # Errors
     /// [`Misfit`].
-    pub fn allows(&self, question: &Statement) -> Result<(), Misfit> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn allows(&self, question: &Statement) -> Result<(), Misfit> {
         let ask = question.ask().ok_or(Misfit::Misplaced)?;
         self.allows_ask(&question.author(), question.place().height, ask)
     }
@@ -76,15 +77,18 @@ impl LedgerState {
         tally
     }
 
-    /// Whether a question needs no week: as many say yes as it takes to sign, or its author only wants to go.
+    /// Whether a question needs no week: as many say yes as it takes to sign, or its author only
+    /// wants to go.
     #[must_use]
-    pub fn is_decided_at_once(&self, question: &Statement, tally: &Tally) -> bool {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn is_decided_at_once(&self, question: &Statement, tally: &Tally) -> bool {
         tally.yes >= self.numbers().quorum || question.is_removal_of(&question.author())
     }
 
     /// What becomes of a question that counts, by these answers.
     #[must_use]
-    pub fn judge(&self, question: &Statement, tally: &Tally) -> Decision {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn judge(&self, question: &Statement, tally: &Tally) -> Decision {
         let is_at_once = self.is_decided_at_once(question, tally);
         let passed = question.ask().filter(|ask| is_at_once || tally.passes(ask));
         let change = passed.map(|ask| match ask {
@@ -103,7 +107,8 @@ impl LedgerState {
     ///
     /// # Errors
     /// [`Misfit`] when it cannot be asked.
-    pub fn what_if(&self, author: BotId, ask: &Ask) -> Result<Numbers, Misfit> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn what_if(&self, author: BotId, ask: &Ask) -> Result<Numbers, Misfit> {
         self.allows_ask(&author, self.place().height, ask)?;
         let voters = self.numbers().voters;
         Ok(match ask {
@@ -113,12 +118,13 @@ impl LedgerState {
         })
     }
 
-    /// Makes the next header of what is listed, and the state that follows. `statements` gives those that are genuine and stand on the
-    /// chain.
+    /// Makes the next header of what is listed, and the state that follows. `statements` gives
+    /// those that are genuine and stand on the chain.
     ///
     /// # Errors
     /// The first statement that does not fit, and why: the whole listing is wrong then.
-    pub fn next<'a>(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn next<'a>(
         &self,
         listing: &Listing,
         statements: impl Fn(&StatementId) -> Option<&'a Statement>,
@@ -220,9 +226,11 @@ impl LedgerState {
         }
     }
 
-    /// How many members may get their vote at once: so many as a quorum bears, if they vanish again.
+    /// How many members may get their vote at once: so many as a quorum bears, if they vanish
+    /// again.
     #[must_use]
-    pub fn most_fresh(&self) -> usize {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn most_fresh(&self) -> usize {
         if self.voters().len() == 1 {
             2
         } else {
@@ -232,7 +240,8 @@ impl LedgerState {
 }
 
 impl Tally {
-    /// Whether a week's answers are enough: more than half of those who answered, and two for a removal.
+    /// Whether a week's answers are enough: more than half of those who answered, and two for a
+    /// removal.
     const fn passes(&self, ask: &Ask) -> bool {
         let is_majority = self.yes > self.no + self.abstain;
         match ask {

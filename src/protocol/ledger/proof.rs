@@ -20,10 +20,12 @@ use crate::identity::{BotId, CommunityId};
 use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
-/// Most bytes of a proof: a height of 1,000 members, with a ballot and a question of the greatest size each.
+/// Most bytes of a proof: a height of 1,000 members, with a ballot and a question of the greatest
+/// size each.
 pub const MAX_PROOF: usize = 16 * 1024 * 1024;
 
-/// A question, the certificate of the height that decided it, and everything that this height counted.
+/// A question, the certificate of the height that decided it, and everything that this height
+/// counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proof {
     community: CommunityId,
@@ -40,7 +42,7 @@ pub struct Proof {
 pub enum ProofError {
     /// It is another community's.
     #[error("the proof is of another community")]
-    LedgerState,
+    OtherCommunity,
     /// The heights that were given do not reach the one before the proof's.
     #[error("the proof is of height {}, the certificates end at {}: give those between too", height.0, reached.0)]
     History {
@@ -52,7 +54,8 @@ pub enum ProofError {
     /// A certificate does not follow.
     #[error(transparent)]
     Chain(#[from] ChainError),
-    /// What is listed is not what the header was made of, or statements of it are missing, or others are there.
+    /// What is listed is not what the header was made of, or statements of it are missing, or
+    /// others are there.
     #[error("the proof does not hold exactly what the header was made of")]
     Contents,
     /// A signature in it is wrong, or made for another community.
@@ -113,8 +116,8 @@ impl Proof {
 
     /// Checks everything, and says who voted what and why it came as it did.
     ///
-    /// `before` is the community at the height before. Where authors stood at earlier heights a quorum is believed; see
-    /// [`Proof::verify_from_genesis`].
+    /// `before` is the community at the height before. Where authors stood at earlier heights a
+    /// quorum is believed; see [`Proof::verify_from_genesis`].
     ///
     /// # Errors
     /// [`ProofError`] for the first thing that is wrong.
@@ -124,7 +127,7 @@ impl Proof {
         crypto: &dyn CryptoProvider,
     ) -> Result<Explanation, ProofError> {
         if self.community != *before.community() {
-            return Err(ProofError::LedgerState);
+            return Err(ProofError::OtherCommunity);
         }
         let after = before.follow(&self.certificate, crypto)?;
         let header = &self.certificate.header;
@@ -183,8 +186,8 @@ impl Proof {
         })
     }
 
-    /// The same for who trusts nothing but the genesis: walks the heights before, and holds every statement's place against them. What
-    /// `certificates` has beyond is not looked at.
+    /// The same for who trusts nothing but the genesis: walks the heights before, and holds every
+    /// statement's place against them. What `certificates` has beyond is not looked at.
     ///
     /// # Errors
     /// [`ProofError`] for the first thing that is wrong.
@@ -221,7 +224,8 @@ impl Proof {
         })
     }
 
-    /// The one encoding: the community, the question, the certificate and the listing with their lengths, and the statements by name.
+    /// The one encoding: the community, the question, the certificate and the listing with their
+    /// lengths, and the statements by name.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = [&self.community.as_bytes()[..], &self.question.0].concat();
@@ -243,7 +247,7 @@ impl Proof {
     /// Reads the one encoding; nothing is verified yet.
     ///
     /// # Errors
-    /// [`DecodeError`] for any other bytes, and for more than [`MAX_PROOF`].
+    /// [`DecodeError`] for any other bytes, and for more than 16 MiB.
     pub fn from_bytes(bytes: &Bytes) -> Result<Self, DecodeError> {
         if bytes.len() > MAX_PROOF {
             return Err(DecodeError);

@@ -1,4 +1,5 @@
-//! The rules of a community: its founding fixes them, only a vote changes them, and all numbers follow from them.
+//! The rules of a community: its founding fixes them, only a vote changes them, and all numbers
+//! follow from them.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -47,7 +48,8 @@ impl From<Preset> for Rules {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Rules {
-    /// W: how long a question waits for answers unless it is decided at once, in ms: a second to 366 days.
+    /// W: how long a question waits for answers unless it is decided at once, in ms: a second to
+    /// 366 days.
     pub vote_window_ms: u64,
     /// How many traitors a quorum bears.
     pub faults: Tolerance,
@@ -83,7 +85,8 @@ pub struct Numbers {
 
 impl Rules {
     /// Bytes of the encoding.
-    pub const LEN: usize = 14;
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const LEN: usize = 14;
 
     /// Ready-made rules.
     #[must_use]
@@ -142,7 +145,8 @@ impl Rules {
 
     /// u = W / 168, an hour when W is a week: the unit of all other spans.
     #[must_use]
-    pub const fn unit_ms(&self) -> u64 {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn unit_ms(&self) -> u64 {
         let unit = self.vote_window_ms / 168;
         if unit == 0 { 1 } else { unit }
     }
@@ -163,7 +167,8 @@ impl Rules {
 
     /// The one encoding.
     #[must_use]
-    pub fn to_bytes(&self) -> [u8; Self::LEN] {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn to_bytes(&self) -> [u8; Self::LEN] {
         let mut out = Vec::with_capacity(Self::LEN);
         out.extend(self.vote_window_ms.to_be_bytes());
         out.push(u8::from(self.faults == Tolerance::Nobody));
@@ -176,7 +181,8 @@ impl Rules {
     ///
     /// # Errors
     /// [`DecodeError`] for any other bytes.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
         let rules = Self {
             vote_window_ms: r.u64()?,

@@ -140,7 +140,8 @@ impl LedgerState {
 
     /// The height at which a key last came or went; 0 for one that was never a member.
     #[must_use]
-    pub fn turned(&self, key: &BotId) -> Height {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn turned(&self, key: &BotId) -> Height {
         self.keys.get(key).map_or(Height(0), |known| known.turned)
     }
 
@@ -159,7 +160,8 @@ impl LedgerState {
 
     /// Whose turn it is in a view.
     #[must_use]
-    pub fn leader(&self, view: View) -> Option<BotId> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn leader(&self, view: View) -> Option<BotId> {
         let turn = usize::try_from(view.0)
             .ok()?
             .checked_rem(self.turns.len())?;

@@ -1,4 +1,5 @@
-//! What members sign: one layout for all kinds, bound to the community and to the place where the author stood.
+//! What members sign: one layout for all kinds, bound to the community and to the place where the
+//! author stood.
 
 use alloc::vec::Vec;
 
@@ -54,7 +55,8 @@ impl Ask {
 
     /// The one encoding.
     #[must_use]
-    pub fn to_bytes(&self) -> Vec<u8> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let (number, mut rest) = match self {
             Self::Admit(application) => (1, application.to_bytes()),
             Self::Remove(key) => (2, key.as_bytes().to_vec()),
@@ -68,7 +70,8 @@ impl Ask {
     ///
     /// # Errors
     /// [`DecodeError`] for any other bytes.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(bytes);
         let ask = Self::read(&mut r)?.ok_or(DecodeError)?;
         r.end()?;
@@ -231,7 +234,8 @@ impl Body {
         }
     }
 
-    /// The view of a promise: what a member that lost its records must not say again in another way.
+    /// The view of a promise: what a member that lost its records must not say again in another
+    /// way.
     #[must_use]
     pub const fn view(&self) -> Option<View> {
         match self {
@@ -352,7 +356,8 @@ impl Statement {
     /// Signs a statement.
     ///
     /// # Errors
-    /// [`DecodeError`] when it would be longer than [`MAX_STATEMENT`], or its answers are not in their one order.
+    /// [`DecodeError`] when it would be longer than [`MAX_STATEMENT`], or its answers are not in
+    /// their one order.
     pub fn new(
         community: &CommunityId,
         author: BotId,
@@ -367,7 +372,8 @@ impl Statement {
         Self::read(community, bytes.into())
     }
 
-    /// Reads a statement in its one encoding; the signature is not checked yet, see [`Statement::is_genuine`].
+    /// Reads a statement in its one encoding; the signature is not checked yet, see
+    /// [`Statement::is_genuine`].
     ///
     /// # Errors
     /// [`DecodeError`] for any other bytes.

@@ -481,13 +481,15 @@ impl Overlay {
     }
 
     /// Iterates over all linked members, including those on short-lived discovery links.
-    pub fn peers(&self) -> impl Iterator<Item = BotId> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn peers(&self) -> impl Iterator<Item = BotId> {
         self.links.iter().map(|state| state.peer)
     }
 
     /// Returns the id of the local bot.
     #[must_use]
-    pub const fn local_id(&self) -> BotId {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn local_id(&self) -> BotId {
         self.local_id
     }
 

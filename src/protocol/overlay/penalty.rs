@@ -192,7 +192,8 @@ impl Overlay {
 
     /// Iterates over the members that are currently avoided as parents because they withheld
     /// broadcast messages.
-    pub fn penalized(&self) -> impl Iterator<Item = BotId> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn penalized(&self) -> impl Iterator<Item = BotId> {
         let penalized = self
             .penalized
             .0

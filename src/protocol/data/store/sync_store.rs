@@ -14,7 +14,8 @@ impl SyncStore for EntryStore {
     }
 
     fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes> {
-        self.signed_entry(&entry.key).map(|signed| signed.bytes().clone())
+        self.signed_entry(&entry.key)
+            .map(|signed| signed.bytes().clone())
     }
 
     fn decode_entry(&self, bytes: &[u8]) -> Option<ReceivedEntry> {

@@ -12,7 +12,8 @@ use super::{Ledger, records};
 use crate::identity::BotId;
 use crate::time::UnixMillis;
 
-/// Most bytes of proofs that are kept: some twenty heights of a hundred members, or one of a thousand with long words.
+/// Most bytes of proofs that are kept: some twenty heights of a hundred members, or one of a
+/// thousand with long words.
 const MAX_KEPT: usize = 4 << 20;
 
 /// The heights of which proofs are kept, the oldest first.
@@ -26,8 +27,9 @@ pub(super) struct FormerMembers {
 }
 
 impl Ledger {
-    /// The proof of a decision, for anybody to verify offline, and what it says. Those of the last heights at which this bot took part are
-    /// kept, 4 MiB together; nothing for any other question.
+    /// The proof of a decision, for anybody to verify offline, and what it says. Those of the last
+    /// heights at which this bot took part are kept, 4 MiB together; nothing for any other
+    /// question.
     #[must_use]
     pub fn explain(&self, question: &StatementId) -> Option<(Proof, Explanation)> {
         let proofs = self
@@ -55,7 +57,8 @@ impl Ledger {
     }
 
     /// Who was a member and left, with the date of the last height that took it out.
-    pub fn former_members(&mut self) -> impl Iterator<Item = (BotId, UnixMillis)> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn former_members(&mut self) -> impl Iterator<Item = (BotId, UnixMillis)> {
         let new = self.certificates.iter().skip(self.former.heights);
         for Certificate { header, .. } in
             new.filter_map(|bytes| Certificate::from_bytes(bytes).ok())

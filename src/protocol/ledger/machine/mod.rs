@@ -1,7 +1,8 @@
 //! The ledger machine: one bot's part in its community's votes.
 //!
-//! Questions and ballots of all members are collected and passed on; as soon as enough say yes, or a week is over, the voters agree on what was
-//! decided, and everybody goes one height on. The host stores records, tells the time, and carries messages.
+//! Questions and ballots of all members are collected and passed on; as soon as enough say yes, or
+//! a week is over, the voters agree on what was decided, and everybody goes one height on. The host
+//! stores records, tells the time, and carries messages.
 
 mod admit;
 mod clock;
@@ -85,7 +86,8 @@ pub(super) enum Weakness {
     NoTwoDays,
 }
 
-/// One bot's part in the ledger. Every input takes the time of the wall clock; afterwards [`Ledger::poll`] says what to do.
+/// One bot's part in the ledger. Every input takes the time of the wall clock; afterwards
+/// [`Ledger::poll`] says what to do.
 pub struct Ledger {
     own: BotId,
     crypto: Arc<dyn CryptoProvider>,
@@ -148,7 +150,8 @@ impl Ledger {
 
     /// Begins at the genesis, without records. `seed` is 32 random bytes, new ones at each start.
     #[must_use]
-    pub fn new(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn new(
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         genesis: &Genesis,
@@ -220,7 +223,8 @@ impl Ledger {
     // ---- what happened ----
 
     /// Tells that a link is open. Who is no member yet, or no more, hears heights and nothing else.
-    pub fn handle_link_up(&mut self, now: UnixMillis, link: LinkId, peer: BotId) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_link_up(&mut self, now: UnixMillis, link: LinkId, peer: BotId) {
         self.tell_time(now);
         self.peers.insert(link, Peer::new(peer));
         self.say_here(link);
@@ -228,17 +232,20 @@ impl Ledger {
     }
 
     /// Tells that a link is closed.
-    pub fn handle_link_down(&mut self, link: LinkId) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_link_down(&mut self, link: LinkId) {
         self.peers.remove(&link);
         self.ask_certificates(None);
         self.send_what_waits();
     }
 
-    /// Takes a peer's message. Statements that do not count here are left out, and the worst reason is told.
+    /// Takes a peer's message. Statements that do not count here are left out, and the worst reason
+    /// is told.
     ///
     /// # Errors
     /// [`Refusal`]; everything else in the message was taken.
-    pub fn handle_message(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_message(
         &mut self,
         now: UnixMillis,
         link: LinkId,
@@ -257,7 +264,8 @@ impl Ledger {
     }
 
     /// Tells the time. Early and repeated calls do no harm.
-    pub fn handle_tick(&mut self, now: UnixMillis) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_tick(&mut self, now: UnixMillis) {
         self.tell_time(now);
         self.ticked_at = self.clock.elapsed;
         let unit = self.unit();
@@ -283,7 +291,8 @@ impl Ledger {
     }
 
     /// Tells that this write, and all before it, are durable: what waited for it leaves.
-    pub fn persisted(&mut self, write: u64) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn persisted(&mut self, write: u64) {
         let has_waited = !self.may_speak();
         self.durable = self.durable.max(write);
         if has_waited && self.may_speak() {
@@ -293,7 +302,8 @@ impl Ledger {
 
     /// When to tell the time again.
     #[must_use]
-    pub fn wake_at(&self) -> UnixMillis {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn wake_at(&self) -> UnixMillis {
         /// No clock ticks faster.
         const LEAST: u64 = 5;
         let unit = self.unit();
@@ -311,12 +321,14 @@ impl Ledger {
     }
 
     /// What to do next; nothing when all is done.
-    pub fn poll(&mut self) -> Option<LedgerAction> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn poll(&mut self) -> Option<LedgerAction> {
         self.outbox.pop_front()
     }
 
     /// The next message for a peer whose link has room.
-    pub fn next_message(&mut self, link: LinkId) -> Option<LedgerMessage> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn next_message(&mut self, link: LinkId) -> Option<LedgerMessage> {
         if !self.may_speak() {
             return None;
         }
@@ -341,7 +353,8 @@ impl Ledger {
 
     /// The community at this height, if it is one of the last eight.
     #[must_use]
-    pub fn state_at(&self, height: Height) -> Option<&LedgerState> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn state_at(&self, height: Height) -> Option<&LedgerState> {
         self.past
             .iter()
             .chain([&self.state])
@@ -361,14 +374,16 @@ impl Ledger {
 
     /// Where the community stood at a height.
     #[must_use]
-    pub fn place_at(&self, height: Height) -> Option<Place> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn place_at(&self, height: Height) -> Option<Place> {
         let (header, _) = *self.headers.get(usize::try_from(height.0).ok()?)?;
         Some(Place { height, header })
     }
 
     /// How many statements count now: questions, ballots, and what was said of the next height.
     #[must_use]
-    pub fn statements(&self) -> usize {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn statements(&self) -> usize {
         self.pool.iter().count()
     }
 
@@ -381,13 +396,15 @@ impl Ledger {
 
     /// The view in which this bot is, and whether there is something to agree on.
     #[must_use]
-    pub const fn view(&self) -> (View, bool) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn view(&self) -> (View, bool) {
         (self.promises.view(), self.view_since.is_some())
     }
 
     /// Whether this bot signs heights: it is a voter, and knows what it has signed.
     #[must_use]
-    pub fn is_sure(&self) -> bool {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn is_sure(&self) -> bool {
         self.state.is_voter(&self.own) && !self.is_unsure && self.lost.is_none()
     }
 
@@ -527,7 +544,8 @@ impl Ledger {
             .any(|peer| self.state.get(&peer.key).is_some() && self.is_further(&peer.key))
     }
 
-    /// Whether a peer says that it is further, and has not failed yet to show it. If it is no member here, it may be one there.
+    /// Whether a peer says that it is further, and has not failed yet to show it. If it is no
+    /// member here, it may be one there.
     pub(crate) fn is_further(&self, key: &BotId) -> bool {
         let height = self.state.place().height;
         self.peers
@@ -569,8 +587,9 @@ impl Ledger {
         self.note_suspects(header);
         self.sweep();
         let goes = |key: &BotId| before.get(key).is_some() && self.state.get(key).is_none();
-        // Whoever is out loses its links and can ask nobody: it is told without being asked. One that is out itself tells all: they
-        // may have heard of the others' Commits through it alone.
+        // Whoever is out loses its links and can ask nobody: it is told without being asked. One
+        // that is out itself tells all: they may have heard of the others' Commits through it
+        // alone.
         let tells_all = goes(&self.own);
         let gone: BTreeSet<BotId> = self
             .peers

@@ -21,7 +21,8 @@ use crate::ids::LinkId;
 use crate::time::{Instant, UnixMillis};
 use crate::util::token_bucket::{Rate, TokenBucket};
 
-/// Ballots, or questions, of an author that are passed on at once at each height, and then in each span.
+/// Ballots, or questions, of an author that are passed on at once at each height, and then in each
+/// span.
 const IN_HAND: Rate = Rate {
     per_second: 1,
     burst: 8,
@@ -66,12 +67,13 @@ pub enum WishError {
 }
 
 impl Ledger {
-    /// Asks the members something, and says yes to it. It takes this bot's last question back, if that is still open, and leaves once
-    /// it is durable.
+    /// Asks the members something, and says yes to it. It takes this bot's last question back, if
+    /// that is still open, and leaves once it is durable.
     ///
     /// # Errors
     /// [`WishError`].
-    pub fn propose(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn propose(
         &mut self,
         now: UnixMillis,
         ask: Ask,
@@ -101,7 +103,8 @@ impl Ledger {
     ///
     /// # Errors
     /// [`WishError`].
-    pub fn withdraw(&mut self, now: UnixMillis) -> Result<(), WishError> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn withdraw(&mut self, now: UnixMillis) -> Result<(), WishError> {
         self.handle_tick(now);
         self.check_member()?;
         if !self.has_asked() {
@@ -121,7 +124,8 @@ impl Ledger {
     ///
     /// # Errors
     /// [`WishError`].
-    pub fn vote(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn vote(
         &mut self,
         now: UnixMillis,
         question: &StatementId,
@@ -147,7 +151,8 @@ impl Ledger {
             .collect()
     }
 
-    /// What voters answered to a question so far, as far as this bot knows; each may change its answer until it is decided.
+    /// What voters answered to a question so far, as far as this bot knows; each may change its
+    /// answer until it is decided.
     #[must_use]
     pub fn votes(&self, question: &StatementId) -> Vec<(BotId, Vote)> {
         let ballots = self.ballots();
@@ -169,7 +174,8 @@ impl Ledger {
 
     /// Whether this bot has a question open.
     #[must_use]
-    pub fn has_asked(&self) -> bool {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn has_asked(&self) -> bool {
         let newest = self.pool.by(StatementKind::Question, &self.own);
         newest.is_some_and(|held| self.state.allows(&held.statement).is_ok())
     }
@@ -255,8 +261,8 @@ impl Ledger {
         }
     }
 
-    /// Asks by itself, once, whether somebody is to be removed who slept for four weeks, or contradicted itself. The members take
-    /// turns, a day each, and their bots abstain.
+    /// Asks by itself, once, whether somebody is to be removed who slept for four weeks, or
+    /// contradicted itself. The members take turns, a day each, and their bots abstain.
     pub(super) fn accuse(&mut self) {
         let (day, window) = (24 * self.unit(), self.window());
         // Whoever asked may have known the reason before this bot did.
@@ -337,7 +343,8 @@ impl Ledger {
         last.saturating_add(1).max(self.clock.wall.0)
     }
 
-    /// Names every open question in a ballot: as the owner said, else with an abstention when it is a day old, or this bot was away.
+    /// Names every open question in a ballot: as the owner said, else with an abstention when it is
+    /// a day old, or this bot was away.
     pub(super) fn answer(&mut self) {
         if self.state.get(&self.own).is_none() {
             return;
@@ -387,7 +394,8 @@ impl Ledger {
         }));
     }
 
-    /// Whether one more of a slot may leave now: after the first ones a question a day, and anything else each quarter of a unit.
+    /// Whether one more of a slot may leave now: after the first ones a question a day, and
+    /// anything else each quarter of a unit.
     fn may_spread(&mut self, slot: Slot) -> bool {
         let span = if slot.0 == StatementKind::Question {
             24 * self.unit()
@@ -411,7 +419,8 @@ impl Ledger {
 
     // ---- what is passed on ----
 
-    /// Passes a statement on to the owner and to all other members; what its author says again and again waits.
+    /// Passes a statement on to the owner and to all other members; what its author says again and
+    /// again waits.
     pub(super) fn spread(&mut self, statement: &Arc<Statement>, from: Option<LinkId>) {
         let slot = slot(statement);
         if slot.2 != self.own && !self.may_spread(slot) {

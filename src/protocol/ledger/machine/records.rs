@@ -72,12 +72,13 @@ pub(super) fn statement_key(id: &StatementId) -> Bytes {
 }
 
 impl Ledger {
-    /// Goes on from the records that the host stored, in any order; those of other keys are ignored. `seed` is 32 random bytes, new
-    /// ones at each start.
+    /// Goes on from the records that the host stored, in any order; those of other keys are
+    /// ignored. `seed` is 32 random bytes, new ones at each start.
     ///
     /// # Errors
     /// [`RestoreError`] names the record; nothing is changed.
-    pub fn restore(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn restore(
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         seed: [u8; 32],
@@ -161,7 +162,8 @@ impl Ledger {
             let theirs = Certificate::from_bytes(bytes).map_err(|_| damaged(FORK))?;
             ledger.look_for_fork(theirs).map_err(|_| damaged(FORK))?;
         }
-        // What followed from the records is known already, but for statements that a crash left behind.
+        // What followed from the records is known already, but for statements that a crash left
+        // behind.
         let is_cleaning = |action: &LedgerAction| matches!(action, LedgerAction::Persist { key, value, .. } if value.is_empty() && key.starts_with(STATEMENT.as_bytes()));
         ledger.outbox.retain(is_cleaning);
         // They may be an older copy.
@@ -204,7 +206,8 @@ impl Ledger {
         self.persist(statement_key(id), Bytes::new());
     }
 
-    /// What no statement tells: whether the records were lost, of whom the members were asked, and the owner's answers.
+    /// What no statement tells: whether the records were lost, of whom the members were asked, and
+    /// the owner's answers.
     pub(super) fn write_self(&mut self) {
         if self.clock.saved == 0 {
             self.write_clock();

@@ -70,7 +70,7 @@ fn every_decision_is_explained_and_proved_to_anybody() {
         let other = found(rules(Preset::Seed), 4);
         assert_eq!(
             proof.verify_from_genesis(&other, [], &InsecureCrypto),
-            Err(ProofError::LedgerState)
+            Err(ProofError::OtherCommunity)
         );
         for at in (0..bytes.len()).step_by(7) {
             let mut altered = bytes.to_vec();
@@ -220,7 +220,8 @@ fn a_clock_that_is_ahead_stops_nothing() {
     assert!(world.until(DAY, |world| world.all(|state| state.get(&id(4)).is_none())));
 }
 
-/// One of four is gone for good, and another one loses its records; whether the others can let somebody in.
+/// One of four is gone for good, and another one loses its records; whether the others can let
+/// somebody in.
 fn goes_on_without_two(weakness: Weakness) -> bool {
     let mut world = village(4, 5);
     world.weakness = weakness;
@@ -243,7 +244,8 @@ fn one_of_four_is_gone_and_another_one_lost_its_records() {
     );
 }
 
-/// Two and two of four are apart for five weeks; how long they take to decide once they are together.
+/// Two and two of four are apart for five weeks; how long they take to decide once they are
+/// together.
 fn decides_after_a_partition(weakness: Weakness) -> u64 {
     let mut world = village(4, 5);
     world.weakness = weakness;

@@ -3,7 +3,8 @@
 use super::heights::towns;
 use super::*;
 
-/// The community of five, and after which height all is tried: four voters, one that sleeps, one that is new.
+/// The community of five, and after which height all is tried: four voters, one that sleeps, one
+/// that is new.
 fn five() -> VoterTown {
     towns().swap_remove(0).1
 }
@@ -400,7 +401,7 @@ fn proofs(five: &VoterTown) -> (Vec<Value>, Vec<Value>) {
         {
             Err(_) => "layout",
             Ok(Err(error)) => match error {
-                ProofError::LedgerState => "community",
+                ProofError::OtherCommunity => "community",
                 ProofError::History { .. } => "history",
                 ProofError::Chain(_) => "chain",
                 ProofError::Contents => "contents",
@@ -438,7 +439,8 @@ fn views() -> Vec<Value> {
     cases.collect()
 }
 
-/// What so many ViewChanges of view 9 leave open, of three that are needed. A lock is a view and a byte of its header.
+/// What so many ViewChanges of view 9 leave open, of three that are needed. A lock is a view and a
+/// byte of its header.
 fn locks() -> Vec<Value> {
     const NONE: Option<(u32, u8)> = None;
     let cases: [(&str, &[_]); 9] = [
