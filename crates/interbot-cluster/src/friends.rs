@@ -359,7 +359,7 @@ impl Cluster {
     /// Signs `message`, encrypts it to `friend`, and sends it via the controller.
     fn send_sealed(&mut self, friend: &BotId, message: &FriendMessage) -> Result<(), ClusterError> {
         let text = [&self.own_id.as_bytes()[..], &message.to_bytes()].concat();
-        let signature = self.sign("letter", &[friend.as_bytes(), &text[..]].concat());
+        let signature = self.sign("sealed", &[friend.as_bytes(), &text[..]].concat());
         let text = [&text[..], &signature].concat();
         let sealed = crypto::seal(&*self.crypto, &mut self.random, friend.as_bytes(), &text);
         let sealed = sealed.ok_or(ClusterError::InvalidFriend)?.into();
@@ -387,7 +387,7 @@ impl Cluster {
         let from = BotId::from_bytes_unchecked(*from);
         if !self.verify(
             &from,
-            "letter",
+            "sealed",
             &[self.own_id.as_bytes(), text].concat(),
             signature,
         ) {

@@ -140,7 +140,7 @@ impl Cluster {
         let password = self.new_password();
         let mut lookup = KeyLookup::new(self.own_id, address, password, handle)
             .ok_or(ClusterError::InvalidHandle)?;
-        lookup.signature = self.sign("inquiry", &lookup.to_bytes());
+        lookup.signature = self.sign("lookup", &lookup.to_bytes());
         self.send_via_controller(&ClusterMessage::Lookup(lookup))?;
         self.lookup = Some(PendingLookup {
             password,
@@ -224,7 +224,7 @@ impl Cluster {
     pub(super) fn verify_lookup(&self, lookup: &KeyLookup) -> bool {
         self.verify(
             &lookup.requester,
-            "inquiry",
+            "lookup",
             &lookup.to_bytes(),
             &lookup.signature,
         )

@@ -73,7 +73,7 @@ fn lookup() -> KeyLookup {
     let address = "192.0.2.4:7700".parse().expect("the address is valid");
     let mut lookup = KeyLookup::new(key(4), address, [5; 16], &directory().members[0].handle())
         .expect("the handle is valid");
-    lookup.signature = sign(4, "inquiry", &lookup.to_bytes());
+    lookup.signature = sign(4, "lookup", &lookup.to_bytes());
     lookup
 }
 
@@ -100,7 +100,7 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
         reply_to: None,
     };
     let text = [&key(4).as_bytes()[..], &call.to_bytes()].concat();
-    let signature = sign(4, "letter", &[key(1).as_bytes(), &text[..]].concat());
+    let signature = sign(4, "sealed", &[key(1).as_bytes(), &text[..]].concat());
     let text = [&text[..], &signature].concat();
     let sealed = seal(
         &RustCrypto,

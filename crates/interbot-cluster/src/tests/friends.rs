@@ -201,7 +201,7 @@ fn controller_cannot_forge_call() {
     let text = [&net.id(ann).as_bytes()[..], &call].concat();
     let signed = [net.id(bob).as_bytes(), &text[..]].concat();
     for (signer, is_accepted) in [(net.controller(bob), false), (ann, true)] {
-        let signature = net.with(signer, |cluster, _| cluster.sign("letter", &signed));
+        let signature = net.with(signer, |cluster, _| cluster.sign("sealed", &signed));
         assert_eq!(
             reacts_to(&mut net, bob, &[&text[..], &signature].concat()),
             is_accepted

@@ -342,7 +342,7 @@ fn controller_that_alters_lookup_is_convicted_and_removed() {
     let mut lookup =
         KeyLookup::new(bot.identity.id(), address, [5; 16], &handle).expect("the handle is valid");
     lookup.signature = RustCrypto.signer(seed).sign(&signing_input(
-        "inquiry",
+        "lookup",
         &bot.config.network,
         &lookup.to_bytes(),
     ));
@@ -449,7 +449,7 @@ fn lookup_not_signed_by_sender_closes_link() {
         let address = SocketAddr::new(bot.ip, 7700);
         let mut lookup = KeyLookup::new(bot.identity.id(), address, [5; 16], &handle)
             .expect("the handle is valid");
-        let text = signing_input("inquiry", &bot.config.network, &lookup.to_bytes());
+        let text = signing_input("lookup", &bot.config.network, &lookup.to_bytes());
         lookup.signature = RustCrypto.signer(bot.identity.seed()).sign(&text);
         lookup.signature[0] ^= flaw;
         let message = ClusterMessage::Lookup(lookup);
