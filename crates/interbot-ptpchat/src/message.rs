@@ -10,8 +10,8 @@ use core::net::{IpAddr, SocketAddr};
 
 use base64::engine::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
-use chrono::{DateTime, SecondsFormat, Utc};
 use interbot::UnixMillis;
+use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
 use crate::ids::{ChatNode, Guid};
@@ -260,11 +260,11 @@ pub(super) fn to_base64(bytes: &[u8]) -> String {
 
 /// Formats a time as RFC 3339 in UTC, with milliseconds.
 pub(super) fn format_timestamp(time: UnixMillis) -> String {
-    i64::try_from(time.0)
+    let timestamp = i64::try_from(time.0)
         .ok()
-        .and_then(DateTime::from_timestamp_millis)
-        .unwrap_or(DateTime::<Utc>::MAX_UTC)
-        .to_rfc3339_opts(SecondsFormat::Millis, true)
+        .and_then(|millis| Timestamp::from_millisecond(millis).ok())
+        .unwrap_or(Timestamp::MAX);
+    alloc::format!("{timestamp:.3}")
 }
 
 /// Parses a socket address of a CONNECT, in which the IP address, the port or both may be missing.
