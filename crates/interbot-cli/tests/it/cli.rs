@@ -1926,7 +1926,7 @@ fn a_bot_whose_community_cannot_be_says_why_and_what_to_do() {
         (
             &["run"],
             &[&ann, &one, &["--dial", &format!("{ann_id}@127.0.0.1:1")]],
-            "this is the bot's own id",
+            "cannot dial the local bot's own id",
         ),
     ];
     for (command, args, expected) in refused {

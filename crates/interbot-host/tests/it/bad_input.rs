@@ -251,7 +251,7 @@ async fn a_full_disk_ends_the_bot_with_a_word_and_what_was_kept_is_there() {
     let place = Place::new();
     let limited = "trap '' XFSZ; ulimit -f 8192; exec \"$0\" --exact --nocapture \"$1\"";
     let this = std::env::current_exe().expect("it runs");
-    let name = "host::bad_input::a_full_disk_ends_the_bot_with_a_word_and_what_was_kept_is_there";
+    let name = "bad_input::a_full_disk_ends_the_bot_with_a_word_and_what_was_kept_is_there";
     let ran = Command::new("sh")
         .args(["-c", limited])
         .arg(this)
