@@ -208,6 +208,12 @@ fn a_runtime_that_stops_in_the_middle_leaves_nobody_waiting_and_loses_nothing() 
     });
     first.shutdown_background();
     second.block_on(async {
+        // `shutdown_background` returns before the worker threads have dropped their tasks, so the
+        // bot can still serve requests for a moment.
+        assert!(matches!(
+            timeout(SOON, ann.stopped()).await,
+            Ok(Ok(()) | Err(CommunityError::Stopped))
+        ));
         let error = ann
             .put("facts", "milk", "cold")
             .await
