@@ -8,6 +8,7 @@ use interbot::protocol::commands::{
     InvocationId, Principal, ShortText,
 };
 use interbot::{BotId, CallRequest, CommandEvent, CommandName, Instant, Node};
+use interbot_host::Hint;
 use serde_json::{Value, json};
 
 use crate::run::{Fields, TerminalApp, name, say};
@@ -31,7 +32,8 @@ pub(crate) struct Calls {
     waiting: Vec<InvocationId>,
 }
 
-/// Carries out a command about commands; nothing when it is none. The error says what to do instead.
+/// Carries out a command about commands; nothing when it is none. The error says what to do
+/// instead.
 pub(crate) fn command(
     app: &mut TerminalApp,
     node: &mut Node,
@@ -151,7 +153,7 @@ fn call(node: &mut Node, now: Instant, whom: &str, rest: &str) -> Result<(), Str
         CallError::NoTarget if whom == "any" => {
             format!("nobody else offers `{typed}`: `offers` shows what there is")
         }
-        error => error.to_string(),
+        error => error.with_hint(),
     })?;
     say(
         "calling",

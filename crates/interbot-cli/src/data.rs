@@ -5,7 +5,7 @@ use interbot::protocol::data::store::{ResolvedValue, StoreEvent, ValueSource};
 use interbot::protocol::data::{MergePolicy, SignedEntry, Value as Said, ValueHash};
 use interbot::{BotId, DataEvent, Instant, Node};
 pub(crate) use interbot_host::usual_namespaces as namespaces;
-use interbot_host::wall_clock;
+use interbot_host::{Hint, wall_clock};
 use serde_json::{Value, json};
 
 use crate::run::{Fields, TerminalApp, name, say};
@@ -73,9 +73,9 @@ impl<'a> KeyPlace<'a> {
                 owner: Some(node.id()),
             });
         };
-        let owner = match who.parse() {
+        let owner = match who.parse::<BotId>() {
             Ok(owner) => owner,
-            Err(error) if who.len() >= BotId::TEXT_LEN => return Err(format!("{error}")),
+            Err(error) if who.len() >= BotId::TEXT_LEN => return Err(error.with_hint()),
             Err(_) => find_author(node, who)?,
         };
         Ok(Self {
@@ -157,7 +157,7 @@ fn put(app: &mut TerminalApp, node: &mut Node, now: Instant, typed: &str) -> Res
     let at = KeyPlace::read(node, place)?;
     at.to_write(node)?;
     node.put(now, at.namespace, at.key, text.trim().to_string(), None)
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| error.with_hint())?;
     app.say_when_durable("put", [("place", json!(place))].into());
     Ok(())
 }
@@ -166,7 +166,7 @@ fn delete(app: &mut TerminalApp, node: &mut Node, now: Instant, place: &str) -> 
     let at = KeyPlace::read(node, place)?;
     at.to_write(node)?;
     node.delete(now, at.namespace, at.key)
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| error.with_hint())?;
     app.say_when_durable("deleted", [("place", json!(place))].into());
     Ok(())
 }
@@ -270,7 +270,8 @@ pub(crate) fn status(node: &mut Node) -> Result<Fields, String> {
     fields.push(("entries", json!(status.entries)));
     fields.push(("root", json!(words::hex(&status.root.0[..8]))));
     fields.push(("missing_values", json!(status.missing_blobs)));
-    // They had nothing to show that this bot could take: a wrong clock, other members or namespaces, or a lie.
+    // They had nothing to show that this bot could take: a wrong clock, other members or
+    // namespaces, or a lie.
     fields.push(("others_differ", json!(status.mismatches)));
     Ok(fields)
 }

@@ -9,7 +9,7 @@ use interbot::crypto::RustCrypto;
 use interbot::protocol::join::InvitationError;
 use interbot::protocol::ledger::{Certificate, Explanation, Height, Ledger, Proof};
 use interbot::{BotId, Genesis, Identity, Invitation};
-use interbot_host::{create_private, random_seed};
+use interbot_host::{Hint, create_private, random_seed};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
@@ -29,7 +29,8 @@ pub(crate) fn keygen(file: &Path) -> Result<BotId, CliError> {
     Ok(id)
 }
 
-/// The key's file and the records' in a bot's folder, as the library's host has them; the folder and the key are made where they are missing.
+/// The key's file and the records' in a bot's folder, as the library's host has them; the folder
+/// and the key are made where they are missing.
 pub(crate) fn in_folder(folder: &Path) -> Result<(PathBuf, PathBuf), CliError> {
     let (key, records) = (folder.join("key"), folder.join("records"));
     let mut builder = DirBuilder::new();
@@ -63,8 +64,8 @@ pub(crate) fn check_begun(folder: &Path) -> Result<(), CliError> {
     )))
 }
 
-/// Draws a key and writes it to a new file that only its owner can read. A file that holds none, as a full disk leaves it, is
-/// as good as new.
+/// Draws a key and writes it to a new file that only its owner can read. A file that holds none, as
+/// a full disk leaves it, is as good as new.
 fn make_key(file: &Path, heading: &str) -> Result<BotId, CliError> {
     let (identity, shown) = (Identity::from_seed(random_seed()), file.display());
     let holds_none =
@@ -112,13 +113,19 @@ pub(crate) fn read_key(file: &Path) -> Result<Identity, CliError> {
         )));
     }
     let identity = Identity::from_secret_text(key);
-    let identity = identity
-        .map_err(|error| CliError::Input(format!("{}:{number}: {error}", file.display())))?;
+    let identity = identity.map_err(|error| {
+        CliError::Input(format!(
+            "{}:{number}: {}",
+            file.display(),
+            error.with_hint()
+        ))
+    })?;
     keep_private(file);
     Ok(identity)
 }
 
-/// Reads an invitation as it is, from the first line of stdin for `-`, or from the file behind an `@`.
+/// Reads an invitation as it is, from the first line of stdin for `-`, or from the file behind an
+/// `@`.
 pub(crate) fn read_invitation(text: &str) -> Result<Invitation, String> {
     let line = match text.strip_prefix('@') {
         Some(file) => std::fs::read_to_string(file)
@@ -172,8 +179,13 @@ pub(crate) fn read_members(file: &Path) -> Result<Vec<BotId>, CliError> {
     )?;
     let members: Result<Vec<BotId>, CliError> = lines(&text)
         .map(|(number, line)| {
-            line.parse()
-                .map_err(|error| CliError::Input(format!("{}:{number}: {error}", file.display())))
+            line.parse::<BotId>().map_err(|error| {
+                CliError::Input(format!(
+                    "{}:{number}: {}",
+                    file.display(),
+                    error.with_hint()
+                ))
+            })
         })
         .collect();
     match members {
@@ -263,7 +275,8 @@ fn read(file: &Path, advice: &str) -> Result<String, CliError> {
     std::fs::read_to_string(file).map_err(cannot)
 }
 
-/// What is left of each line without comments and blanks, with the line's number. Some editors put a byte order mark first.
+/// What is left of each line without comments and blanks, with the line's number. Some editors put
+/// a byte order mark first.
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let bare = text
         .trim_start_matches('\u{feff}')

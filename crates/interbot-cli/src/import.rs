@@ -12,7 +12,7 @@ use interbot::MergePolicy;
 use interbot::protocol::data::{
     MAX_INLINE_LEN, MAX_KEY_LEN, MAX_VALUE_LEN, Value as Said, is_valid_key,
 };
-use interbot_host::{Community, CommunityError, USUAL_QUOTA, wall_clock};
+use interbot_host::{Community, CommunityError, Hint, USUAL_QUOTA, wall_clock};
 use serde_json::Value;
 
 use crate::{CliError, data};
@@ -22,7 +22,8 @@ const BATCH: usize = 256;
 /// How often a long import says how far it is.
 const PACE: Duration = Duration::from_secs(2);
 
-/// How long others may take to link up, and to take what is new: as long as the node counts a value that nobody has fetched.
+/// How long others may take to link up, and to take what is new: as long as the node counts a value
+/// that nobody has fetched.
 const SHARE: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(100);
 
@@ -30,8 +31,8 @@ type Entries = BTreeMap<String, Vec<u8>>;
 
 #[derive(Args)]
 pub(crate) struct ImportArgs {
-    /// JSON objects, one or many, of keys and texts, such as `{"tea": "hot"}`; bytes that are no text stand as `{"base64": "…"}`. With `-`
-    /// they come from standard input.
+    /// JSON objects, one or many, of keys and texts, such as `{"tea": "hot"}`; bytes that are no
+    /// text stand as `{"base64": "…"}`. With `-` they come from standard input.
     file: PathBuf,
     /// The folder of a bot that has founded or joined a community; the bot must not be running.
     #[arg(long, value_name = "DIR")]
@@ -200,7 +201,8 @@ async fn write(
                 .map_err(|error| match error {
                     CommunityError::PutMany { kept, key, why } => {
                         format!(
-                            "`{key}` is not taken: {why}; {} new entries are kept",
+                            "`{key}` is not taken: {}; {} new entries are kept",
+                            why.with_hint(),
                             new + kept
                         )
                     }

@@ -1,4 +1,5 @@
-//! The program `interbot`: a bot for people, who type its commands ([`run`]), and one for programs in any language ([`json_lines`]).
+//! The program `interbot`: a bot for people, who type its commands ([`run`]), and one for programs
+//! in any language ([`json_lines`]).
 
 mod calls;
 #[cfg(unix)]
@@ -31,7 +32,7 @@ use std::time::Duration;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use interbot::{BotId, Invitation};
-use interbot_host::check_address;
+use interbot_host::{Hint, check_address};
 
 const COMMANDS: &str = "Commands on stdin, one a line: `help` lists them. Ctrl-D stops the bot; the end of a file or a pipe does not.";
 
@@ -41,14 +42,16 @@ const COMMANDS: &str = "Commands on stdin, one a line: `help` lists them. Ctrl-D
 struct Cli {
     #[command(subcommand)]
     command: Command,
-    /// Write what the bot does to stderr, from this level up: `warn`, `info`, `debug` or `trace`. No key and no text of a post is in it.
+    /// Write what the bot does to stderr, from this level up: `warn`, `info`, `debug` or `trace`.
+    /// No key and no text of a post is in it.
     #[arg(long, global = true, value_name = "LEVEL", value_parser = ["warn", "info", "debug", "trace"], hide_possible_values = true)]
     log: Option<String>,
 }
 
 #[derive(Subcommand)]
 enum Command {
-    /// Show a community at work: bots on this machine link up, and one publishes a text that all others get.
+    /// Show a community at work: bots on this machine link up, and one publishes a text that all
+    /// others get.
     Demo(demo::DemoArgs),
     /// Make a new secret key, and print the bot's id.
     Keygen {
@@ -60,20 +63,23 @@ enum Command {
         /// The key's file.
         file: PathBuf,
     },
-    /// Found a community of one and run its first bot; it then invites others. A bot that knows a community goes on in that one, with its rules.
+    /// Found a community of one and run its first bot; it then invites others. A bot that knows a
+    /// community goes on in that one, with its rules.
     #[command(after_help = COMMANDS)]
     Found(FoundArgs),
     /// Join a community with an invitation, and run the bot.
     #[command(after_help = COMMANDS)]
     Join(JoinArgs),
-    /// Run the bot until `quit`, Ctrl-C, Ctrl-D, SIGTERM or SIGHUP. Then it still tries for five seconds to send what it posted; what
-    /// nobody took makes the exit status 1.
+    /// Run the bot until `quit`, Ctrl-C, Ctrl-D, SIGTERM or SIGHUP. Then it still tries for five
+    /// seconds to send what it posted; what nobody took makes the exit status 1.
     #[command(after_help = COMMANDS)]
     Run(RunArgs),
-    /// Move data that exists already into a community: the bot starts, shares it, and stops. Values that are there already are passed over, so
-    /// that a second run goes on where the first one stopped.
+    /// Move data that exists already into a community: the bot starts, shares it, and stops. Values
+    /// that are there already are passed over, so that a second run goes on where the first one
+    /// stopped.
     Import(import::ImportArgs),
-    /// Print a unit with which systemd runs the bot; it takes the options of `run`, and the folder of a bot that has founded or joined.
+    /// Print a unit with which systemd runs the bot; it takes the options of `run`, and the folder
+    /// of a bot that has founded or joined.
     Service(RunArgs),
     /// Ask a running bot one thing, and print its answer as JSON.
     #[cfg(unix)]
@@ -81,18 +87,22 @@ enum Command {
         /// The folder of the bot, which runs with --json.
         #[arg(long, value_name = "DIR")]
         folder: PathBuf,
-        /// A method of the manual's page `json`, such as `members`, or a whole request, such as `{"method":"get","namespace":"all","key":"tea"}`.
+        /// A method of the manual's page `json`, such as `members`, or a whole request, such as
+        /// `{"method":"get","namespace":"all","key":"tea"}`.
         request: String,
     },
-    /// Look at the community of a running bot in the terminal: its members, questions, data and events.
+    /// Look at the community of a running bot in the terminal: its members, questions, data and
+    /// events.
     Watch {
         /// The folder of the bot, which runs with --json.
         #[arg(long, value_name = "DIR")]
         folder: PathBuf,
     },
-    /// Show the same in browsers: to read for all who reach the page, and to vote for whoever has its token.
+    /// Show the same in browsers: to read for all who reach the page, and to vote for whoever has
+    /// its token.
     Page(PageArgs),
-    /// Check a decision that a bot wrote down with `explain QUESTION FILE`; takes no network and no clock.
+    /// Check a decision that a bot wrote down with `explain QUESTION FILE`; takes no network and no
+    /// clock.
     Verify {
         /// The file with the decision and everything that leads to it.
         file: PathBuf,
@@ -112,8 +122,8 @@ struct FoundArgs {
     /// The rules to begin with; a vote changes them.
     #[arg(long, value_enum, default_value = "village")]
     preset: PresetName,
-    /// How long a question waits for answers unless enough say yes before, such as `7d`, `10m` or `60s`; by default 7d. A newcomer votes
-    /// after as long.
+    /// How long a question waits for answers unless enough say yes before, such as `7d`, `10m` or
+    /// `60s`; by default 7d. A newcomer votes after as long.
     #[arg(long, value_name = "SPAN", value_parser = words::read_span)]
     window: Option<Duration>,
     /// What the community is for; everybody who joins can read it.
@@ -131,8 +141,8 @@ enum PresetName {
 
 #[derive(Args)]
 struct JoinArgs {
-    /// The invitation: the line that a member's `invite` printed. Other users of this machine can read it in the list of
-    /// processes: with `-` it is read from stdin, with `@FILE` from a file.
+    /// The invitation: the line that a member's `invite` printed. Other users of this machine can
+    /// read it in the list of processes: with `-` it is read from stdin, with `@FILE` from a file.
     #[arg(value_parser = files::read_invitation)]
     line: Invitation,
     #[command(flatten)]
@@ -150,7 +160,8 @@ struct RunArgs {
     bot: BotArgs,
     #[command(flatten)]
     listen: ListenArgs,
-    /// A fixed list instead of a community that votes: the ids of all bots that are let in, one a line; `#` starts a comment.
+    /// A fixed list instead of a community that votes: the ids of all bots that are let in, one a
+    /// line; `#` starts a comment.
     #[arg(
         long,
         value_name = "FILE",
@@ -158,7 +169,8 @@ struct RunArgs {
         conflicts_with = "json"
     )]
     members: Option<PathBuf>,
-    /// With a fixed list, the community's name, the same for all its bots; who guesses it can recognise them.
+    /// With a fixed list, the community's name, the same for all its bots; who guesses it can
+    /// recognise them.
     #[arg(long, value_name = "NAME", requires = "members", value_parser = NonEmptyStringValueParser::new())]
     community: Option<String>,
 }
@@ -178,7 +190,8 @@ struct PageArgs {
     /// The folder of the bot, which runs with --json.
     #[arg(long, value_name = "DIR")]
     folder: PathBuf,
-    /// Where browsers find the page. There is no TLS: from elsewhere come through a tunnel, such as `ssh -L 7780:127.0.0.1:7780 HOST`.
+    /// Where browsers find the page. There is no TLS: from elsewhere come through a tunnel, such as
+    /// `ssh -L 7780:127.0.0.1:7780 HOST`.
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7780", value_parser = listen_address)]
     listen: SocketAddr,
 }
@@ -191,21 +204,23 @@ struct BotArgs {
     /// The key's file, for a bot without a folder of its own; one key belongs to one running bot.
     #[arg(long, value_name = "FILE", conflicts_with = "folder")]
     key: Option<PathBuf>,
-    /// For programs: requests on stdin, answers and events on stdout, one JSON object a line. The manual's page `json` has every field. Such a
-    /// bot finds its neighbours by itself.
+    /// For programs: requests on stdin, answers and events on stdout, one JSON object a line. The
+    /// manual's page `json` has every field. Such a bot finds its neighbours by itself.
     #[arg(long, requires = "folder", conflicts_with_all = ["dial", "find", "plain"])]
     json: bool,
-    /// A member to be linked with, such as `bot1…@example.org:7700`; again for more. A community that votes is remembered with
-    /// all whom the bot dials.
+    /// A member to be linked with, such as `bot1…@example.org:7700`; again for more. A community
+    /// that votes is remembered with all whom the bot dials.
     #[arg(long, value_name = "ID@ADDR")]
     dial: Vec<PeerAddress>,
-    /// Find neighbours by itself, in one tree with all others that do, and stay linked with them whoever fails.
+    /// Find neighbours by itself, in one tree with all others that do, and stay linked with them
+    /// whoever fails.
     #[arg(long)]
     find: bool,
     /// Where others reach this bot, such as `example.org:7700`; by default where it listens.
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     address: Option<String>,
-    /// Leave TLS away; all bots must agree on it. The links stay encrypted, but show that they are links of bots.
+    /// Leave TLS away; all bots must agree on it. The links stay encrypted, but show that they are
+    /// links of bots.
     #[arg(long)]
     plain: bool,
     /// Where the bot's records are kept; by default beside the key.
@@ -248,7 +263,7 @@ impl FromStr for PeerAddress {
             .ok_or("there is no `@`: write the bot's id, `@`, and HOST:PORT")?;
         check_address(address).map_err(|error| format!("behind the `@`: {error}"))?;
         Ok(Self {
-            id: id.parse().map_err(|error| format!("{error}"))?,
+            id: id.parse::<BotId>().map_err(|error| error.with_hint())?,
             address: address.to_string(),
         })
     }

@@ -9,7 +9,7 @@ use interbot::protocol::ledger::{
     WishError,
 };
 use interbot::{BotId, Instant, Node};
-use interbot_host::{check_address, question_number, wall_clock};
+use interbot_host::{Hint, check_address, question_number, wall_clock};
 use serde_json::json;
 
 use crate::run::{Fields, TerminalApp, name, say};
@@ -577,7 +577,7 @@ fn find_question(known: &[StatementId], text: &str) -> Result<StatementId, Strin
 /// The bot whose id begins so; `bot1` may be left out.
 pub(crate) fn find_bot(node: &Node, text: &str) -> Result<BotId, String> {
     if text.len() >= BotId::TEXT_LEN {
-        return text.parse().map_err(|error| format!("{error}"));
+        return text.parse::<BotId>().map_err(|error| error.with_hint());
     }
     let ledger = ledger(node)?;
     let mut known: Vec<BotId> = ledger.state().members().map(|(key, _)| *key).collect();

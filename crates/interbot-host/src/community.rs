@@ -17,6 +17,7 @@ use super::builder::CommunityBuilder;
 use super::clock::wall_clock;
 use super::duty::Overheard;
 use super::events::{CommunityEvent, EventQueue};
+use super::hint::Hint;
 use super::orders::Orders;
 use super::question::PendingQuestion;
 use super::relocation::{RelocationError, TakenValue};
@@ -42,7 +43,8 @@ use interbot::{BotId, CommunityId, Identity};
 const INVITATION: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// How often a bot that waits to be a member, or to have all data, looks whether it is so.
 const LOOK: Duration = Duration::from_millis(100);
-/// How long a newcomer that is to invite waits for an inviter that does nothing: time for one that is just restarting.
+/// How long a newcomer that is to invite waits for an inviter that does nothing: time for one that
+/// is just restarting.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Why something was not done, and what to do.
@@ -79,10 +81,10 @@ pub enum CommunityError {
     #[error(transparent)]
     Publish(#[from] PublishError),
     /// A value is not taken.
-    #[error(transparent)]
+    #[error("{}", .0.with_hint())]
     Put(#[from] WriteError),
     /// One of many values is not taken; those before it are kept.
-    #[error("`{key}` is not taken: {why}; the {kept} entries before it are kept")]
+    #[error("`{key}` is not taken: {}; the {kept} entries before it are kept", .why.with_hint())]
     PutMany {
         /// How many are kept.
         kept: usize,
@@ -123,7 +125,7 @@ pub enum CommunityError {
     #[error(transparent)]
     Offer(#[from] BotInfoError),
     /// A call cannot be made.
-    #[error(transparent)]
+    #[error("{}", .0.with_hint())]
     Call(#[from] CallError),
     /// Arguments or a result are not what the other side expects.
     #[error("cannot convert a command's value: {0}")]
@@ -174,10 +176,12 @@ pub(super) struct Inner {
     pub(super) overheard: Arc<Overheard>,
 }
 
-/// One bot in its community. Clones are the same bot; it stops cleanly when the last of them is dropped.
+/// One bot in its community. Clones are the same bot; it stops cleanly when the last of them is
+/// dropped.
 ///
-/// A program that is about to end waits for [`Community::stop`], which says whether all was sent. Otherwise its runtime ends first: records are
-/// still written then, and the last posts are handed to the links that are open: 32 KiB or so, and nobody is told of what is lost.
+/// A program that is about to end waits for [`Community::stop`], which says whether all was sent.
+/// Otherwise its runtime ends first: records are still written then, and the last posts are handed
+/// to the links that are open: 32 KiB or so, and nobody is told of what is lost.
 #[derive(Clone)]
 pub struct Community(pub(super) Arc<Inner>);
 
@@ -187,7 +191,8 @@ impl Community {
         CommunityBuilder::in_folder(folder.into())
     }
 
-    /// A bot whose program keeps its key, and has a place for its records: in its own database, or in a [`MemoryStore`](super::MemoryStore).
+    /// A bot whose program keeps its key, and has a place for its records: in its own database, or
+    /// in a [`MemoryStore`](super::MemoryStore).
     pub fn with_store(identity: Identity, store: impl RecordStore) -> CommunityBuilder {
         CommunityBuilder::with_store(identity, Box::new(store))
     }
@@ -250,7 +255,8 @@ impl Community {
         self.0.events.next().await
     }
 
-    /// The same bot for one more listener: this handle and its clones hear all that happens from now on, whoever else does.
+    /// The same bot for one more listener: this handle and its clones hear all that happens from
+    /// now on, whoever else does.
     ///
     /// # Errors
     /// [`CommunityError::Stopped`].
@@ -268,12 +274,12 @@ impl Community {
 
     // ---- people ----
 
-    /// Makes a line that lets one newcomer in, for a week. A bot that is on its own way in waits until it is a member: as long as the members take to
-    /// vote on it.
+    /// Makes a line that lets one newcomer in, for a week. A bot that is on its own way in waits
+    /// until it is a member: as long as the members take to vote on it.
     ///
     /// # Errors
-    /// [`CommunityError::Invite`], [`CommunityError::NoAddress`]; [`CommunityError::Unreached`] and [`CommunityError::NoSponsor`] after
-    /// ten seconds.
+    /// [`CommunityError::Invite`], [`CommunityError::NoAddress`]; [`CommunityError::Unreached`] and
+    /// [`CommunityError::NoSponsor`] after ten seconds.
     pub async fn invite(&self) -> Result<Invitation, CommunityError> {
         let address = self.0.address.clone().ok_or(CommunityError::NoAddress)?;
         let mut moved_at = tokio::time::Instant::now();
@@ -332,8 +338,9 @@ impl Community {
             .await
     }
 
-    /// Asks all members to remove one of them ([`Ask::Remove`]) or to live by other rules ([`Ask::Amend`]), and says yes for this bot. Each bot
-    /// has one question open: its last one is taken back.
+    /// Asks all members to remove one of them ([`Ask::Remove`]) or to live by other rules
+    /// ([`Ask::Amend`]), and says yes for this bot. Each bot has one question open: its last one is
+    /// taken back.
     ///
     /// # Errors
     /// [`CommunityError::Wish`].
@@ -356,8 +363,8 @@ impl Community {
             .await
     }
 
-    /// Asks all members to let somebody in who [applied](CommunityEvent::Applied) here without an invitation. It takes the place of this bot's
-    /// question, as with [`Community::propose`].
+    /// Asks all members to let somebody in who [applied](CommunityEvent::Applied) here without an
+    /// invitation. It takes the place of this bot's question, as with [`Community::propose`].
     ///
     /// # Errors
     /// [`CommunityError::Wish`].
@@ -382,8 +389,9 @@ impl Community {
             .await
     }
 
-    /// Why a question was decided as it was: who said what, and what counted. Nothing as long as it is open, and where this bot took no part.
-    /// [`Ledger::explain`] has the proof besides, for whoever does not believe this bot.
+    /// Why a question was decided as it was: who said what, and what counted. Nothing as long as it
+    /// is open, and where this bot took no part. [`Ledger::explain`] has the proof besides, for
+    /// whoever does not believe this bot.
     ///
     /// # Errors
     /// [`CommunityError::Stopped`].
@@ -407,7 +415,8 @@ impl Community {
         self.with(|node, _| node.heads().members().to_vec()).await
     }
 
-    /// Changes the list of members in a community that [has one](CommunityBuilder::members), until this bot stops: every bot is to do the same.
+    /// Changes the list of members in a community that [has one](CommunityBuilder::members), until
+    /// this bot stops: every bot is to do the same.
     ///
     /// # Errors
     /// [`CommunityError::Votes`].
@@ -428,8 +437,9 @@ impl Community {
 
     // ---- posts and data ----
 
-    /// Sends a post to every bot, after those that were asked for before. Waits as long as links or the disk are busy, and in the bot's first
-    /// five seconds for its first link; whoever stops waiting does not know whether it was sent. Whether it has left, [`Community::stop`] says.
+    /// Sends a post to every bot, after those that were asked for before. Waits as long as links or
+    /// the disk are busy, and in the bot's first five seconds for its first link; whoever stops
+    /// waiting does not know whether it was sent. Whether it has left, [`Community::stop`] says.
     ///
     /// # Errors
     /// [`CommunityError::Publish`].
@@ -442,8 +452,8 @@ impl Community {
         Ok(self.0.orders.ask(publish).await??)
     }
 
-    /// Puts a value under a key of a shared namespace, in place of an older one. It is durable then. The others have it a moment later,
-    /// or, if this bot ends before, when it runs again.
+    /// Puts a value under a key of a shared namespace, in place of an older one. It is durable
+    /// then. The others have it a moment later, or, if this bot ends before, when it runs again.
     ///
     /// # Errors
     /// [`CommunityError::Put`].
@@ -460,12 +470,14 @@ impl Community {
             .await
     }
 
-    /// Puts many values, and says how many; `progress` hears now and then how many are durable, and at the end. For
-    /// entries that come one by one, as from a stream, there is [`Community::writer`]. As with [`Community::put`], what the others have not
-    /// fetched when this bot ends, they get when it runs again.
+    /// Puts many values, and says how many; `progress` hears now and then how many are durable, and
+    /// at the end. For entries that come one by one, as from a stream, there is
+    /// [`Community::writer`]. As with [`Community::put`], what the others have not fetched when
+    /// this bot ends, they get when it runs again.
     ///
     /// # Errors
-    /// [`CommunityError::PutMany`] names the first entry that is not taken, and how many before it are kept.
+    /// [`CommunityError::PutMany`] names the first entry that is not taken, and how many before it
+    /// are kept.
     pub async fn put_many<K: Into<String>, V: Into<Bytes>>(
         &self,
         namespace: &str,
@@ -502,8 +514,8 @@ impl Community {
             .await
     }
 
-    /// Waits until another member has confirmed that this bot has all shared data; not at all where there is no other. That takes a moment
-    /// after a start, and as long as all others are away.
+    /// Waits until another member has confirmed that this bot has all shared data; not at all where
+    /// there is no other. That takes a moment after a start, and as long as all others are away.
     ///
     /// # Errors
     /// [`CommunityError::Stopped`].
@@ -521,8 +533,8 @@ impl Community {
         Ok(())
     }
 
-    /// The value under a key, whatever its size; nothing where there is none. A bot that has just started may not have heard of it yet: see
-    /// [`Community::synchronised`].
+    /// The value under a key, whatever its size; nothing where there is none. A bot that has just
+    /// started may not have heard of it yet: see [`Community::synchronised`].
     ///
     /// # Errors
     /// [`CommunityError::NoValue`].
@@ -530,7 +542,8 @@ impl Community {
         self.fetch(None, namespace, key).await
     }
 
-    /// The same where each member has keys of its own ([`MergePolicy::Own`](interbot::protocol::data::MergePolicy::Own)).
+    /// The same where each member has keys of its own
+    /// ([`MergePolicy::Own`](interbot::protocol::data::MergePolicy::Own)).
     ///
     /// # Errors
     /// [`CommunityError::NoValue`].
@@ -590,8 +603,8 @@ impl Community {
 
     // ---- commands ----
 
-    /// Lets every member run a command here. The handler gets the caller and its arguments, of any type that serde knows, and runs in a task
-    /// of its own; a call runs once, whoever restarts.
+    /// Lets every member run a command here. The handler gets the caller and its arguments, of any
+    /// type that serde knows, and runs in a task of its own; a call runs once, whoever restarts.
     ///
     /// # Errors
     /// [`CommunityError::Name`], [`CommunityError::Offer`].
@@ -630,8 +643,8 @@ impl Community {
         Ok(offered.await??)
     }
 
-    /// Has one of the others who offer a command run it, and waits for its result for half a minute. Where only this bot is known to offer it,
-    /// it runs here.
+    /// Has one of the others who offer a command run it, and waits for its result for half a
+    /// minute. Where only this bot is known to offer it, it runs here.
     ///
     /// # Errors
     /// [`CommunityError::Call`] where nobody offers it, [`CommunityError::NoResult`].
@@ -680,7 +693,8 @@ impl Community {
 
     // ---- the end ----
 
-    /// Lets running commands end and sends what waits, for five seconds at most, closes all links, and returns when everything is written down.
+    /// Lets running commands end and sends what waits, for five seconds at most, closes all links,
+    /// and returns when everything is written down.
     ///
     /// # Errors
     /// [`CommunityError::Unsent`], [`CommunityError::Unheard`], [`CommunityError::Disk`].

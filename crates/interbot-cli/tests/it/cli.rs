@@ -1190,7 +1190,7 @@ fn a_bot_that_does_not_start_says_why_and_what_to_do() {
             "cut.key",
             "members.txt",
             &listen,
-            "cut.key:2: a bot's secret key must have 68 characters, found 14",
+            "cut.key:2: a bot's secret key must have 68 characters, found 14; copy it again in full",
         ),
         (
             2,
@@ -1218,7 +1218,7 @@ fn a_bot_that_does_not_start_says_why_and_what_to_do() {
             "ann.key",
             "cut.txt",
             &listen,
-            "cut.txt:3: a bot id must have 62 characters, found 50",
+            "cut.txt:3: a bot id must have 62 characters, found 50; copy it again in full",
         ),
         (2, "ann.key", "members.txt", &[], "--listen <ADDR>"),
         (
@@ -1233,7 +1233,7 @@ fn a_bot_that_does_not_start_says_why_and_what_to_do() {
             "ann.key",
             "members.txt",
             &dial(&cut),
-            "a bot id must have 62 characters, found 50",
+            "a bot id must have 62 characters, found 50; copy it again in full",
         ),
         (
             2,

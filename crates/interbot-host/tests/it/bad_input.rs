@@ -93,13 +93,16 @@ async fn whatever_is_in_the_way_is_said_with_the_next_step() {
         .await
         .expect_err("it is too long")
         .to_string();
-    assert_eq!(error, "value exceeds the limit of 65,024 bytes");
+    assert_eq!(
+        error,
+        "value exceeds the limit of 65,024 bytes; split it across several keys"
+    );
     let error = ann
         .put("fakts", "tea", "hot")
         .await
         .expect_err("no such namespace")
         .to_string();
-    assert_eq!(error, "namespace is not declared");
+    assert_eq!(error, "namespace is not declared; declare it on every bot");
     let silent = anew("silent").found().start().await.expect("it founds");
     assert!(matches!(
         silent.invite().await,

@@ -337,7 +337,8 @@ async fn much_moves_in_at_once_and_a_full_quota_says_which_number_to_raise() {
         .to_string();
     assert_eq!(
         error,
-        "`key 3000` is not taken: namespace quota of 3000 entries reached; the 3000 entries before it are kept"
+        "`key 3000` is not taken: namespace quota of 3000 entries reached; delete some keys, or raise the quota on every bot; \
+         the 3000 entries before it are kept"
     );
     assert_eq!(
         ann.text("old", "key 2999")

@@ -1,0 +1,63 @@
+//! Advice for bot owners, to show next to the errors of the `interbot` library.
+
+use std::fmt::Display;
+
+use interbot::IdError;
+use interbot::protocol::commands::CallError;
+use interbot::protocol::data::store::WriteError;
+
+/// An error that a bot's owner may be able to resolve.
+///
+/// The errors of the `interbot` library state only what failed. This trait adds what to do.
+pub trait Hint: Display {
+    /// Returns what the owner can do about the error, or `None` if there is no advice.
+    fn hint(&self) -> Option<&'static str>;
+
+    /// Returns the error message, followed by the [hint](Self::hint) if there is one.
+    fn with_hint(&self) -> String {
+        match self.hint() {
+            Some(hint) => format!("{self}; {hint}"),
+            None => self.to_string(),
+        }
+    }
+}
+
+impl Hint for WriteError {
+    fn hint(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::UnknownNamespace => "declare it on every bot",
+            Self::ValueTooLarge => "split it across several keys",
+            Self::ClockBehind => "check this computer's clock",
+            Self::EntryQuotaExceeded(_) | Self::ByteQuotaExceeded(_) => {
+                "delete some keys, or raise the quota on every bot"
+            }
+            Self::TombstoneQuotaExceeded(_) => {
+                "deleted keys count for a few days, so wait, or raise the quota on every bot"
+            }
+            Self::WriteRateExceeded(_) => "try again later, or raise the quota on every bot",
+            _ => return None,
+        })
+    }
+}
+
+impl Hint for CallError {
+    fn hint(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::NoTarget => "call another member, or wait until one registers the command",
+            Self::TooManyCalls => "try again after some calls have finished",
+            _ => return None,
+        })
+    }
+}
+
+impl Hint for IdError {
+    fn hint(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::InvalidLength { .. } => "copy it again in full",
+            Self::InvalidChecksum { .. } => "it was probably mistyped, so copy it again",
+            Self::NotCanonical | Self::NotOnCurve => "ask the bot's owner for the correct id",
+            Self::WeakKey => "no correct bot has such a key, so do not admit it",
+            _ => return None,
+        })
+    }
+}
