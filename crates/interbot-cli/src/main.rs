@@ -87,7 +87,7 @@ enum Command {
         /// The folder of the bot, which runs with --json.
         #[arg(long, value_name = "DIR")]
         folder: PathBuf,
-        /// A method of the manual's page `json`, such as `members`, or a whole request, such as
+        /// A method from JSON.md, such as `members`, or a whole request, such as
         /// `{"method":"get","namespace":"all","key":"tea"}`.
         request: String,
     },
@@ -301,7 +301,7 @@ fn log(level: &str) -> Result<(), CliError> {
 
 #[cfg(not(feature = "logs"))]
 fn log(_: &str) -> Result<(), CliError> {
-    let why = "this `interbot` was built without --log: `cargo install --locked --path . --features logs` has it";
+    let why = "this `interbot` was built without --log: `cargo install --locked --path crates/interbot-cli --features logs` has it";
     Err(CliError::Input(why.to_string()))
 }
 
@@ -324,7 +324,7 @@ fn carry_out(cli: Cli) -> Result<(), CliError> {
         Command::Page(args) => look::page(args),
         #[cfg(not(all(unix, feature = "watch")))]
         Command::Watch { .. } | Command::Page(_) => Err(CliError::Input(
-            "this `interbot` was built without `watch` and `page`, which are for Unix: `cargo install --locked --path . --features watch` has \
+            "this `interbot` was built without `watch` and `page`, which are for Unix: `cargo install --locked --path crates/interbot-cli --features watch` has \
              them"
                 .to_string(),
         )),

@@ -543,7 +543,7 @@ impl Community {
     }
 
     /// The same where each member has keys of its own
-    /// ([`MergePolicy::Own`](interbot::protocol::data::MergePolicy::Own)).
+    /// ([`MergePolicy::PerAuthor`](interbot::protocol::data::MergePolicy::PerAuthor)).
     ///
     /// # Errors
     /// [`CommunityError::NoValue`].

@@ -110,7 +110,8 @@ pub fn random_seed() -> [u8; 32] {
     seed
 }
 
-/// Whether this machine has AES instructions, for [`Config::aes`](interbot::Config::aes).
+/// Whether this machine has AES instructions, for
+/// [`Config::prefer_aes`](interbot::Config::prefer_aes).
 #[must_use]
 pub fn has_aes() -> bool {
     #[cfg(target_arch = "x86_64")]

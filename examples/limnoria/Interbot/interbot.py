@@ -5,7 +5,7 @@ The program `interbot` does the work. This module starts it, talks with it, and 
     village = Community(["--folder", "village", "--listen", "0.0.0.0:7700"], print)
     lines, is_secret = village.chat("what tea", "ann", is_owner=False)
 
-The manual's page `json` has all that can be asked, and all events. Python 3.9 or newer, and nothing else.
+crates/interbot-cli/JSON.md has all that can be asked, and all events. Python 3.9 or newer, and nothing else.
 """
 
 from __future__ import annotations

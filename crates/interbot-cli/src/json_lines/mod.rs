@@ -1,5 +1,5 @@
-//! JSON lines both ways, for bots in any language: one request a line on stdin, answers and events on stdout. Others speak the same lines on a
-//! socket. The manual's page `json` has every field.
+//! JSON lines both ways, for bots in any language: one request a line on stdin, answers and events
+//! on stdout. Others speak the same lines on a socket. `JSON.md` has every field.
 
 mod request;
 #[cfg(unix)]
@@ -47,10 +47,11 @@ enum Typed {
     TooLong,
 }
 
-/// Runs the bot until its input ends, or it is told to stop. The last line says how it ended. A bot that goes over to another community is
-/// built anew, and its program goes on with the same lines.
+/// Runs the bot until its input ends, or it is told to stop. The last line says how it ended. A bot
+/// that goes over to another community is built anew, and its program goes on with the same lines.
 ///
-/// One thread works off one request after the other, so that posts leave in the order in which they came.
+/// One thread works off one request after the other, so that posts leave in the order in which they
+/// came.
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(
     builder: impl Fn() -> CommunityBuilder,
@@ -194,7 +195,8 @@ async fn live(
     Ok(end.relocation)
 }
 
-/// Whether anybody will ever write to this process: systemd and others give it the system's empty file, and only the socket is left.
+/// Whether anybody will ever write to this process: systemd and others give it the system's empty
+/// file, and only the socket is left.
 #[cfg(unix)]
 fn has_input() -> bool {
     use std::os::{fd::AsFd, unix::fs::MetadataExt};
@@ -313,8 +315,8 @@ impl JsonSession {
         self.tell("ready", ready).await;
     }
 
-    /// Tells events and answers requests until the input ends, nobody reads any more, or the bot stops; then it says how. The bot of a parent ends
-    /// with it.
+    /// Tells events and answers requests until the input ends, nobody reads any more, or the bot
+    /// stops; then it says how. The bot of a parent ends with it.
     async fn converse(&self, input: &mut mpsc::Receiver<Typed>, is_parent: bool) -> Option<BotEnd> {
         let events = tokio::spawn(self.clone().tell_events());
         let (mut under_way, mut stops, mut relocation) = (JoinSet::new(), is_parent, None);

@@ -12,7 +12,7 @@ const MAX_EVENTS: usize = 100;
 /// Letters of an id that are enough to know it by.
 const SHORT: usize = 12;
 
-/// The answers of the manual's page `json`, named by their methods.
+/// The answers of `JSON.md`, named by their methods.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Snapshot {

@@ -1,4 +1,5 @@
-//! `interbot run --json` as a program in another language uses it: real processes, and nothing of the library.
+//! `interbot run --json` as a program in another language uses it: real processes, and nothing of
+//! the library.
 #![cfg(unix)]
 #![allow(
     clippy::unwrap_used,
@@ -19,7 +20,8 @@ use serde_json::{Value, json};
 /// Longest wait for anything: many times what a slow, busy machine takes.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// What is asked of a bot that has just founded a community, in this order. The manual shows the answers, too.
+/// What is asked of a bot that has just founded a community, in this order. The golden file has the
+/// answers.
 const CONVERSATION: [&str; 33] = [
     r#"{"id":1,"method":"status"}"#,
     r#"{"id":2,"method":"members"}"#,
