@@ -1,5 +1,16 @@
-//! The program `interbot`: a bot for people, who type its commands ([`run`]), and one for programs
-//! in any language ([`json_lines`]).
+//! The `interbot` command-line program, which runs and administers one bot.
+//!
+//! The subcommands `found`, `join` and `run` start a bot with one of two interfaces:
+//!
+//! - By default, [`run`] reads commands that a person types, and prints events as JSON lines.
+//! - With `--json`, [`json_lines`] serves requests from other programs on standard input and on a
+//!   Unix socket. `JSON.md` specifies this interface. The subcommands `ask`, `watch` and `page` are
+//!   clients of the socket.
+//!
+//! The other subcommands manage keys and verify proofs of membership decisions ([`files`]), import
+//! data ([`import`]), print a systemd unit ([`service`]) and run a demonstration ([`demo`]).
+//!
+//! The exit status is 0 on success, 2 for invalid arguments or input, and 1 for any other failure.
 
 mod calls;
 #[cfg(unix)]

@@ -1,35 +1,56 @@
-//! A ready host on tokio: sockets, TLS 1.3, clocks and a disk around one [`Node`](interbot::Node).
+//! Runs an [`interbot::Node`] on tokio, with TCP, TLS 1.3, clocks and file storage.
 //!
-//! [`Community`] is a whole bot in a dozen lines: its key, its records and its links are in here.
+//! The `interbot` crate is sans-IO: it implements the protocol and leaves all I/O to a host. This
+//! crate is such a host. Start with [`Community`], a cloneable handle to one running bot, which
+//! manages the bot's key, stored state and links.
 //!
 //! ```no_run
 //! use interbot_host::{Community, CommunityEvent};
 //!
 //! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let started = std::time::Instant::now();
-//! // A member's line, if there is one. Without it the first start founds a community, and later ones go on.
+//! // The first start creates a community, or joins one if an invitation is given.
+//! // Later starts resume from the directory `state`.
 //! let invitation = std::env::args().nth(1);
-//! let village = Community::open("state").listen("0.0.0.0:7700").share_usual().found_or_join(invitation).start().await?;
+//! let bot = Community::open("state")
+//!     .listen("0.0.0.0:7700")
+//!     .share_usual()
+//!     .found_or_join(invitation)
+//!     .start()
+//!     .await?;
+//! println!("invitation for one more bot: {}", bot.invite().await?);
 //!
-//! println!("{}", village.invite().await?); // lets one more bot in
-//! village.put("all", "tea", "hot").await?;
-//! let tea = village.text("all", "tea").await?;
-//! village.offer("uptime", move |_caller, ()| async move { Ok(started.elapsed().as_secs()) }).await?;
-//! let seconds: u64 = village.call("uptime", &()).await?;
-//! while let Some(event) = village.next().await {
+//! // Write and read shared data.
+//! bot.put("all", "tea", "hot").await?;
+//! let tea = bot.text("all", "tea").await?;
+//!
+//! // Register a command, and call it on another member.
+//! let started = std::time::Instant::now();
+//! bot.offer("uptime", move |_caller, ()| async move { Ok(started.elapsed().as_secs()) })
+//!     .await?;
+//! let seconds: u64 = bot.call("uptime", &()).await?;
+//!
+//! while let Some(event) = bot.next().await {
 //!     if let CommunityEvent::Post { from, body } = event {
 //!         println!("{from}: {}", String::from_utf8_lossy(&body));
 //!     }
 //! }
-//! village.stop().await?;
+//! bot.stop().await?;
 //! # Ok(()) }
 //! ```
 //!
-//! [`blocking`] is the same for plain threads. [`Host`] is what both run on, for programs that want
-//! the node itself: it gives them the node with every event and command.
+//! # Other entry points
 //!
-//! With the feature `tracing`, whoever subscribed to that crate's events before the bot starts gets
-//! all that it does.
+//! - [`blocking`] wraps [`Community`] for programs that use threads instead of `async`.
+//! - [`Host`] is the event loop underneath both. It calls back with direct access to the node.
+//! - [`ChatCommands`] implements the commands that people type in a chat, such as `learn` and
+//!   `vote`, independently of the chat protocol.
+//! - [`RecordStore`] is the storage interface. [`RecordFile`] implements it as an append-only log,
+//!   and [`MemoryStore`] in memory.
+//!
+//! # Features
+//!
+//! `tracing` forwards the node's log statements and trace events to the `tracing` crate. Install
+//! the subscriber before you start the bot.
 
 mod address;
 mod bans;
