@@ -215,8 +215,8 @@ struct BotArgs {
     /// The key's file, for a bot without a folder of its own; one key belongs to one running bot.
     #[arg(long, value_name = "FILE", conflicts_with = "folder")]
     key: Option<PathBuf>,
-    /// For programs: requests on stdin, answers and events on stdout, one JSON object a line. The
-    /// manual's page `json` has every field. Such a bot finds its neighbours by itself.
+    /// For programs: requests on stdin, answers and events on stdout, one JSON object a line.
+    /// JSON.md has every field. Such a bot finds its neighbours by itself.
     #[arg(long, requires = "folder", conflicts_with_all = ["dial", "find", "plain"])]
     json: bool,
     /// A member to be linked with, such as `bot1…@example.org:7700`; again for more. A community

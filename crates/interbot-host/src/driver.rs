@@ -28,8 +28,8 @@ use interbot::protocol::link::ChannelBinding;
 
 /// How long a TCP connection with its TLS handshake may take.
 pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Commands that follow each other at once are carried out together for this long: it is not felt, and a runtime that is busy with other tasks
-/// gets to some dozens meanwhile.
+/// Commands that follow each other at once are carried out together for this long: it is not felt,
+/// and a runtime that is busy with other tasks gets to some dozens meanwhile.
 const TOGETHER: Duration = Duration::from_millis(10);
 
 /// What happens around the node.
@@ -77,9 +77,11 @@ pub enum Then {
 pub struct Host {
     /// The node.
     pub node: Node,
-    /// Whether the owner keeps this bot on this machine, as in tests and demos: then others may say that they are here, too.
+    /// Whether the owner keeps this bot on this machine, as in tests and demos: then others may say
+    /// that they are here, too.
     pub is_local: bool,
-    /// Addresses that the owner gave to [`Node::introduce`]: they are dialled as they are, and not as what other members say.
+    /// Addresses that the owner gave to [`Node::add_peer_address`]: they are dialled as they are,
+    /// and not as what other members say.
     pub own_addresses: BTreeSet<String>,
     clock: HostClock,
     tls: Option<Tls>,
@@ -95,7 +97,8 @@ pub struct Host {
 }
 
 impl Host {
-    /// A host whose node keeps its records in a store; without TLS its links show that they are links of bots.
+    /// A host whose node keeps its records in a store; without TLS its links show that they are
+    /// links of bots.
     #[must_use]
     pub fn new(node: Node, clock: HostClock, tls: Option<Tls>, store: impl RecordStore) -> Self {
         let (inputs, queue) = mpsc::channel(64);
@@ -119,9 +122,10 @@ impl Host {
         self.inputs.clone()
     }
 
-    /// Runs the node until the application says stop, or nobody can send commands any more. `on_event` sees every event, with the system's
-    /// word on why a dial failed, `on_command` every command; both have the node at hand. Returns false when all links were dead at the end,
-    /// so that what was sent last may not have arrived.
+    /// Runs the node until the application says stop, or nobody can send commands any more.
+    /// `on_event` sees every event, with the system's word on why a dial failed, `on_command` every
+    /// command; both have the node at hand. Returns false when all links were dead at the end, so
+    /// that what was sent last may not have arrived.
     ///
     /// # Errors
     /// [`StoreError`]: the records cannot be kept, and all links are cut, as nothing that waits for them may ever be sent.
@@ -136,7 +140,8 @@ impl Host {
             .await
     }
 
-    /// The same, and `on_idle` hears after all that was to be done which records are durable: for what may be shown only then.
+    /// The same, and `on_idle` hears after all that was to be done which records are durable: for
+    /// what may be shown only then.
     ///
     /// # Errors
     /// As [`Host::run`].
@@ -158,7 +163,8 @@ impl Host {
             ));
         }
         let mut wall = WallWatch::new(self.clock);
-        // The timer is set anew only for an earlier deadline. So most inputs leave it alone, and sometimes it rings in vain.
+        // The timer is set anew only for an earlier deadline. So most inputs leave it alone, and
+        // sometimes it rings in vain.
         let (mut alarm, mut rings_at) = (pin!(sleep(Duration::ZERO)), None);
         let mut happened = Vec::new();
         loop {
@@ -211,7 +217,8 @@ impl Host {
         }
     }
 
-    /// Carries out a command and those that follow it at once, so that they are written and sent together.
+    /// Carries out a command and those that follow it at once, so that they are written and sent
+    /// together.
     async fn obey<C>(
         &mut self,
         mut next: Option<C>,
@@ -235,8 +242,9 @@ impl Host {
         }
     }
 
-    /// Closes all links with their reason, tells the application, and writes what is still to be written. Returns false when there were
-    /// links, and nobody at their other ends showed that this arrived.
+    /// Closes all links with their reason, tells the application, and writes what is still to be
+    /// written. Returns false when there were links, and nobody at their other ends showed that
+    /// this arrived.
     async fn stop(
         &mut self,
         mut on_event: impl FnMut(&mut Node, Instant, Event, Option<Error>) -> Then,
@@ -247,7 +255,8 @@ impl Host {
         let end = tokio::time::Instant::now() + LINGER;
         loop {
             self.finish(&mut on_event).await?;
-            // The time is looked at, too: a peer that takes nothing and never stops talking always has something ready.
+            // The time is looked at, too: a peer that takes nothing and never stops talking always
+            // has something ready.
             let is_over = self.wires.is_written() || tokio::time::Instant::now() >= end;
             if is_over || timeout_at(end, self.write()).await.is_err() {
                 break;
@@ -285,7 +294,8 @@ impl Host {
         }
     }
 
-    /// Stops as far as that goes without a runtime: records are written, and the links get what they take at once.
+    /// Stops as far as that goes without a runtime: records are written, and the links get what
+    /// they take at once.
     pub(super) fn stop_at_once(&mut self) {
         self.flush();
         self.node.shut_down(self.clock.now());
