@@ -471,7 +471,7 @@ fn members_know_each_other_and_run_commands_on_each_other() {
     for (typed, message) in [
         (
             "call all Tea",
-            "`Tea`: a command's name is a lower-case letter",
+            "`Tea`: invalid command name: expected a lower-case letter",
         ),
         ("call bot1no tea", "no member is named `bot1no`: see `who`"),
         (
@@ -1012,7 +1012,7 @@ fn a_bot_goes_on_without_stdin_and_tells_what_it_does_not_understand() {
     let refused = hub.wait_for("error", |_| true);
     assert_eq!(
         refused["message"],
-        "a post has at most 64512 bytes, this has 65536: split it"
+        "post body of 65536 bytes exceeds the limit of 64512 bytes"
     );
     ann.stdin
         .as_mut()

@@ -180,11 +180,11 @@ async fn a_command_that_only_this_bot_offers_runs_here() {
     for _ in 0..256 {
         let _ = timeout(Duration::from_millis(1), ann.call::<()>("hang", &())).await;
     }
-    assert!(
-        ann.call::<()>("hang", &())
-            .await
-            .is_err_and(|error| error.to_string().contains("too many calls"))
-    );
+    assert!(ann.call::<()>("hang", &()).await.is_err_and(|error| {
+        error
+            .to_string()
+            .contains("limit of 256 concurrent calls reached")
+    }));
     ann.with(|node, now| node.unregister_command(now, "who"))
         .await
         .expect("it runs");
