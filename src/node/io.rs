@@ -127,7 +127,8 @@ impl Node {
     /// # let mut node = Node::new(config, &identity, [2; 32], now);
     /// // Equivalent to `node.publish(now, b"hello")`.
     /// node.handle(now, Input::Publish("hello".into()))?;
-    /// assert_eq!(node.pending_posts(), 1);
+    /// // This node has no ledger, so the call fails.
+    /// assert!(node.handle(now, Input::WithdrawProposal).is_err());
     /// # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
     /// ```
     pub fn handle(

@@ -138,7 +138,6 @@ use crate::util::token_bucket::TokenBucket;
 /// ];
 ///
 /// nodes[0].dial(now, bob.id(), "bob.example:7700")?;
-/// nodes[0].publish(now, b"hello")?;
 ///
 /// // The id of the link at each end.
 /// let mut links = Vec::new();
@@ -157,6 +156,9 @@ use crate::util::token_bucket::TokenBucket;
 ///             }
 ///             // A real host makes the item durable first.
 ///             Action::Persist { id, .. } => nodes[local].handle_persisted(now, id),
+///             Action::Notify(Event::LinkUp { peer, .. }) if peer == bob.id() => {
+///                 nodes[local].publish(now, b"hello")?;
+///             }
 ///             Action::Notify(Event::Post { post, .. }) => {
 ///                 received.push((post.id().author, post.body()));
 ///             }

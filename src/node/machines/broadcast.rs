@@ -84,10 +84,11 @@ impl Node {
         Ok(self.machines.broadcast.publish(now, body, incarnation))
     }
 
-    /// Returns the number of this bot's posts that have not been written to any link yet.
+    /// Returns the number of this bot's durable posts that have not been written to any link yet.
     ///
-    /// Such posts are sent on the next link that opens. Wait a few seconds for the count to reach 0
-    /// before calling [`Node::shut_down`].
+    /// Such posts are sent on the next link that opens. A post is counted only from its
+    /// [`Event::Published`] on. Before calling [`Node::shut_down`], confirm all writes and then
+    /// wait a few seconds for the count to reach 0.
     #[must_use]
     pub fn pending_posts(&self) -> usize {
         self.machines.broadcast.pending_posts()
