@@ -1,6 +1,10 @@
-//! Commands: one bot, and members that say anything. A message has one encoding, nothing begins twice, memory is bounded.
+//! Fuzzes the [`Commands`] state machine with arbitrary messages, restarts and clock jumps.
 //!
-//! An input is a list of steps: a byte for who and what, two for a length or a time, and as many bytes of a message.
+//! Checks that messages have a canonical encoding, that each call is executed at most once, that
+//! memory is bounded, and that the next deadline is in the future.
+//!
+//! An input is a sequence of steps. Each has one byte for the operation and the sender, a
+//! big-endian `u16` for a length or a time, and then the message, if any.
 #![no_main]
 
 use std::alloc::System;
@@ -18,25 +22,30 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// What three members may fill, and a little for the machine itself.
+/// Limit on heap usage: the state that three members may create, plus a fixed overhead.
 const MOST: usize = 8 << 20;
+/// Wall-clock time at the start of a run, in Unix milliseconds.
 const WALL: u64 = 1_760_000_000_000;
 
+/// The state machine under test, its storage, and the calls that it has made and served.
 struct Scene {
     bot: Commands,
     members: [BotId; 4],
     now: Now,
     disk: BTreeMap<Bytes, Bytes>,
+    /// Every invocation that was delivered to the application, across restarts.
     begun: BTreeSet<InvocationId>,
-    /// Those that did not end at once.
+    /// Invocations that the application did not respond to immediately.
     open: Vec<InvocationId>,
-    /// What the bot called, and the last pass that it gave.
+    /// Ids of the calls that the bot has sent.
     called: Vec<CallId>,
+    /// The most recent cookie that the bot has issued.
     pass: Option<Cookie>,
     starts: u8,
 }
 
 impl Scene {
+    /// Starts or restarts the bot from its stored state, and registers the command `say`.
     fn start(&mut self) {
         self.starts = self.starts.wrapping_add(1);
         let (bot, damaged) = Commands::restore(
@@ -48,15 +57,16 @@ impl Scene {
         assert!(damaged.is_empty(), "{damaged:?}");
         self.bot = bot;
         self.bot.set_members(self.now, self.members);
-        let say = CommandName::new("say").expect("a good name");
-        self.bot.register_command(say.clone(), "says it");
+        let say = CommandName::new("say").expect("valid command name");
+        self.bot.register_command(say.clone(), "test command");
         self.bot.grant(Principal::AnyMember, CommandScope::All);
-        self.members[1..]
-            .iter()
-            .for_each(|member| self.bot.set_remote_commands(*member, [say.clone()]));
+        for member in &self.members[1..] {
+            self.bot.set_remote_commands(*member, [say.clone()]);
+        }
     }
 
-    /// Does all that the bot asks; every other run ends at once.
+    /// Executes all pending actions. Responds immediately to invocations whose call id starts with
+    /// an even byte, and leaves the others pending.
     fn work(&mut self) {
         while let Some(action) = self.bot.poll() {
             match action {
@@ -66,28 +76,32 @@ impl Scene {
                         CommandMessage::Ready { cookie: pass, .. } => self.pass = Some(*pass),
                         _ => {}
                     }
-                    assert_ne!(to, Some(self.members[0]), "it writes to itself");
+                    assert_ne!(
+                        to,
+                        Some(self.members[0]),
+                        "message addressed to the local bot"
+                    );
                     assert_eq!(
                         CommandMessage::decode(&encode(&message)),
                         Ok(message),
-                        "others can read it"
+                        "sent message does not round-trip"
                     );
                 }
                 CommandAction::Persist { write, key, value } => {
                     assert!(key.len() <= 64 && value.len() <= 17_000);
                     if value.is_empty() {
-                        self.disk.remove(&key)
+                        self.disk.remove(&key);
                     } else {
-                        self.disk.insert(key, value)
-                    };
+                        self.disk.insert(key, value);
+                    }
                     self.bot.handle_persisted(self.now, write);
                 }
                 CommandAction::Notify(CommandEvent::Invocation(run)) => {
-                    assert!(self.begun.insert(run.id), "it begins twice");
+                    assert!(self.begun.insert(run.id), "call was executed twice");
                     if run.id.call.0[0] % 2 == 0 {
                         self.bot
                             .respond(self.now, &run.id, HandlerResult::Done(run.arguments))
-                            .expect("it runs");
+                            .expect("invocation is pending");
                     } else {
                         self.open.push(run.id);
                     }
@@ -95,10 +109,14 @@ impl Scene {
                 CommandAction::Notify(_) => {}
             }
         }
-        assert!(self.bot.wake_at() > self.now.instant, "the host would spin");
+        assert!(
+            self.bot.wake_at() > self.now.instant,
+            "deadline is not in the future"
+        );
     }
 
-    /// Puts what no fuzzer guesses into every second message: the name of a call, or a pass.
+    /// Replaces a call id or cookie whose first byte is odd with a real one, which the fuzzer could
+    /// not guess.
     fn help(&self, message: &mut CommandMessage) {
         match message {
             CommandMessage::Ready { call, .. } | CommandMessage::Status { call, .. }
@@ -114,7 +132,8 @@ impl Scene {
         }
     }
 
-    /// Ends a run that began earlier, if it is not too late.
+    /// Fails the pending invocation selected by `index`, and checks that a second response is
+    /// rejected.
     fn finish(&mut self, which: u8) {
         let Some(run) = self
             .open
@@ -131,10 +150,11 @@ impl Scene {
             self.bot
                 .respond(self.now, &run, HandlerResult::Failed(words))
                 .is_err(),
-            "it ends twice"
+            "second response was accepted"
         );
     }
 
+    /// Calls `say` on all members, any member or one member, depending on `selector`.
     fn call(&mut self, how: u8) {
         let target = [
             CallTarget::All,
@@ -143,7 +163,7 @@ impl Scene {
         ][usize::from(how % 3)];
         let request = CallRequest::new(
             target,
-            CommandName::new("say").expect("a good name"),
+            CommandName::new("say").expect("valid command name"),
             &[0xf6][..],
         );
         let _ = self.bot.call(self.now, request);
@@ -186,7 +206,11 @@ fuzz_target!(|input: &[u8]| {
                 rest = after;
                 let message = Bytes::copy_from_slice(message);
                 if let Ok(mut decoded) = CommandMessage::decode(&message) {
-                    assert_eq!(encode(&decoded), message, "one encoding");
+                    assert_eq!(
+                        encode(&decoded),
+                        message,
+                        "non-canonical encoding was accepted"
+                    );
                     scene.help(&mut decoded);
                     scene
                         .bot
@@ -199,7 +223,7 @@ fuzz_target!(|input: &[u8]| {
                 scene.now.wall.0 += ms;
                 scene.bot.handle_timeout(scene.now);
             }
-            // A clock that was wrong.
+            // The wall clock jumps, possibly backwards.
             5 => scene.now.wall.0 = WALL + (number as u64) * 10_000,
             6 => scene.start(),
             _ if high % 2 == 1 => scene.finish(low),
@@ -208,6 +232,6 @@ fuzz_target!(|input: &[u8]| {
         scene.work();
         let used = region.change();
         let live = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
-        assert!(live < MOST, "{live} bytes are in memory");
+        assert!(live < MOST, "{live} bytes of heap in use");
     }
 });

@@ -1,5 +1,10 @@
-//! Entries as strangers send them: each has one encoding, and a store comes to the same from them
-//! in any order, and after a restart.
+//! Fuzzes the decoding of signed entries, and their merging into an [`EntryStore`].
+//!
+//! Checks that entries have a canonical encoding, and that the store's Merkle root depends neither
+//! on the merge order nor on a restart.
+//!
+//! If the first byte of an input is even, the rest is one entry. Otherwise it is a sequence of
+//! length-prefixed entries.
 #![no_main]
 
 use std::sync::Arc;
@@ -14,7 +19,7 @@ use zeroize::Zeroizing;
 
 const NOW: UnixMillis = UnixMillis(1_760_000_000_000);
 
-/// Believes every signature, because the fuzzer cannot make any.
+/// A crypto provider that accepts every signature, because the fuzzer cannot forge one.
 #[derive(Debug)]
 struct Believer;
 
@@ -36,7 +41,7 @@ impl CryptoProvider for Believer {
     }
 }
 
-/// The header by the book, from what was read of it.
+/// Encodes the fields of `entry`, without the signature, independently of the library's encoder.
 fn written(header: &SignedEntry) -> Vec<u8> {
     let value = header.value();
     let flags = match &value {
@@ -67,18 +72,19 @@ fn written(header: &SignedEntry) -> Vec<u8> {
     out
 }
 
+/// Decodes one entry and checks that its encoding is canonical. Returns `None` if it is malformed.
 fn one(bytes: &[u8]) -> Option<SignedEntry> {
     let header = SignedEntry::decode(Bytes::copy_from_slice(bytes)).ok()?;
     assert_eq!(
         written(&header),
         bytes[..bytes.len() - 64],
-        "one encoding for each value"
+        "non-canonical encoding was accepted"
     );
     let _ = header.verify(&CommunityId::from_name("fuzz"), &RustCrypto);
     Some(header)
 }
 
-/// A flag, a length and a header, again and again.
+/// Decodes a sequence of entries, each prefixed by a big-endian `u16` length. Skips malformed ones.
 fn many(mut bytes: &[u8]) -> Vec<SignedEntry> {
     let mut headers = Vec::new();
     while let Some(([high, low], rest)) = bytes.split_first_chunk() {
@@ -89,15 +95,16 @@ fn many(mut bytes: &[u8]) -> Vec<SignedEntry> {
     headers
 }
 
+/// Declares one namespace for each merge policy, with a quota that short inputs can exceed.
 fn namespaces() -> Namespaces {
     let budget = Quota::new(2, 100, 10);
     let all = Namespaces::default().declare("notes", MergePolicy::PerAuthor, budget);
     let all = all.and_then(|all| all.declare("topics", MergePolicy::LastWriterWins, budget));
     all.and_then(|all| all.declare("bans", MergePolicy::Threshold(2), budget))
-        .expect("good names")
+        .expect("valid namespace names")
 }
 
-/// What a store comes to, with its records.
+/// Merges `entries` into an empty store, and returns the store and the items that it persisted.
 fn filled<'a>(
     members: &Members,
     headers: impl Iterator<Item = &'a SignedEntry>,
@@ -142,14 +149,18 @@ fuzz_target!(|data: &[u8]| {
         return;
     }
     let headers = many(bytes);
-    // Everybody is a member but the last author, who was one until a while ago.
+    // The author of the last entry is a former member. All other authors are current members.
     let authors: Vec<BotId> = headers.iter().map(SignedEntry::author).collect();
     let Some(last) = authors.last() else { return };
     let current = authors.iter().filter(|author| *author != last).copied();
     let members = Members::new(current).with_former(*last, UnixMillis(NOW.0 / 2));
     let (mut store, records) = filled(&members, headers.iter());
     let (mut backwards, _) = filled(&members, headers.iter().rev());
-    assert_eq!(store.root(), backwards.root(), "the order does not matter");
+    assert_eq!(
+        store.root(),
+        backwards.root(),
+        "root depends on the merge order"
+    );
     let (me, community) = (Identity::from_seed([1; 32]), CommunityId::from_name("fuzz"));
     let (mut again, damaged) =
         EntryStore::restore(Arc::new(Believer), &me, community, namespaces(), records);

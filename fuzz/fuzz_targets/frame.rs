@@ -1,4 +1,7 @@
-//! Frames: the same however the stream is cut, never more memory than a frame may have.
+//! Fuzzes [`FrameReader`] against a reference parser.
+//!
+//! Checks that the frames do not depend on how the stream is split into chunks, that a rejected
+//! frame allocates nothing, and that any other frame allocates no more than its size limit allows.
 #![no_main]
 
 use std::alloc::System;
@@ -15,14 +18,15 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 #[derive(Arbitrary, Debug)]
 struct Input {
     parts: Vec<Part>,
-    /// Lengths of the pieces, over and over.
+    /// Lengths of the chunks in which the stream is fed, used cyclically.
     cuts: Vec<u16>,
-    /// What is expected; see [`limit`].
+    /// Selects the accepted frame kinds and their size limit. See [`limit`].
     limits: u8,
-    /// Whether bodies are taken out of the reader and kept.
+    /// Whether frame bodies are split off the reader's buffer and retained.
     keep: bool,
 }
 
+/// A segment of the byte stream: a complete frame, a bare header, or raw bytes.
 #[derive(Arbitrary, Debug)]
 enum Part {
     Frame {
@@ -46,6 +50,7 @@ const KINDS: [FrameKind; 5] = [
     FrameKind::Record,
 ];
 
+/// Concatenates the first 16 segments into a byte stream.
 fn wire(parts: &[Part]) -> Vec<u8> {
     let mut out = Vec::new();
     for part in parts.iter().take(16) {
@@ -57,14 +62,18 @@ fn wire(parts: &[Part]) -> Vec<u8> {
                 fill,
             } => {
                 let kind = KINDS[usize::from(*kind) % KINDS.len()];
-                // Around the limit, or anywhere below it.
+                // Use a length around the limit, or an arbitrary one.
                 let len = if *limit {
                     kind.max_body() + 2 - usize::from(*len) % 4
                 } else {
                     usize::from(*len)
                 };
                 let len = len.min(kind.max_body() + 2);
-                out.extend_from_slice(&u32::try_from(len + 1).expect("a limit fits").to_be_bytes());
+                out.extend_from_slice(
+                    &u32::try_from(len + 1)
+                        .expect("frame length fits in u32")
+                        .to_be_bytes(),
+                );
                 out.push(kind as u8);
                 out.resize(out.len() + len, *fill);
             }
@@ -78,6 +87,7 @@ fn wire(parts: &[Part]) -> Vec<u8> {
     out
 }
 
+/// The result of parsing a stream: its frames, the first error, and the number of leftover bytes.
 #[derive(Debug, PartialEq)]
 struct Read {
     frames: Vec<(FrameKind, [u8; HEADER_LEN], Vec<u8>)>,
@@ -85,12 +95,14 @@ struct Read {
     held: usize,
 }
 
-/// How long a body may be, by a bit for each kind that is not expected at all, and three for a limit of the caller's.
+/// Returns the caller's limit on the body length of `kind`, or `None` if the kind is not accepted.
+///
+/// Each of the low five bits of `limits` rejects one kind. The high three bits select the limit.
 fn limit(limits: u8, kind: FrameKind) -> Option<usize> {
     let at = KINDS
         .iter()
         .position(|known| *known == kind)
-        .expect("all kinds are known");
+        .expect("KINDS lists every frame kind");
     let most = match limits >> 5 {
         0 => kind.max_body(),
         7 => usize::MAX,
@@ -99,6 +111,7 @@ fn limit(limits: u8, kind: FrameKind) -> Option<usize> {
     (limits >> at & 1 == 0).then_some(most)
 }
 
+/// Feeds `chunks` to a [`FrameReader`], and checks its allocations after every call.
 fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> Read {
     let (mut reader, mut read) = (
         FrameReader::default(),
@@ -109,7 +122,7 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> R
         },
     );
     let mut kept = Vec::new();
-    // A buffer that grows doubles.
+    // A growing buffer may double its capacity.
     let most = 2 * (FrameKind::Record.max_body() + 128);
     for mut piece in pieces {
         loop {
@@ -117,12 +130,15 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> R
             let next = reader.next(&mut piece, |kind| limit(limits, kind));
             let change = region.change();
             let allocated = change.bytes_allocated;
-            assert!(allocated <= most, "{allocated} bytes for one frame");
+            assert!(
+                allocated <= most,
+                "{allocated} bytes allocated for one frame"
+            );
             match next {
                 Ok(None) => {
                     assert!(
                         piece.is_empty(),
-                        "a reader that has no frame took all there was"
+                        "reader left input unconsumed without returning a frame"
                     );
                     break;
                 }
@@ -136,7 +152,7 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> R
                     if read.frames.is_empty() {
                         assert!(
                             allocated <= frame.kind.max_body() + 128,
-                            "{allocated} for {:?}",
+                            "{allocated} bytes allocated for {:?}",
                             frame.kind
                         );
                     }
@@ -147,10 +163,7 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> R
                     }
                 }
                 Err(error) => {
-                    assert_eq!(
-                        allocated, 0,
-                        "nothing is allocated for a frame that is refused"
-                    );
+                    assert_eq!(allocated, 0, "rejected frame caused an allocation");
                     read.error = Some(error);
                     return read;
                 }
@@ -160,13 +173,13 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> R
         assert!(reader.buffered_bytes() <= HEADER_LEN + FrameKind::Record.max_body());
     }
     for (kept, (_, _, body)) in kept.iter().zip(&read.frames) {
-        assert_eq!(kept, body, "what was taken out does not change");
+        assert_eq!(kept, body, "retained body was overwritten");
     }
     read.held = reader.buffered_bytes();
     read
 }
 
-/// The same by the book.
+/// Parses `bytes` as the specification describes, without using [`FrameReader`].
 fn expected(mut bytes: &[u8], limits: u8) -> Read {
     let mut read = Read {
         frames: Vec::new(),
@@ -210,7 +223,7 @@ fuzz_target!(|input: Input| {
     if !input.cuts.is_empty() {
         let (mut rest, mut cuts) = (&bytes[..], input.cuts.iter().cycle());
         let pieces = std::iter::from_fn(|| {
-            // At most some thousand pieces, some of them empty.
+            // Limit the number of non-empty chunks to a few thousand. Chunks may be empty.
             let len = usize::from(*cuts.next()?).max(bytes.len() / 4096);
             let (piece, after) = rest.split_at(len.min(rest.len()));
             let more = !rest.is_empty();
@@ -228,6 +241,6 @@ fuzz_target!(|input: Input| {
     }
     assert!(
         bytes.starts_with(&again),
-        "frames that are put together are the stream they came from"
+        "re-encoded frames are not a prefix of the stream"
     );
 });

@@ -1,4 +1,4 @@
-//! Hostile bytes against a client's end of a handshake.
+//! Fuzzes the client side of the handshake against an on-path attacker.
 #![no_main]
 
 use interbot::protocol::link::Side;

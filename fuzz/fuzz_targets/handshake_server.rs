@@ -1,4 +1,4 @@
-//! Hostile bytes against a server's end of a handshake.
+//! Fuzzes the server side of the handshake against an on-path attacker.
 #![no_main]
 
 use interbot::protocol::link::Side;

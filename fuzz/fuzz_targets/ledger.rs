@@ -1,4 +1,7 @@
-//! What the ledger reads from strangers: each has one encoding, and bytes that are taken are that encoding.
+//! Fuzzes the decoders of the membership ledger, and checks that they accept only canonical
+//! encodings.
+//!
+//! The first byte of an input selects the type, and the rest is its encoding.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
@@ -11,8 +14,10 @@ use interbot::protocol::ledger::{
 use interbot::{CommunityId, Genesis, Identity, Invitation, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 
-/// An invitation is text, and forgiving: it has one line to be written, not one to be read. Its checksum cannot be guessed, so
-/// the lines of text are addresses too.
+/// Checks that invitations round-trip through their text form.
+///
+/// The parser is lenient, so the text need not be canonical. The fuzzer cannot guess the checksum,
+/// so this also builds an invitation that has the lines of `text` as its addresses.
 fn invitation(text: &str) {
     let ann = Identity::from_seed([1; 32]).id();
     let (community, token) = (CommunityId::from_name("fuzz"), Token::from_bytes([2; 16]));
@@ -34,7 +39,7 @@ fn invitation(text: &str) {
         assert_eq!(
             line.parse(),
             Ok(invitation),
-            "what was taken is written so that it is taken"
+            "invitation does not round-trip"
         );
     }
 }
@@ -66,7 +71,12 @@ fuzz_target!(|data: &[u8]| {
         6 => Listing::from_bytes(bytes)
             .ok()
             .map(|listing| listing.to_bytes()),
-        7 => return core::str::from_utf8(bytes).map_or((), invitation),
+        7 => {
+            if let Ok(text) = core::str::from_utf8(bytes) {
+                invitation(text);
+            }
+            return;
+        }
         8 => LedgerMessage::decode(&shared).ok().map(|message| {
             assert!(
                 interbot::wire::MessageKind::of(bytes) == Some(interbot::wire::MessageKind::Ledger)
@@ -80,6 +90,6 @@ fuzz_target!(|data: &[u8]| {
             .map(|proof| proof.to_bytes()),
     };
     if let Some(again) = again {
-        assert_eq!(again, bytes, "one encoding for each value");
+        assert_eq!(again, bytes, "non-canonical encoding was accepted");
     }
 });

@@ -1,4 +1,7 @@
-//! Messages: what is decoded has that one encoding, and another CBOR library agrees.
+//! Fuzzes the CBOR reader against `ciborium`, and the message decoders that are built on it.
+//!
+//! Checks that both libraries decode the same values, that only canonical encodings are accepted,
+//! and that at most one decoder accepts a message.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
@@ -10,9 +13,10 @@ use interbot::protocol::overlay::OverlayMessage;
 use interbot::wire::{CborError, CborReader, CborWriter};
 use libfuzzer_sys::fuzz_target;
 
-/// Far below ciborium's own limit.
+/// Maximum nesting depth of arrays, well below `ciborium`'s recursion limit.
 const DEPTH: usize = 64;
 
+/// Reads one unsigned integer, byte string or array, nested at most `depth` levels deep.
 fn item(reader: &mut CborReader<'_>, depth: usize) -> Result<Value, CborError> {
     let at = *reader;
     match reader.uint() {
@@ -27,7 +31,7 @@ fn item(reader: &mut CborReader<'_>, depth: usize) -> Result<Value, CborError> {
     if depth == 0 {
         return Err(CborError::OutOfRange);
     }
-    // Not collected, which would trust the count.
+    // `collect` would preallocate for the untrusted count.
     let mut items = Vec::new();
     for _ in 0..count {
         items.push(item(reader, depth - 1)?);
@@ -35,10 +39,12 @@ fn item(reader: &mut CborReader<'_>, depth: usize) -> Result<Value, CborError> {
     Ok(Value::Array(items))
 }
 
+/// Encodes a value that [`read_item`] returned.
 fn write(value: &Value, out: &mut BytesMut) {
     match value {
         Value::Integer(n) => {
-            CborWriter(out).uint(u64::try_from(*n).expect("only unsigned numbers were read"));
+            CborWriter(out)
+                .uint(u64::try_from(*n).expect("read_item returns only unsigned integers"));
         }
         Value::Bytes(bytes) => {
             CborWriter(out).bytes(bytes);
@@ -49,11 +55,12 @@ fn write(value: &Value, out: &mut BytesMut) {
                 write(item, out);
             }
         }
-        other => unreachable!("{other:?} was never read"),
+        other => unreachable!("read_item never returns {other:?}"),
     }
 }
 
-/// Whether our reader knows all the types in it.
+/// Returns `true` if `value` has only types that [`CborReader`] supports, nested at most `depth`
+/// levels deep.
 fn is_known(value: &Value, depth: usize) -> bool {
     match value {
         Value::Integer(n) => u64::try_from(*n).is_ok(),
@@ -74,15 +81,15 @@ fuzz_target!(|bytes: &[u8]| {
         assert_eq!(
             theirs.as_ref(),
             Some(value),
-            "what we accept, the other library reads alike"
+            "ciborium decodes the input differently"
         );
         let mut out = BytesMut::new();
         write(value, &mut out);
-        assert_eq!(&out[..], bytes, "one encoding");
+        assert_eq!(&out[..], bytes, "non-canonical encoding was accepted");
     } else if let Some(value) = theirs.filter(|value| is_known(value, DEPTH)) {
         let mut shortest = Vec::new();
-        ciborium::into_writer(&value, &mut shortest).expect("a value that was read is written");
-        assert_ne!(shortest, bytes, "what is in its shortest form is accepted");
+        ciborium::into_writer(&value, &mut shortest).expect("decoded value can be encoded");
+        assert_ne!(shortest, bytes, "canonical encoding was rejected");
     }
     let message = Bytes::copy_from_slice(bytes);
     let mut out = BytesMut::new();
@@ -114,8 +121,8 @@ fuzz_target!(|bytes: &[u8]| {
     if kinds > 0 {
         assert!(
             ours.is_ok() && kinds == 1,
-            "it is CBOR, and means one thing"
+            "message is not valid CBOR, or several decoders accept it"
         );
-        assert_eq!(out, message, "one encoding");
+        assert_eq!(out, message, "non-canonical encoding was accepted");
     }
 });

@@ -1,7 +1,11 @@
-//! A micro-blog, its server, and a peer that says anything: a datagram has one meaning, no message is told twice, memory is bounded, and the
-//! host can sleep.
+//! Fuzzes a [`Microblog`] with arbitrary server responses, and a peer with an arbitrary Merkle tree
+//! and arbitrary datagrams.
 //!
-//! An input is a list of steps: a byte for what happens, one for a number, one for a length, and as many bytes.
+//! Checks that datagrams round-trip, that no post is delivered twice, that memory is bounded, and
+//! that the next deadline is in the future.
+//!
+//! An input is a sequence of steps. Each has one byte for the operation, one for a parameter and
+//! one for a length, followed by that many bytes.
 #![no_main]
 
 use std::alloc::System;
@@ -21,27 +25,31 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
+/// Limit on heap usage.
 const MOST: usize = 8 << 20;
 
+/// The state machine under test, and a simulated server and peer.
 struct Scene {
     now: Now,
     blog: Microblog,
     peer: SocketAddr,
-    /// The peer's tree; the last node is its root.
+    /// The nodes of the peer's Merkle tree. The last one is the root.
     nodes: Vec<(BlogHash, Vec<u8>)>,
-    /// Datagrams to the peer that wait for an answer.
+    /// Requests to the peer that have not been responded to.
     asked: VecDeque<Bytes>,
-    /// What the server says next, if that is nonsense.
+    /// Status and body that replace the server's next response.
     nonsense: Option<(u16, Vec<u8>)>,
+    /// Hashes of the posts that were delivered to the application.
     told: BTreeSet<BlogHash>,
 }
 
 impl Scene {
+    /// Executes all pending actions.
     fn work(&mut self) {
         while let Some(action) = self.blog.poll() {
             match action {
                 BlogAction::Send { to, bytes } => {
-                    let datagram = BlogDatagram::decode(&bytes).expect("others can read it");
+                    let datagram = BlogDatagram::decode(&bytes).expect("sent datagram decodes");
                     if to == self.peer && datagram.message.kind() < 128 {
                         self.asked.push_back(bytes);
                     }
@@ -55,14 +63,15 @@ impl Scene {
                         .handle_response(self.now, &request, Some((status, &body)));
                 }
                 BlogAction::Notify(BlogEvent::Post { hash, .. }) => {
-                    assert!(self.told.insert(hash), "{hash} is told twice");
+                    assert!(self.told.insert(hash), "post {hash} was delivered twice");
                 }
                 BlogAction::Persist { .. } | BlogAction::Notify(_) => {}
             }
         }
     }
 
-    /// What an honest server says. Server and peer are at one address.
+    /// Returns the status and body that an honest server responds with. The server has the same
+    /// address as the peer.
     fn listed(&self, request: &BlogRequest) -> (u16, Vec<u8>) {
         let address = format!(
             r#"[{{"ip":"{}","port":{}}}]"#,
@@ -77,9 +86,9 @@ impl Scene {
         }
     }
 
-    /// What an honest peer says.
+    /// Returns an honest peer's response to `request`.
     fn answer(&self, asked: &[u8]) -> Bytes {
-        let asked = BlogDatagram::decode(asked).expect("it was read before");
+        let asked = BlogDatagram::decode(asked).expect("request was decoded before");
         let reply = match asked.message {
             BlogMessage::RootRequest => {
                 BlogMessage::Root(self.nodes.last().map_or(BlogHash::EMPTY, |(hash, _)| *hash))
@@ -98,14 +107,15 @@ impl Scene {
         reply.encode(asked.id, None)
     }
 
+    /// Passes a datagram from the peer to the state machine, and checks that it round-trips.
     fn hear(&mut self, bytes: &[u8]) {
         if let Ok(datagram) = BlogDatagram::decode(bytes) {
             let again = datagram.message.encode(datagram.id, None);
-            let again = BlogDatagram::decode(&again).expect("it was read before");
+            let again = BlogDatagram::decode(&again).expect("re-encoded datagram decodes");
             assert_eq!(
                 (again.id, again.message),
                 (datagram.id, datagram.message),
-                "one meaning"
+                "datagram does not round-trip"
             );
         }
         self.blog.handle_datagram(self.now, self.peer, bytes);
@@ -117,8 +127,8 @@ fuzz_target!(|input: &[u8]| {
         instant: Instant::from_millis(1),
         wall: UnixMillis(1_674_302_604_000),
     };
-    let key = BlogKey::from_bytes(&[7; 32]).expect("a key");
-    let [own, peer] = ["gull", "tern"].map(|name| BlogName::new(name).expect("a name"));
+    let key = BlogKey::from_bytes(&[7; 32]).expect("valid secret key");
+    let [own, peer] = ["gull", "tern"].map(|name| BlogName::new(name).expect("valid name"));
     let region = Region::new(ALLOCATOR);
     let mut blog = Microblog::new(BlogConfig::new(own), key, [8; 32], now);
     blog.follow(now, peer, []);
@@ -146,7 +156,7 @@ fuzz_target!(|input: &[u8]| {
                 }
             }
             1 => {
-                // Out of order, or lost.
+                // Reorder the pending requests, and sometimes drop one.
                 scene
                     .asked
                     .rotate_left(usize::from(number).min(scene.asked.len()));
@@ -155,10 +165,12 @@ fuzz_target!(|input: &[u8]| {
                 }
             }
             2 => {
+                // Add a leaf to the peer's tree.
                 let value = [&[0; 37][..], &[0, bytes.len() as u8], bytes].concat();
                 scene.nodes.push((BlogHash::of(&value), value));
             }
             3 => {
+                // Add an inner node, whose children are existing nodes or unknown hashes.
                 let mut value = vec![1];
                 for at in bytes {
                     value.extend(
@@ -179,7 +191,7 @@ fuzz_target!(|input: &[u8]| {
                 scene.blog.handle_timeout(scene.now);
             }
             _ => {
-                // The right id, and anything else.
+                // Send an arbitrary response that has the id of the oldest pending request.
                 let id = scene
                     .asked
                     .front()
@@ -190,10 +202,10 @@ fuzz_target!(|input: &[u8]| {
         scene.work();
         assert!(
             scene.blog.wake_at() > scene.now.instant,
-            "the host would spin"
+            "deadline is not in the future"
         );
         let used = region.change();
         let live = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
-        assert!(live < MOST, "{live} bytes are in memory");
+        assert!(live < MOST, "{live} bytes of heap in use");
     }
 });

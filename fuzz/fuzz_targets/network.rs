@@ -1,5 +1,10 @@
-//! Three bots in virtual time and a list of what happens to them, against the laboratory's checks
-//! and a model that knows from the list alone what each bot must and may be handed.
+//! Fuzzes a simulated network of three bots with an arbitrary schedule of posts and faults.
+//!
+//! Checks the simulator's invariants, and compares the delivered posts with a [`Model`] that
+//! derives the required and the permitted deliveries from the schedule alone.
+//!
+//! An input has two bytes for the seed, one for the topology and one for the adversary, followed by
+//! the steps.
 #![no_main]
 
 use interbot::Event;
@@ -11,15 +16,17 @@ use interbot::sim::{
 use interbot_fuzz::model::{BOTS, Handed, Model};
 use libfuzzer_sys::fuzz_target;
 
+/// Maximum number of steps in a schedule. Further input is ignored.
 const MOST_STEPS: usize = 40;
-/// Bytes of a step: its time, what is done and to whom, and how much of it.
+/// Length of an encoded step: two bytes of time, the kind, the bot, and a two-byte parameter.
 const STEP: usize = 6;
 
+/// Decodes one step. `late_tick_ms` is passed to [`at_ms`].
 fn step(bytes: [u8; STEP], far_ms: u64) -> TimedStep {
     let [time @ .., kind, bot, more, less] = bytes;
     let (bot, amount) = (usize::from(bot) % BOTS, u16::from_be_bytes([more, less]));
     let act = match kind % 16 {
-        // Small ones mostly, and the largest.
+        // Squaring favours small posts but still reaches the maximum size.
         0..6 => ScheduleStep::Publish {
             bot,
             bytes: (usize::from(more) * usize::from(more)).min(MAX_POST_BODY),
@@ -41,7 +48,7 @@ fn step(bytes: [u8; STEP], far_ms: u64) -> TimedStep {
         10 => ScheduleStep::Partition {
             partitions: vec![(0..BOTS).filter(|bot| more >> bot & 1 == 1).collect()],
         },
-        // Never to itself.
+        // `to` always differs from `from`.
         11 => ScheduleStep::Block {
             from: bot,
             to: (bot + 1 + usize::from(more) % (BOTS - 1)) % BOTS,
@@ -66,8 +73,10 @@ fn step(bytes: [u8; STEP], far_ms: u64) -> TimedStep {
     }
 }
 
-/// Half of all times are within half a minute, to the millisecond; the others, `far_ms` apart,
-/// within half an hour, so that links come back between what happens.
+/// Converts an encoded time to milliseconds since the start of the schedule.
+///
+/// The lower half of the range covers the first 33 s in steps of 1 ms. The upper half continues in
+/// steps of `late_tick_ms`, for up to half an hour, so that links can recover between faults.
 fn at_ms(time: u16, far_ms: u64) -> u64 {
     let (near, far) = (
         u64::from(time).min(0x8000),
@@ -76,12 +85,13 @@ fn at_ms(time: u16, far_ms: u64) -> u64 {
     near + far_ms * far
 }
 
+/// Returns the posts that were delivered to the application of `bot`, in order.
 fn handed(run: &RunReport, bot: BotRef) -> Vec<Handed> {
     let author = |id| {
         run.net
             .bots()
             .find(|bot| run.net.id(*bot) == id)
-            .expect("a bot of the network")
+            .expect("author is in the network")
             .index()
     };
     let posts = run
@@ -107,7 +117,7 @@ fuzz_target!(|data: &[u8]| {
     scenario.posts = None;
     scenario.topology =
         [SimTopology::Star, SimTopology::Chain, SimTopology::Ring][usize::from(*shape) % 3];
-    // Clocks that were set back by all steps together have caught up by then.
+    // Allow enough time for a clock to catch up even if every step sets it back.
     (scenario.seconds, scenario.settle_seconds) = (60, 7_200);
     let mut far_ms = 50;
     let lies = [
@@ -120,7 +130,7 @@ fuzz_target!(|data: &[u8]| {
         scenario
             .adversaries
             .push(AdversarySpec::new(usize::from(*liar) % BOTS, *lie));
-        // A liar that never rests makes each second of it dear.
+        // An adversary is always active, which makes simulated time expensive.
         (scenario.settle_seconds, far_ms) = (150, 1);
     }
     let steps = steps
@@ -139,7 +149,7 @@ fuzz_target!(|data: &[u8]| {
     let seed = u64::from(u16::from_be_bytes([*seed_high, *seed_low]));
     let run = scenario
         .run_schedule(seed, &schedule, |_| {})
-        .expect("a good schedule");
+        .expect("valid schedule");
     assert!(
         run.violations.is_empty(),
         "{:?}\n{schedule:#?}",

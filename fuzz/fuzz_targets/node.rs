@@ -1,4 +1,5 @@
-//! A whole node with two members, strangers and raw bytes around it, a slow disk, and a host that does things in any order.
+//! Fuzzes a whole node with members, non-members and raw bytes as peers, slow storage, and a host
+//! that calls it in any order.
 #![no_main]
 
 use interbot_fuzz::node::{Input, run};

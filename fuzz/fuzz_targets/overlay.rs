@@ -1,9 +1,11 @@
-//! HEADs, live messages and neighbours: one bot, and members that say anything. A message has one
-//! encoding, what is known of a member never gets older, answers and memory are bounded, and the
-//! host can sleep.
+//! Fuzzes the HEAD gossip, Plumtree and overlay state machines of one bot with arbitrary messages
+//! from members.
 //!
-//! An input is a list of steps: a byte for who and what, two for a length or a time, and as many
-//! bytes of a message.
+//! Checks that messages have a canonical encoding, that a member's HEAD version never decreases,
+//! that output and memory are bounded, and that the next deadline is in the future.
+//!
+//! An input is a sequence of steps. Each has one byte for the operation and the link, a big-endian
+//! `u16` for a length, a time or a member, and then the message, if any.
 #![no_main]
 
 use std::alloc::System;
@@ -26,13 +28,17 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const MEMBERS: usize = 40;
+/// Limit on heap usage.
 const MOST: usize = 8 << 20;
+/// Wall-clock time at the start of a run, in Unix milliseconds.
 const WALL: u64 = 1_760_000_000_000;
 
-/// Believes every second signature, so that forged things come far.
+/// A crypto provider that accepts a signature if its first byte is even, so that the fuzzer reaches
+/// both outcomes of verification.
 #[derive(Debug)]
 struct Believer;
 
+/// A signer whose signatures are all zeros.
 struct Scribble;
 
 impl Signer for Scribble {
@@ -60,19 +66,24 @@ fn community() -> CommunityId {
     CommunityId::from_name("fuzz")
 }
 
+/// The three state machines under test, connected to each other as in a node.
 struct Scene {
     now: Now,
     heads: Heads,
     spread: Plumtree,
     neighbours: Overlay,
+    /// The index of the member at the other end of each open link.
     links: BTreeMap<LinkId, usize>,
+    /// The highest HEAD version observed for each member.
     newest: BTreeMap<BotId, HeadVersion>,
-    /// Live messages that were here.
+    /// Ids of the messages that have been broadcast.
     live: BTreeSet<MessageId>,
+    /// Bytes sent during the current step.
     said: usize,
 }
 
 impl Scene {
+    /// Executes all pending actions, then checks the HEAD versions and the deadlines.
     fn work(&mut self) {
         let mut out = BytesMut::new();
         while let Some(action) = self.heads.poll() {
@@ -83,7 +94,7 @@ impl Scene {
                         assert_eq!(
                             HeadMessage::decode(&out.clone().freeze()),
                             Ok(message),
-                            "others can read it"
+                            "sent message does not round-trip"
                         );
                         self.said += out.split().len();
                     }
@@ -101,7 +112,7 @@ impl Scene {
                         assert_eq!(
                             PlumtreeMessage::decode(&out),
                             Ok(message),
-                            "others can read it"
+                            "sent message does not round-trip"
                         );
                         self.said += out.split().len();
                     }
@@ -133,7 +144,7 @@ impl Scene {
                         assert_eq!(
                             OverlayMessage::decode(&out),
                             Ok(message),
-                            "others can read it"
+                            "sent message does not round-trip"
                         );
                         self.said += out.split().len();
                     }
@@ -154,7 +165,7 @@ impl Scene {
             let before = self.newest.insert(seen.head.author(), seen.head.version());
             assert!(
                 before <= Some(seen.head.version()),
-                "what is known gets older"
+                "HEAD version decreased"
             );
         }
         let deadlines = [
@@ -166,10 +177,11 @@ impl Scene {
         .flatten();
         assert!(
             deadlines.min() > Some(self.now.instant),
-            "the host would spin"
+            "deadline is not in the future"
         );
     }
 
+    /// Closes a link in all three state machines, if it is open.
     fn down(&mut self, id: LinkId) {
         if self.links.remove(&id).is_some() {
             self.heads.handle_link_down(self.now, id);
@@ -178,7 +190,8 @@ impl Scene {
         }
     }
 
-    /// Spreads a live message, unless it was here before.
+    /// Broadcasts a new message, or reports a duplicate to Plumtree. `from` is `None` for the bot's
+    /// own messages.
     fn spread(&mut self, from: Option<LinkId>, name: MessageId, bytes: &Bytes) {
         if self.live.insert(name) {
             self.spread.broadcast(self.now.instant, from, name, bytes);
@@ -189,6 +202,7 @@ impl Scene {
         }
     }
 
+    /// Decodes a message and passes it to the state machine that handles its kind.
     fn hear(&mut self, id: LinkId, bytes: &Bytes) {
         let mut out = BytesMut::new();
         if let Ok(message) = HeadMessage::decode(bytes) {
@@ -216,7 +230,7 @@ impl Scene {
         } else {
             return;
         }
-        assert_eq!(out, bytes, "one encoding");
+        assert_eq!(out, bytes, "non-canonical encoding was accepted");
     }
 }
 
@@ -263,6 +277,7 @@ fuzz_target!(|input: &[u8]| {
         let id = LinkId(u64::from(what / 8));
         rest = after;
         scene.said = 0;
+        // The allowance for output. Steps without a message set a nominal value.
         let mut heard = 0;
         match what % 8 {
             0..=4 if scene.links.contains_key(&id) => {
@@ -310,14 +325,14 @@ fuzz_target!(|input: &[u8]| {
             _ => {}
         }
         scene.work();
-        // What one message brings on all of up to 32 links.
+        // Bound the amplification of one message across the up to 32 links.
         assert!(
             scene.said <= 32 * (64 * heard + 100_000),
-            "{} bytes for {heard}",
+            "sent {} bytes in response to {heard} bytes",
             scene.said
         );
         let used = region.change();
         let live = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
-        assert!(live < MOST, "{live} bytes are in memory");
+        assert!(live < MOST, "{live} bytes of heap in use");
     }
 });

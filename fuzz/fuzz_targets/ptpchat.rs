@@ -1,8 +1,11 @@
-//! ptpchat: one node, and peers that say anything. It never panics nor spins, and answers and
-//! memory are bounded.
+//! Fuzzes a [`Ptpchat`] node on either transport with arbitrary messages from four peers.
 //!
-//! An input is a byte for the transport, and a list of steps: a byte for what and by whom, two for
-//! a length or a time, and as many bytes of a message.
+//! Checks that sent messages are short and ASCII, that memory is bounded, and that the next
+//! deadline is in the future.
+//!
+//! An input has one byte for the transport, followed by steps. Each step has one byte for the
+//! operation and the peer, a little-endian `u16` for a length or a time, and then the message, if
+//! any.
 #![no_main]
 
 use std::alloc::System;
@@ -21,29 +24,33 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// What four peers may fill, and a little for the node itself.
+/// Limit on heap usage: the state that four peers may create, plus a fixed overhead.
 const MOST: usize = 32 << 20;
-/// As in the vectors, so that what is signed there is genuine here.
+/// Wall-clock time at the start of a run, in Unix milliseconds. It matches the test vectors, so
+/// that their signed messages are valid here.
 const WALL: u64 = 1_800_000_000_000;
 
+/// The node under test and its clock.
 struct Scene {
     node: Ptpchat,
     transport: ChatTransport,
     now: Now,
+    /// The node that most recently requested to join the channel.
     asked: Option<ChatNode>,
 }
 
+/// Returns the address of one of the four peers.
 fn address(of: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, of % 4 + 2], 9_001))
 }
 
 impl Scene {
-    /// Does a step, and takes what comes of it.
+    /// Performs one operation, then checks the resulting actions.
     fn step(&mut self, what: u8, length: u16, bytes: &[u8]) {
         let (now, peer) = (self.now, address(what));
         match what >> 2 & 7 {
             0 | 1 if self.transport == ChatTransport::Tcp => {
-                let length = u32::try_from(bytes.len()).expect("it is short");
+                let length = u32::try_from(bytes.len()).expect("message length fits in u32");
                 self.node.handle_bytes(now, peer, &length.to_be_bytes());
                 self.node.handle_bytes(now, peer, bytes);
             }
@@ -54,18 +61,25 @@ impl Scene {
                 self.node.handle_timeout(self.now);
                 assert!(
                     self.node.wake_at() > self.now.instant,
-                    "it makes its host spin"
+                    "deadline is not in the future"
                 );
             }
-            3 => drop(
-                self.node
-                    .send_text(now, "tea", &String::from_utf8_lossy(bytes)),
-            ),
-            4 => self.asked.take().into_iter().for_each(|node| {
-                let _ = self.node.admit(now, "tea", &node);
-            }),
-            5 if length % 2 == 0 => drop(self.node.leave(now, "tea")),
-            5 => drop(self.node.join(now, "tea", length % 4 == 1)),
+            3 => {
+                let _ = self
+                    .node
+                    .send_text(now, "tea", &String::from_utf8_lossy(bytes));
+            }
+            4 => {
+                if let Some(node) = self.asked.take() {
+                    let _ = self.node.admit(now, "tea", &node);
+                }
+            }
+            5 if length % 2 == 0 => {
+                let _ = self.node.leave(now, "tea");
+            }
+            5 => {
+                let _ = self.node.join(now, "tea", length % 4 == 1);
+            }
             6 if length % 2 == 0 => self.node.handle_connected(now, peer),
             6 => self.node.handle_disconnected(now, peer),
             _ => self.node.handle_bytes(now, peer, bytes),
@@ -124,7 +138,7 @@ fuzz_target!(|input: &[u8]| {
     };
     while let Some((&[what, low, high], after)) = rest.split_first_chunk() {
         let length = u16::from_be_bytes([high, low]);
-        // Only what has bytes takes some.
+        // Only these operations have a payload.
         let count = if matches!(what >> 2 & 7, 0 | 1 | 3 | 7) {
             usize::from(length).min(after.len())
         } else {
@@ -138,5 +152,5 @@ fuzz_target!(|input: &[u8]| {
     let used = change
         .bytes_allocated
         .saturating_sub(change.bytes_deallocated);
-    assert!(used <= MOST, "{used} bytes");
+    assert!(used <= MOST, "{used} bytes of heap in use");
 });

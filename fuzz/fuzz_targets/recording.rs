@@ -1,4 +1,5 @@
-//! Any bytes as a recording: read as far as they go, and replayed.
+//! Fuzzes the recording parser and the replayer, which must report malformed input without
+//! panicking.
 #![no_main]
 
 use interbot::recording::Recording;

@@ -1,4 +1,7 @@
-//! An open link and an attacker on its path: what arrives is a beginning of what was sent, whatever is done to it.
+//! Fuzzes the record layer of an open link against an on-path attacker.
+//!
+//! Checks that the received messages are a prefix of the sent ones, that a modified record closes
+//! the link, and that an unmodified stream causes no error.
 #![no_main]
 
 use std::collections::VecDeque;
@@ -22,6 +25,7 @@ struct Input {
     ops: Vec<Op>,
 }
 
+/// An operation on the link. `from` and `end` select the client (`false`) or the server (`true`).
 #[derive(Arbitrary, Debug)]
 enum Op {
     Send { from: bool, len: Len, fill: u8 },
@@ -36,32 +40,36 @@ enum Op {
     Close { end: bool, code: u8, silently: bool },
 }
 
+/// The length of a message.
 #[derive(Arbitrary, Debug)]
 enum Len {
     Short(u8),
     Middle(u16),
-    /// Around the limit.
+    /// A length around [`MAX_MESSAGE_LEN`].
     Long(u8),
 }
 
-/// One direction, from an end to the other.
+/// One direction of the link.
 #[derive(Default)]
 struct Way {
     flow: Flow,
-    /// Messages that were sent and did not arrive: where their records end, and what they are.
+    /// Messages that were sent but not yet received, as (stream offset of the end of the last
+    /// record, length, fill byte).
     sent: VecDeque<(usize, usize, u8)>,
-    /// Where the sender's last record ends, when it closed.
+    /// Stream offset of the end of the sender's close record, if it sent one.
     farewell: Option<usize>,
-    /// Under way.
+    /// Bytes in flight.
     wire: Vec<u8>,
 }
 
+/// Both ends of the link, and the direction in which each of them sends. The client has index 0.
 struct Run {
     now: Instant,
     ends: [Link; 2],
     ways: [Way; 2],
 }
 
+/// Completes a handshake, and returns the client and the server.
 fn open_pair(aes: bool, now: Instant) -> [Link; 2] {
     let variant = Variant {
         cheap: true,
@@ -118,7 +126,7 @@ impl Run {
             Op::Deliver { from, len } => self.deliver(usize::from(*from), usize::from(*len)),
             Op::DeliverAll { from } => self.deliver(usize::from(*from), usize::MAX),
             Op::Edit { from, edit } => {
-                // Bounded, because an edit may double what is under way.
+                // Truncate afterwards, because each edit may double the bytes in flight.
                 let wire = &mut self.ways[usize::from(*from)].wire;
                 apply(std::slice::from_ref(edit), wire);
                 wire.truncate(1 << 20);
@@ -128,7 +136,7 @@ impl Run {
                 let end = usize::from(*end);
                 let was_open = self.ends[end].is_open();
                 let reason = self.ends[end].handle_timeout(now);
-                assert!(reason.is_none() || was_open, "said once");
+                assert!(reason.is_none() || was_open, "close was reported twice");
                 assert!(
                     reason.is_none_or(
                         |reason| reason == CloseReason::PeerError(PeerError::IdleTimeout)
@@ -137,7 +145,7 @@ impl Run {
                 );
                 assert!(
                     self.ends[end].wake_at().is_none_or(|at| at > now),
-                    "a deadline that was met is gone"
+                    "deadline is not in the future"
                 );
                 self.collect(end);
             }
@@ -160,7 +168,7 @@ impl Run {
                     Duration::from_secs(u64::from(*code)),
                 );
                 if *silently {
-                    drop(self.ends[end].take_output());
+                    self.ends[end].take_output();
                 }
                 self.collect(end);
                 if says_why {
@@ -177,16 +185,18 @@ impl Run {
         }
     }
 
+    /// Puts the output of end `from` in flight.
     fn collect(&mut self, from: usize) {
         let (bytes, way) = (self.ends[from].take_output(), &mut self.ways[from]);
         assert!(
             way.farewell.is_none() || bytes.is_empty(),
-            "a closed link says nothing"
+            "closed link produced output"
         );
         way.flow.emitted.extend_from_slice(&bytes);
         way.wire.extend_from_slice(&bytes);
     }
 
+    /// Delivers up to `len` bytes in flight from end `from`, and checks what the other end reports.
     fn deliver(&mut self, from: usize, len: usize) {
         let (now, to) = (self.now, 1 - from);
         let len = len.min(self.ways[from].wire.len());
@@ -208,23 +218,22 @@ impl Run {
             match step {
                 LinkStep::NeedMore => break,
                 LinkStep::Message(message) => {
-                    let (end, len, fill) =
-                        sent.pop_front().expect("nothing arrives that was not sent");
-                    assert!(end <= flow.clean, "nothing arrives of an altered record");
+                    let (end, len, fill) = sent.pop_front().expect("received message was sent");
+                    assert!(end <= flow.clean, "modified record was delivered");
                     assert!(
                         message.len() == len && message.iter().all(|byte| *byte == fill),
-                        "in order, and whole"
+                        "message was corrupted or reordered"
                     );
                 }
                 LinkStep::Closed(CloseReason::Peer { code, .. }) => {
                     assert!(
                         farewell.is_some_and(|end| end <= flow.clean),
-                        "{code:?} was said"
+                        "reported close code {code:?} was not sent"
                     );
-                    assert!(sent.is_empty(), "what was sent before arrived before");
+                    assert!(sent.is_empty(), "close overtook earlier messages");
                 }
                 LinkStep::Closed(CloseReason::PeerError(fault)) => {
-                    assert!(flow.is_altered(), "{fault:?} on a good stream")
+                    assert!(flow.is_altered(), "{fault:?} on an unmodified stream")
                 }
                 other => panic!("{other:?} on an open link"),
             }
@@ -234,11 +243,11 @@ impl Run {
         if self.ends[to].is_open() {
             assert!(
                 sent.front().is_none_or(|(end, ..)| *end > flow.clean),
-                "what arrived whole is delivered"
+                "complete message was not delivered"
             );
             assert!(
                 !flow.is_altered() || !flow.altered_record_is_whole(),
-                "an altered record ends the link"
+                "modified record did not close the link"
             );
         }
     }

@@ -1,5 +1,8 @@
-//! An honest replica and a member that says what it likes, in any order: what is kept is only what
-//! was signed, memory is bounded, and an honest neighbour brings both to the same in the end.
+//! Fuzzes a [`Replica`] against a Byzantine member that sends any messages in any order.
+//!
+//! Checks that the replica stores only entries that a member has signed, and that memory is
+//! bounded. Afterwards the replica must converge with an honest neighbour, and neither of the two
+//! may report a protocol violation by the other.
 #![no_main]
 
 use std::alloc::System;
@@ -27,82 +30,87 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
+/// Wall-clock time at the start of a run, in Unix milliseconds.
 const WALL: u64 = 1_760_000_000_000;
-/// What a replica may take for a member that does its worst with an input of some kilobytes.
+/// Limit on heap usage for an input of a few kilobytes.
 const MOST: usize = 24 << 20;
 
-/// Something that the liar signs, or pretends to.
+/// The parameters of an entry that the adversary signs or forges.
 #[derive(Arbitrary, Clone, Debug)]
 struct Said {
     author: u8,
     key: u8,
-    /// Seconds from now; the ends of the range are hours and years.
+    /// The entry's version, as an offset from the start of the run. See [`version`].
     time: i16,
     kind: u8,
     value: u8,
     forged: bool,
 }
 
+/// The parameters of a root summary that the adversary sends.
 #[derive(Arbitrary, Clone, Debug)]
 struct Stand {
     flags: u8,
     cut: i16,
-    /// The root that the replica has, or another one.
+    /// Whether the summary has the replica's own root, or a different one.
     same: bool,
     entries: u32,
 }
 
+/// An action of the adversary or of the replica's host.
 #[derive(Arbitrary, Clone, Debug)]
 enum Step {
-    /// Any bytes.
+    /// Sends arbitrary bytes.
     Raw(Vec<u8>),
+    /// Sends STATUS.
     Here(Stand),
-    Entry {
-        said: Said,
-        carried: bool,
-    },
+    /// Sends ENTRY, with the blob attached if `with_blob` is set and the blob is small enough.
+    Entry { said: Said, carried: bool },
+    /// Sends ROOT_QUERY.
     Poll {
         asker: u8,
         at: i16,
         cut: i16,
         forged: bool,
     },
+    /// Sends ROOT_REPORT for one of the last four queries.
     Claim {
         poll: u8,
         member: u8,
         stand: Stand,
         forged: bool,
     },
+    /// Sends SYNC_REQUEST with arbitrary content.
     Ask(Vec<u8>),
-    /// An honest question, asked again and again.
+    /// Sends 16 times this number of well-formed sync requests.
     Flood(u8),
+    /// Uploads entries in a sync request.
     Gift(Vec<Said>),
-    /// What the liar's own store says, or any bytes rightly sealed, to the oldest open question.
-    Answer {
-        honest: bool,
-        body: Vec<u8>,
-    },
-    Want {
-        said: Said,
-    },
-    /// Parts of a value.
+    /// Responds to the oldest pending sync request, either honestly from the adversary's store, or
+    /// with `body` behind a valid request hash.
+    Answer { honest: bool, body: Vec<u8> },
+    /// Sends BLOB_REQUEST.
+    Want { said: Said },
+    /// Sends BLOB_FRAGMENT, with one bit flipped if `corrupt` is set.
     Value {
         said: Said,
         at: u16,
         most: u16,
         wrong: bool,
     },
-    /// What the liar learns itself, to answer with.
+    /// Adds an entry to the adversary's own store.
     Learn(Said),
+    /// Advances the clock by this many milliseconds.
     Wait(u16),
+    /// Reads the messages that the replica has queued for the adversary.
     Read,
+    /// Replaces the adversary's link with a new one.
     Reconnect,
-    Write {
-        key: u8,
-        value: u8,
-    },
+    /// Writes a value locally at the replica.
+    Write { key: u8, value: u8 },
 }
 
+/// Returns the value of an entry. The lengths lie around the inline, fragment and size limits.
 fn value(said: &Said) -> Bytes {
     let length = [0, 5, 32, 33, 500, 16_128, 20_000, 65_024][usize::from(said.value % 8)];
     vec![said.value; length].into()
@@ -110,11 +118,13 @@ fn value(said: &Said) -> Bytes {
 
 fn hash(value: &[u8]) -> [u8; 32] {
     Value::from_bytes(value)
-        .expect("no longer than the longest")
+        .expect("value is within the size limit")
         .hash()
         .0
 }
 
+/// Converts an offset from the start of the run to a version. Offsets up to 10,000 are seconds,
+/// larger ones are hours, and the two extremes map to the lowest and the highest version.
 fn version(time: i16) -> EntryVersion {
     let seconds = match time {
         i16::MAX => return EntryVersion(u64::MAX),
@@ -125,6 +135,7 @@ fn version(time: i16) -> EntryVersion {
     EntryVersion(WALL.saturating_add_signed(seconds * 1_000) << 16 | 1)
 }
 
+/// Appends the signature of key `signer` to `body`, or that of an unrelated key if `forged` is set.
 fn sign(who: usize, domain: &[u8], body: &mut Vec<u8>, forged: bool) {
     let message = [domain, community().as_bytes(), body].concat();
     let mut signature = Cheap.signer(&[0; 32]).sign(&message);
@@ -134,12 +145,14 @@ fn sign(who: usize, domain: &[u8], body: &mut Vec<u8>, forged: bool) {
     body.extend(signature);
 }
 
+/// Returns the index of the key that the adversary signs with.
 fn who(number: u8) -> usize {
-    // The liar has its own key, and one that is no member's.
+    // The adversary holds one member's key and one non-member's key.
     if number % 8 == 0 { STRANGER } else { ABOVE }
 }
 
 impl Said {
+    /// Encodes and signs the entry.
     fn header(&self) -> Bytes {
         let (author, value) = (who(self.author), value(self));
         let flags = [0, 0, 0, 1][usize::from(self.kind % 4)];
@@ -162,6 +175,7 @@ impl Said {
     }
 }
 
+/// Encodes a message that consists of a kind and byte-string fields.
 fn message(number: u64, fields: &[&[u8]]) -> Vec<u8> {
     let mut out = BytesMut::new();
     let mut writer = CborWriter(&mut out);
@@ -172,11 +186,12 @@ fn message(number: u64, fields: &[&[u8]]) -> Vec<u8> {
     out.to_vec()
 }
 
+/// Encodes a BLOB_FRAGMENT message.
 fn part(hash: &[u8], at: u64, bytes: &[u8]) -> Vec<u8> {
     let mut out = BytesMut::new();
     CborWriter(&mut out)
         .array(4)
-        .uint(48)
+        .uint(BLOB_FRAGMENT)
         .bytes(hash)
         .uint(at)
         .bytes(bytes);
@@ -187,14 +202,14 @@ fn namespaces() -> Namespaces {
     let budget = Quota::new(20, 1 << 20, 1_000);
     Namespaces::default()
         .declare("notes", MergePolicy::PerAuthor, budget)
-        .expect("a good name")
+        .expect("valid namespace name")
 }
 
 fn members() -> Members {
     Members::new([BELOW, NODE, ABOVE].map(id))
 }
 
-/// A replica with a disk that is never late.
+/// A replica whose storage operations complete immediately.
 struct Bot {
     replica: Replica,
     disk: BTreeMap<Bytes, Bytes>,
@@ -218,6 +233,7 @@ impl Bot {
         }
     }
 
+    /// Executes all pending actions.
     fn attend(&mut self, now: Now) {
         while let Some(action) = self.replica.poll() {
             match action {
@@ -238,13 +254,13 @@ impl Bot {
         }
         assert!(
             self.replica.wake_at() > now.instant,
-            "it wants to be woken in the past"
+            "deadline is not in the future"
         );
     }
 
     fn put(&mut self, now: Now, key: u8, value: u8) {
         let key = format!("{}", key % 20);
-        // The budget may be spent.
+        // The write fails if the quota is exhausted.
         let _ = self.replica.put(
             now,
             "notes",
@@ -256,21 +272,36 @@ impl Bot {
     }
 }
 
+/// The link to the adversary.
 const LIAR: LinkId = LinkId(1);
+/// The link to the honest neighbour.
 const FRIEND: LinkId = LinkId(2);
 
+// Message kinds, as defined by the specification.
+const STATUS: u64 = 41;
+const ENTRY: u64 = 42;
+const ROOT_QUERY: u64 = 43;
+const ROOT_REPORT: u64 = 44;
+const SYNC_REQUEST: u64 = 45;
+const SYNC_RESPONSE: u64 = 46;
+const BLOB_REQUEST: u64 = 47;
+const BLOB_FRAGMENT: u64 = 48;
+
+/// The replica under test and the adversary's state.
 struct Scene {
     bot: Bot,
     now: Now,
-    /// What the liar knows, to answer with.
+    /// The store from which the adversary serves honest sync responses.
     own: EntryStore,
+    /// Ids of the root queries that either side has sent.
     polls: Vec<[u8; 16]>,
+    /// Sync requests from the replica that the adversary has not responded to.
     questions: Vec<Bytes>,
     is_linked: bool,
 }
 
 impl Scene {
-    /// The liar says something; its link is closed for what no honest member says.
+    /// Delivers a message from the adversary, and closes its link on a protocol violation.
     fn say(&mut self, bytes: Vec<u8>) {
         let Ok(message) = DataMessage::decode(&bytes.into()) else {
             return;
@@ -285,6 +316,7 @@ impl Scene {
         }
     }
 
+    /// Reads the replica's messages to the adversary, and remembers its queries and sync requests.
     fn read(&mut self) {
         while let Some(message) = self.bot.replica.next_message(self.now.instant, LIAR) {
             match message {
@@ -300,11 +332,13 @@ impl Scene {
         self.bot.attend(self.now);
     }
 
+    /// Returns the id of one of the last four root queries, or zeros if there is none.
     fn poll(&self, number: u8) -> [u8; 16] {
         let last = self.polls.len().saturating_sub(1 + usize::from(number % 4));
         self.polls.get(last).copied().unwrap_or_default()
     }
 
+    /// Encodes a root summary. `cutoff` overrides the cutoff in `summary`.
     fn head(&mut self, stand: &Stand, cut: Option<EntryVersion>) -> Vec<u8> {
         let root = if stand.same {
             self.bot.replica.status().root.0
@@ -323,6 +357,7 @@ impl Scene {
         out
     }
 
+    /// Merges an entry into the adversary's store.
     fn learn(&mut self, said: &Said) {
         if let Ok(header) = SignedEntry::decode(said.header()) {
             let _ = self.own.merge(self.now.wall, &header);
@@ -335,7 +370,7 @@ impl Scene {
             Step::Raw(bytes) => self.say(bytes),
             Step::Here(stand) => {
                 let head = self.head(&stand, None);
-                self.say(message(41, &[&head]));
+                self.say(message(STATUS, &[&head]));
             }
             Step::Entry { said, carried } => {
                 let value = value(&said);
@@ -344,7 +379,7 @@ impl Scene {
                 } else {
                     Bytes::new()
                 };
-                self.say(message(42, &[&said.header(), &value]));
+                self.say(message(ENTRY, &[&said.header(), &value]));
             }
             Step::Poll {
                 asker,
@@ -365,7 +400,7 @@ impl Scene {
                 poll.extend([7; 8]);
                 sign(asker, b"interbot root query 1\0", &mut poll, forged);
                 self.polls.push(poll_id(&poll));
-                self.say(message(43, &[&poll]));
+                self.say(message(ROOT_QUERY, &[&poll]));
             }
             Step::Claim {
                 poll,
@@ -378,18 +413,20 @@ impl Scene {
                 claim.extend(id(member).as_bytes());
                 claim.extend(self.head(&stand, None));
                 sign(member, b"interbot root report 1\0", &mut claim, forged);
-                self.say(message(44, &[&claim]));
+                self.say(message(ROOT_REPORT, &[&claim]));
             }
-            Step::Ask(question) => self.say(message(45, &[&question])),
+            Step::Ask(question) => self.say(message(SYNC_REQUEST, &[&question])),
             Step::Flood(times) => {
                 for time in 0..u32::from(times) * 16 {
-                    // All of it is to be listed.
-                    self.say(message(45, &[&[&[1, 0][..], &time.to_be_bytes()].concat()]));
+                    // Request a listing of the whole tree.
+                    let question = [&[1, 0][..], &time.to_be_bytes()].concat();
+                    self.say(message(SYNC_REQUEST, &[&question]));
                 }
             }
             Step::Gift(all) => {
                 let headers: Vec<Bytes> = all.iter().map(Said::header).collect();
-                self.say(message(45, &[&[&[2][..], &headers.concat()].concat()]));
+                let question = [&[2][..], &headers.concat()].concat();
+                self.say(message(SYNC_REQUEST, &[&question]));
             }
             Step::Answer { honest, body } => {
                 if self.questions.is_empty() {
@@ -401,8 +438,9 @@ impl Scene {
                 } else {
                     out.push(answer_to(&question, &body).into());
                 }
-                out.iter()
-                    .for_each(|answer| self.say(message(46, &[answer])));
+                for answer in &out {
+                    self.say(message(SYNC_RESPONSE, &[answer]));
+                }
             }
             Step::Want { said } => {
                 let key = [b'a' + said.key % 26];
@@ -411,7 +449,7 @@ impl Scene {
                     &id(ABOVE),
                     &String::from_utf8_lossy(&key),
                 );
-                self.say(message(47, &[&key.0, &hash(&value(&said))]));
+                self.say(message(BLOB_REQUEST, &[&key.0, &hash(&value(&said))]));
             }
             Step::Value {
                 said,
@@ -450,6 +488,7 @@ impl Scene {
         }
     }
 
+    /// Advances both clocks and fires the replica's timers.
     fn pass(&mut self, span: Duration) {
         self.now.instant = self.now.instant + span;
         self.now.wall.0 += span.as_millis() as u64;
@@ -458,29 +497,35 @@ impl Scene {
     }
 }
 
+/// Computes the id of an encoded root query.
 fn poll_id(poll: &[u8]) -> [u8; 16] {
     use sha2::Digest as _;
     let hash = sha2::Sha256::new()
         .chain_update(b"interbot root query 1\0")
         .chain_update(poll)
         .finalize();
-    *hash.first_chunk().expect("32 is more than 16")
+    *hash
+        .first_chunk()
+        .expect("SHA-256 output has at least 16 bytes")
 }
 
-/// Whatever is here was signed by a member.
+/// Checks that each of the entries in `tree` was signed by a member and has a valid version.
 fn check(replica: &mut Replica, tree: &[TreeEntry]) {
     for entry in tree {
         let header = replica
             .store()
             .signed_entry(&entry.key)
-            .expect("the tree has what the store has");
-        assert!(header.verify(&community(), &Cheap), "nobody signed it");
+            .expect("every tree entry is in the store");
+        assert!(
+            header.verify(&community(), &Cheap),
+            "stored entry has an invalid signature"
+        );
         let members: [BotId; 3] = [BELOW, NODE, ABOVE].map(id);
         assert!(members.contains(&header.author()) && header.version() < EntryVersion(1 << 63));
     }
 }
 
-/// The entries of a replica, by asking it as any neighbour may.
+/// Returns the replica's entries by looking up every key that a step can write.
 fn entries(bot: &mut Bot) -> Vec<TreeEntry> {
     let members: [BotId; 3] = [BELOW, NODE, ABOVE].map(id);
     let places = TreeKeyHasher::new(&community());
@@ -525,7 +570,7 @@ fuzz_target!(|steps: Vec<Step>| {
         scene.step(step);
         let used = region.change();
         let live = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
-        assert!(live < MOST, "{live} bytes are in memory");
+        assert!(live < MOST, "{live} bytes of heap in use");
     }
     let Scene {
         mut bot, mut now, ..
@@ -534,12 +579,14 @@ fuzz_target!(|steps: Vec<Step>| {
     assert_eq!(
         all.len() as u64,
         bot.replica.status().entries,
-        "it has nothing else"
+        "replica holds an entry that no step wrote"
     );
     check(&mut bot.replica, &all);
-    // An honest neighbour, while the liar stays and says no more.
+    // Connect an honest neighbour. The adversary stays connected but sends nothing more.
     let mut friend = Bot::new(BELOW, now);
-    (0..10).for_each(|key| friend.put(now, key, key * 8));
+    for key in 0..10 {
+        friend.put(now, key, key * 8);
+    }
     bot.replica.handle_link_up(now, FRIEND, id(BELOW));
     friend.replica.handle_link_up(now, FRIEND, id(NODE));
     let end = now.instant + Duration::from_secs(1_000);
@@ -549,12 +596,12 @@ fuzz_target!(|steps: Vec<Step>| {
         let mut is_quiet = true;
         while let Some(message) = bot.replica.next_message(now.instant, FRIEND) {
             let taken = friend.replica.handle_message(now, FRIEND, message);
-            assert!(!is_fault(taken), "an honest bot is blamed: {taken:?}");
+            assert!(!is_fault(taken), "honest replica was blamed: {taken:?}");
             is_quiet = false;
         }
         while let Some(message) = friend.replica.next_message(now.instant, FRIEND) {
             let taken = bot.replica.handle_message(now, FRIEND, message);
-            assert!(!is_fault(taken), "an honest bot is blamed: {taken:?}");
+            assert!(!is_fault(taken), "honest replica was blamed: {taken:?}");
             is_quiet = false;
         }
         while bot.replica.next_message(now.instant, LIAR).is_some() {}
@@ -569,7 +616,7 @@ fuzz_target!(|steps: Vec<Step>| {
         {
             break;
         }
-        assert!(now.instant < end, "they do not come to the same: {both:?}");
+        assert!(now.instant < end, "replicas did not converge: {both:?}");
         let next = bot
             .replica
             .wake_at()
@@ -582,6 +629,7 @@ fuzz_target!(|steps: Vec<Step>| {
     }
 });
 
+/// Returns `true` if `result` reports a protocol violation, as opposed to a dropped message.
 fn is_fault(taken: Result<(), DataMessageError>) -> bool {
     taken.is_err_and(|refusal| refusal != DataMessageError::Dropped)
 }

@@ -1,11 +1,15 @@
-//! A comparison with somebody who says what it likes: questions of any bytes, and answers of any bytes that fit their questions.
+//! Fuzzes both sides of a sync session with arbitrary requests and responses.
+//!
+//! Checks that responses and pending requests are bounded, that the initiator returns no unverified
+//! entry, and that neither side modifies the store.
 #![no_main]
 
 use interbot::protocol::data::sync::{MAX_SYNC_MESSAGE_LEN, SyncInitiator, respond};
 use interbot_fuzz::sync::{Store, answer_to, common};
 use libfuzzer_sys::fuzz_target;
 
-// The first byte says what follows: a question, or answers with their lengths.
+// The first byte selects the size of the store, and whether the rest is one request or a sequence
+// of length-prefixed responses.
 fuzz_target!(|data: &[u8]| {
     let Some((kind, bytes)) = data.split_first() else {
         return;
@@ -31,9 +35,12 @@ fuzz_target!(|data: &[u8]| {
             else {
                 continue;
             };
-            assert!(progress.received.is_empty(), "only a label confirms");
+            assert!(
+                progress.received.is_empty(),
+                "unverified entries were returned"
+            );
             assert!(up.iter().map(|question| question.len()).sum::<usize>() < 4 << 20);
         }
     }
-    assert_eq!(store.entries(), before, "nothing is merged by itself");
+    assert_eq!(store.entries(), before, "session modified the store");
 });

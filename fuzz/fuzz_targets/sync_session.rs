@@ -1,5 +1,7 @@
-//! Two honest bots that both write while they compare, on a link that may break: each comparison ends, and when both have asked each other
-//! undisturbed, both have the newest of everything.
+//! Fuzzes sync sessions between two honest stores, with concurrent writes and link failures.
+//!
+//! Checks that every session terminates, and that both stores hold the newest version of every key
+//! after one undisturbed session in each direction.
 #![no_main]
 
 use std::collections::BTreeMap;
@@ -11,13 +13,16 @@ use libfuzzer_sys::fuzz_target;
 
 #[derive(Arbitrary, Debug)]
 struct Input {
+    /// Number of entries that both stores start with, modulo 1,024.
     common: u16,
+    /// The initiator's estimate of the number of differences.
     differing: u8,
+    /// Additional entries of the initiator and of the responder.
     sides: [Vec<Odd>; 2],
     events: Vec<Event>,
 }
 
-/// What happens before the next question arrives.
+/// An event that occurs before the responder receives the next request.
 #[derive(Arbitrary, Clone, Copy, Debug)]
 enum Event {
     Nothing,
@@ -25,7 +30,7 @@ enum Event {
     Write { holder: bool, entry: Odd },
 }
 
-/// A comparison until its end, with what happens on the way.
+/// Runs one session to its end, and applies one of `events` before each request.
 fn compare(
     asker: &mut Store,
     holder: &mut Store,
@@ -50,20 +55,20 @@ fn compare(
                 }) => asker.write(entry.entry()),
                 Some(Event::Nothing) | None => {}
             }
-            let given = respond(holder, &question, &mut down).expect("an honest asker");
+            let given = respond(holder, &question, &mut down).expect("request is well-formed");
             holder.merge(given);
         }
         for answer in down {
             let progress = session
                 .handle_response(asker, &answer, &mut up)
-                .expect("an honest holder");
+                .expect("response is well-formed");
             asker.merge(progress.received);
             if let Some(end) = progress.outcome {
                 return end;
             }
         }
     }
-    panic!("no end: {session:?}");
+    panic!("session did not terminate: {session:?}");
 }
 
 fuzz_target!(|input: Input| {
@@ -84,7 +89,7 @@ fuzz_target!(|input: Input| {
     }
     let differing = input.differing.into();
     compare(&mut asker, &mut holder, differing, input.events.clone());
-    // What was not written because the comparison was over.
+    // Apply the writes that the first session may have ended too early for.
     for event in input.events {
         if let Event::Write { entry, .. } = event {
             asker.write(entry.entry());

@@ -1,7 +1,9 @@
-//! Documents of Duniter's nodes, with whatever signatures: what is read is written so that it is read alike, and its signed text has
-//! no line that its fields do not have.
+//! Fuzzes the parser for Duniter documents, with signature verification disabled.
 //!
-//! An input is the number of a kind, and the JSON object.
+//! Checks that documents round-trip through JSON, and that no field can inject a line into the
+//! signed text.
+//!
+//! An input is one ASCII digit for the kind of document, followed by a JSON object.
 #![no_main]
 
 use interbot_fuzz::crypto::Believing;

@@ -1,4 +1,6 @@
-//! Endpoints of Duniter's nodes: what is read is written so that it is read alike, and gives an address of one line.
+//! Fuzzes the parser for WS2P endpoints.
+//!
+//! Checks that endpoints round-trip, and that their URLs contain no control characters.
 #![no_main]
 
 use interbot_ws2p::Endpoint;

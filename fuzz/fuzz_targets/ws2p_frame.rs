@@ -1,7 +1,9 @@
-//! Duniter's protocol: a node, and a peer that says anything, with whatever signatures. Nothing panics, each link ends once, memory is
-//! bounded, and the host is never made to spin.
+//! Fuzzes a WS2P version 1 node with arbitrary text frames, with signature verification disabled.
 //!
-//! An input is a text: each line is a frame, and one that is a number lets so many milliseconds pass.
+//! Checks that memory is bounded, in addition to the checks in [`Harness::drain`].
+//!
+//! Each line of an input is a frame, except that a number advances the clock by that many
+//! milliseconds.
 #![no_main]
 
 use std::alloc::System;
@@ -15,7 +17,7 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Far more than one input can fill by honest means.
+/// Limit on heap usage, far above what one input can legitimately cause.
 const MOST: usize = 64 << 20;
 
 fuzz_target!(|input: &str| {

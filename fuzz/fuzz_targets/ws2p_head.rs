@@ -1,4 +1,4 @@
-//! HEADs of Duniter's nodes: a line has one meaning, and what was read of it gives the same line again.
+//! Fuzzes the parser for WS2P HEAD lines, and checks that the parsed fields reproduce the line.
 #![no_main]
 
 use interbot_ws2p::HeadLine;
@@ -22,7 +22,8 @@ fuzz_target!(|line: &str| {
     let again = match version {
         0 => format!("{api}:HEAD:{pubkey}:{stamp}"),
         3 => {
-            let ([dials, accepts], [members, others]) = conf.zip(free).expect("it has them");
+            let ([dials, accepts], [members, others]) =
+                conf.zip(free).expect("version 3 has these fields");
             format!(
                 "3:{api}:{dials}:{accepts}:{members}:{others}:{:x}:{pubkey}:{stamp}:{name}:{release}",
                 node.0
@@ -35,9 +36,11 @@ fuzz_target!(|line: &str| {
         .map_or_else(String::new, |[members, others]| {
             format!(":{members}:{others}")
         });
-    let rest = line.strip_prefix(&(again + &free)).expect("the same line");
+    let rest = line
+        .strip_prefix(&(again + &free))
+        .expect("fields reproduce the line");
     assert!(
         rest.is_empty() || version == 2 && rest.starts_with(':'),
-        "only a time may follow"
+        "unexpected trailing data"
     );
 });

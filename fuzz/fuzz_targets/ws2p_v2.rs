@@ -1,10 +1,11 @@
-//! Version 2 of Duniter's protocol: a node, and a peer that says anything, with whatever
-//! signatures. Nothing panics, each link ends once, memory is bounded, and the host is never made
-//! to spin.
+//! Fuzzes a WS2P version 2 node with arbitrary binary frames, with signature verification disabled.
 //!
-//! An input is a sequence of frames, each after its length in two bytes; after a length of 0 one
-//! byte says how many seconds pass. 32 bytes of 0xcc stand for the node's challenge, which nobody
-//! could guess.
+//! Checks that memory is bounded, in addition to the checks in [`Harness::drain`]. An input that
+//! parses as a version 2 endpoint must also round-trip.
+//!
+//! An input is a sequence of frames, each prefixed by a little-endian `u16` length. A length of 0
+//! is followed by one byte, which advances the clock by that many seconds.
+//! [`CHALLENGE_PLACEHOLDER`] in a frame is replaced by the node's challenge.
 #![no_main]
 
 use std::alloc::System;
@@ -18,7 +19,7 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Far more than one input can fill by honest means.
+/// Limit on heap usage, far above what one input can legitimately cause.
 const MOST: usize = 64 << 20;
 
 fuzz_target!(|input: &[u8]| {
@@ -37,7 +38,7 @@ fuzz_target!(|input: &[u8]| {
     let endpoints = vec![
         "WS2P V2 WS 0x6 127.0.0.1 20900 v2"
             .parse()
-            .expect("it is one"),
+            .expect("valid endpoint"),
     ];
     let mut v2 = V2Config::default();
     v2.endpoints = endpoints;

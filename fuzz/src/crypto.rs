@@ -1,6 +1,4 @@
-//! A crypto provider that is cheap and worthless: real sealing, but an exchange and signatures made of hashes.
-//!
-//! A fuzzer cannot guess a hash, so all rules hold as with real keys; and a handshake takes microseconds.
+//! Insecure crypto providers that make fuzzing fast, or let it get past signature checks.
 
 use interbot::Identity;
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
@@ -9,11 +7,15 @@ use zeroize::Zeroizing;
 
 use crate::keys::keys;
 
-/// The provider.
+/// A provider that replaces key exchange and signatures by hashes of public values, and keeps the
+/// real AEADs.
+///
+/// A fuzzer cannot guess a hash, so the protocol behaves as it does with real keys, but a handshake
+/// takes only microseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cheap;
 
-/// Believes every signature: so what follows from a good one is reached without anybody's key.
+/// A provider that accepts every signature, so that the fuzzer reaches the code after verification.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Believing;
 
@@ -44,6 +46,7 @@ fn hash(label: &[u8], parts: [&[u8]; 2]) -> [u8; 32] {
     hash.finalize().into()
 }
 
+/// Computes the fake signature of `message`, which depends only on the public key `id`.
 fn signature(id: &[u8; 32], message: &[u8]) -> [u8; 64] {
     let mut out = [0; 64];
     out[..32].copy_from_slice(&hash(b"R", [id, message]));
@@ -57,6 +60,7 @@ impl CryptoProvider for Cheap {
     }
 
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
+        // Deriving a public key is slow, so look up the precomputed keys first.
         let known = keys()
             .iter()
             .find(|key| key.seed == *seed)
@@ -75,6 +79,7 @@ impl CryptoProvider for Cheap {
     }
 }
 
+/// A fake ephemeral key pair, represented by its public key.
 struct Pair([u8; 32]);
 
 impl Ephemeral for Pair {
@@ -92,6 +97,7 @@ impl Ephemeral for Pair {
     }
 }
 
+/// A fake signing key, represented by its public key.
 struct Key([u8; 32]);
 
 impl Signer for Key {

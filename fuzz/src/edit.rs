@@ -1,4 +1,4 @@
-//! What an attacker on the path does to bytes.
+//! Modifications that an on-path attacker makes to a byte stream.
 
 use std::ops::Range;
 
@@ -10,38 +10,40 @@ use sha2::Sha256;
 
 use crate::keys::community;
 
-/// One change; places are taken modulo what is there.
+/// One modification of a byte stream. Offsets and frame indices wrap around.
 #[derive(Arbitrary, Clone, Debug)]
 pub enum Edit {
     /// Flips a bit.
     Flip { at: u16, bit: u8 },
     /// Overwrites a byte.
     Set { at: u16, byte: u8 },
-    /// Drops everything from here on.
+    /// Drops all bytes from `offset` onwards.
     Cut { at: u16 },
-    /// Drops some bytes.
+    /// Drops a range of bytes.
     Remove { at: u16, len: u8 },
-    /// Puts bytes in.
+    /// Inserts bytes.
     Insert { at: u16, bytes: Vec<u8> },
-    /// Repeats some bytes.
+    /// Duplicates a range of bytes.
     Double { at: u16, len: u8 },
-    /// Gives a frame another length.
+    /// Overwrites the length field of a frame.
     Length { frame: u8, length: u32 },
-    /// Gives a frame another kind.
+    /// Overwrites the kind field of a frame.
     Kind { frame: u8, kind: u8 },
     /// Swaps two frames.
     SwapFrames { a: u8, b: u8 },
     /// Drops a frame.
     DropFrame { frame: u8 },
-    /// Repeats a frame.
+    /// Duplicates a frame.
     DoubleFrame { frame: u8 },
-    /// Puts a point of small order or a non-canonical one where an exchange's key stands in CONNECT and CONNECT+ACK.
+    /// Replaces the ephemeral key in CONNECT or CONNECT+ACK by a small-order or non-canonical
+    /// point.
     Point { which: u8 },
-    /// Makes the bytes one CONNECT of the community: the tag is anybody's who knows the community.
+    /// Rewrites the header and the tag so that the bytes form one CONNECT frame with a valid tag.
+    /// Computing the tag requires only the community id.
     Retag,
 }
 
-/// Encodings of X25519 keys of small order, and of p.
+/// X25519 public keys that must be rejected: points of small order, and the non-canonical value p.
 const POINTS: [[u8; 32]; 5] = [
     [0; 32],
     {
@@ -69,7 +71,7 @@ const POINTS: [[u8; 32]; 5] = [
 ];
 
 impl Edit {
-    /// Changes the bytes.
+    /// Applies this edit to `bytes`.
     pub fn apply(&self, bytes: &mut Vec<u8>) {
         let len = bytes.len();
         let place = |at: u16| usize::from(at) % len.max(1);
@@ -85,7 +87,9 @@ impl Edit {
             Self::Flip { at, bit } => bytes[place(*at)] ^= 1 << (bit % 8),
             Self::Set { at, byte } => bytes[place(*at)] = *byte,
             Self::Cut { at } => bytes.truncate(place(*at)),
-            Self::Remove { at, len } => drop(bytes.drain(span(*at, *len))),
+            Self::Remove { at, len } => {
+                bytes.drain(span(*at, *len));
+            }
             Self::Double { at, len } => {
                 let part = bytes[span(*at, *len)].to_vec();
                 let at = place(*at);
@@ -124,7 +128,8 @@ impl Edit {
                 }
             }
             Self::Point { which } => {
-                // CONNECT: header, two versions, kind, count, two suites. CONNECT+ACK: header, version, suite.
+                // In CONNECT, the key follows the header, two versions, the link kind, the suite
+                // count and two suites. In CONNECT+ACK, it follows the header, version and suite.
                 let at = if bytes.get(4) == Some(&1) {
                     HEADER_LEN + 6
                 } else {
@@ -139,14 +144,14 @@ impl Edit {
     }
 }
 
-/// Applies all edits in order.
+/// Applies the first eight `edits` to `bytes`, in order.
 pub fn apply(edits: &[Edit], bytes: &mut Vec<u8>) {
     for edit in edits.iter().take(8) {
         edit.apply(bytes);
     }
 }
 
-/// Where frames lie, by the lengths they claim; the last may be cut.
+/// Splits `bytes` into frames according to their length fields. The last frame may be incomplete.
 #[must_use]
 pub fn frames(bytes: &[u8]) -> Vec<Range<usize>> {
     let (mut start, mut out) = (0, Vec::new());
@@ -164,12 +169,13 @@ pub fn frames(bytes: &[u8]) -> Vec<Range<usize>> {
     out
 }
 
+/// Implements [`Edit::Retag`], for a stream without channel binding.
 fn retag(bytes: &mut [u8]) {
     const TAG_LEN: usize = 16;
     let Some((header, body)) = bytes.split_first_chunk_mut::<HEADER_LEN>() else {
         return;
     };
-    let len = u32::try_from(body.len() + 1).expect("an input is short");
+    let len = u32::try_from(body.len() + 1).expect("input length fits in u32");
     header[..4].copy_from_slice(&len.to_be_bytes());
     header[4] = 1;
     let Some((head, tag)) = body.split_last_chunk_mut::<TAG_LEN>() else {
@@ -178,9 +184,9 @@ fn retag(bytes: &mut [u8]) {
     let mut key = [0; 32];
     Hkdf::<Sha256>::new(Some(b"interbot link 1 tag"), community().as_bytes())
         .expand(&[], &mut key)
-        .expect("32 bytes are one hash");
+        .expect("32 bytes is a valid HKDF output length");
     let mut mac =
-        <Hmac<Sha256> as KeyInit>::new_from_slice(&key).expect("HMAC takes a key of any length");
+        <Hmac<Sha256> as KeyInit>::new_from_slice(&key).expect("HMAC accepts keys of any length");
     mac.update(b"interbot link 1\0");
     mac.update(&[0; 33]);
     mac.update(community().as_bytes());

@@ -1,22 +1,22 @@
-//! One direction of a stream: what was written, and how far what was read is the same.
+//! Tracks how much of a byte stream reached its reader unmodified.
 
 use interbot::wire::{HEADER_LEN, MAX_PLAINTEXT};
 
 use crate::edit::frames;
 
-/// The record of one direction.
+/// Compares the bytes written to one direction of a stream with the bytes delivered to the reader.
 #[derive(Debug, Default)]
 pub struct Flow {
-    /// Everything that the writer wrote.
+    /// All bytes that the writer has written.
     pub emitted: Vec<u8>,
-    /// How many bytes the reader was given that are what was written.
+    /// Length of the prefix of [`emitted`](Self::emitted) that was delivered unmodified.
     pub clean: usize,
-    /// What the reader was given from the first byte that was not.
+    /// The delivered bytes from the first modified byte onwards.
     altered: Vec<u8>,
 }
 
 impl Flow {
-    /// Notes bytes that the reader is given.
+    /// Registers `bytes` as delivered to the reader.
     pub fn fed(&mut self, bytes: &[u8]) {
         let mut same = 0;
         if self.altered.is_empty() {
@@ -30,13 +30,14 @@ impl Flow {
         self.altered.extend_from_slice(&bytes[same..]);
     }
 
-    /// Whether the reader was given anything else than what was written.
+    /// Returns `true` if the delivered bytes are not a prefix of the written bytes.
     #[must_use]
     pub fn is_altered(&self) -> bool {
         !self.altered.is_empty()
     }
 
-    /// Whether an altered record reached the reader to its end, or its header cannot be a record's.
+    /// Returns `true` if the reader has enough data to detect a modification: the first modified
+    /// record is complete, or its header is invalid.
     #[must_use]
     pub fn altered_record_is_whole(&self) -> bool {
         let ends = frames(&self.emitted).into_iter().map(|record| record.end);

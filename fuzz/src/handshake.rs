@@ -1,4 +1,8 @@
-//! One end of a handshake under test, several honest ends that could be its peer, and an attacker between them.
+//! The harness for the handshake targets.
+//!
+//! An attacker controls the path between the link end under test, called the *subject*, and five
+//! honest ends. A link may open only between the subject and an end with the expected key and
+//! community, only if no handshake byte was modified, and with the same transcript at both ends.
 
 use std::time::Duration;
 
@@ -10,56 +14,59 @@ use crate::edit::{Edit, apply};
 use crate::keys::{ABOVE, BELOW, NODE, STRANGER, Variant, id, setup};
 use crate::watched::{Verdict, Watched};
 
-/// A whole run.
+/// The input of one fuzzing run.
 #[derive(Arbitrary, Debug)]
 pub struct Input {
-    /// Whether the subject prefers AES, and whether the others do.
+    /// Whether the subject prefers AES-GCM, and whether the other ends do.
     aes: [bool; 2],
-    /// Whether the subject's stream is bound to another session than the others'.
+    /// Whether the subject's channel binding differs from that of the other ends.
     bound: bool,
-    /// Whether servers refuse, when, and with which code.
+    /// If set, servers refuse with this close code, either after CONNECT (`true`) or after the
+    /// client has authenticated (`false`).
     refuse: Option<(bool, u8)>,
     ops: Vec<Op>,
 }
 
-/// What the attacker does.
+/// An action of the attacker, of the clock or of the subject's host.
 #[derive(Arbitrary, Debug)]
 enum Op {
-    /// Passes on what one of the others said, perhaps changed, in pieces.
+    /// Forwards another end's pending output to the subject, with edits, in chunks.
     Forward {
         from: u8,
         edits: Vec<Edit>,
         piece: u16,
     },
-    /// Passes on what the subject said.
+    /// Forwards the subject's pending output to another end, with edits, in chunks.
     Back {
         to: u8,
         edits: Vec<Edit>,
         piece: u16,
     },
-    /// Everything goes both ways, unaltered, until nobody says anything.
+    /// Relays unmodified bytes between the subject and another end until both are idle.
     Honest { with: u8 },
-    /// Something that was said before.
+    /// Replays a range of another end's earlier output to the subject, with edits.
     Again {
         from: u8,
         start: u16,
         len: u16,
         edits: Vec<Edit>,
     },
-    /// What the subject said, sent back to it.
+    /// Reflects a range of the subject's own output back to it.
     Mirror { start: u16, len: u16 },
-    /// Bytes out of the air.
+    /// Injects arbitrary bytes.
     Garbage { bytes: Vec<u8> },
-    /// A frame out of the air.
+    /// Injects a frame with a correct length field and an arbitrary kind and body.
     Frame { kind: u8, bytes: Vec<u8> },
-    /// Time passes.
+    /// Advances the clock and fires all timers.
     Later { millis: u16 },
-    /// The subject's host closes.
+    /// Closes the subject's link. If `silently` is set, the resulting output is discarded.
     Close { silently: bool },
 }
 
+/// Number of honest ends besides the subject.
 const OTHERS: usize = 5;
 
+/// The subject, and the other ends, which are created on first use.
 struct Run {
     side: Side,
     now: Instant,
@@ -69,8 +76,10 @@ struct Run {
     verdict: Verdict,
 }
 
-/// Who each of the others is. The first two may open a link with the subject; the third is or expects somebody else, the
-/// fourth is of another community, the fifth has the subject's own key.
+/// Returns the key index of the honest end `index`, for a subject on `side`.
+///
+/// Ends 0 and 1 may open a link with the subject. End 2 has or expects the wrong key, end 3 belongs
+/// to another community, and end 4 has the subject's own key.
 fn who(side: Side, at: usize) -> usize {
     match side {
         Side::Server => [BELOW, ABOVE, BELOW, BELOW, NODE][at],
@@ -78,7 +87,11 @@ fn who(side: Side, at: usize) -> usize {
     }
 }
 
-/// Runs a list of operations against a link of this side.
+/// Runs the first 24 operations of `input` against a subject on `side`.
+///
+/// # Panics
+///
+/// Panics if a link violates an invariant.
 pub fn run(side: Side, input: &Input) {
     let verdict = match input.refuse {
         None => Verdict::Admit,
@@ -134,6 +147,7 @@ pub fn run(side: Side, input: &Input) {
 }
 
 impl Run {
+    /// Returns the honest end selected by `index`, and creates it if necessary.
     fn other(&mut self, at: u8) -> &mut Watched {
         let at = usize::from(at) % OTHERS;
         let (side, now, aes, verdict) = (self.side, self.now, self.aes, self.verdict);
@@ -222,7 +236,7 @@ impl Run {
             Op::Garbage { bytes } => self.subject.feed(now, bytes),
             Op::Frame { kind, bytes } => {
                 let mut frame = u32::try_from(bytes.len() + 1)
-                    .expect("an input is short")
+                    .expect("input length fits in u32")
                     .to_be_bytes()
                     .to_vec();
                 frame.push(*kind);
@@ -239,28 +253,29 @@ impl Run {
             Op::Close { silently } => self.subject.with(|link| {
                 link.close(now, CloseCode::GoingAway, Duration::ZERO);
                 if *silently {
-                    drop(link.take_output());
+                    link.take_output();
                 }
             }),
         }
     }
 
-    /// Whoever is open talks to an end that wrote every byte it took, and read every byte it wrote until then.
+    /// Checks that every open end has received exactly the handshake that a legitimate peer sent,
+    /// and that both have the same transcript.
     fn check(&self, bound: bool) {
         let subject = &self.subject;
         if let (Some(taken), Some(transcript)) = (subject.open_after, subject.transcript) {
-            assert!(!bound, "the two hosts disagree about the link");
+            assert!(!bound, "link opened despite different channel bindings");
             let taken = &subject.taken[..taken];
             let found = self
                 .others
                 .iter()
                 .position(|o| o.as_ref().is_some_and(|o| o.emitted.starts_with(taken)));
-            let at = found.expect("an open link took the flights of one honest peer, unaltered");
+            let at = found.expect("open link received the unmodified handshake of an honest end");
             assert!(
                 at < 2,
-                "neither the wrong key nor another community opens: {at}"
+                "link opened with end {at}, which has the wrong key or community"
             );
-            let other = self.others[at].as_ref().expect("just found");
+            let other = self.others[at].as_ref().expect("end exists");
             if let Some(peer) = subject.link.peer() {
                 assert_eq!(peer.peer, id(who(self.side, at)));
             }
@@ -268,7 +283,7 @@ impl Run {
                 Side::Client => assert_eq!(
                     other.transcript,
                     Some(transcript),
-                    "the server opened before"
+                    "client opened before the server, or the transcripts differ"
                 ),
                 Side::Server => assert!(other.transcript.is_none_or(|theirs| theirs == transcript)),
             }
@@ -288,8 +303,10 @@ impl Run {
     }
 }
 
+/// Splits `bytes` into chunks of about `chunk_len` bytes, or returns them whole if `chunk_len` is
+/// 0.
 fn pieces(bytes: &[u8], piece: u16) -> impl Iterator<Item = &[u8]> {
-    // At most some hundred pieces of each flight.
+    // Limit the number of chunks to a few hundred.
     let len = if piece == 0 {
         bytes.len()
     } else {
@@ -298,6 +315,7 @@ fn pieces(bytes: &[u8], piece: u16) -> impl Iterator<Item = &[u8]> {
     bytes.chunks(len.max(1))
 }
 
+/// Returns up to `len` bytes from offset `start`, which wraps around.
 fn part(bytes: &[u8], start: u16, len: u16) -> &[u8] {
     let start = usize::from(start) % (bytes.len() + 1);
     &bytes[start..(start + usize::from(len)).min(bytes.len())]

@@ -1,5 +1,7 @@
-//! Who is who. The keys are made once, in the order of their ids, so that the rules for links in opposite directions are met
-//! on both sides.
+//! The identities and handshake configurations that the targets use.
+//!
+//! Identities are addressed by an index and sorted by id. The node under test has one member below
+//! it and one above it, which exercises both outcomes of the tie-break between simultaneous dials.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -10,16 +12,16 @@ use interbot::{BotId, CommunityId, Identity};
 
 use crate::crypto::Cheap;
 
-/// A member whose id is lower than the node's.
+/// Key index of a member whose id is lower than that of the node under test.
 pub const BELOW: usize = 0;
-/// The bot under test.
+/// Key index of the node under test.
 pub const NODE: usize = 1;
-/// A member whose id is higher than the node's.
+/// Key index of a member whose id is higher than that of the node under test.
 pub const ABOVE: usize = 2;
-/// Somebody with a good key who is no member.
+/// Key index of a bot that is not a member.
 pub const STRANGER: usize = 3;
 
-/// Bots of one run.
+/// Number of identities.
 pub const COUNT: usize = 4;
 
 pub(crate) struct Key {
@@ -27,6 +29,7 @@ pub(crate) struct Key {
     pub(crate) identity: Identity,
 }
 
+/// Returns all identities, sorted by id. They are derived once per process.
 pub(crate) fn keys() -> &'static [Key; COUNT] {
     static KEYS: OnceLock<[Key; COUNT]> = OnceLock::new();
     KEYS.get_or_init(|| {
@@ -39,43 +42,43 @@ pub(crate) fn keys() -> &'static [Key; COUNT] {
     })
 }
 
-/// The key of somebody.
+/// Returns the identity with the given key index.
 #[must_use]
 pub fn identity(who: usize) -> &'static Identity {
     &keys()[who].identity
 }
 
-/// The id of somebody.
+/// Returns the bot id with the given key index.
 #[must_use]
 pub fn id(who: usize) -> BotId {
     identity(who).id()
 }
 
-/// Who are members.
+/// Returns the ids of the three members.
 #[must_use]
 pub fn members() -> &'static Arc<BTreeSet<BotId>> {
     static MEMBERS: OnceLock<Arc<BTreeSet<BotId>>> = OnceLock::new();
     MEMBERS.get_or_init(|| Arc::new([BELOW, NODE, ABOVE].map(id).into()))
 }
 
-/// The community that all but a few belong to.
+/// Returns the id of the community under test.
 #[must_use]
 pub fn community() -> CommunityId {
     CommunityId::from_name("fuzz")
 }
 
-/// What differs between setups.
+/// The options of a [`HandshakeConfig`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Variant {
-    /// A provider that costs little, instead of the real one.
+    /// Whether to use [`HashCrypto`] instead of the real provider.
     pub cheap: bool,
-    /// Whether AES is the first choice.
+    /// Whether to prefer AES-GCM.
     pub aes: bool,
-    /// Another community than [`community`].
+    /// Whether to use a community other than [`community`].
     pub elsewhere: bool,
 }
 
-/// A setup, made once.
+/// Returns the handshake configuration for a key index. Each is built once per process.
 #[must_use]
 pub fn setup(who: usize, variant: Variant) -> Arc<HandshakeConfig> {
     static SETUPS: [OnceLock<Arc<HandshakeConfig>>; 8 * COUNT] =
@@ -99,7 +102,7 @@ pub fn setup(who: usize, variant: Variant) -> Arc<HandshakeConfig> {
         };
         Arc::new(
             HandshakeConfig::new(crypto, identity(who), community, aes, Default::default())
-                .expect("no credentials"),
+                .expect("empty credentials are within the size limit"),
         )
     };
     SETUPS[at].get_or_init(make).clone()

@@ -1,5 +1,4 @@
-//! What the fuzz targets share: keys, a cheap crypto provider, edits of byte streams, an end of a link under watch, and what
-//! a network of three must do.
+//! Harnesses, reference models and helpers that the fuzz targets share.
 #![forbid(unsafe_code)]
 
 pub mod crypto;

@@ -1,57 +1,64 @@
-//! What three bots must and may be handed, from the schedule alone: nothing here knows of links, records or queues.
+//! A reference model of broadcast in a network of three bots.
+//!
+//! [`Model`] derives from the schedule alone which posts each bot must receive, which it may
+//! receive, and in what order. It does not model links, storage or queues. Times are milliseconds
+//! since the start of the schedule.
 
 use std::time::Duration;
 
 use interbot::protocol::broadcast::MAX_POST_BODY;
 use interbot::sim::{FaultPoint, Scenario, Schedule, ScheduleStep, SimTopology, TimedStep};
 
-/// Bots of the model.
+/// Number of bots in the network.
 pub const BOTS: usize = 3;
-/// A post that nothing keeps up arrives within this: 3 s for those before it that never came, and two lines of 10 ms and a disk of 1 ms, many
-/// times over.
+/// Deadline for the delivery of a post on an undisturbed path: 3 s of waiting for missing
+/// predecessors, plus a wide margin for two hops of 10 ms and a storage write of 1 ms.
 const ARRIVES_MS: u64 = 4_500;
-/// A link that died is found out by its silence, 35 s, and meanwhile a few dials fail, each with a longer wait for the next.
+/// Time to recover from a dead link: 35 s for the keepalive to detect it, plus the backoff from the
+/// dials that fail meanwhile.
 const FOUND_OUT_MS: u64 = 160_000;
-/// Longest wait for the next dial: 10 min and half of it, by a slow clock.
+/// Maximum dial backoff: 10 min plus 50 % jitter, measured by a slow clock.
 const LONGEST_WAIT_MS: u64 = 1_080_000;
-/// A link that was open for this long has its failures forgiven: 60 s, by a slow clock.
+/// Time for which a link must stay open to reset its dial backoff: 60 s, measured by a slow clock.
 const FORGIVEN_MS: u64 = 75_000;
-/// Fewer bytes than this in so long a time hold no author up, whatever waits for them.
+/// Volume of posts within [`FLOOD_MS`] up to which backpressure cannot delay an author.
 const FLOOD_BYTES: usize = 128 * 1024;
+/// Length of the window to which [`FLOOD_BYTES`] applies.
 const FLOOD_MS: u64 = 60_000;
 
-/// A post that an application was handed.
+/// A post that was delivered to a bot's application.
 #[derive(Clone, Debug)]
 pub struct Handed {
-    /// When, since the schedule began.
+    /// Time of delivery, relative to the start of the schedule.
     pub at: Duration,
-    /// Whose it is.
+    /// Index of the author.
     pub author: usize,
-    /// What it says.
+    /// Body of the post.
     pub body: Vec<u8>,
 }
 
+/// A post that the schedule publishes.
 #[derive(Debug)]
 struct Post {
     at: u64,
     author: usize,
     body: Vec<u8>,
-    /// Whether it can have left its author.
+    /// Whether the author is able to send the post.
     leaves: bool,
 }
 
-/// What the schedule says of posts and lines.
+/// The posts and link outages that follow from a schedule.
 #[derive(Debug)]
 pub struct Model<'a> {
     scenario: &'a Scenario,
     steps: &'a [TimedStep],
-    /// When everything that goes wrong has ended.
+    /// The time at which all faults are healed.
     end: u64,
     posts: Vec<Post>,
 }
 
 impl<'a> Model<'a> {
-    /// Reads a schedule in the order of its time.
+    /// Builds the model for `schedule`, which must be sorted by time.
     #[must_use]
     pub fn new(scenario: &'a Scenario, schedule: &'a Schedule) -> Self {
         let steps = &schedule.steps[..];
@@ -79,6 +86,7 @@ impl<'a> Model<'a> {
                 });
             }
         }
+        // The simulator makes each honest bot publish one more post after the network has settled.
         let at = end + scenario.settle_seconds * 1000;
         for author in 0..BOTS {
             if !model.is_liar(author) {
@@ -93,7 +101,8 @@ impl<'a> Model<'a> {
         model
     }
 
-    /// What is wrong with the posts that an honest bot was handed, in this order.
+    /// Checks the posts that were delivered to the honest bot `bot`, given in order of delivery,
+    /// and returns a description of each violation.
     #[must_use]
     pub fn complaints(&self, bot: usize, handed: &[Handed]) -> Vec<String> {
         let mut complaints = Vec::new();
@@ -101,34 +110,34 @@ impl<'a> Model<'a> {
         for Handed { at, author, body } in handed {
             let at = u64::try_from(at.as_millis()).unwrap_or(u64::MAX);
             let mut complain = |what: &str| {
-                complaints.push(format!("bot {bot} at {at} ms: {what}, of bot {author}"))
+                complaints.push(format!("bot {bot} at {at} ms: post by bot {author} {what}"))
             };
             let Some(number) = self
                 .posts
                 .iter()
                 .position(|post| post.author == *author && self.says(post, body))
             else {
-                complain("never published");
+                complain("was never published");
                 continue;
             };
             let post = &self.posts[number];
             if *author == bot {
-                complain("its own");
+                complain("was delivered to its author");
             }
             if !post.leaves || post.at > at {
-                complain("not out yet");
+                complain("was delivered before it could be sent");
             }
             if before
                 .iter()
                 .any(|(other, since)| *other == number && !self.forgets(bot, *since, at))
             {
-                complain("twice");
+                complain("was delivered twice");
             }
             let overtaken = before
                 .iter()
                 .any(|(other, _)| *other > number && self.posts[*other].author == *author);
             if overtaken && self.is_honest_tree() {
-                complain("out of order");
+                complain("was delivered out of order");
             }
             before.push((number, at));
         }
@@ -144,7 +153,7 @@ impl<'a> Model<'a> {
                 .any(|(other, at)| *other == number && *at <= latest)
             {
                 complaints.push(format!(
-                    "bot {bot}: no post of bot {} at {} ms, by {latest}",
+                    "bot {bot}: post by bot {} at {} ms was not delivered by {latest} ms",
                     post.author, post.at
                 ));
             }
@@ -152,7 +161,7 @@ impl<'a> Model<'a> {
         complaints
     }
 
-    /// Whether a post is sure to reach a bot.
+    /// Returns `true` if the post with the given index must be delivered to `bot`.
     fn must_reach(&self, number: usize, bot: usize) -> bool {
         let post = &self.posts[number];
         let around =
@@ -175,11 +184,12 @@ impl<'a> Model<'a> {
         self.scenario.adversaries.iter().any(|liar| liar.bot == bot)
     }
 
+    /// Returns `true` if there is no adversary and only one path between any two bots.
     fn is_honest_tree(&self) -> bool {
         self.scenario.adversaries.is_empty() && !matches!(self.scenario.topology, SimTopology::Ring)
     }
 
-    /// Whether two honest bots are neighbours.
+    /// Returns `true` if `a` and `b` are honest and are neighbours in the topology.
     fn is_linked(&self, a: usize, b: usize) -> bool {
         let neighbours = match self.scenario.topology {
             SimTopology::Star => a.min(b) == 0,
@@ -189,13 +199,15 @@ impl<'a> Model<'a> {
         neighbours && !self.is_liar(a) && !self.is_liar(b)
     }
 
-    /// Whether a body is that of a post; a liar may tell another story.
+    /// Returns `true` if `body` is the body of `post`, or the conflicting version that an
+    /// equivocating author signs.
     fn says(&self, post: &Post, body: &[u8]) -> bool {
         body == post.body
             || (self.is_liar(post.author) && body.strip_suffix(b" (twin)") == Some(&post.body[..]))
     }
 
-    /// Whether a post of this step can get out: its bot is up, awake, and stays up until the post is durable.
+    /// Returns `true` if `bot` can send the post of step `index`: it is running, is not paused, and
+    /// keeps running until the post is durable.
     fn lets_leave(&self, number: usize, bot: usize) -> bool {
         let at = self.steps[number].at_ms;
         let is_up = self.steps[..number]
@@ -203,7 +215,7 @@ impl<'a> Model<'a> {
             .rev()
             .find_map(|step| match step.step {
                 ScheduleStep::Restart { bot: of } if of == bot => Some(true),
-                // A crash that waits for a write strikes at the post's.
+                // A crash that waits for a storage write is triggered by the post's own write.
                 ScheduleStep::Crash { bot: of, .. } | ScheduleStep::Stop { bot: of }
                     if of == bot =>
                 {
@@ -232,12 +244,13 @@ impl<'a> Model<'a> {
             .iter()
             .take_while(|step| step.at_ms == at)
             .any(ends);
-        // Who is started again at once was not struck yet.
+        // A restart at the same instant cancels a crash that has not been triggered yet.
         let spared = self.restart_after(number, bot) == at;
         (is_up != Some(false) || spared) && !asleep && durable
     }
 
-    /// Whether a crash between these times can have cost a bot its memory; an orderly stop does not.
+    /// Returns `true` if a crash between `from` and `to` may have lost the delivery cursors of
+    /// `bot`. A clean shutdown preserves them.
     fn forgets(&self, bot: usize, from: u64, to: u64) -> bool {
         self.steps.iter().enumerate().any(|(number, step)| {
             let crashes = matches!(step.step, ScheduleStep::Crash { bot: of, .. } if of == bot);
@@ -245,6 +258,7 @@ impl<'a> Model<'a> {
         })
     }
 
+    /// Returns the time of the first restart of `bot` after step `index`.
     fn restart_after(&self, number: usize, bot: usize) -> u64 {
         self.next(
             number,
@@ -252,7 +266,8 @@ impl<'a> Model<'a> {
         )
     }
 
-    /// When the next step of a kind comes; all comes at the end.
+    /// Returns the time of the first step after step `index` that satisfies `predicate`, or the
+    /// time at which all faults are healed if there is none.
     fn next(&self, number: usize, is_it: impl Fn(&ScheduleStep) -> bool) -> u64 {
         self.steps[number + 1..]
             .iter()
@@ -260,7 +275,8 @@ impl<'a> Model<'a> {
             .map_or(self.end, |step| step.at_ms)
     }
 
-    /// Whether nothing disturbs the link of two bots while a post passes, and nothing did for so long that it is open.
+    /// Returns `true` if the link between `a` and `b` has recovered from all earlier outages by
+    /// time `at`, and has no new outage before the delivery deadline.
     fn is_calm(&self, a: usize, b: usize, at: u64) -> bool {
         let mut trouble: Option<(u64, u64)> = None;
         for number in 0..self.steps.len() {
@@ -281,7 +297,8 @@ impl<'a> Model<'a> {
         trouble.is_none_or(|(since, until)| open_again(since, until) < at)
     }
 
-    /// Until when a step keeps the link of two bots from working, if it does.
+    /// Returns the end of the outage that step `index` causes on the link between `a` and `b`, or
+    /// `None` if it causes none.
     fn troubled_until(&self, number: usize, a: usize, b: usize) -> Option<u64> {
         let TimedStep { at_ms, step: act } = &self.steps[number];
         let is_end = |bot: &usize| *bot == a || *bot == b;
@@ -290,7 +307,8 @@ impl<'a> Model<'a> {
                 is_end(bot).then(|| self.restart_after(number, *bot))
             }
             ScheduleStep::Pause { bot, ms } => is_end(bot).then_some(at_ms + ms),
-            // A node stands still until its clock, which may be slow, has made up for all steps back.
+            // A node makes no progress until its clock, which may be slow, has made up for all
+            // backward jumps.
             ScheduleStep::JumpClock { bot, .. } => {
                 is_end(bot).then(|| at_ms + 2 * self.behind(number, *bot))
             }
@@ -315,7 +333,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// How far a bot's clock has been set back by all steps up to this one.
+    /// Returns the sum of the backward jumps of the clock of `bot`, up to and including step
+    /// `index`.
     fn behind(&self, number: usize, bot: usize) -> u64 {
         let back = |step: &TimedStep| match step.step {
             ScheduleStep::JumpClock { bot: of, ms } if of == bot => ms.min(0).unsigned_abs(),
@@ -325,8 +344,10 @@ impl<'a> Model<'a> {
     }
 }
 
-/// When a link is open again for sure after trouble: the dials that failed meanwhile have made the wait for the next one up
-/// to three times as long as the trouble, longer by a slow clock.
+/// Returns the time by which a link has reopened after an outage from `since` to `until`.
+///
+/// Dials that fail during the outage raise the backoff to at most three times its duration, and a
+/// slow clock stretches that further.
 fn open_again(since: u64, until: u64) -> u64 {
     until + FOUND_OUT_MS + (4 * (until - since)).min(LONGEST_WAIT_MS)
 }

@@ -1,4 +1,16 @@
-//! A node under test: its host, its disk, and its peers, all driven by a list of operations.
+//! The harness for the `node` target.
+//!
+//! The harness plays the host, the storage and all peers of one [`Node`], driven by a list of
+//! operations. It checks that:
+//!
+//!
+//! - each link is reported down exactly once, and has no action after `CloseLink`;
+//! - only members with an unmodified handshake can open a link;
+//! - the node's own posts are durable before they are sent, and their ids are never reused;
+//! - posts are delivered at most once and in order;
+//! - a dial target is redialled until it is connected or removed;
+//! - send buffers are bounded, and the next deadline is in the future;
+//! - the node can be restored from its stored state at any time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -27,113 +39,86 @@ use crate::keys::{
 };
 use crate::watched::{Verdict, Watched};
 
-/// A whole run.
+/// The input of one fuzzing run.
 #[derive(Arbitrary, Debug)]
 pub struct Input {
-    /// Whether there is room for two children, or for one.
+    /// Whether the node accepts two inbound links instead of one.
     roomy: bool,
     ops: Vec<Op>,
 }
 
+/// An action of the host, of a peer or of the network. `index` selects a link, or a write in
+/// `Persisted`, and wraps around.
 #[derive(Arbitrary, Debug)]
 enum Op {
-    /// Somebody opens a stream.
-    Accept {
-        who: Who,
-        bound: bool,
-    },
-    Dial {
-        who: u8,
-    },
-    Forget {
-        who: u8,
-    },
-    /// A stream that the node asked for is open, and leads to somebody.
+    /// A peer connects to the node, with a mismatched channel binding if `bound` is set.
+    Accept { who: Who, bound: bool },
+    /// The host adds a dial target.
+    Dial { who: u8 },
+    /// The host removes a dial target.
+    Forget { who: u8 },
+    /// A dial succeeds and reaches `role`, which refuses the handshake if `refuse` is set.
     Dialled {
         at: u8,
         who: Who,
         refuse: Option<u8>,
     },
-    /// Bytes of a peer reach the node.
-    ToNode {
-        at: u8,
-        len: u16,
-    },
-    /// Bytes of a peer are changed on their way.
-    Change {
-        at: u8,
-        edit: Edit,
-    },
-    Raw {
-        at: u8,
-        bytes: Vec<u8>,
-    },
-    /// Bytes of the node reach a peer.
-    ToPeer {
-        at: u8,
-    },
-    /// A peer says something; it reaches the node at once, or waits.
-    Say {
-        at: u8,
-        what: Say,
-        at_once: bool,
-    },
-    Written {
-        at: u8,
-        bytes: u32,
-    },
-    Ended {
-        at: u8,
-    },
-    /// Something about a link that the node never made.
-    Foreign {
-        what: u8,
-        bytes: Vec<u8>,
-    },
-    Later {
-        millis: u32,
-    },
-    /// The host's clock goes back for one call.
-    Back {
-        millis: u32,
-    },
-    /// The host acts on the deadline that it was told.
+    /// Up to `len` bytes in flight reach the node.
+    ToNode { at: u8, len: u16 },
+    /// The bytes in flight to the node are modified.
+    Change { at: u8, edit: Edit },
+    /// Arbitrary bytes reach the node, ahead of those in flight.
+    Raw { at: u8, bytes: Vec<u8> },
+    /// All bytes in flight reach the peer.
+    ToPeer { at: u8 },
+    /// A peer sends a message, which reaches the node immediately if `immediately` is set.
+    Say { at: u8, what: Say, at_once: bool },
+    /// The host reports that it has written bytes to a stream.
+    Written { at: u8, bytes: u32 },
+    /// The host reports that a stream has closed.
+    Ended { at: u8 },
+    /// The host passes a link id that the node never issued.
+    Foreign { what: u8, bytes: Vec<u8> },
+    /// The clock advances, and the host fires the node's timers.
+    Later { millis: u32 },
+    /// The host passes an earlier time in one call.
+    Back { millis: u32 },
+    /// The clock advances to the node's deadline, and the host fires its timers.
     Wake,
-    Persisted {
-        at: u8,
-    },
-    Publish {
-        len: u16,
-    },
-    Close {
-        at: u8,
-        code: u8,
-    },
+    /// The host reports a write as durable.
+    Persisted { at: u8 },
+    /// The host publishes a post of `len` bytes.
+    Publish { len: u16 },
+    /// The host closes a link.
+    Close { at: u8, code: u8 },
+    /// The host shuts the node down.
     ShutDown,
-    Poll {
-        times: u8,
-    },
-    /// Everything that waits happens, until nothing waits.
+    /// The host executes up to `times` actions.
+    Poll { times: u8 },
+    /// All pending writes, dials and transfers complete, until the network is idle.
     Settle,
-    Restart {
-        crash: bool,
-    },
+    /// The node is restored from its stored state, after a crash or a clean shutdown.
+    Restart { crash: bool },
 }
 
+/// The party at the other end of a stream.
 #[derive(Arbitrary, Clone, Copy, Debug)]
 enum Who {
     Below,
     Above,
     Stranger,
+    /// A peer that has the node's own key.
     Itself,
-    /// A member, as an applicant.
+    /// A member that connects as an applicant.
     Applicant,
-    /// Nobody: raw bytes.
+    /// No link end, so the stream carries only injected bytes.
     Nobody,
 }
 
+/// What a peer sends on its link.
 #[derive(Arbitrary, Debug)]
 enum Say {
+    /// A validly signed post. If `near_max` is set, `seq` counts down from `u64::MAX`.
     Post {
         author: u8,
         stream: u8,
@@ -141,6 +126,7 @@ enum Say {
         far: bool,
         len: u16,
     },
+    /// A post with one bit flipped.
     Altered {
         author: u8,
         stream: u8,
@@ -148,15 +134,18 @@ enum Say {
         at: u16,
         bit: u8,
     },
+    /// A message with arbitrary content.
     Bytes(Vec<u8>),
-    /// Twice as many pings, one after the other, of a peer that does not read what comes back.
+    /// Twice this number of pings, whose responses the host never reports as written.
     Pings(u8),
+    /// A close record with this code.
     Close(u8),
 }
 
+/// The send window of each link.
 const WINDOW_BYTES: usize = 2048;
 
-/// Limits that a short run meets.
+/// Returns limits that are low enough for a short run to reach.
 fn limits(roomy: bool) -> Limits {
     let mut limits = Limits::default();
     limits.max_pending_handshakes = 3;
@@ -180,12 +169,13 @@ fn limits(roomy: bool) -> Limits {
     limits
 }
 
-/// What may wait beyond the window and one message, which is what a link says of itself: hundreds
-/// of pings unread are more than any honest peer has.
+/// Allowance for a link's control records at the host, in addition to the send window and one
+/// message. It covers hundreds of unread keepalive responses, more than an honest peer causes.
 const MAX_CONTROL_BYTES: usize = 9 * 1024;
 
-/// Bytes of a handshake, as the client and as the server writes it.
+/// Number of bytes that the client sends during a handshake.
 const CLIENT_BYTES: usize = 91 + 159 + 54;
+/// Number of bytes that the server sends during a handshake.
 const SERVER_BYTES: usize = 225 + 280;
 
 fn config(roomy: bool) -> Config {
@@ -197,7 +187,7 @@ fn config(roomy: bool) -> Config {
     config
 }
 
-/// Links that the node under test never made: their numbers are far above its own.
+/// Returns a link id far above any that the node under test issues during a run.
 fn foreign() -> LinkId {
     static FOREIGN: OnceLock<LinkId> = OnceLock::new();
     *FOREIGN.get_or_init(|| {
@@ -209,38 +199,46 @@ fn foreign() -> LinkId {
                 .ok();
             while let Output::Do(_) = node.poll() {}
         }
-        last.expect("there is room for one more")
+        last.expect("handshake limit is not reached")
     })
 }
 
 /// A peer's end of a stream.
 struct Peer {
     end: Watched,
+    /// Key index of the peer.
     who: usize,
+    /// Whether the node may open a link with this peer.
     member: bool,
-    /// Messages that were looked at.
+    /// Number of received messages that have been checked.
     heard: usize,
 }
 
+/// The host's view of one link, and the bytes in flight on it.
 struct Stream {
-    /// Whom the node dialled.
+    /// The dialled bot, or `None` for an inbound stream.
     dialled: Option<BotId>,
-    /// Whether there is a stream, or was.
+    /// Whether the stream has been established. It may have closed since.
     up: bool,
     peer: Option<Peer>,
-    /// What the peer says; how much of it reached the node is in the flow.
+    /// Tracks how much of the peer's output has reached the node unmodified.
     flow: Flow,
+    /// Bytes in flight to the node.
     to_node: Vec<u8>,
-    /// What the node says and the peer did not hear yet.
+    /// Bytes in flight to the peer.
     to_peer: Vec<u8>,
+    /// Bytes that the node has sent and the host has not reported as written.
     unwritten: usize,
-    /// Most bytes that the node was given at once, all of which may be pings.
+    /// Size of the largest single input to the node, which may consist entirely of pings.
     gulp: usize,
     paused: bool,
-    /// Whether the host said that it ended.
+    /// Whether the host has reported the stream as closed.
     ended: bool,
+    /// Whether the node has emitted `CloseLink`.
     close_seen: bool,
+    /// Whether the node has emitted `LinkUp`.
     link_up: bool,
+    /// The reason from `LinkDown`, once the node has emitted it.
     closed: Option<CloseReason>,
 }
 
@@ -263,12 +261,12 @@ impl Stream {
         }
     }
 
-    /// Whether the host still has it.
+    /// Returns `true` if the stream is established and neither the host nor the node has closed it.
     fn is_alive(&self) -> bool {
         self.up && !self.ended && !self.close_seen
     }
 
-    /// Notes what the peer said.
+    /// Puts the peer's pending output in flight.
     fn collect(&mut self) {
         if let Some(peer) = &mut self.peer {
             let fresh = peer.end.take_fresh();
@@ -278,37 +276,42 @@ impl Stream {
     }
 }
 
+/// The node under test, and the state of its host, storage and peers.
 struct Run {
     node: Node,
     roomy: bool,
     now: Instant,
-    /// The deadline that the node last told.
+    /// The deadline that the node returned when it was last idle.
     wake_at: Option<Instant>,
     streams: BTreeMap<LinkId, Stream>,
-    /// In the order in which the host heard of them.
+    /// The keys of `streams`, in order of creation.
     ids: Vec<LinkId>,
+    /// The bots that the host has requested the node to stay connected to.
     wishes: BTreeSet<BotId>,
-    /// Writes that the node asked for and are not confirmed.
+    /// Writes that the node has requested and that are not durable yet.
     writes: Vec<(PersistId, StorageItem)>,
     disk: BTreeMap<Bytes, StorageItem>,
+    /// Id of the latest requested write.
     last_write: u64,
+    /// Id of the latest durable write.
     durable: u64,
-    /// Every write that was asked for.
+    /// Ids of all writes that this incarnation has requested.
     issued: Vec<PersistId>,
-    /// Own posts whose write was not asked for yet.
+    /// Own posts for which the node has not requested a write yet.
     unasked: VecDeque<PostId>,
-    /// The writes of own posts.
+    /// The id of the write for each own post, or `u64::MAX` until the write is requested.
     own: BTreeMap<PostId, u64>,
+    /// Own posts for which the node has emitted `Published`.
     published: BTreeSet<PostId>,
-    /// Bytes of the longest body of a post.
+    /// Length of the longest post body so far, in bytes.
     longest: usize,
-    /// Own posts that anybody ever saw, in all lives.
+    /// The bodies of the own posts that any peer has received, across all incarnations.
     public: BTreeMap<PostId, Bytes>,
-    /// Posts that the application was handed in this life, and by which link.
+    /// The posts that this incarnation has delivered, and the link on which each arrived.
     delivered: BTreeMap<PostId, LinkId>,
-    /// The last one of each author, in all lives.
+    /// The latest delivered post of each author, across all incarnations.
     last: BTreeMap<BotId, PostId>,
-    /// Whether publishing was refused and `Ready` did not come since.
+    /// Whether `publish` has returned `Busy` since the last `PublishReady`.
     refused: bool,
     refusals: usize,
     readies: usize,
@@ -316,7 +319,11 @@ struct Run {
     strings: ChallengeCache,
 }
 
-/// Runs a list of operations.
+/// Runs the first 96 operations of `input`, then shuts the node down.
+///
+/// # Panics
+///
+/// Panics if the node violates an invariant.
 pub fn run(input: &Input) {
     let now = Instant::from_millis(1_000);
     let mut run = Run {
@@ -351,6 +358,7 @@ pub fn run(input: &Input) {
     run.finish();
 }
 
+/// Signs a post with the given author, incarnation, sequence number and body length.
 fn post(author: u8, stream: u8, seq: u64, len: u16) -> Post {
     let author = usize::from(author) % COUNT;
     let stream = u64::from(stream) % 4;
@@ -371,6 +379,7 @@ fn post(author: u8, stream: u8, seq: u64, len: u16) -> Post {
 }
 
 impl Run {
+    /// Returns the link selected by `n`, or `None` if there has been no link yet.
     fn at(&self, n: u8) -> Option<LinkId> {
         self.ids
             .get(usize::from(n) % self.ids.len().max(1))
@@ -384,10 +393,12 @@ impl Run {
             Op::Dial { who } => {
                 let peer = id(usize::from(*who) % COUNT);
                 match self.node.dial(now, peer, "address") {
-                    Ok(()) => drop(self.wishes.insert(peer)),
+                    Ok(()) => {
+                        self.wishes.insert(peer);
+                    }
                     Err(DialError::SelfConnection) => assert_eq!(peer, id(NODE)),
                     Err(DialError::NotAMember(who)) => assert!(who == peer && peer == id(STRANGER)),
-                    // The host polls too seldom; nothing changed.
+                    // The host has not drained the output queue. The call had no effect.
                     Err(DialError::OutputQueueFull(_)) => {}
                     Err(error) => panic!("{error}"),
                 }
@@ -496,6 +507,7 @@ impl Run {
         }
     }
 
+    /// Accepts an inbound stream from `role`, and puts the peer's CONNECT in flight.
     fn accept(&mut self, who: Who, bound: bool) {
         let binding = if bound {
             ChannelBinding::TlsExporter([9; 32])
@@ -550,18 +562,19 @@ impl Run {
     fn made(&mut self, link: LinkId, stream: Stream) {
         assert!(
             self.streams.insert(link, stream).is_none(),
-            "an id is used once"
+            "link id was reused"
         );
         self.ids.push(link);
     }
 
-    /// Secret bytes that no other link has.
+    /// Returns a handshake seed that differs for each link and incarnation.
     fn seed(&self) -> [u8; 32] {
         let mut seed = [self.lives; 32];
         seed[..8].copy_from_slice(&(self.ids.len() as u64).to_be_bytes());
         seed
     }
 
+    /// Completes the dial of `link`, and connects the stream to `role` if the dial was pending.
     fn dialled(&mut self, link: LinkId, who: Who, refuse: Option<u8>) {
         let seed = self.seed();
         let Some(stream) = self.streams.get_mut(&link) else {
@@ -609,6 +622,7 @@ impl Run {
             .handle_dialled(self.now, link, ChannelBinding::None);
     }
 
+    /// Delivers up to `len` bytes in flight to the node.
     fn feed_node(&mut self, link: LinkId, len: usize) {
         let Some(stream) = self.streams.get_mut(&link) else {
             return;
@@ -616,7 +630,7 @@ impl Run {
         let len = len.min(stream.to_node.len());
         stream.gulp = stream.gulp.max(len);
         if !stream.is_alive() {
-            // A host that reads on: whatever comes is ignored.
+            // The node must ignore bytes from a host that keeps reading a closed stream.
             let bytes: Vec<u8> = stream.to_node.drain(..len).collect();
             return self
                 .node
@@ -633,6 +647,7 @@ impl Run {
         }
     }
 
+    /// Delivers all bytes in flight to the peer, and checks the messages that it receives.
     fn feed_peer(&mut self, link: LinkId) {
         let now = self.now;
         let Some(stream) = self.streams.get_mut(&link) else {
@@ -643,44 +658,49 @@ impl Run {
         peer.end.feed(now, &bytes);
         let honest = peer.member && !stream.flow.is_altered();
         if let Some(Some(CloseReason::PeerError(fault))) = peer.end.closed {
-            assert!(!honest, "{fault:?} of the node against an honest peer");
+            assert!(!honest, "honest peer detected {fault:?} by the node");
         }
         let heard = peer.end.messages[peer.heard..].to_vec();
         peer.heard = peer.end.messages.len();
         let opened = peer.end.open_after.is_some();
-        assert!(!opened || peer.member, "the node let in {}", peer.who);
+        assert!(
+            !opened || peer.member,
+            "node opened a link with unauthorised peer {}",
+            peer.who
+        );
         stream.collect();
         for message in heard {
             self.heard(link, &message);
         }
     }
 
-    /// A peer heard this from the node.
+    /// Checks a message that the peer on `link` has received from the node.
     fn heard(&mut self, link: LinkId, message: &Bytes) {
         if MessageKind::of(message) != Some(MessageKind::Post) {
-            // HEADs, and names of posts: other targets look at them.
+            // Other targets cover HEAD gossip and Plumtree's control messages.
             return;
         }
         let Ok(post) = Post::decode(message) else {
-            panic!("a node says what is in order")
+            panic!("node sent a malformed post")
         };
         let name = post.id();
         if name.author == id(NODE) {
-            let write = self.own.get(&name).expect("a post that was published");
+            let write = self.own.get(&name).expect("own post was published");
             assert!(
                 *write <= self.durable,
-                "an own post left before its number was durable"
+                "own post was sent before its sequence number was durable"
             );
             let body = self.public.entry(name).or_insert_with(|| post.body());
-            assert_eq!(*body, post.body(), "one name, one post");
+            assert_eq!(*body, post.body(), "two different posts have the same id");
         } else {
             assert!(members().contains(&name.author));
             if let Some(from) = self.delivered.get(&name) {
-                assert_ne!(*from, link, "nothing goes back where it came from");
+                assert_ne!(*from, link, "post was forwarded to the link it arrived on");
             }
         }
     }
 
+    /// Makes the peer on the selected link send `message`.
     fn say(&mut self, at: u8, what: &Say) {
         let now = self.now;
         let Some(link) = self.at(at) else { return };
@@ -702,7 +722,7 @@ impl Run {
                 } else {
                     u64::from(*seq)
                 };
-                // The author's own counter goes no further.
+                // The sequencer cannot issue `u64::MAX`.
                 let post = post(*author, *stream, seq.min(u64::MAX - 1), *len);
                 self.longest = self.longest.max(post.body().len());
                 out.extend_from_slice(post.message());
@@ -729,13 +749,15 @@ impl Run {
                 return stream.collect();
             }
         }
-        // A message that is too long, or a link that is not open, is refused.
+        // `send` fails if the message is too long or the link is not open.
         let _ = peer.end.with(|link| link.send(now, &out));
         stream.collect();
     }
 
-    /// A peer may ask and ask. An honest end asks again only when it was answered, so it is handed
-    /// the answers; the host is not told that any of them was written.
+    /// Makes the peer on `link` send up to `times` pings.
+    ///
+    /// A link sends a new ping only after the previous response, so the responses are delivered to
+    /// the peer. They are never reported as written, so to the node the peer appears not to read.
     fn pings(&mut self, link: LinkId, times: usize) {
         for _ in 0..times {
             let Some(stream) = self.streams.get_mut(&link) else {
@@ -770,16 +792,16 @@ impl Run {
                 assert!(body.len() <= MAX_POST_BODY && name.author == id(NODE));
                 assert!(
                     self.own.insert(name, u64::MAX).is_none(),
-                    "a name is given once"
+                    "post id was reused"
                 );
                 assert!(
                     !self.public.contains_key(&name),
-                    "a name is given once, in all lives"
+                    "post id of an earlier incarnation was reused"
                 );
                 self.unasked.push_back(name);
                 assert!(
                     self.own.len() - self.published.len() <= 32,
-                    "few posts wait"
+                    "too many pending posts"
                 );
             }
             Err(PublishError::TooLong(found)) => {
@@ -794,7 +816,7 @@ impl Run {
     }
 
     fn persisted(&mut self, write: PersistId) {
-        // This one, and all before it.
+        // Writes become durable in order, so this also completes all earlier ones.
         for (_, record) in self.writes.extract_if(.., |(id, _)| *id <= write) {
             self.disk.insert(record.key.clone(), record);
         }
@@ -802,7 +824,7 @@ impl Run {
         self.node.handle_persisted(self.now, write);
     }
 
-    /// Does one thing that the node asks for; false when it is idle.
+    /// Executes the node's next action. Returns `false` if the node is idle.
     fn poll(&mut self) -> bool {
         match self.node.poll() {
             Output::Idle { wake_at } => {
@@ -816,6 +838,7 @@ impl Run {
         }
     }
 
+    /// Checks and executes one action.
     fn act(&mut self, action: Action) {
         let link = match &action {
             Action::Send { link, .. }
@@ -828,8 +851,8 @@ impl Run {
             let stream = self
                 .streams
                 .get_mut(&link)
-                .expect("a link that the host knows");
-            assert!(!stream.close_seen, "after CloseLink comes {action:?}");
+                .expect("link is known to the host");
+            assert!(!stream.close_seen, "{action:?} after CloseLink");
         }
         let most = WINDOW_BYTES + self.longest + MAX_CONTROL_BYTES;
         let mut stream = link.and_then(|link| self.streams.get_mut(&link));
@@ -840,7 +863,7 @@ impl Run {
                     stream.unwritten += bytes.len();
                     assert!(
                         stream.unwritten <= most + stream.gulp,
-                        "{} bytes wait at the host",
+                        "{} unwritten bytes at the host",
                         stream.unwritten
                     );
                     stream.to_peer.extend_from_slice(&bytes);
@@ -866,24 +889,25 @@ impl Run {
                 self.made(link, Stream::new(Some(peer)));
             }
             (Action::Persist { id, item: record }, _) => {
-                assert!(id.0 > self.last_write, "writes grow");
+                assert!(id.0 > self.last_write, "write ids do not increase");
                 self.last_write = id.0;
                 if record.key == "posts/counter" {
                     let name = self
                         .unasked
                         .pop_front()
-                        .expect("one write for each own post");
+                        .expect("each counter write belongs to an own post");
                     self.own.insert(name, id.0);
                 }
                 self.issued.push(id);
                 self.writes.push((id, record));
             }
             (Action::Notify(event), _) => self.event(event),
-            (Action::Load { .. }, _) => panic!("a bot that shares no data reads a record"),
+            (Action::Load { .. }, _) => panic!("node without shared data loaded a storage item"),
             (action, None) => panic!("{action:?}"),
         }
     }
 
+    /// Checks an event against the state of the host.
     fn event(&mut self, event: Event) {
         match event {
             Event::LinkUp {
@@ -892,16 +916,16 @@ impl Run {
                 let stream = self
                     .streams
                     .get_mut(&link)
-                    .expect("a link that the host knows");
+                    .expect("link is known to the host");
                 assert!(
                     !stream.link_up && stream.closed.is_none(),
-                    "once, and before it closes"
+                    "LinkUp was repeated or came after LinkDown"
                 );
                 stream.link_up = true;
-                let known = stream.peer.as_ref().expect("raw bytes open no link");
+                let known = stream.peer.as_ref().expect("open link has a peer");
                 assert!(
                     known.member && id(known.who) == peer,
-                    "{peer:?} is {}",
+                    "LinkUp reports {peer:?} for the peer with key index {}",
                     known.who
                 );
                 let (expected, least) = if stream.dialled.is_some() {
@@ -912,17 +936,17 @@ impl Run {
                 assert!(side == expected && stream.dialled.is_none_or(|dialled| dialled == peer));
                 assert!(
                     stream.flow.clean >= least,
-                    "a handshake that was altered opens no link"
+                    "link opened after a modified handshake"
                 );
             }
             Event::LinkDown { link, reason, .. } => {
                 let stream = self
                     .streams
                     .get_mut(&link)
-                    .expect("a link that the host knows");
+                    .expect("link is known to the host");
                 assert!(
                     stream.closed.is_none(),
-                    "{link:?} is closed once: {:?}, {reason:?}",
+                    "second LinkDown for {link:?}: {:?}, then {reason:?}",
                     stream.closed
                 );
                 stream.closed = Some(reason);
@@ -936,7 +960,7 @@ impl Run {
                 let before = self.last.insert(name.author, name);
                 assert!(
                     before < Some(name),
-                    "{name:?} comes once and in order, and not after {before:?}"
+                    "{name:?} was delivered after {before:?}"
                 );
             }
             Event::Published { id } => {
@@ -944,26 +968,30 @@ impl Run {
                     self.own
                         .get(&id)
                         .is_some_and(|write| *write <= self.durable),
-                    "durable before it is said"
+                    "Published was emitted before the post was durable"
                 );
-                assert!(self.published.insert(id), "said once");
+                assert!(self.published.insert(id), "Published was emitted twice");
             }
             Event::PublishReady => {
                 self.refused = false;
                 self.readies += 1;
-                assert!(self.readies <= self.refusals, "said after a refusal");
+                assert!(
+                    self.readies <= self.refusals,
+                    "PublishReady without a preceding Busy"
+                );
             }
             other => panic!("{other:?}"),
         }
     }
 
+    /// Executes actions until the node is idle, then checks its links and its backpressure state.
     fn drain(&mut self) {
         let mut polls = 0;
         while self.poll() {
             polls += 1;
-            assert!(polls < 20_000, "a node that gets no input is idle at last");
+            assert!(polls < 20_000, "node does not become idle");
         }
-        // What the node says about its links is what it told.
+        // `Node::links` must agree with the events that the node has emitted.
         let links: BTreeMap<_, _> = self
             .node
             .links()
@@ -980,17 +1008,17 @@ impl Run {
         assert!(links.keys().all(|link| self.streams.contains_key(link)));
         let behind = self.own.len() - self.published.len();
         let quiet = links.is_empty() && behind < limits(self.roomy).max_unpersisted_posts;
-        // One that said as much as it may has to wait, and nothing else ends that.
+        // A node that has reached its rate limit for posts becomes ready only on a timer.
         let waits = self
             .wake_at
             .is_some_and(|at| at <= self.now + Duration::from_secs(10));
         assert!(
             !self.refused || !quiet || waits,
-            "a host that was refused is told when it may go on"
+            "no PublishReady after Busy"
         );
     }
 
-    /// Acts on the deadline, when all else is done.
+    /// Advances the clock to the node's deadline and fires its timers. The node must be idle.
     fn wake(&mut self) {
         if let Some(at) = self.wake_at {
             self.now = self.now.max(at);
@@ -999,23 +1027,18 @@ impl Run {
         self.drain();
         assert!(
             self.wake_at.is_none_or(|at| at > self.now),
-            "{:?} at {:?} spins",
+            "deadline {:?} is not after {:?}",
             self.wake_at,
             self.now
         );
     }
 
+    /// Completes all writes, dials and transfers, without advancing the clock, until none is left.
     fn settle(&mut self) {
         for _ in 0..256 {
             let mut busy = self.poll();
             self.drain();
-            for write in self
-                .writes
-                .last()
-                .map(|(write, _)| *write)
-                .into_iter()
-                .collect::<Vec<_>>()
-            {
+            if let Some(&(write, _)) = self.writes.last() {
                 self.persisted(write);
                 busy = true;
             }
@@ -1066,25 +1089,28 @@ impl Run {
                 return;
             }
         }
-        panic!("a network without news settles");
+        panic!("network does not settle");
     }
 
-    /// Everything that was promised for the end of a life.
+    /// Shuts the node down, and checks that it closes every link.
     fn check_end(&mut self) {
         self.wishes.clear();
         self.node.shut_down(self.now);
         self.drain();
         for (link, stream) in &self.streams {
-            let reason = stream.closed.expect("each link is closed once");
+            let reason = stream.closed.expect("every link is reported down");
             match reason {
-                CloseReason::Disconnected => assert!(!stream.close_seen, "{link:?} had ended"),
+                CloseReason::Disconnected => {
+                    assert!(!stream.close_seen, "CloseLink for disconnected {link:?}")
+                }
                 CloseReason::Unreachable => {}
                 _ => assert!(stream.close_seen, "{link:?}: {reason:?} without CloseLink"),
             }
         }
-        assert_eq!(self.node.links().count(), 0, "nobody is dialled any more");
+        assert_eq!(self.node.links().count(), 0, "links remain after shutdown");
     }
 
+    /// Restores the node from its durable writes, after a clean shutdown unless `crash` is set.
     fn restart(&mut self, crash: bool) {
         if self.lives == u8::MAX {
             return;
@@ -1102,11 +1128,10 @@ impl Run {
             self.now,
             records,
         );
-        self.node = restored.expect("a node reads its own records");
+        self.node = restored.expect("node restores its own stored state");
         self.delivered.clear();
-        for gone in [&mut self.last_write, &mut self.durable] {
-            *gone = 0;
-        }
+        self.last_write = 0;
+        self.durable = 0;
         self.streams.clear();
         self.ids.clear();
         self.wishes.clear();
@@ -1119,11 +1144,11 @@ impl Run {
         self.drain();
     }
 
+    /// Runs the checks for the end of a run.
     fn finish(&mut self) {
         self.drain();
         self.wake();
-        // A wish is never lost: whoever is wished for and not linked is dialled again, after an
-        // hour at the latest.
+        // The node must dial every unconnected dial target again within an hour.
         let (start, mut lacking) = (self.now, self.wishes.clone());
         for _ in 0..256 {
             let linked: BTreeSet<BotId> = self.node.links().filter_map(|info| info.peer).collect();
@@ -1131,14 +1156,17 @@ impl Run {
             if lacking.is_empty() {
                 break;
             }
-            assert!(self.wake_at.is_some(), "nobody dials {lacking:?}");
+            assert!(
+                self.wake_at.is_some(),
+                "no timer is set to dial {lacking:?}"
+            );
             assert!(
                 self.now.since(start) < Duration::from_secs(2 * 3600),
-                "nobody dials {lacking:?} for hours"
+                "{lacking:?} was not dialled for two hours"
             );
             self.wake();
         }
-        assert!(lacking.is_empty(), "nobody dials {lacking:?}");
+        assert!(lacking.is_empty(), "{lacking:?} was never dialled");
         self.check_end();
         let records = self.disk.values().cloned();
         Node::restore(
@@ -1148,6 +1176,6 @@ impl Run {
             self.now,
             records,
         )
-        .expect("a node reads its own records");
+        .expect("node restores its own stored state");
     }
 }

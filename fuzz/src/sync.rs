@@ -1,4 +1,4 @@
-//! Two bots that compare their trees, and what somebody else can answer.
+//! A minimal store and entry generators for the sync session targets.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +8,21 @@ use interbot::protocol::data::sync::{ReceivedEntry, SyncStore};
 use interbot::protocol::data::{EntryHash, EntryVersion, Tree, TreeEntry, TreeKey};
 use sha2::{Digest, Sha256};
 
-/// An entry, chosen so that spots, weights and versions meet.
+/// The parameters of a tree entry, chosen so that key fingerprints, sketch weights and versions
+/// often collide.
 #[derive(Arbitrary, Clone, Copy, Debug)]
 pub struct Odd {
-    /// The first bytes of the key, of which few are usual.
+    /// Selects the first four bytes of the key. Values below 256 share a long prefix, and all
+    /// others are spread over the key space.
     pub spot: u16,
     /// The last byte of the key.
     pub last: u8,
-    /// Version and header.
+    /// Selects the version and the entry hash.
     pub version: u8,
 }
 
 impl Odd {
-    /// The entry.
+    /// Builds the tree entry.
     pub fn entry(self) -> TreeEntry {
         let spot = if self.spot < 256 {
             u32::from(self.spot)
@@ -30,7 +32,7 @@ impl Odd {
         let mut key = [0; 32];
         key[..4].copy_from_slice(&spot.to_be_bytes());
         key[31] = self.last;
-        // The weight of all versions above 191 is the same.
+        // All versions from values above 191 have the same sketch weight.
         let version = if self.version > 191 {
             u64::from(self.version) << 56
         } else {
@@ -44,7 +46,7 @@ impl Odd {
     }
 }
 
-/// The entry numbered `number` of a set that both sides have.
+/// Returns entry `number` of a pseudorandom set that both sides of a session share.
 pub fn common(number: u64) -> TreeEntry {
     let hash = |what: u8| {
         Sha256::new()
@@ -60,27 +62,27 @@ pub fn common(number: u64) -> TreeEntry {
     }
 }
 
-/// A store of entries whose 72 bytes are their headers.
+/// A [`SyncStore`] in which the payload of an entry is its own 72-byte encoding.
 #[derive(Clone, Debug)]
 pub struct Store {
-    /// Its tree.
+    /// The Merkle tree of the entries.
     pub tree: Tree,
 }
 
 impl Store {
-    /// A store of these entries.
+    /// Creates a store that contains `entries`.
     pub fn new(entries: impl IntoIterator<Item = TreeEntry>) -> Self {
         Self {
             tree: Tree::build([7; 32], entries.into_iter().collect()),
         }
     }
 
-    /// Puts an entry in.
+    /// Inserts `entry`, unless the store has a newer version of its key.
     pub fn write(&mut self, entry: TreeEntry) {
         self.tree.insert(entry);
     }
 
-    /// Takes what a comparison brought.
+    /// Checks and inserts the entries that a sync session has received.
     pub fn merge(&mut self, found: Vec<ReceivedEntry>) {
         for ReceivedEntry {
             entry,
@@ -92,7 +94,7 @@ impl Store {
         }
     }
 
-    /// All entries.
+    /// Returns all entries by key.
     pub fn entries(&self) -> BTreeMap<TreeKey, TreeEntry> {
         self.tree.iter().map(|entry| (entry.key, entry)).collect()
     }
@@ -116,7 +118,7 @@ impl SyncStore for Store {
     }
 }
 
-/// An answer with these bytes: whoever has the question can make it.
+/// Builds a response to `request` that has a valid request hash and `bytes` as its body.
 pub fn answer_to(question: &[u8], bytes: &[u8]) -> Vec<u8> {
     let hash = Sha256::digest(question);
     [&hash[..4], bytes].concat()

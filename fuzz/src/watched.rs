@@ -1,4 +1,4 @@
-//! A link that is watched: everything it took and gave, and that it keeps its promises.
+//! A wrapper around [`Link`] that logs its input and output, and checks its invariants.
 
 use std::time::Duration;
 
@@ -6,48 +6,49 @@ use bytes::Bytes;
 use interbot::protocol::link::{Link, LinkStep, Side};
 use interbot::{CloseCode, CloseReason, Instant};
 
-/// What a server says.
+/// A server's decision about an incoming handshake.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Verdict {
-    /// Yes.
+    /// Admit the client.
     #[default]
     Admit,
-    /// No, before it signed anything.
+    /// Refuse after CONNECT, before signing anything.
     RefuseHello(CloseCode),
-    /// No, when the peer proved itself.
+    /// Refuse after the client has authenticated.
     RefuseProved(CloseCode),
 }
 
-/// The link and its story.
+/// One end of a link, with its history. Every method panics if the link violates an invariant.
 #[derive(Debug)]
 pub struct Watched {
-    /// The link.
+    /// The wrapped link.
     pub link: Link,
     side: Side,
     verdict: Verdict,
-    /// Bytes that it took, until it was closed.
+    /// The bytes that the link consumed until it closed.
     pub taken: Vec<u8>,
-    /// Bytes that it gave.
+    /// All bytes that the link has output.
     pub emitted: Vec<u8>,
-    /// How many of those were passed on.
+    /// Length of the prefix of `emitted` that [`take_output`](Self::take_output) has returned.
     pub forwarded: usize,
-    /// Messages that it was told.
+    /// The messages that the link has received.
     pub messages: Vec<Bytes>,
-    /// How many bytes it had taken when it opened.
+    /// Number of bytes that the link had consumed when it opened, or `None` if it never opened.
     pub open_after: Option<usize>,
-    /// Its transcript, once open.
+    /// The transcript hash of the handshake, once the link has opened.
     pub transcript: Option<[u8; 32]>,
-    /// Whether a CONNECT was good.
+    /// Whether the link has received a valid CONNECT.
     knocked: bool,
-    /// Whether it is closed, and what it said.
+    /// `Some` once the link has closed. The inner value is the reported reason, or `None` if the
+    /// harness closed the link.
     pub closed: Option<Option<CloseReason>>,
 }
 
-/// No flight of a handshake is longer.
+/// Upper bound on the bytes that one end sends during a handshake.
 const MAX_FLIGHTS_BYTES: usize = 2 * (5 + 2048 + 5 + 275);
 
 impl Watched {
-    /// Starts with a link that just began.
+    /// Wraps a newly created link. `admission` applies only if `side` is the server.
     #[must_use]
     pub fn new(link: Link, side: Side, verdict: Verdict) -> Self {
         let mut watched = Self {
@@ -67,7 +68,7 @@ impl Watched {
         watched
     }
 
-    /// Gives it bytes, at once.
+    /// Passes `bytes` to the link, and handles all resulting steps.
     pub fn feed(&mut self, now: Instant, bytes: &[u8]) {
         let was_closed = self.closed.is_some();
         let mut input = bytes;
@@ -80,10 +81,7 @@ impl Watched {
             }
             match step {
                 LinkStep::NeedMore => {
-                    assert!(
-                        input.is_empty(),
-                        "a link that needs more took all there was"
-                    );
+                    assert!(input.is_empty(), "NeedMore with unconsumed input");
                     break;
                 }
                 LinkStep::ConnectReceived => {
@@ -117,7 +115,7 @@ impl Watched {
         self.collect(was_closed);
     }
 
-    /// Tells it the time.
+    /// Fires the link's timers.
     pub fn timeout(&mut self, now: Instant) {
         let was_closed = self.closed.is_some();
         if let Some(reason) = self.link.handle_timeout(now) {
@@ -126,7 +124,7 @@ impl Watched {
         self.collect(was_closed);
     }
 
-    /// Does something to the link itself.
+    /// Calls `f` on the wrapped link, and collects the resulting output.
     pub fn with<T>(&mut self, act: impl FnOnce(&mut Link) -> T) -> T {
         let was_closed = self.closed.is_some();
         let done = act(&mut self.link);
@@ -137,7 +135,7 @@ impl Watched {
         done
     }
 
-    /// What it gave and nobody passed on yet.
+    /// Returns the output that the link has produced since the previous call.
     pub fn take_fresh(&mut self) -> Vec<u8> {
         let fresh = self.emitted[self.forwarded..].to_vec();
         self.forwarded = self.emitted.len();
@@ -147,9 +145,9 @@ impl Watched {
     fn opened(&mut self) {
         assert!(
             self.link.is_open() && self.open_after.is_none(),
-            "a link opens once"
+            "link is not open, or opened twice"
         );
-        let peer = self.link.peer().expect("an open link has a peer");
+        let peer = self.link.peer().expect("open link has a peer");
         assert_eq!(peer.side, self.side);
         self.transcript = Some(peer.transcript);
         self.open_after = Some(self.taken.len());
@@ -158,26 +156,27 @@ impl Watched {
     fn close(&mut self, reason: Option<CloseReason>) {
         assert!(
             self.closed.is_none(),
-            "a link is closed once: {:?}, then {reason:?}",
+            "link closed twice: {:?}, then {reason:?}",
             self.closed
         );
         assert!(self.link.is_closed());
         self.closed = Some(reason);
     }
 
+    /// Moves the link's output to `emitted`, and checks the invariants that hold after every call.
     fn collect(&mut self, was_closed: bool) {
         let out = self.link.take_output();
-        assert!(!was_closed || out.is_empty(), "a closed link says nothing");
+        assert!(!was_closed || out.is_empty(), "closed link produced output");
         self.emitted.extend_from_slice(&out);
         assert_eq!(
             self.link.is_closed(),
             self.closed.is_some(),
-            "a closed link says so"
+            "link closed without reporting it"
         );
         assert_eq!(
             self.link.wake_at().is_none(),
             self.closed.is_some(),
-            "a closed link has no deadline, any other has"
+            "link must have a deadline exactly until it closes"
         );
         assert_eq!(self.link.output_len(), 0);
         let refused = matches!(
@@ -186,11 +185,11 @@ impl Watched {
         );
         assert!(
             self.side == Side::Client || self.knocked || refused || self.emitted.is_empty(),
-            "a server is silent before a good CONNECT"
+            "server sent data before a valid CONNECT"
         );
         assert!(
             self.open_after.is_some() || self.emitted.len() <= MAX_FLIGHTS_BYTES,
-            "a handshake is short"
+            "handshake output is too long"
         );
     }
 }

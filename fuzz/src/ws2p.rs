@@ -1,4 +1,4 @@
-//! A node of Duniter's protocol and a peer that says anything: what both versions have in common.
+//! The harness that the targets for WS2P versions 1 and 2 share.
 
 use std::sync::Arc;
 
@@ -7,12 +7,13 @@ use interbot_ws2p::{BlockSource, Blockstamp, Query, Ws2p, Ws2pAction, Ws2pConfig
 
 use crate::crypto::Believing;
 
-/// Stands in an input for the node's challenge, which nobody could guess.
+/// Stands in an input for the node's challenge, which the fuzzer cannot guess.
 pub const MARK: [u8; 32] = [0xcc; 32];
-/// Where a CONNECT in clear has its challenge: after the version, the currency, the node, its key and the type.
+/// Offset of the challenge in a plaintext CONNECT, after the version, currency, node id, public key
+/// and message type.
 const CHALLENGE: usize = 4 + 10 + 4 + 37 + 4;
 
-/// A store of one block.
+/// A blockchain that consists of one block.
 struct OneBlock;
 
 impl BlockSource for OneBlock {
@@ -29,22 +30,22 @@ impl BlockSource for OneBlock {
     }
 }
 
-/// The node and the link that the peer has with it.
+/// A WS2P node with one inbound link from the fuzzed peer.
 #[derive(Debug)]
 pub struct Scene {
-    /// The node.
+    /// The node under test.
     pub node: Ws2p,
-    /// Its clock.
+    /// The current time.
     pub now: Instant,
-    /// The peer's newest link.
+    /// The peer's current link.
     pub link: LinkId,
-    /// The node's newest challenge, in version 2.
+    /// The latest challenge that the node has sent. Used only in version 2.
     pub challenge: [u8; 32],
     is_v2: bool,
 }
 
 impl Scene {
-    /// A node with one peer; both speak version 2 if the configuration has it.
+    /// Creates a node and connects the peer, with version 2 if `config` enables it.
     #[must_use]
     pub fn new(config: Ws2pConfig) -> Self {
         let (now, is_v2) = (Instant::from_millis(1), config.v2.is_some());
@@ -73,29 +74,35 @@ impl Scene {
         } else {
             Ws2p::handle_accepted
         };
-        self.link = accept(&mut self.node, self.now).expect("there is room for one");
+        self.link = accept(&mut self.node, self.now).expect("handshake limit is not reached");
         self.work();
     }
 
-    /// Does what the node asks; a peer that is closed comes again.
+    /// Executes all pending actions, and reconnects the peer if its link has closed.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node sends on a closed link, sends a frame of the wrong version or invalid
+    /// JSON, reports a disconnection twice, or has a deadline that is not in the future.
     pub fn work(&mut self) {
         let mut has_ended = false;
         while let Some(action) = self.node.poll() {
             match action {
                 Ws2pAction::Dial { link, .. } => self.node.handle_disconnected(self.now, link),
                 Ws2pAction::Send { link, text } => {
-                    assert!(!self.is_v2, "nobody speaks version 1");
+                    assert!(!self.is_v2, "text frame on a version 2 link");
                     assert!(
                         !has_ended || link != self.link,
-                        "nothing goes to a link that is closed"
+                        "frame sent on a closed link"
                     );
-                    serde_json::from_str::<serde_json::Value>(&text).expect("what is sent is JSON");
+                    serde_json::from_str::<serde_json::Value>(&text)
+                        .expect("sent frame is valid JSON");
                 }
                 Ws2pAction::SendBinary { link, bytes } => {
-                    assert!(self.is_v2, "nobody speaks version 2");
+                    assert!(self.is_v2, "binary frame on a version 1 link");
                     assert!(
                         !has_ended || link != self.link,
-                        "nothing goes to a link that is closed"
+                        "frame sent on a closed link"
                     );
                     let is_connect = bytes.starts_with(&[2])
                         && bytes.get(CHALLENGE - 4..CHALLENGE) == Some(&[0; 4]);
@@ -131,13 +138,16 @@ impl Scene {
                     }
                 }
                 Ws2pAction::Notify(Ws2pEvent::Disconnected { link, .. }) if link == self.link => {
-                    assert!(!has_ended, "a link ends once");
+                    assert!(!has_ended, "link was disconnected twice");
                     has_ended = true;
                 }
                 Ws2pAction::Close { .. } | Ws2pAction::Notify(_) => {}
             }
         }
-        assert!(self.node.wake_at() > self.now, "the host would spin");
+        assert!(
+            self.node.wake_at() > self.now,
+            "deadline is not in the future"
+        );
         if has_ended {
             self.connect();
         }
