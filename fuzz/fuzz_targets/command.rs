@@ -23,38 +23,38 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Limit on heap usage: the state that three members may create, plus a fixed overhead.
-const MOST: usize = 8 << 20;
+const MAX_HEAP_BYTES: usize = 8 << 20;
 /// Wall-clock time at the start of a run, in Unix milliseconds.
-const WALL: u64 = 1_760_000_000_000;
+const START_WALL_MS: u64 = 1_760_000_000_000;
 
 /// The state machine under test, its storage, and the calls that it has made and served.
-struct Scene {
+struct Harness {
     bot: Commands,
     members: [BotId; 4],
     now: Now,
     disk: BTreeMap<Bytes, Bytes>,
     /// Every invocation that was delivered to the application, across restarts.
-    begun: BTreeSet<InvocationId>,
+    executed: BTreeSet<InvocationId>,
     /// Invocations that the application did not respond to immediately.
-    open: Vec<InvocationId>,
+    pending: Vec<InvocationId>,
     /// Ids of the calls that the bot has sent.
-    called: Vec<CallId>,
+    sent_calls: Vec<CallId>,
     /// The most recent cookie that the bot has issued.
-    pass: Option<Cookie>,
-    starts: u8,
+    cookie: Option<Cookie>,
+    incarnation: u8,
 }
 
-impl Scene {
+impl Harness {
     /// Starts or restarts the bot from its stored state, and registers the command `say`.
     fn start(&mut self) {
-        self.starts = self.starts.wrapping_add(1);
-        let (bot, damaged) = Commands::restore(
+        self.incarnation = self.incarnation.wrapping_add(1);
+        let (bot, corrupted) = Commands::restore(
             self.members[0],
-            [self.starts; 32],
+            [self.incarnation; 32],
             self.now,
             self.disk.clone(),
         );
-        assert!(damaged.is_empty(), "{damaged:?}");
+        assert!(corrupted.is_empty(), "{corrupted:?}");
         self.bot = bot;
         self.bot.set_members(self.now, self.members);
         let say = CommandName::new("say").expect("valid command name");
@@ -67,13 +67,13 @@ impl Scene {
 
     /// Executes all pending actions. Responds immediately to invocations whose call id starts with
     /// an even byte, and leaves the others pending.
-    fn work(&mut self) {
+    fn drain(&mut self) {
         while let Some(action) = self.bot.poll() {
             match action {
                 CommandAction::Send { to, message } => {
                     match &message {
-                        CommandMessage::Call(call) => self.called.push(call.id),
-                        CommandMessage::Ready { cookie: pass, .. } => self.pass = Some(*pass),
+                        CommandMessage::Call(call) => self.sent_calls.push(call.id),
+                        CommandMessage::Ready { cookie, .. } => self.cookie = Some(*cookie),
                         _ => {}
                     }
                     assert_ne!(
@@ -96,14 +96,21 @@ impl Scene {
                     }
                     self.bot.handle_persisted(self.now, write);
                 }
-                CommandAction::Notify(CommandEvent::Invocation(run)) => {
-                    assert!(self.begun.insert(run.id), "call was executed twice");
-                    if run.id.call.0[0] % 2 == 0 {
+                CommandAction::Notify(CommandEvent::Invocation(invocation)) => {
+                    assert!(
+                        self.executed.insert(invocation.id),
+                        "call was executed twice"
+                    );
+                    if invocation.id.call.0[0] % 2 == 0 {
                         self.bot
-                            .respond(self.now, &run.id, HandlerResult::Done(run.arguments))
+                            .respond(
+                                self.now,
+                                &invocation.id,
+                                HandlerResult::Done(invocation.arguments),
+                            )
                             .expect("invocation is pending");
                     } else {
-                        self.open.push(run.id);
+                        self.pending.push(invocation.id);
                     }
                 }
                 CommandAction::Notify(_) => {}
@@ -117,16 +124,18 @@ impl Scene {
 
     /// Replaces a call id or cookie whose first byte is odd with a real one, which the fuzzer could
     /// not guess.
-    fn help(&self, message: &mut CommandMessage) {
+    fn patch_message(&self, message: &mut CommandMessage) {
         match message {
             CommandMessage::Ready { call, .. } | CommandMessage::Status { call, .. }
                 if call.0[0] % 2 == 1 =>
             {
-                let which = usize::from(call.0[1]) % self.called.len().max(1);
-                *call = self.called.get(which).copied().unwrap_or(*call);
+                let index = usize::from(call.0[1]) % self.sent_calls.len().max(1);
+                *call = self.sent_calls.get(index).copied().unwrap_or(*call);
             }
-            CommandMessage::Call(call) if call.cookie.is_some_and(|pass| pass.0[0] % 2 == 1) => {
-                call.cookie = self.pass
+            CommandMessage::Call(call)
+                if call.cookie.is_some_and(|cookie| cookie.0[0] % 2 == 1) =>
+            {
+                call.cookie = self.cookie
             }
             _ => {}
         }
@@ -134,33 +143,33 @@ impl Scene {
 
     /// Fails the pending invocation selected by `index`, and checks that a second response is
     /// rejected.
-    fn finish(&mut self, which: u8) {
-        let Some(run) = self
-            .open
-            .get(usize::from(which) % self.open.len().max(1))
+    fn fail_invocation(&mut self, index: u8) {
+        let Some(invocation) = self
+            .pending
+            .get(usize::from(index) % self.pending.len().max(1))
             .copied()
         else {
             return;
         };
-        let words = ShortText::new("no");
+        let reason = ShortText::new("no");
         let _ = self
             .bot
-            .respond(self.now, &run, HandlerResult::Failed(words.clone()));
+            .respond(self.now, &invocation, HandlerResult::Failed(reason.clone()));
         assert!(
             self.bot
-                .respond(self.now, &run, HandlerResult::Failed(words))
+                .respond(self.now, &invocation, HandlerResult::Failed(reason))
                 .is_err(),
             "second response was accepted"
         );
     }
 
     /// Calls `say` on all members, any member or one member, depending on `selector`.
-    fn call(&mut self, how: u8) {
+    fn call(&mut self, selector: u8) {
         let target = [
             CallTarget::All,
             CallTarget::Any,
             CallTarget::One(self.members[1]),
-        ][usize::from(how % 3)];
+        ][usize::from(selector % 3)];
         let request = CallRequest::new(
             target,
             CommandName::new("say").expect("valid command name"),
@@ -180,30 +189,30 @@ fuzz_target!(|input: &[u8]| {
     let members = [1, 2, 3, 4].map(|seed| Identity::from_seed([seed; 32]).id());
     let now = Now {
         instant: Instant::from_millis(1),
-        wall: UnixMillis(WALL),
+        wall: UnixMillis(START_WALL_MS),
     };
     let region = Region::new(ALLOCATOR);
     let bot = Commands::new(members[0], [0; 32], now);
-    let mut scene = Scene {
+    let mut harness = Harness {
         bot,
         members,
         now,
         disk: BTreeMap::new(),
-        begun: BTreeSet::new(),
-        open: Vec::new(),
-        called: Vec::new(),
-        pass: None,
-        starts: 0,
+        executed: BTreeSet::new(),
+        pending: Vec::new(),
+        sent_calls: Vec::new(),
+        cookie: None,
+        incarnation: 0,
     };
-    scene.start();
+    harness.start();
     let mut rest = input;
-    while let Some((&[what, high, low], after)) = rest.split_first_chunk() {
+    while let Some((&[op, high, low], tail)) = rest.split_first_chunk() {
         let number = usize::from(u16::from_be_bytes([high, low]));
-        rest = after;
-        match what % 8 {
-            who @ 0..4 => {
-                let (message, after) = rest.split_at(number.min(rest.len()));
-                rest = after;
+        rest = tail;
+        match op % 8 {
+            sender @ 0..4 => {
+                let (message, tail) = rest.split_at(number.min(rest.len()));
+                rest = tail;
                 let message = Bytes::copy_from_slice(message);
                 if let Ok(mut decoded) = CommandMessage::decode(&message) {
                     assert_eq!(
@@ -211,27 +220,32 @@ fuzz_target!(|input: &[u8]| {
                         message,
                         "non-canonical encoding was accepted"
                     );
-                    scene.help(&mut decoded);
-                    scene
-                        .bot
-                        .handle_message(scene.now, scene.members[usize::from(who)], decoded);
+                    harness.patch_message(&mut decoded);
+                    harness.bot.handle_message(
+                        harness.now,
+                        harness.members[usize::from(sender)],
+                        decoded,
+                    );
                 }
             }
             4 => {
                 let ms = (number as u64).pow(2);
-                scene.now.instant = scene.now.instant + core::time::Duration::from_millis(ms);
-                scene.now.wall.0 += ms;
-                scene.bot.handle_timeout(scene.now);
+                harness.now.instant = harness.now.instant + core::time::Duration::from_millis(ms);
+                harness.now.wall.0 += ms;
+                harness.bot.handle_timeout(harness.now);
             }
             // The wall clock jumps, possibly backwards.
-            5 => scene.now.wall.0 = WALL + (number as u64) * 10_000,
-            6 => scene.start(),
-            _ if high % 2 == 1 => scene.finish(low),
-            _ => scene.call(low),
+            5 => harness.now.wall.0 = START_WALL_MS + (number as u64) * 10_000,
+            6 => harness.start(),
+            _ if high % 2 == 1 => harness.fail_invocation(low),
+            _ => harness.call(low),
         }
-        scene.work();
+        harness.drain();
         let used = region.change();
-        let live = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
-        assert!(live < MOST, "{live} bytes of heap in use");
+        let heap_bytes = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
+        assert!(
+            heap_bytes < MAX_HEAP_BYTES,
+            "{heap_bytes} bytes of heap in use"
+        );
     }
 });

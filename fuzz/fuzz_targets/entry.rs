@@ -21,9 +21,9 @@ const NOW: UnixMillis = UnixMillis(1_760_000_000_000);
 
 /// A crypto provider that accepts every signature, because the fuzzer cannot forge one.
 #[derive(Debug)]
-struct Believer;
+struct AcceptAllCrypto;
 
-impl CryptoProvider for Believer {
+impl CryptoProvider for AcceptAllCrypto {
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
         RustCrypto.ephemeral(secret)
     }
@@ -42,19 +42,19 @@ impl CryptoProvider for Believer {
 }
 
 /// Encodes the fields of `entry`, without the signature, independently of the library's encoder.
-fn written(header: &SignedEntry) -> Vec<u8> {
-    let value = header.value();
+fn reference_encoding(entry: &SignedEntry) -> Vec<u8> {
+    let value = entry.value();
     let flags = match &value {
         Some(Value::Blob { .. }) => 0,
         Some(Value::Inline(_)) => 2,
         None => 1,
     };
     let mut out = vec![flags];
-    out.extend(header.author().as_bytes());
-    out.extend(header.version().0.to_be_bytes());
-    out.extend(header.since().0.to_be_bytes());
-    out.extend(header.expiry().map_or(0, |end| end.0).to_be_bytes());
-    for name in [header.namespace(), header.key()] {
+    out.extend(entry.author().as_bytes());
+    out.extend(entry.version().0.to_be_bytes());
+    out.extend(entry.since().0.to_be_bytes());
+    out.extend(entry.expiry().map_or(0, |end| end.0).to_be_bytes());
+    for name in [entry.namespace(), entry.key()] {
         out.push(name.len() as u8);
         out.extend(name.as_bytes());
     }
@@ -73,49 +73,56 @@ fn written(header: &SignedEntry) -> Vec<u8> {
 }
 
 /// Decodes one entry and checks that its encoding is canonical. Returns `None` if it is malformed.
-fn one(bytes: &[u8]) -> Option<SignedEntry> {
-    let header = SignedEntry::decode(Bytes::copy_from_slice(bytes)).ok()?;
+fn decode_one(bytes: &[u8]) -> Option<SignedEntry> {
+    let entry = SignedEntry::decode(Bytes::copy_from_slice(bytes)).ok()?;
     assert_eq!(
-        written(&header),
+        reference_encoding(&entry),
         bytes[..bytes.len() - 64],
         "non-canonical encoding was accepted"
     );
-    let _ = header.verify(&CommunityId::from_name("fuzz"), &RustCrypto);
-    Some(header)
+    let _ = entry.verify(&CommunityId::from_name("fuzz"), &RustCrypto);
+    Some(entry)
 }
 
 /// Decodes a sequence of entries, each prefixed by a big-endian `u16` length. Skips malformed ones.
-fn many(mut bytes: &[u8]) -> Vec<SignedEntry> {
-    let mut headers = Vec::new();
+fn decode_many(mut bytes: &[u8]) -> Vec<SignedEntry> {
+    let mut entries = Vec::new();
     while let Some(([high, low], rest)) = bytes.split_first_chunk() {
         let length = usize::from(u16::from_be_bytes([*high, *low])).min(rest.len());
-        headers.extend(one(&rest[..length]));
+        entries.extend(decode_one(&rest[..length]));
         bytes = &rest[length..];
     }
-    headers
+    entries
 }
 
 /// Declares one namespace for each merge policy, with a quota that short inputs can exceed.
 fn namespaces() -> Namespaces {
-    let budget = Quota::new(2, 100, 10);
-    let all = Namespaces::default().declare("notes", MergePolicy::PerAuthor, budget);
-    let all = all.and_then(|all| all.declare("topics", MergePolicy::LastWriterWins, budget));
-    all.and_then(|all| all.declare("bans", MergePolicy::Threshold(2), budget))
+    let quota = Quota::new(2, 100, 10);
+    let namespaces = Namespaces::default().declare("notes", MergePolicy::PerAuthor, quota);
+    let namespaces = namespaces
+        .and_then(|namespaces| namespaces.declare("topics", MergePolicy::LastWriterWins, quota));
+    namespaces
+        .and_then(|namespaces| namespaces.declare("bans", MergePolicy::Threshold(2), quota))
         .expect("valid namespace names")
 }
 
 /// Merges `entries` into an empty store, and returns the store and the items that it persisted.
-fn filled<'a>(
+fn merge_all<'a>(
     members: &Members,
-    headers: impl Iterator<Item = &'a SignedEntry>,
+    entries: impl Iterator<Item = &'a SignedEntry>,
 ) -> (EntryStore, Vec<(Bytes, Bytes)>) {
-    let (me, community) = (Identity::from_seed([1; 32]), CommunityId::from_name("fuzz"));
-    let mut store = EntryStore::new(Arc::new(Believer), &me, community, namespaces());
+    let (identity, community) = (Identity::from_seed([1; 32]), CommunityId::from_name("fuzz"));
+    let mut store = EntryStore::new(
+        Arc::new(AcceptAllCrypto),
+        &identity,
+        community,
+        namespaces(),
+    );
     store.set_members(members.clone());
-    let (mut records, mut held) = (Vec::new(), 0);
-    for header in headers {
-        match store.merge(NOW, header) {
-            MergeOutcome::New => held += 1,
+    let (mut items, mut inserted) = (Vec::new(), 0);
+    for entry in entries {
+        match store.merge(NOW, entry) {
+            MergeOutcome::New => inserted += 1,
             MergeOutcome::Replaced
             | MergeOutcome::Duplicate
             | MergeOutcome::Superseded
@@ -123,11 +130,11 @@ fn filled<'a>(
             | MergeOutcome::Rejected
             | MergeOutcome::InvalidSignature => {}
         }
-        assert!(store.len() <= held);
+        assert!(store.len() <= inserted);
         while let Some(action) = store.poll() {
             if let StoreAction::Persist { key, value } = action {
-                records.retain(|(other, _)| *other != key);
-                records.push((key, value));
+                items.retain(|(other, _)| *other != key);
+                items.push((key, value));
             }
         }
         for (_, key, _) in ["notes", "topics", "bans"]
@@ -137,7 +144,7 @@ fn filled<'a>(
             assert!(!key.is_empty());
         }
     }
-    (store, records)
+    (store, items)
 }
 
 fuzz_target!(|data: &[u8]| {
@@ -145,24 +152,29 @@ fuzz_target!(|data: &[u8]| {
         return;
     };
     if kind % 2 == 0 {
-        one(bytes);
+        decode_one(bytes);
         return;
     }
-    let headers = many(bytes);
+    let entries = decode_many(bytes);
     // The author of the last entry is a former member. All other authors are current members.
-    let authors: Vec<BotId> = headers.iter().map(SignedEntry::author).collect();
+    let authors: Vec<BotId> = entries.iter().map(SignedEntry::author).collect();
     let Some(last) = authors.last() else { return };
     let current = authors.iter().filter(|author| *author != last).copied();
     let members = Members::new(current).with_former(*last, UnixMillis(NOW.0 / 2));
-    let (mut store, records) = filled(&members, headers.iter());
-    let (mut backwards, _) = filled(&members, headers.iter().rev());
+    let (mut store, items) = merge_all(&members, entries.iter());
+    let (mut reversed, _) = merge_all(&members, entries.iter().rev());
     assert_eq!(
         store.root(),
-        backwards.root(),
+        reversed.root(),
         "root depends on the merge order"
     );
-    let (me, community) = (Identity::from_seed([1; 32]), CommunityId::from_name("fuzz"));
-    let (mut again, damaged) =
-        EntryStore::restore(Arc::new(Believer), &me, community, namespaces(), records);
-    assert_eq!((again.root(), damaged), (store.root(), Vec::new()));
+    let (identity, community) = (Identity::from_seed([1; 32]), CommunityId::from_name("fuzz"));
+    let (mut restored, corrupted) = EntryStore::restore(
+        Arc::new(AcceptAllCrypto),
+        &identity,
+        community,
+        namespaces(),
+        items,
+    );
+    assert_eq!((restored.root(), corrupted), (store.root(), Vec::new()));
 });

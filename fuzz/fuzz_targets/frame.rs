@@ -17,9 +17,9 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 #[derive(Arbitrary, Debug)]
 struct Input {
-    parts: Vec<Part>,
+    segments: Vec<Segment>,
     /// Lengths of the chunks in which the stream is fed, used cyclically.
-    cuts: Vec<u16>,
+    chunk_lens: Vec<u16>,
     /// Selects the accepted frame kinds and their size limit. See [`limit`].
     limits: u8,
     /// Whether frame bodies are split off the reader's buffer and retained.
@@ -28,7 +28,7 @@ struct Input {
 
 /// A segment of the byte stream: a complete frame, a bare header, or raw bytes.
 #[derive(Arbitrary, Debug)]
-enum Part {
+enum Segment {
     Frame {
         kind: u8,
         len: u16,
@@ -51,11 +51,11 @@ const KINDS: [FrameKind; 5] = [
 ];
 
 /// Concatenates the first 16 segments into a byte stream.
-fn wire(parts: &[Part]) -> Vec<u8> {
+fn build_stream(segments: &[Segment]) -> Vec<u8> {
     let mut out = Vec::new();
-    for part in parts.iter().take(16) {
-        match part {
-            Part::Frame {
+    for segment in segments.iter().take(16) {
+        match segment {
+            Segment::Frame {
                 kind,
                 len,
                 limit,
@@ -77,11 +77,11 @@ fn wire(parts: &[Part]) -> Vec<u8> {
                 out.push(kind as u8);
                 out.resize(out.len() + len, *fill);
             }
-            Part::Header { length, kind } => {
+            Segment::Header { length, kind } => {
                 out.extend_from_slice(&length.to_be_bytes());
                 out.push(*kind);
             }
-            Part::Raw(bytes) => out.extend_from_slice(bytes),
+            Segment::Raw(bytes) => out.extend_from_slice(bytes),
         }
     }
     out
@@ -89,74 +89,74 @@ fn wire(parts: &[Part]) -> Vec<u8> {
 
 /// The result of parsing a stream: its frames, the first error, and the number of leftover bytes.
 #[derive(Debug, PartialEq)]
-struct Read {
+struct Parsed {
     frames: Vec<(FrameKind, [u8; HEADER_LEN], Vec<u8>)>,
     error: Option<FrameError>,
-    held: usize,
+    buffered: usize,
 }
 
 /// Returns the caller's limit on the body length of `kind`, or `None` if the kind is not accepted.
 ///
 /// Each of the low five bits of `limits` rejects one kind. The high three bits select the limit.
 fn limit(limits: u8, kind: FrameKind) -> Option<usize> {
-    let at = KINDS
+    let index = KINDS
         .iter()
         .position(|known| *known == kind)
         .expect("KINDS lists every frame kind");
-    let most = match limits >> 5 {
+    let max_len = match limits >> 5 {
         0 => kind.max_body(),
         7 => usize::MAX,
         power => 4usize.pow(power.into()),
     };
-    (limits >> at & 1 == 0).then_some(most)
+    (limits >> index & 1 == 0).then_some(max_len)
 }
 
 /// Feeds `chunks` to a [`FrameReader`], and checks its allocations after every call.
-fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> Read {
-    let (mut reader, mut read) = (
+fn read<'a>(chunks: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> Parsed {
+    let (mut reader, mut parsed) = (
         FrameReader::default(),
-        Read {
+        Parsed {
             frames: Vec::new(),
             error: None,
-            held: 0,
+            buffered: 0,
         },
     );
     let mut kept = Vec::new();
     // A growing buffer may double its capacity.
-    let most = 2 * (FrameKind::Record.max_body() + 128);
-    for mut piece in pieces {
+    let max_len = 2 * (FrameKind::Record.max_body() + 128);
+    for mut chunk in chunks {
         loop {
             let region = Region::new(ALLOCATOR);
-            let next = reader.next(&mut piece, |kind| limit(limits, kind));
+            let next = reader.next(&mut chunk, |kind| limit(limits, kind));
             let change = region.change();
             let allocated = change.bytes_allocated;
             assert!(
-                allocated <= most,
+                allocated <= max_len,
                 "{allocated} bytes allocated for one frame"
             );
             match next {
                 Ok(None) => {
                     assert!(
-                        piece.is_empty(),
+                        chunk.is_empty(),
                         "reader left input unconsumed without returning a frame"
                     );
                     break;
                 }
                 Ok(Some(frame)) => {
                     assert_eq!(frame.header[4], frame.kind as u8);
-                    assert!(
-                        limit(limits, frame.kind)
-                            .is_some_and(|most| frame.body.len() <= most.min(frame.kind.max_body()))
-                    );
-                    assert!(frame.body.capacity() <= most);
-                    if read.frames.is_empty() {
+                    assert!(limit(limits, frame.kind).is_some_and(
+                        |max_len| frame.body.len() <= max_len.min(frame.kind.max_body())
+                    ));
+                    assert!(frame.body.capacity() <= max_len);
+                    if parsed.frames.is_empty() {
                         assert!(
                             allocated <= frame.kind.max_body() + 128,
                             "{allocated} bytes allocated for {:?}",
                             frame.kind
                         );
                     }
-                    read.frames
+                    parsed
+                        .frames
                         .push((frame.kind, frame.header, frame.body.to_vec()));
                     if keep {
                         kept.push(frame.body.split().freeze());
@@ -164,27 +164,27 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> R
                 }
                 Err(error) => {
                     assert_eq!(allocated, 0, "rejected frame caused an allocation");
-                    read.error = Some(error);
-                    return read;
+                    parsed.error = Some(error);
+                    return parsed;
                 }
             }
             assert_eq!(reader.buffered_bytes(), 0);
         }
         assert!(reader.buffered_bytes() <= HEADER_LEN + FrameKind::Record.max_body());
     }
-    for (kept, (_, _, body)) in kept.iter().zip(&read.frames) {
+    for (kept, (_, _, body)) in kept.iter().zip(&parsed.frames) {
         assert_eq!(kept, body, "retained body was overwritten");
     }
-    read.held = reader.buffered_bytes();
-    read
+    parsed.buffered = reader.buffered_bytes();
+    parsed
 }
 
 /// Parses `bytes` as the specification describes, without using [`FrameReader`].
-fn expected(mut bytes: &[u8], limits: u8) -> Read {
-    let mut read = Read {
+fn reference_parse(mut bytes: &[u8], limits: u8) -> Parsed {
+    let mut parsed = Parsed {
         frames: Vec::new(),
         error: None,
-        held: 0,
+        buffered: 0,
     };
     while let Some((header, rest)) = bytes.split_first_chunk::<HEADER_LEN>() {
         let (length, number) = (
@@ -192,55 +192,55 @@ fn expected(mut bytes: &[u8], limits: u8) -> Read {
             header[4],
         );
         let Some(kind) = KINDS.into_iter().find(|kind| *kind as u8 == number) else {
-            read.error = Some(FrameError::UnexpectedKind(number));
-            return read;
+            parsed.error = Some(FrameError::UnexpectedKind(number));
+            return parsed;
         };
-        let Some(most) = limit(limits, kind).map(|most| most.min(kind.max_body())) else {
-            read.error = Some(FrameError::UnexpectedKind(number));
-            return read;
+        let Some(max_len) = limit(limits, kind).map(|max_len| max_len.min(kind.max_body())) else {
+            parsed.error = Some(FrameError::UnexpectedKind(number));
+            return parsed;
         };
-        if length == 0 || length as usize > most + 1 {
-            read.error = Some(FrameError::InvalidLength {
+        if length == 0 || length as usize > max_len + 1 {
+            parsed.error = Some(FrameError::InvalidLength {
                 kind: number,
                 length,
             });
-            return read;
+            return parsed;
         }
         let Some((body, rest)) = rest.split_at_checked(length as usize - 1) else {
             break;
         };
-        read.frames.push((kind, *header, body.to_vec()));
+        parsed.frames.push((kind, *header, body.to_vec()));
         bytes = rest;
     }
-    read.held = bytes.len();
-    read
+    parsed.buffered = bytes.len();
+    parsed
 }
 
 fuzz_target!(|input: Input| {
-    let bytes = wire(&input.parts);
-    let whole = read([&bytes[..]].into_iter(), input.limits, input.keep);
-    assert_eq!(whole, expected(&bytes, input.limits));
-    if !input.cuts.is_empty() {
-        let (mut rest, mut cuts) = (&bytes[..], input.cuts.iter().cycle());
-        let pieces = std::iter::from_fn(|| {
+    let bytes = build_stream(&input.segments);
+    let unchunked = read([&bytes[..]].into_iter(), input.limits, input.keep);
+    assert_eq!(unchunked, reference_parse(&bytes, input.limits));
+    if !input.chunk_lens.is_empty() {
+        let (mut rest, mut chunk_lens) = (&bytes[..], input.chunk_lens.iter().cycle());
+        let chunks = std::iter::from_fn(|| {
             // Limit the number of non-empty chunks to a few thousand. Chunks may be empty.
-            let len = usize::from(*cuts.next()?).max(bytes.len() / 4096);
-            let (piece, after) = rest.split_at(len.min(rest.len()));
+            let len = usize::from(*chunk_lens.next()?).max(bytes.len() / 4096);
+            let (chunk, tail) = rest.split_at(len.min(rest.len()));
             let more = !rest.is_empty();
-            rest = after;
-            more.then_some(piece)
+            rest = tail;
+            more.then_some(chunk)
         });
-        if input.cuts.iter().any(|cut| *cut > 0) || bytes.len() >= 4096 {
-            assert_eq!(read(pieces, input.limits, !input.keep), whole);
+        if input.chunk_lens.iter().any(|len| *len > 0) || bytes.len() >= 4096 {
+            assert_eq!(read(chunks, input.limits, !input.keep), unchunked);
         }
     }
-    let mut again = BytesMut::new();
-    for (kind, header, body) in &whole.frames {
-        assert_eq!(put_header(&mut again, *kind, body.len()), *header);
-        again.extend_from_slice(body);
+    let mut reencoded = BytesMut::new();
+    for (kind, header, body) in &unchunked.frames {
+        assert_eq!(put_header(&mut reencoded, *kind, body.len()), *header);
+        reencoded.extend_from_slice(body);
     }
     assert!(
-        bytes.starts_with(&again),
+        bytes.starts_with(&reencoded),
         "re-encoded frames are not a prefix of the stream"
     );
 });

@@ -18,22 +18,22 @@ use libfuzzer_sys::fuzz_target;
 ///
 /// The parser is lenient, so the text need not be canonical. The fuzzer cannot guess the checksum,
 /// so this also builds an invitation that has the lines of `text` as its addresses.
-fn invitation(text: &str) {
-    let ann = Identity::from_seed([1; 32]).id();
+fn check_invitation(text: &str) {
+    let inviter = Identity::from_seed([1; 32]).id();
     let (community, token) = (CommunityId::from_name("fuzz"), Token::from_bytes([2; 16]));
-    let newest = Place {
+    let checkpoint = Place {
         height: Height(0),
         header: HeaderId(*community.as_bytes()),
     };
-    let made = Invitation::new(
+    let built = Invitation::new(
         community,
-        ann,
+        inviter,
         &text.lines().collect::<Vec<_>>(),
         token,
         UnixMillis(0),
-        newest,
+        checkpoint,
     );
-    for invitation in [made.ok(), text.parse().ok()].into_iter().flatten() {
+    for invitation in [built.ok(), text.parse().ok()].into_iter().flatten() {
         let line = invitation.to_string();
         assert!(line.len() < 400);
         assert_eq!(
@@ -50,7 +50,7 @@ fuzz_target!(|data: &[u8]| {
     };
     let community = CommunityId::from_name("fuzz");
     let shared = Bytes::copy_from_slice(bytes);
-    let again = match kind % 10 {
+    let reencoded = match kind % 10 {
         0 => Statement::read(&community, shared).ok().map(|statement| {
             let _ = statement.is_genuine(&community, &RustCrypto);
             statement.bytes().to_vec()
@@ -73,7 +73,7 @@ fuzz_target!(|data: &[u8]| {
             .map(|listing| listing.to_bytes()),
         7 => {
             if let Ok(text) = core::str::from_utf8(bytes) {
-                invitation(text);
+                check_invitation(text);
             }
             return;
         }
@@ -81,15 +81,15 @@ fuzz_target!(|data: &[u8]| {
             assert!(
                 interbot::wire::MessageKind::of(bytes) == Some(interbot::wire::MessageKind::Ledger)
             );
-            let mut again = BytesMut::new();
-            message.encode(&mut again);
-            again.to_vec()
+            let mut reencoded = BytesMut::new();
+            message.encode(&mut reencoded);
+            reencoded.to_vec()
         }),
         _ => Proof::from_bytes(&shared)
             .ok()
             .map(|proof| proof.to_bytes()),
     };
-    if let Some(again) = again {
-        assert_eq!(again, bytes, "non-canonical encoding was accepted");
+    if let Some(reencoded) = reencoded {
+        assert_eq!(reencoded, bytes, "non-canonical encoding was accepted");
     }
 });

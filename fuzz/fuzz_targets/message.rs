@@ -17,14 +17,14 @@ use libfuzzer_sys::fuzz_target;
 const DEPTH: usize = 64;
 
 /// Reads one unsigned integer, byte string or array, nested at most `depth` levels deep.
-fn item(reader: &mut CborReader<'_>, depth: usize) -> Result<Value, CborError> {
-    let at = *reader;
+fn read_item(reader: &mut CborReader<'_>, depth: usize) -> Result<Value, CborError> {
+    let start = *reader;
     match reader.uint() {
-        Err(CborError::TypeMismatch) => *reader = at,
+        Err(CborError::TypeMismatch) => *reader = start,
         other => return other.map(Value::from),
     }
     match reader.bytes() {
-        Err(CborError::TypeMismatch) => *reader = at,
+        Err(CborError::TypeMismatch) => *reader = start,
         other => return other.map(|bytes| Value::Bytes(bytes.to_vec())),
     }
     let count = reader.array()?;
@@ -34,7 +34,7 @@ fn item(reader: &mut CborReader<'_>, depth: usize) -> Result<Value, CborError> {
     // `collect` would preallocate for the untrusted count.
     let mut items = Vec::new();
     for _ in 0..count {
-        items.push(item(reader, depth - 1)?);
+        items.push(read_item(reader, depth - 1)?);
     }
     Ok(Value::Array(items))
 }
@@ -61,66 +61,66 @@ fn write(value: &Value, out: &mut BytesMut) {
 
 /// Returns `true` if `value` has only types that [`CborReader`] supports, nested at most `depth`
 /// levels deep.
-fn is_known(value: &Value, depth: usize) -> bool {
+fn is_supported(value: &Value, depth: usize) -> bool {
     match value {
         Value::Integer(n) => u64::try_from(*n).is_ok(),
         Value::Bytes(_) => true,
-        Value::Array(items) => depth > 0 && items.iter().all(|item| is_known(item, depth - 1)),
+        Value::Array(items) => depth > 0 && items.iter().all(|item| is_supported(item, depth - 1)),
         _ => false,
     }
 }
 
 fuzz_target!(|bytes: &[u8]| {
     let mut reader = CborReader::new(bytes);
-    let ours = item(&mut reader, DEPTH).and_then(|value| reader.end().map(|()| value));
+    let actual = read_item(&mut reader, DEPTH).and_then(|value| reader.end().map(|()| value));
     let mut rest = bytes;
-    let theirs = ciborium::from_reader::<Value, _>(&mut rest)
+    let reference = ciborium::from_reader::<Value, _>(&mut rest)
         .ok()
         .filter(|_| rest.is_empty());
-    if let Ok(value) = &ours {
+    if let Ok(value) = &actual {
         assert_eq!(
-            theirs.as_ref(),
+            reference.as_ref(),
             Some(value),
             "ciborium decodes the input differently"
         );
         let mut out = BytesMut::new();
         write(value, &mut out);
         assert_eq!(&out[..], bytes, "non-canonical encoding was accepted");
-    } else if let Some(value) = theirs.filter(|value| is_known(value, DEPTH)) {
-        let mut shortest = Vec::new();
-        ciborium::into_writer(&value, &mut shortest).expect("decoded value can be encoded");
-        assert_ne!(shortest, bytes, "canonical encoding was rejected");
+    } else if let Some(value) = reference.filter(|value| is_supported(value, DEPTH)) {
+        let mut canonical = Vec::new();
+        ciborium::into_writer(&value, &mut canonical).expect("decoded value can be encoded");
+        assert_ne!(canonical, bytes, "canonical encoding was rejected");
     }
     let message = Bytes::copy_from_slice(bytes);
     let mut out = BytesMut::new();
-    let mut kinds = 0;
+    let mut accepted_by = 0;
     if let Ok(post) = Post::decode(&message) {
         out.extend_from_slice(post.message());
-        kinds += 1;
+        accepted_by += 1;
     }
     if let Ok(decoded) = HeadMessage::decode(&message) {
         decoded.encode(&mut out);
-        kinds += 1;
+        accepted_by += 1;
     }
     if let Ok(decoded) = PlumtreeMessage::decode(&message) {
         decoded.encode(&mut out);
-        kinds += 1;
+        accepted_by += 1;
     }
     if let Ok(decoded) = OverlayMessage::decode(&message) {
         decoded.encode(&mut out);
-        kinds += 1;
+        accepted_by += 1;
     }
     if let Ok(decoded) = CommandMessage::decode(&message) {
         decoded.encode(&mut out);
-        kinds += 1;
+        accepted_by += 1;
     }
-    if let Ok(letter) = Envelope::decode(&message) {
-        out.extend_from_slice(letter.message());
-        kinds += 1;
+    if let Ok(envelope) = Envelope::decode(&message) {
+        out.extend_from_slice(envelope.message());
+        accepted_by += 1;
     }
-    if kinds > 0 {
+    if accepted_by > 0 {
         assert!(
-            ours.is_ok() && kinds == 1,
+            actual.is_ok() && accepted_by == 1,
             "message is not valid CBOR, or several decoders accept it"
         );
         assert_eq!(out, message, "non-canonical encoding was accepted");

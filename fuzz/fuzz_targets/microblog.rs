@@ -26,44 +26,47 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Limit on heap usage.
-const MOST: usize = 8 << 20;
+const MAX_HEAP_BYTES: usize = 8 << 20;
 
 /// The state machine under test, and a simulated server and peer.
-struct Scene {
+struct Harness {
     now: Now,
     blog: Microblog,
     peer: SocketAddr,
     /// The nodes of the peer's Merkle tree. The last one is the root.
     nodes: Vec<(BlogHash, Vec<u8>)>,
     /// Requests to the peer that have not been responded to.
-    asked: VecDeque<Bytes>,
+    requests: VecDeque<Bytes>,
     /// Status and body that replace the server's next response.
-    nonsense: Option<(u16, Vec<u8>)>,
+    injected_response: Option<(u16, Vec<u8>)>,
     /// Hashes of the posts that were delivered to the application.
-    told: BTreeSet<BlogHash>,
+    delivered: BTreeSet<BlogHash>,
 }
 
-impl Scene {
+impl Harness {
     /// Executes all pending actions.
-    fn work(&mut self) {
+    fn drain(&mut self) {
         while let Some(action) = self.blog.poll() {
             match action {
                 BlogAction::Send { to, bytes } => {
                     let datagram = BlogDatagram::decode(&bytes).expect("sent datagram decodes");
                     if to == self.peer && datagram.message.kind() < 128 {
-                        self.asked.push_back(bytes);
+                        self.requests.push_back(bytes);
                     }
                 }
                 BlogAction::Request(request) => {
                     let (status, body) = self
-                        .nonsense
+                        .injected_response
                         .take()
-                        .unwrap_or_else(|| self.listed(&request));
+                        .unwrap_or_else(|| self.server_response(&request));
                     self.blog
                         .handle_response(self.now, &request, Some((status, &body)));
                 }
                 BlogAction::Notify(BlogEvent::Post { hash, .. }) => {
-                    assert!(self.told.insert(hash), "post {hash} was delivered twice");
+                    assert!(
+                        self.delivered.insert(hash),
+                        "post {hash} was delivered twice"
+                    );
                 }
                 BlogAction::Persist { .. } | BlogAction::Notify(_) => {}
             }
@@ -72,7 +75,7 @@ impl Scene {
 
     /// Returns the status and body that an honest server responds with. The server has the same
     /// address as the peer.
-    fn listed(&self, request: &BlogRequest) -> (u16, Vec<u8>) {
+    fn server_response(&self, request: &BlogRequest) -> (u16, Vec<u8>) {
         let address = format!(
             r#"[{{"ip":"{}","port":{}}}]"#,
             self.peer.ip(),
@@ -87,9 +90,9 @@ impl Scene {
     }
 
     /// Returns an honest peer's response to `request`.
-    fn answer(&self, asked: &[u8]) -> Bytes {
-        let asked = BlogDatagram::decode(asked).expect("request was decoded before");
-        let reply = match asked.message {
+    fn peer_response(&self, request: &[u8]) -> Bytes {
+        let request = BlogDatagram::decode(request).expect("request was decoded before");
+        let reply = match request.message {
             BlogMessage::RootRequest => {
                 BlogMessage::Root(self.nodes.last().map_or(BlogHash::EMPTY, |(hash, _)| *hash))
             }
@@ -104,16 +107,16 @@ impl Scene {
                 name: b"peer",
             },
         };
-        reply.encode(asked.id, None)
+        reply.encode(request.id, None)
     }
 
     /// Passes a datagram from the peer to the state machine, and checks that it round-trips.
-    fn hear(&mut self, bytes: &[u8]) {
+    fn receive(&mut self, bytes: &[u8]) {
         if let Ok(datagram) = BlogDatagram::decode(bytes) {
-            let again = datagram.message.encode(datagram.id, None);
-            let again = BlogDatagram::decode(&again).expect("re-encoded datagram decodes");
+            let reencoded = datagram.message.encode(datagram.id, None);
+            let reencoded = BlogDatagram::decode(&reencoded).expect("re-encoded datagram decodes");
             assert_eq!(
-                (again.id, again.message),
+                (reencoded.id, reencoded.message),
                 (datagram.id, datagram.message),
                 "datagram does not round-trip"
             );
@@ -132,80 +135,82 @@ fuzz_target!(|input: &[u8]| {
     let region = Region::new(ALLOCATOR);
     let mut blog = Microblog::new(BlogConfig::new(own), key, [8; 32], now);
     blog.follow(now, peer, []);
-    let (nodes, asked, told) = (Vec::new(), VecDeque::new(), BTreeSet::new());
+    let (nodes, requests, delivered) = (Vec::new(), VecDeque::new(), BTreeSet::new());
     let peer = SocketAddr::from(([192, 0, 2, 2], 4_000));
-    let mut scene = Scene {
+    let mut harness = Harness {
         now,
         blog,
         peer,
         nodes,
-        asked,
-        nonsense: None,
-        told,
+        requests,
+        injected_response: None,
+        delivered,
     };
-    scene.work();
+    harness.drain();
     let mut rest = input;
-    while let Some((&[what, number, length], after)) = rest.split_first_chunk() {
-        let (bytes, after) = after.split_at(usize::from(length).min(after.len()));
-        rest = after;
-        match what % 8 {
+    while let Some((&[op, param, length], tail)) = rest.split_first_chunk() {
+        let (bytes, tail) = tail.split_at(usize::from(length).min(tail.len()));
+        rest = tail;
+        match op % 8 {
             0 => {
-                if let Some(asked) = scene.asked.pop_front() {
-                    let answer = scene.answer(&asked);
-                    scene.hear(&answer);
+                if let Some(request) = harness.requests.pop_front() {
+                    let response = harness.peer_response(&request);
+                    harness.receive(&response);
                 }
             }
             1 => {
                 // Reorder the pending requests, and sometimes drop one.
-                scene
-                    .asked
-                    .rotate_left(usize::from(number).min(scene.asked.len()));
-                if number > 200 {
-                    scene.asked.pop_front();
+                harness
+                    .requests
+                    .rotate_left(usize::from(param).min(harness.requests.len()));
+                if param > 200 {
+                    harness.requests.pop_front();
                 }
             }
             2 => {
                 // Add a leaf to the peer's tree.
                 let value = [&[0; 37][..], &[0, bytes.len() as u8], bytes].concat();
-                scene.nodes.push((BlogHash::of(&value), value));
+                harness.nodes.push((BlogHash::of(&value), value));
             }
             3 => {
                 // Add an inner node, whose children are existing nodes or unknown hashes.
                 let mut value = vec![1];
-                for at in bytes {
+                for index in bytes {
                     value.extend(
-                        scene
+                        harness
                             .nodes
-                            .get(usize::from(*at))
-                            .map_or([*at; 32], |(hash, _)| hash.0),
+                            .get(usize::from(*index))
+                            .map_or([*index; 32], |(hash, _)| hash.0),
                     );
                 }
-                scene.nodes.push((BlogHash::of(&value), value));
+                harness.nodes.push((BlogHash::of(&value), value));
             }
-            4 => scene.hear(bytes),
-            5 => scene.nonsense = Some((100 + 2 * u16::from(number), bytes.to_vec())),
+            4 => harness.receive(bytes),
+            5 => harness.injected_response = Some((100 + 2 * u16::from(param), bytes.to_vec())),
             6 => {
-                let ms = u64::from(number).pow(2) * 60;
-                scene.now.instant = scene.now.instant + Duration::from_millis(ms);
-                scene.now.wall.0 += ms;
-                scene.blog.handle_timeout(scene.now);
+                let ms = u64::from(param).pow(2) * 60;
+                harness.now.instant = harness.now.instant + Duration::from_millis(ms);
+                harness.now.wall.0 += ms;
+                harness.blog.handle_timeout(harness.now);
             }
             _ => {
                 // Send an arbitrary response that has the id of the oldest pending request.
-                let id = scene
-                    .asked
-                    .front()
-                    .map_or([0; 4], |asked| [asked[0], asked[1], asked[2], asked[3]]);
-                scene.hear(&[&id[..], &[number, 0, length], bytes].concat());
+                let id = harness.requests.front().map_or([0; 4], |request| {
+                    [request[0], request[1], request[2], request[3]]
+                });
+                harness.receive(&[&id[..], &[param, 0, length], bytes].concat());
             }
         }
-        scene.work();
+        harness.drain();
         assert!(
-            scene.blog.wake_at() > scene.now.instant,
+            harness.blog.wake_at() > harness.now.instant,
             "deadline is not in the future"
         );
         let used = region.change();
-        let live = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
-        assert!(live < MOST, "{live} bytes of heap in use");
+        let heap_bytes = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
+        assert!(
+            heap_bytes < MAX_HEAP_BYTES,
+            "{heap_bytes} bytes of heap in use"
+        );
     }
 });

@@ -13,23 +13,23 @@ use interbot::sim::{
     AdversarySpec, Attack, BotRef, FaultPoint, RunReport, Scenario, Schedule, ScheduleStep,
     SimTopology, TimedStep,
 };
-use interbot_fuzz::model::{BOTS, Handed, Model};
+use interbot_fuzz::model::{BOTS, Delivery, Model};
 use libfuzzer_sys::fuzz_target;
 
 /// Maximum number of steps in a schedule. Further input is ignored.
-const MOST_STEPS: usize = 40;
+const MAX_STEPS: usize = 40;
 /// Length of an encoded step: two bytes of time, the kind, the bot, and a two-byte parameter.
-const STEP: usize = 6;
+const STEP_LEN: usize = 6;
 
 /// Decodes one step. `late_tick_ms` is passed to [`at_ms`].
-fn step(bytes: [u8; STEP], far_ms: u64) -> TimedStep {
-    let [time @ .., kind, bot, more, less] = bytes;
-    let (bot, amount) = (usize::from(bot) % BOTS, u16::from_be_bytes([more, less]));
-    let act = match kind % 16 {
+fn step(bytes: [u8; STEP_LEN], late_tick_ms: u64) -> TimedStep {
+    let [time @ .., kind, bot, high, low] = bytes;
+    let (bot, amount) = (usize::from(bot) % BOTS, u16::from_be_bytes([high, low]));
+    let step = match kind % 16 {
         // Squaring favours small posts but still reaches the maximum size.
         0..6 => ScheduleStep::Publish {
             bot,
-            bytes: (usize::from(more) * usize::from(more)).min(MAX_POST_BODY),
+            bytes: (usize::from(high) * usize::from(high)).min(MAX_POST_BODY),
         },
         6 => {
             let points = [
@@ -40,18 +40,18 @@ fn step(bytes: [u8; STEP], far_ms: u64) -> TimedStep {
             ];
             ScheduleStep::Crash {
                 bot,
-                point: points[usize::from(more) % 4],
+                point: points[usize::from(high) % 4],
             }
         }
         7..9 => ScheduleStep::Restart { bot },
         9 => ScheduleStep::Stop { bot },
         10 => ScheduleStep::Partition {
-            partitions: vec![(0..BOTS).filter(|bot| more >> bot & 1 == 1).collect()],
+            partitions: vec![(0..BOTS).filter(|bot| high >> bot & 1 == 1).collect()],
         },
         // `to` always differs from `from`.
         11 => ScheduleStep::Block {
             from: bot,
-            to: (bot + 1 + usize::from(more) % (BOTS - 1)) % BOTS,
+            to: (bot + 1 + usize::from(high) % (BOTS - 1)) % BOTS,
         },
         12 => ScheduleStep::Heal,
         13 => ScheduleStep::Pause {
@@ -68,8 +68,8 @@ fn step(bytes: [u8; STEP], far_ms: u64) -> TimedStep {
         },
     };
     TimedStep {
-        at_ms: at_ms(u16::from_be_bytes(time), far_ms),
-        step: act,
+        at_ms: at_ms(u16::from_be_bytes(time), late_tick_ms),
+        step,
     }
 }
 
@@ -77,16 +77,16 @@ fn step(bytes: [u8; STEP], far_ms: u64) -> TimedStep {
 ///
 /// The lower half of the range covers the first 33 s in steps of 1 ms. The upper half continues in
 /// steps of `late_tick_ms`, for up to half an hour, so that links can recover between faults.
-fn at_ms(time: u16, far_ms: u64) -> u64 {
-    let (near, far) = (
+fn at_ms(time: u16, late_tick_ms: u64) -> u64 {
+    let (early, late) = (
         u64::from(time).min(0x8000),
         u64::from(time.saturating_sub(0x8000)),
     );
-    near + far_ms * far
+    early + late_tick_ms * late
 }
 
 /// Returns the posts that were delivered to the application of `bot`, in order.
-fn handed(run: &RunReport, bot: BotRef) -> Vec<Handed> {
+fn deliveries(run: &RunReport, bot: BotRef) -> Vec<Delivery> {
     let author = |id| {
         run.net
             .bots()
@@ -99,7 +99,7 @@ fn handed(run: &RunReport, bot: BotRef) -> Vec<Handed> {
         .events(bot)
         .iter()
         .filter_map(|(at, event)| match event {
-            Event::Post { post, .. } => Some(Handed {
+            Event::Post { post, .. } => Some(Delivery {
                 at: at.since(run.started),
                 author: author(post.id().author),
                 body: post.body().to_vec(),
@@ -110,35 +110,35 @@ fn handed(run: &RunReport, bot: BotRef) -> Vec<Handed> {
 }
 
 fuzz_target!(|data: &[u8]| {
-    let [seed_high, seed_low, shape, liar, steps @ ..] = data else {
+    let [seed_high, seed_low, topology, adversary, steps @ ..] = data else {
         return;
     };
     let mut scenario = Scenario::new(BOTS);
     scenario.posts = None;
     scenario.topology =
-        [SimTopology::Star, SimTopology::Chain, SimTopology::Ring][usize::from(*shape) % 3];
+        [SimTopology::Star, SimTopology::Chain, SimTopology::Ring][usize::from(*topology) % 3];
     // Allow enough time for a clock to catch up even if every step sets it back.
     (scenario.seconds, scenario.settle_seconds) = (60, 7_200);
-    let mut far_ms = 50;
-    let lies = [
+    let mut late_tick_ms = 50;
+    let attacks = [
         Attack::Equivocator,
         Attack::Replayer,
         Attack::Silent,
         Attack::FastClock,
     ];
-    if let Some(lie) = lies.get(usize::from(liar / BOTS as u8) % 8) {
+    if let Some(attack) = attacks.get(usize::from(adversary / BOTS as u8) % 8) {
         scenario
             .adversaries
-            .push(AdversarySpec::new(usize::from(*liar) % BOTS, *lie));
+            .push(AdversarySpec::new(usize::from(*adversary) % BOTS, *attack));
         // An adversary is always active, which makes simulated time expensive.
-        (scenario.settle_seconds, far_ms) = (150, 1);
+        (scenario.settle_seconds, late_tick_ms) = (150, 1);
     }
     let steps = steps
-        .as_chunks::<STEP>()
+        .as_chunks::<STEP_LEN>()
         .0
         .iter()
-        .take(MOST_STEPS)
-        .map(|bytes| step(*bytes, far_ms));
+        .take(MAX_STEPS)
+        .map(|bytes| step(*bytes, late_tick_ms));
     let steps = steps.filter(|step| {
         scenario.adversaries.is_empty() || !matches!(step.step, ScheduleStep::JumpClock { .. })
     });
@@ -157,7 +157,7 @@ fuzz_target!(|data: &[u8]| {
     );
     let model = Model::new(&scenario, &schedule);
     for bot in run.net.bots().filter(|bot| run.net.attack(*bot).is_none()) {
-        let complaints = model.complaints(bot.index(), &handed(&run, bot));
-        assert!(complaints.is_empty(), "{complaints:#?}\n{schedule:#?}");
+        let violations = model.violations(bot.index(), &deliveries(&run, bot));
+        assert!(violations.is_empty(), "{violations:#?}\n{schedule:#?}");
     }
 });

@@ -29,30 +29,30 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const MEMBERS: usize = 40;
 /// Limit on heap usage.
-const MOST: usize = 8 << 20;
+const MAX_HEAP_BYTES: usize = 8 << 20;
 /// Wall-clock time at the start of a run, in Unix milliseconds.
-const WALL: u64 = 1_760_000_000_000;
+const START_WALL_MS: u64 = 1_760_000_000_000;
 
 /// A crypto provider that accepts a signature if its first byte is even, so that the fuzzer reaches
 /// both outcomes of verification.
 #[derive(Debug)]
-struct Believer;
+struct ParityCrypto;
 
 /// A signer whose signatures are all zeros.
-struct Scribble;
+struct ZeroSigner;
 
-impl Signer for Scribble {
+impl Signer for ZeroSigner {
     fn sign(&self, _: &[u8]) -> [u8; 64] {
         [0; 64]
     }
 }
 
-impl CryptoProvider for Believer {
+impl CryptoProvider for ParityCrypto {
     fn ephemeral(&self, secret: zeroize::Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
         RustCrypto.ephemeral(secret)
     }
     fn signer(&self, _: &[u8; 32]) -> Box<dyn Signer> {
-        Box::new(Scribble)
+        Box::new(ZeroSigner)
     }
     fn verify(&self, _: &[u8; 32], _: &[u8], signature: &[u8; 64]) -> bool {
         signature[0].is_multiple_of(2)
@@ -67,24 +67,24 @@ fn community() -> CommunityId {
 }
 
 /// The three state machines under test, connected to each other as in a node.
-struct Scene {
+struct Harness {
     now: Now,
     heads: Heads,
-    spread: Plumtree,
-    neighbours: Overlay,
+    plumtree: Plumtree,
+    overlay: Overlay,
     /// The index of the member at the other end of each open link.
     links: BTreeMap<LinkId, usize>,
     /// The highest HEAD version observed for each member.
     newest: BTreeMap<BotId, HeadVersion>,
     /// Ids of the messages that have been broadcast.
-    live: BTreeSet<MessageId>,
+    seen_ids: BTreeSet<MessageId>,
     /// Bytes sent during the current step.
-    said: usize,
+    sent_bytes: usize,
 }
 
-impl Scene {
+impl Harness {
     /// Executes all pending actions, then checks the HEAD versions and the deadlines.
-    fn work(&mut self) {
+    fn drain(&mut self) {
         let mut out = BytesMut::new();
         while let Some(action) = self.heads.poll() {
             match action {
@@ -96,7 +96,7 @@ impl Scene {
                             Ok(message),
                             "sent message does not round-trip"
                         );
-                        self.said += out.split().len();
+                        self.sent_bytes += out.split().len();
                     }
                 }
                 HeadAction::Persist { write, .. } => self.heads.handle_persisted(self.now, write),
@@ -104,9 +104,9 @@ impl Scene {
             }
         }
         loop {
-            if let Some(action) = self.spread.poll() {
+            if let Some(action) = self.plumtree.poll() {
                 match action {
-                    PlumtreeAction::Forward { bytes, .. } => self.said += bytes.len(),
+                    PlumtreeAction::Forward { bytes, .. } => self.sent_bytes += bytes.len(),
                     PlumtreeAction::Send { message, .. } => {
                         message.encode(&mut out);
                         assert_eq!(
@@ -114,30 +114,27 @@ impl Scene {
                             Ok(message),
                             "sent message does not round-trip"
                         );
-                        self.said += out.split().len();
+                        self.sent_bytes += out.split().len();
                     }
                     PlumtreeAction::ModeChanged { link: id, is_eager } => {
-                        self.neighbours.handle_mode_changed(id, is_eager)
+                        self.overlay.handle_mode_changed(id, is_eager)
                     }
                     PlumtreeAction::BacklogAnnounced {
                         link: id,
-                        has_missing: has_news,
+                        has_missing,
                     } => {
-                        self.neighbours
-                            .handle_backlog_announced(self.now.instant, id, has_news);
+                        self.overlay
+                            .handle_backlog_announced(self.now.instant, id, has_missing);
                     }
                     PlumtreeAction::SoleSource { link: id } => {
-                        self.neighbours.handle_sole_source(self.now.instant, id);
+                        self.overlay.handle_sole_source(self.now.instant, id);
                     }
-                    PlumtreeAction::Withholding {
-                        link: id,
-                        offences: times,
-                    } => {
-                        self.neighbours
-                            .handle_withholding(self.now.instant, id, times);
+                    PlumtreeAction::Withholding { link: id, offences } => {
+                        self.overlay
+                            .handle_withholding(self.now.instant, id, offences);
                     }
                 }
-            } else if let Some(action) = self.neighbours.poll() {
+            } else if let Some(action) = self.overlay.poll() {
                 match action {
                     OverlayAction::Send { message, .. } => {
                         message.encode(&mut out);
@@ -146,14 +143,14 @@ impl Scene {
                             Ok(message),
                             "sent message does not round-trip"
                         );
-                        self.said += out.split().len();
+                        self.sent_bytes += out.split().len();
                     }
-                    OverlayAction::Close { link: id, .. } => self.down(id),
+                    OverlayAction::Close { link: id, .. } => self.close_link(id),
                     OverlayAction::Dial { peer, .. } => {
-                        self.neighbours.handle_dial_failed(self.now.instant, peer)
+                        self.overlay.handle_dial_failed(self.now.instant, peer)
                     }
                     OverlayAction::SetEager { link: id, is_eager } => {
-                        self.spread.set_eager(self.now.instant, id, is_eager);
+                        self.plumtree.set_eager(self.now.instant, id, is_eager);
                     }
                     OverlayAction::Persist { .. } | OverlayAction::DialSilent { .. } => {}
                 }
@@ -161,17 +158,19 @@ impl Scene {
                 break;
             }
         }
-        for seen in self.heads.iter() {
-            let before = self.newest.insert(seen.head.author(), seen.head.version());
+        for entry in self.heads.iter() {
+            let previous = self
+                .newest
+                .insert(entry.head.author(), entry.head.version());
             assert!(
-                before <= Some(seen.head.version()),
+                previous <= Some(entry.head.version()),
                 "HEAD version decreased"
             );
         }
         let deadlines = [
-            Some(self.neighbours.wake_at()),
+            Some(self.overlay.wake_at()),
             self.heads.wake_at(),
-            self.spread.wake_at(),
+            self.plumtree.wake_at(),
         ]
         .into_iter()
         .flatten();
@@ -182,51 +181,52 @@ impl Scene {
     }
 
     /// Closes a link in all three state machines, if it is open.
-    fn down(&mut self, id: LinkId) {
+    fn close_link(&mut self, id: LinkId) {
         if self.links.remove(&id).is_some() {
             self.heads.handle_link_down(self.now, id);
-            self.spread.handle_link_down(self.now.instant, id);
-            self.neighbours.handle_link_down(self.now.instant, id);
+            self.plumtree.handle_link_down(self.now.instant, id);
+            self.overlay.handle_link_down(self.now.instant, id);
         }
     }
 
     /// Broadcasts a new message, or reports a duplicate to Plumtree. `from` is `None` for the bot's
     /// own messages.
-    fn spread(&mut self, from: Option<LinkId>, name: MessageId, bytes: &Bytes) {
-        if self.live.insert(name) {
-            self.spread.broadcast(self.now.instant, from, name, bytes);
-            self.neighbours
+    fn broadcast(&mut self, from: Option<LinkId>, message_id: MessageId, bytes: &Bytes) {
+        if self.seen_ids.insert(message_id) {
+            self.plumtree
+                .broadcast(self.now.instant, from, message_id, bytes);
+            self.overlay
                 .handle_broadcast(self.now.instant, from.is_none());
         } else if let Some(from) = from {
-            self.spread.handle_duplicate(self.now.instant, from, name);
+            self.plumtree
+                .handle_duplicate(self.now.instant, from, message_id);
         }
     }
 
     /// Decodes a message and passes it to the state machine that handles its kind.
-    fn hear(&mut self, id: LinkId, bytes: &Bytes) {
+    fn receive(&mut self, id: LinkId, bytes: &Bytes) {
         let mut out = BytesMut::new();
         if let Ok(message) = HeadMessage::decode(bytes) {
             message.encode(&mut out);
             let _ = self.heads.handle_message(self.now, id, message);
         } else if let Ok(message) = PlumtreeMessage::decode(bytes) {
             message.encode(&mut out);
-            self.spread.handle_message(self.now.instant, id, message);
+            self.plumtree.handle_message(self.now.instant, id, message);
         } else if let Ok(message) = OverlayMessage::decode(bytes) {
             message.encode(&mut out);
-            let beat = if let OverlayMessage::Position(place) = &message {
-                Some(place.heartbeat)
+            let heartbeat = if let OverlayMessage::Position(position) = &message {
+                Some(position.heartbeat)
             } else {
                 None
             };
-            if beat.is_none_or(|beat| beat.verify(&community(), &Believer)) {
-                self.neighbours
-                    .handle_message(self.now.instant, id, message);
+            if heartbeat.is_none_or(|heartbeat| heartbeat.verify(&community(), &ParityCrypto)) {
+                self.overlay.handle_message(self.now.instant, id, message);
             } else {
-                self.down(id);
+                self.close_link(id);
             }
-        } else if let Ok(letter) = Envelope::decode(bytes) {
-            out.extend_from_slice(letter.message());
-            self.spread(Some(id), letter.message_id(), bytes);
+        } else if let Ok(envelope) = Envelope::decode(bytes) {
+            out.extend_from_slice(envelope.message());
+            self.broadcast(Some(id), envelope.message_id(), bytes);
         } else {
             return;
         }
@@ -245,11 +245,11 @@ fuzz_target!(|input: &[u8]| {
     let identity = Identity::from_seed([0; 32]);
     let now = Now {
         instant: Instant::from_millis(1),
-        wall: UnixMillis(WALL),
+        wall: UnixMillis(START_WALL_MS),
     };
     let region = Region::new(ALLOCATOR);
     let mut heads = Heads::new(
-        Arc::new(Believer),
+        Arc::new(ParityCrypto),
         &identity,
         community(),
         [1; 32],
@@ -258,81 +258,84 @@ fuzz_target!(|input: &[u8]| {
     );
     heads.set_members(now, Epoch::default(), ids.as_slice().into());
     let config = OverlayConfig::new(Topology::Hub, Some("here:1".into()), 4);
-    let mut neighbours = Overlay::new(identity.id(), config, [2; 32], now.instant);
-    neighbours.set_members(now.instant, Arc::new(ids.iter().copied().collect()));
-    let (links, newest, live) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-    let mut scene = Scene {
+    let mut overlay = Overlay::new(identity.id(), config, [2; 32], now.instant);
+    overlay.set_members(now.instant, Arc::new(ids.iter().copied().collect()));
+    let (links, newest, seen_ids) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+    let mut harness = Harness {
         now,
         heads,
-        spread: Plumtree::default(),
-        neighbours,
+        plumtree: Plumtree::default(),
+        overlay,
         links,
         newest,
-        live,
-        said: 0,
+        seen_ids,
+        sent_bytes: 0,
     };
     let mut rest = input;
-    while let Some((&[what, high, low], after)) = rest.split_first_chunk() {
+    while let Some((&[op, high, low], tail)) = rest.split_first_chunk() {
         let number = usize::from(u16::from_be_bytes([high, low]));
-        let id = LinkId(u64::from(what / 8));
-        rest = after;
-        scene.said = 0;
+        let id = LinkId(u64::from(op / 8));
+        rest = tail;
+        harness.sent_bytes = 0;
         // The allowance for output. Steps without a message set a nominal value.
-        let mut heard = 0;
-        match what % 8 {
-            0..=4 if scene.links.contains_key(&id) => {
-                let (message, after) = rest.split_at(number.min(rest.len()));
-                rest = after;
-                heard = message.len();
-                scene.hear(id, &Bytes::copy_from_slice(message));
+        let mut received_bytes = 0;
+        match op % 8 {
+            0..=4 if harness.links.contains_key(&id) => {
+                let (message, tail) = rest.split_at(number.min(rest.len()));
+                rest = tail;
+                received_bytes = message.len();
+                harness.receive(id, &Bytes::copy_from_slice(message));
             }
             5 => {
                 let ms = (number as u64).pow(2);
-                scene.now.instant = scene.now.instant + Duration::from_millis(ms);
-                scene.now.wall.0 += ms;
-                scene.heads.handle_timeout(scene.now);
-                scene.spread.handle_timeout(scene.now.instant);
-                scene.neighbours.handle_timeout(scene.now.instant);
-                heard = 1 << 40;
+                harness.now.instant = harness.now.instant + Duration::from_millis(ms);
+                harness.now.wall.0 += ms;
+                harness.heads.handle_timeout(harness.now);
+                harness.plumtree.handle_timeout(harness.now.instant);
+                harness.overlay.handle_timeout(harness.now.instant);
+                received_bytes = 1 << 40;
             }
-            6 if scene.links.contains_key(&id) => scene.down(id),
+            6 if harness.links.contains_key(&id) => harness.close_link(id),
             7 => {
-                let name = MessageId::from_signature(&[low; 64]);
-                scene.spread(None, name, &Bytes::from(vec![low; number % 2_000]));
-                heard = 1 << 40;
+                let message_id = MessageId::from_signature(&[low; 64]);
+                harness.broadcast(None, message_id, &Bytes::from(vec![low; number % 2_000]));
+                received_bytes = 1 << 40;
             }
-            _ if !scene.links.contains_key(&id) => {
+            _ if !harness.links.contains_key(&id) => {
                 let peer = ids[number % ids.len()];
                 if peer == identity.id() {
                     continue;
                 }
-                scene.links.insert(id, number % ids.len());
-                scene
+                harness.links.insert(id, number % ids.len());
+                harness
                     .heads
-                    .handle_link_up(scene.now, id, peer, high % 2 == 0);
-                scene
-                    .spread
-                    .handle_link_up(scene.now.instant, id, Duration::from_millis(50));
-                scene.neighbours.handle_link_up(
-                    scene.now.instant,
+                    .handle_link_up(harness.now, id, peer, high % 2 == 0);
+                harness
+                    .plumtree
+                    .handle_link_up(harness.now.instant, id, Duration::from_millis(50));
+                harness.overlay.handle_link_up(
+                    harness.now.instant,
                     id,
                     peer,
                     high % 2 == 0,
                     high % 4 == 0,
                 );
-                heard = 100_000;
+                received_bytes = 100_000;
             }
             _ => {}
         }
-        scene.work();
+        harness.drain();
         // Bound the amplification of one message across the up to 32 links.
         assert!(
-            scene.said <= 32 * (64 * heard + 100_000),
-            "sent {} bytes in response to {heard} bytes",
-            scene.said
+            harness.sent_bytes <= 32 * (64 * received_bytes + 100_000),
+            "sent {} bytes in response to {received_bytes} bytes",
+            harness.sent_bytes
         );
         let used = region.change();
-        let live = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
-        assert!(live < MOST, "{live} bytes of heap in use");
+        let heap_bytes = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
+        assert!(
+            heap_bytes < MAX_HEAP_BYTES,
+            "{heap_bytes} bytes of heap in use"
+        );
     }
 });

@@ -25,30 +25,30 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Limit on heap usage: the state that four peers may create, plus a fixed overhead.
-const MOST: usize = 32 << 20;
+const MAX_HEAP_BYTES: usize = 32 << 20;
 /// Wall-clock time at the start of a run, in Unix milliseconds. It matches the test vectors, so
 /// that their signed messages are valid here.
-const WALL: u64 = 1_800_000_000_000;
+const START_WALL_MS: u64 = 1_800_000_000_000;
 
 /// The node under test and its clock.
-struct Scene {
+struct Harness {
     node: Ptpchat,
     transport: ChatTransport,
     now: Now,
     /// The node that most recently requested to join the channel.
-    asked: Option<ChatNode>,
+    join_request: Option<ChatNode>,
 }
 
 /// Returns the address of one of the four peers.
-fn address(of: u8) -> SocketAddr {
-    SocketAddr::from(([10, 0, 0, of % 4 + 2], 9_001))
+fn address(index: u8) -> SocketAddr {
+    SocketAddr::from(([10, 0, 0, index % 4 + 2], 9_001))
 }
 
-impl Scene {
+impl Harness {
     /// Performs one operation, then checks the resulting actions.
-    fn step(&mut self, what: u8, length: u16, bytes: &[u8]) {
-        let (now, peer) = (self.now, address(what));
-        match what >> 2 & 7 {
+    fn step(&mut self, op: u8, length: u16, bytes: &[u8]) {
+        let (now, peer) = (self.now, address(op));
+        match op >> 2 & 7 {
             0 | 1 if self.transport == ChatTransport::Tcp => {
                 let length = u32::try_from(bytes.len()).expect("message length fits in u32");
                 self.node.handle_bytes(now, peer, &length.to_be_bytes());
@@ -70,7 +70,7 @@ impl Scene {
                     .send_text(now, "tea", &String::from_utf8_lossy(bytes));
             }
             4 => {
-                if let Some(node) = self.asked.take() {
+                if let Some(node) = self.join_request.take() {
                     let _ = self.node.admit(now, "tea", &node);
                 }
             }
@@ -99,7 +99,7 @@ impl Scene {
                     );
                 }
                 PtpchatAction::Notify(PtpchatEvent::JoinRequested(_, node)) => {
-                    self.asked = Some(node)
+                    self.join_request = Some(node)
                 }
                 _ => {}
             }
@@ -119,7 +119,7 @@ fuzz_target!(|input: &[u8]| {
     let memory = Region::new(ALLOCATOR);
     let now = Now {
         instant: Instant::ZERO,
-        wall: UnixMillis(WALL),
+        wall: UnixMillis(START_WALL_MS),
     };
     let mut config = PtpchatConfig::new(transport, "node1");
     config.target_neighbours = 4;
@@ -130,27 +130,27 @@ fuzz_target!(|input: &[u8]| {
         [1; 32],
         now,
     );
-    let mut scene = Scene {
+    let mut harness = Harness {
         node,
         transport,
         now,
-        asked: None,
+        join_request: None,
     };
-    while let Some((&[what, low, high], after)) = rest.split_first_chunk() {
+    while let Some((&[op, low, high], tail)) = rest.split_first_chunk() {
         let length = u16::from_be_bytes([high, low]);
         // Only these operations have a payload.
-        let count = if matches!(what >> 2 & 7, 0 | 1 | 3 | 7) {
-            usize::from(length).min(after.len())
+        let count = if matches!(op >> 2 & 7, 0 | 1 | 3 | 7) {
+            usize::from(length).min(tail.len())
         } else {
             0
         };
-        let (bytes, after) = after.split_at(count);
-        scene.step(what, length, bytes);
-        rest = after;
+        let (bytes, tail) = tail.split_at(count);
+        harness.step(op, length, bytes);
+        rest = tail;
     }
     let change = memory.change();
     let used = change
         .bytes_allocated
         .saturating_sub(change.bytes_deallocated);
-    assert!(used <= MOST, "{used} bytes of heap in use");
+    assert!(used <= MAX_HEAP_BYTES, "{used} bytes of heap in use");
 });

@@ -14,9 +14,9 @@ use interbot::protocol::link::{
 };
 use interbot::{ChannelBinding, CloseCode, CloseReason, Instant};
 use interbot_fuzz::edit::{Edit, apply};
-use interbot_fuzz::flow::Flow;
-use interbot_fuzz::keys::{BELOW, NODE, Variant, id, setup};
-use interbot_fuzz::watched::{Verdict, Watched};
+use interbot_fuzz::keys::{HandshakeOptions, LOW_MEMBER, NODE, handshake_config, id};
+use interbot_fuzz::monitor::{Admission, MonitoredLink};
+use interbot_fuzz::tracker::StreamTracker;
 use libfuzzer_sys::fuzz_target;
 
 #[derive(Arbitrary, Debug)]
@@ -32,9 +32,9 @@ enum Op {
     Deliver { from: bool, len: u16 },
     DeliverAll { from: bool },
     Edit { from: bool, edit: Edit },
-    Later { millis: u32 },
+    Advance { millis: u32 },
     Timeout { end: bool },
-    Hour,
+    ExpireKeys,
     Probe { end: bool },
     Pause { end: bool, paused: bool },
     Close { end: bool, code: u8, silently: bool },
@@ -44,67 +44,67 @@ enum Op {
 #[derive(Arbitrary, Debug)]
 enum Len {
     Short(u8),
-    Middle(u16),
+    Medium(u16),
     /// A length around [`MAX_MESSAGE_LEN`].
     Long(u8),
 }
 
 /// One direction of the link.
 #[derive(Default)]
-struct Way {
-    flow: Flow,
+struct Direction {
+    tracker: StreamTracker,
     /// Messages that were sent but not yet received, as (stream offset of the end of the last
     /// record, length, fill byte).
     sent: VecDeque<(usize, usize, u8)>,
     /// Stream offset of the end of the sender's close record, if it sent one.
-    farewell: Option<usize>,
+    close_offset: Option<usize>,
     /// Bytes in flight.
-    wire: Vec<u8>,
+    in_flight: Vec<u8>,
 }
 
 /// Both ends of the link, and the direction in which each of them sends. The client has index 0.
-struct Run {
+struct Harness {
     now: Instant,
     ends: [Link; 2],
-    ways: [Way; 2],
+    directions: [Direction; 2],
 }
 
 /// Completes a handshake, and returns the client and the server.
 fn open_pair(aes: bool, now: Instant) -> [Link; 2] {
-    let variant = Variant {
-        cheap: true,
+    let options = HandshakeOptions {
+        hash_crypto: true,
         aes,
-        elsewhere: false,
+        other_community: false,
     };
-    let (expect, strings) = (id(NODE), &mut ChallengeCache::default());
+    let (expect, challenges) = (id(NODE), &mut ChallengeCache::default());
     let client = Link::dial(
-        setup(BELOW, variant),
+        handshake_config(LOW_MEMBER, options),
         now,
         [1; 32],
         ChannelBinding::None,
         LinkKind::Member,
         expect,
-        strings,
+        challenges,
         LinkTimeouts::default(),
     );
     let server = Link::accept(
-        setup(NODE, variant),
+        handshake_config(NODE, options),
         now,
         [2; 32],
         ChannelBinding::None,
         LinkTimeouts::default(),
     );
-    let mut client = Watched::new(client, Side::Client, Verdict::Admit);
-    let mut server = Watched::new(server, Side::Server, Verdict::Admit);
+    let mut client = MonitoredLink::new(client, Side::Client, Admission::Admit);
+    let mut server = MonitoredLink::new(server, Side::Server, Admission::Admit);
     for _ in 0..2 {
-        server.feed(now, &client.take_fresh());
-        client.feed(now, &server.take_fresh());
+        server.feed(now, &client.take_output());
+        client.feed(now, &server.take_output());
     }
     assert!(client.link.is_open() && server.link.is_open());
     [client.link, server.link]
 }
 
-impl Run {
+impl Harness {
     fn step(&mut self, op: &Op) {
         let now = self.now;
         match op {
@@ -112,26 +112,31 @@ impl Run {
                 let from = usize::from(*from);
                 let len = match len {
                     Len::Short(len) => usize::from(*len),
-                    Len::Middle(len) => usize::from(*len),
+                    Len::Medium(len) => usize::from(*len),
                     Len::Long(len) => MAX_MESSAGE_LEN + 2 - usize::from(*len) % 4,
                 };
-                let taken = self.ends[from].send(now, &vec![*fill; len]);
-                assert_eq!(taken, self.ends[from].is_open() && len <= MAX_MESSAGE_LEN);
+                let accepted = self.ends[from].send(now, &vec![*fill; len]);
+                assert_eq!(
+                    accepted,
+                    self.ends[from].is_open() && len <= MAX_MESSAGE_LEN
+                );
                 self.collect(from);
-                if taken {
-                    let way = &mut self.ways[from];
-                    way.sent.push_back((way.flow.emitted.len(), len, *fill));
+                if accepted {
+                    let direction = &mut self.directions[from];
+                    direction
+                        .sent
+                        .push_back((direction.tracker.emitted.len(), len, *fill));
                 }
             }
             Op::Deliver { from, len } => self.deliver(usize::from(*from), usize::from(*len)),
             Op::DeliverAll { from } => self.deliver(usize::from(*from), usize::MAX),
             Op::Edit { from, edit } => {
                 // Truncate afterwards, because each edit may double the bytes in flight.
-                let wire = &mut self.ways[usize::from(*from)].wire;
-                apply(std::slice::from_ref(edit), wire);
-                wire.truncate(1 << 20);
+                let in_flight = &mut self.directions[usize::from(*from)].in_flight;
+                apply(std::slice::from_ref(edit), in_flight);
+                in_flight.truncate(1 << 20);
             }
-            Op::Later { millis } => self.now = now + Duration::from_millis(u64::from(*millis)),
+            Op::Advance { millis } => self.now = now + Duration::from_millis(u64::from(*millis)),
             Op::Timeout { end } => {
                 let end = usize::from(*end);
                 let was_open = self.ends[end].is_open();
@@ -144,12 +149,14 @@ impl Run {
                     "{reason:?}"
                 );
                 assert!(
-                    self.ends[end].wake_at().is_none_or(|at| at > now),
+                    self.ends[end]
+                        .wake_at()
+                        .is_none_or(|deadline| deadline > now),
                     "deadline is not in the future"
                 );
                 self.collect(end);
             }
-            Op::Hour => self.now = now + KEY_LIFETIME,
+            Op::ExpireKeys => self.now = now + KEY_LIFETIME,
             Op::Probe { end } => {
                 self.ends[usize::from(*end)].probe(now);
                 self.collect(usize::from(*end));
@@ -161,7 +168,7 @@ impl Run {
                 silently,
             } => {
                 let end = usize::from(*end);
-                let says_why = self.ends[end].is_open() && !silently;
+                let sends_close = self.ends[end].is_open() && !silently;
                 self.ends[end].close(
                     now,
                     CloseCode::from_wire(*code),
@@ -171,8 +178,9 @@ impl Run {
                     self.ends[end].take_output();
                 }
                 self.collect(end);
-                if says_why {
-                    self.ways[end].farewell = Some(self.ways[end].flow.emitted.len());
+                if sends_close {
+                    self.directions[end].close_offset =
+                        Some(self.directions[end].tracker.emitted.len());
                 }
             }
         }
@@ -187,39 +195,39 @@ impl Run {
 
     /// Puts the output of end `from` in flight.
     fn collect(&mut self, from: usize) {
-        let (bytes, way) = (self.ends[from].take_output(), &mut self.ways[from]);
+        let (bytes, direction) = (self.ends[from].take_output(), &mut self.directions[from]);
         assert!(
-            way.farewell.is_none() || bytes.is_empty(),
+            direction.close_offset.is_none() || bytes.is_empty(),
             "closed link produced output"
         );
-        way.flow.emitted.extend_from_slice(&bytes);
-        way.wire.extend_from_slice(&bytes);
+        direction.tracker.emitted.extend_from_slice(&bytes);
+        direction.in_flight.extend_from_slice(&bytes);
     }
 
     /// Delivers up to `len` bytes in flight from end `from`, and checks what the other end reports.
     fn deliver(&mut self, from: usize, len: usize) {
         let (now, to) = (self.now, 1 - from);
-        let len = len.min(self.ways[from].wire.len());
-        let bytes: Vec<u8> = self.ways[from].wire.drain(..len).collect();
+        let len = len.min(self.directions[from].in_flight.len());
+        let bytes: Vec<u8> = self.directions[from].in_flight.drain(..len).collect();
         if self.ends[to].is_closed() {
             assert_eq!(self.ends[to].step(now, &mut &bytes[..]), LinkStep::NeedMore);
             return self.collect(to);
         }
-        self.ways[from].flow.fed(&bytes);
+        self.directions[from].tracker.deliver(&bytes);
         let mut input = &bytes[..];
         loop {
             let step = self.ends[to].step(now, &mut input);
-            let Way {
-                flow,
+            let Direction {
+                tracker,
                 sent,
-                farewell,
+                close_offset,
                 ..
-            } = &mut self.ways[from];
+            } = &mut self.directions[from];
             match step {
                 LinkStep::NeedMore => break,
                 LinkStep::Message(message) => {
                     let (end, len, fill) = sent.pop_front().expect("received message was sent");
-                    assert!(end <= flow.clean, "modified record was delivered");
+                    assert!(end <= tracker.intact_len, "modified record was delivered");
                     assert!(
                         message.len() == len && message.iter().all(|byte| *byte == fill),
                         "message was corrupted or reordered"
@@ -227,26 +235,27 @@ impl Run {
                 }
                 LinkStep::Closed(CloseReason::Peer { code, .. }) => {
                     assert!(
-                        farewell.is_some_and(|end| end <= flow.clean),
+                        close_offset.is_some_and(|end| end <= tracker.intact_len),
                         "reported close code {code:?} was not sent"
                     );
                     assert!(sent.is_empty(), "close overtook earlier messages");
                 }
-                LinkStep::Closed(CloseReason::PeerError(fault)) => {
-                    assert!(flow.is_altered(), "{fault:?} on an unmodified stream")
+                LinkStep::Closed(CloseReason::PeerError(error)) => {
+                    assert!(tracker.is_modified(), "{error:?} on an unmodified stream")
                 }
                 other => panic!("{other:?} on an open link"),
             }
         }
         self.collect(to);
-        let Way { flow, sent, .. } = &self.ways[from];
+        let Direction { tracker, sent, .. } = &self.directions[from];
         if self.ends[to].is_open() {
             assert!(
-                sent.front().is_none_or(|(end, ..)| *end > flow.clean),
+                sent.front()
+                    .is_none_or(|(end, ..)| *end > tracker.intact_len),
                 "complete message was not delivered"
             );
             assert!(
-                !flow.is_altered() || !flow.altered_record_is_whole(),
+                !tracker.is_modified() || !tracker.is_modification_detectable(),
                 "modified record did not close the link"
             );
         }
@@ -255,12 +264,12 @@ impl Run {
 
 fuzz_target!(|input: Input| {
     let now = Instant::from_millis(1_000);
-    let mut run = Run {
+    let mut harness = Harness {
         now,
         ends: open_pair(input.aes, now),
-        ways: Default::default(),
+        directions: Default::default(),
     };
     for op in input.ops.iter().take(128) {
-        run.step(op);
+        harness.step(op);
     }
 });

@@ -21,9 +21,9 @@ use interbot::protocol::data::{
 };
 use interbot::wire::CborWriter;
 use interbot::{BotId, Instant, LinkId, Namespaces, Now, UnixMillis};
-use interbot_fuzz::crypto::Cheap;
-use interbot_fuzz::keys::{ABOVE, BELOW, NODE, STRANGER, community, id, identity};
-use interbot_fuzz::sync::answer_to;
+use interbot_fuzz::crypto::HashCrypto;
+use interbot_fuzz::keys::{HIGH_MEMBER, LOW_MEMBER, NODE, NON_MEMBER, community, id, identity};
+use interbot_fuzz::sync::response_to;
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
@@ -31,13 +31,13 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Wall-clock time at the start of a run, in Unix milliseconds.
-const WALL: u64 = 1_760_000_000_000;
+const START_WALL_MS: u64 = 1_760_000_000_000;
 /// Limit on heap usage for an input of a few kilobytes.
-const MOST: usize = 24 << 20;
+const MAX_HEAP_BYTES: usize = 24 << 20;
 
 /// The parameters of an entry that the adversary signs or forges.
 #[derive(Arbitrary, Clone, Debug)]
-struct Said {
+struct EntrySpec {
     author: u8,
     key: u8,
     /// The entry's version, as an offset from the start of the run. See [`version`].
@@ -49,11 +49,11 @@ struct Said {
 
 /// The parameters of a root summary that the adversary sends.
 #[derive(Arbitrary, Clone, Debug)]
-struct Stand {
+struct SummarySpec {
     flags: u8,
-    cut: i16,
+    cutoff: i16,
     /// Whether the summary has the replica's own root, or a different one.
-    same: bool,
+    same_root: bool,
     entries: u32,
 }
 
@@ -63,45 +63,45 @@ enum Step {
     /// Sends arbitrary bytes.
     Raw(Vec<u8>),
     /// Sends STATUS.
-    Here(Stand),
+    Status(SummarySpec),
     /// Sends ENTRY, with the blob attached if `with_blob` is set and the blob is small enough.
-    Entry { said: Said, carried: bool },
+    Entry { spec: EntrySpec, with_blob: bool },
     /// Sends ROOT_QUERY.
-    Poll {
-        asker: u8,
-        at: i16,
-        cut: i16,
+    RootQuery {
+        requester: u8,
+        offset: i16,
+        cutoff: i16,
         forged: bool,
     },
     /// Sends ROOT_REPORT for one of the last four queries.
-    Claim {
-        poll: u8,
+    RootReport {
+        query: u8,
         member: u8,
-        stand: Stand,
+        summary: SummarySpec,
         forged: bool,
     },
     /// Sends SYNC_REQUEST with arbitrary content.
-    Ask(Vec<u8>),
+    SyncRequest(Vec<u8>),
     /// Sends 16 times this number of well-formed sync requests.
     Flood(u8),
     /// Uploads entries in a sync request.
-    Gift(Vec<Said>),
+    Upload(Vec<EntrySpec>),
     /// Responds to the oldest pending sync request, either honestly from the adversary's store, or
     /// with `body` behind a valid request hash.
-    Answer { honest: bool, body: Vec<u8> },
+    SyncResponse { honest: bool, body: Vec<u8> },
     /// Sends BLOB_REQUEST.
-    Want { said: Said },
+    BlobRequest { spec: EntrySpec },
     /// Sends BLOB_FRAGMENT, with one bit flipped if `corrupt` is set.
-    Value {
-        said: Said,
-        at: u16,
-        most: u16,
-        wrong: bool,
+    BlobFragment {
+        spec: EntrySpec,
+        offset: u16,
+        len: u16,
+        corrupt: bool,
     },
     /// Adds an entry to the adversary's own store.
-    Learn(Said),
+    MergeAtAdversary(EntrySpec),
     /// Advances the clock by this many milliseconds.
-    Wait(u16),
+    Advance(u16),
     /// Reads the messages that the replica has queued for the adversary.
     Read,
     /// Replaces the adversary's link with a new one.
@@ -111,9 +111,9 @@ enum Step {
 }
 
 /// Returns the value of an entry. The lengths lie around the inline, fragment and size limits.
-fn value(said: &Said) -> Bytes {
-    let length = [0, 5, 32, 33, 500, 16_128, 20_000, 65_024][usize::from(said.value % 8)];
-    vec![said.value; length].into()
+fn value(spec: &EntrySpec) -> Bytes {
+    let length = [0, 5, 32, 33, 500, 16_128, 20_000, 65_024][usize::from(spec.value % 8)];
+    vec![spec.value; length].into()
 }
 
 fn hash(value: &[u8]) -> [u8; 32] {
@@ -132,38 +132,42 @@ fn version(time: i16) -> EntryVersion {
         time if time.unsigned_abs() > 10_000 => i64::from(time) * 3_600,
         time => i64::from(time),
     };
-    EntryVersion(WALL.saturating_add_signed(seconds * 1_000) << 16 | 1)
+    EntryVersion(START_WALL_MS.saturating_add_signed(seconds * 1_000) << 16 | 1)
 }
 
 /// Appends the signature of key `signer` to `body`, or that of an unrelated key if `forged` is set.
-fn sign(who: usize, domain: &[u8], body: &mut Vec<u8>, forged: bool) {
+fn sign(signer: usize, domain: &[u8], body: &mut Vec<u8>, forged: bool) {
     let message = [domain, community().as_bytes(), body].concat();
-    let mut signature = Cheap.signer(&[0; 32]).sign(&message);
+    let mut signature = HashCrypto.signer(&[0; 32]).sign(&message);
     if !forged {
-        signature = identity(who).signer(&Cheap).sign(&message);
+        signature = identity(signer).signer(&HashCrypto).sign(&message);
     }
     body.extend(signature);
 }
 
 /// Returns the index of the key that the adversary signs with.
-fn who(number: u8) -> usize {
+fn signing_key(number: u8) -> usize {
     // The adversary holds one member's key and one non-member's key.
-    if number % 8 == 0 { STRANGER } else { ABOVE }
+    if number % 8 == 0 {
+        NON_MEMBER
+    } else {
+        HIGH_MEMBER
+    }
 }
 
-impl Said {
+impl EntrySpec {
     /// Encodes and signs the entry.
-    fn header(&self) -> Bytes {
-        let (author, value) = (who(self.author), value(self));
+    fn encode(&self) -> Bytes {
+        let (author, value) = (signing_key(self.author), value(self));
         let flags = [0, 0, 0, 1][usize::from(self.kind % 4)];
-        let inside = flags == 0 && value.len() <= 32;
-        let mut out = vec![flags | if inside { 2 } else { 0 }];
+        let is_inline = flags == 0 && value.len() <= 32;
+        let mut out = vec![flags | if is_inline { 2 } else { 0 }];
         out.extend(id(author).as_bytes());
         out.extend([version(self.time).0.to_be_bytes(); 2].concat());
         out.extend([0; 8]);
         out.extend(b"\x05notes");
         out.extend([1, b'a' + self.key % 26]);
-        if inside {
+        if is_inline {
             out.push(value.len() as u8);
             out.extend(&value);
         } else if flags == 0 {
@@ -187,26 +191,26 @@ fn message(number: u64, fields: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Encodes a BLOB_FRAGMENT message.
-fn part(hash: &[u8], at: u64, bytes: &[u8]) -> Vec<u8> {
+fn blob_fragment(hash: &[u8], offset: u64, bytes: &[u8]) -> Vec<u8> {
     let mut out = BytesMut::new();
     CborWriter(&mut out)
         .array(4)
         .uint(BLOB_FRAGMENT)
         .bytes(hash)
-        .uint(at)
+        .uint(offset)
         .bytes(bytes);
     out.to_vec()
 }
 
 fn namespaces() -> Namespaces {
-    let budget = Quota::new(20, 1 << 20, 1_000);
+    let quota = Quota::new(20, 1 << 20, 1_000);
     Namespaces::default()
-        .declare("notes", MergePolicy::PerAuthor, budget)
+        .declare("notes", MergePolicy::PerAuthor, quota)
         .expect("valid namespace name")
 }
 
 fn members() -> Members {
-    Members::new([BELOW, NODE, ABOVE].map(id))
+    Members::new([LOW_MEMBER, NODE, HIGH_MEMBER].map(id))
 }
 
 /// A replica whose storage operations complete immediately.
@@ -216,13 +220,13 @@ struct Bot {
 }
 
 impl Bot {
-    fn new(who: usize, now: Now) -> Self {
+    fn new(key_index: usize, now: Now) -> Self {
         let (mut replica, _) = Replica::restore(
-            Arc::new(Cheap),
-            identity(who),
+            Arc::new(HashCrypto),
+            identity(key_index),
             community(),
             namespaces(),
-            [who as u8; 32],
+            [key_index as u8; 32],
             now,
             [],
         );
@@ -234,7 +238,7 @@ impl Bot {
     }
 
     /// Executes all pending actions.
-    fn attend(&mut self, now: Now) {
+    fn drain(&mut self, now: Now) {
         while let Some(action) = self.replica.poll() {
             match action {
                 DataAction::Persist { write, key, value } => {
@@ -268,14 +272,14 @@ impl Bot {
             vec![value; usize::from(value)].into(),
             None,
         );
-        self.attend(now);
+        self.drain(now);
     }
 }
 
 /// The link to the adversary.
-const LIAR: LinkId = LinkId(1);
+const ADVERSARY_LINK: LinkId = LinkId(1);
 /// The link to the honest neighbour.
-const FRIEND: LinkId = LinkId(2);
+const HONEST_LINK: LinkId = LinkId(2);
 
 // Message kinds, as defined by the specification.
 const STATUS: u64 = 41;
@@ -288,221 +292,233 @@ const BLOB_REQUEST: u64 = 47;
 const BLOB_FRAGMENT: u64 = 48;
 
 /// The replica under test and the adversary's state.
-struct Scene {
+struct Harness {
     bot: Bot,
     now: Now,
     /// The store from which the adversary serves honest sync responses.
-    own: EntryStore,
+    adversary_store: EntryStore,
     /// Ids of the root queries that either side has sent.
-    polls: Vec<[u8; 16]>,
+    query_ids: Vec<[u8; 16]>,
     /// Sync requests from the replica that the adversary has not responded to.
-    questions: Vec<Bytes>,
+    requests: Vec<Bytes>,
     is_linked: bool,
 }
 
-impl Scene {
+impl Harness {
     /// Delivers a message from the adversary, and closes its link on a protocol violation.
-    fn say(&mut self, bytes: Vec<u8>) {
+    fn send(&mut self, bytes: Vec<u8>) {
         let Ok(message) = DataMessage::decode(&bytes.into()) else {
             return;
         };
         if self.is_linked {
-            let taken = self.bot.replica.handle_message(self.now, LIAR, message);
-            if is_fault(taken) {
-                self.bot.replica.handle_link_down(self.now, LIAR);
+            let result = self
+                .bot
+                .replica
+                .handle_message(self.now, ADVERSARY_LINK, message);
+            if is_violation(result) {
+                self.bot.replica.handle_link_down(self.now, ADVERSARY_LINK);
                 self.is_linked = false;
             }
-            self.bot.attend(self.now);
+            self.bot.drain(self.now);
         }
     }
 
     /// Reads the replica's messages to the adversary, and remembers its queries and sync requests.
     fn read(&mut self) {
-        while let Some(message) = self.bot.replica.next_message(self.now.instant, LIAR) {
+        while let Some(message) = self
+            .bot
+            .replica
+            .next_message(self.now.instant, ADVERSARY_LINK)
+        {
             match message {
-                DataMessage::RootQuery(poll) => {
+                DataMessage::RootQuery(query) => {
                     let mut out = BytesMut::new();
-                    DataMessage::RootQuery(poll).encode(&mut out);
-                    self.polls.push(poll_id(&out[out.len() - 120..]));
+                    DataMessage::RootQuery(query).encode(&mut out);
+                    self.query_ids.push(query_id(&out[out.len() - 120..]));
                 }
-                DataMessage::SyncRequest(question) => self.questions.push(question),
+                DataMessage::SyncRequest(request) => self.requests.push(request),
                 _ => {}
             }
         }
-        self.bot.attend(self.now);
+        self.bot.drain(self.now);
     }
 
     /// Returns the id of one of the last four root queries, or zeros if there is none.
-    fn poll(&self, number: u8) -> [u8; 16] {
-        let last = self.polls.len().saturating_sub(1 + usize::from(number % 4));
-        self.polls.get(last).copied().unwrap_or_default()
+    fn recent_query_id(&self, number: u8) -> [u8; 16] {
+        let last = self
+            .query_ids
+            .len()
+            .saturating_sub(1 + usize::from(number % 4));
+        self.query_ids.get(last).copied().unwrap_or_default()
     }
 
     /// Encodes a root summary. `cutoff` overrides the cutoff in `summary`.
-    fn head(&mut self, stand: &Stand, cut: Option<EntryVersion>) -> Vec<u8> {
-        let root = if stand.same {
+    fn encode_summary(&mut self, summary: &SummarySpec, cutoff: Option<EntryVersion>) -> Vec<u8> {
+        let root = if summary.same_root {
             self.bot.replica.status().root.0
         } else {
-            [stand.flags; 32]
+            [summary.flags; 32]
         };
-        let flags = stand.flags % 8;
+        let flags = summary.flags % 8;
         let mut out = vec![flags];
         out.extend(if flags & 2 == 0 { [0; 32] } else { root });
         let numbers = [
-            cut.unwrap_or(version(stand.cut)).0,
-            stand.entries.into(),
-            version(stand.cut).0,
+            cutoff.unwrap_or(version(summary.cutoff)).0,
+            summary.entries.into(),
+            version(summary.cutoff).0,
         ];
         out.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
         out
     }
 
     /// Merges an entry into the adversary's store.
-    fn learn(&mut self, said: &Said) {
-        if let Ok(header) = SignedEntry::decode(said.header()) {
-            let _ = self.own.merge(self.now.wall, &header);
-            while self.own.poll().is_some() {}
+    fn merge_at_adversary(&mut self, spec: &EntrySpec) {
+        if let Ok(entry) = SignedEntry::decode(spec.encode()) {
+            let _ = self.adversary_store.merge(self.now.wall, &entry);
+            while self.adversary_store.poll().is_some() {}
         }
     }
 
     fn step(&mut self, step: Step) {
         match step {
-            Step::Raw(bytes) => self.say(bytes),
-            Step::Here(stand) => {
-                let head = self.head(&stand, None);
-                self.say(message(STATUS, &[&head]));
+            Step::Raw(bytes) => self.send(bytes),
+            Step::Status(summary) => {
+                let encoded = self.encode_summary(&summary, None);
+                self.send(message(STATUS, &[&encoded]));
             }
-            Step::Entry { said, carried } => {
-                let value = value(&said);
-                let value = if carried && (33..16_000).contains(&value.len()) {
+            Step::Entry { spec, with_blob } => {
+                let value = value(&spec);
+                let value = if with_blob && (33..16_000).contains(&value.len()) {
                     value
                 } else {
                     Bytes::new()
                 };
-                self.say(message(ENTRY, &[&said.header(), &value]));
+                self.send(message(ENTRY, &[&spec.encode(), &value]));
             }
-            Step::Poll {
-                asker,
-                at,
-                cut,
+            Step::RootQuery {
+                requester,
+                offset,
+                cutoff,
                 forged,
             } => {
-                let asker = who(asker);
-                let mut poll = id(asker).as_bytes().to_vec();
-                poll.extend(
+                let requester = signing_key(requester);
+                let mut query = id(requester).as_bytes().to_vec();
+                query.extend(
                     self.now
                         .wall
                         .0
-                        .saturating_add_signed(i64::from(at) * 100)
+                        .saturating_add_signed(i64::from(offset) * 100)
                         .to_be_bytes(),
                 );
-                poll.extend(version(cut).0.to_be_bytes());
-                poll.extend([7; 8]);
-                sign(asker, b"interbot root query 1\0", &mut poll, forged);
-                self.polls.push(poll_id(&poll));
-                self.say(message(ROOT_QUERY, &[&poll]));
+                query.extend(version(cutoff).0.to_be_bytes());
+                query.extend([7; 8]);
+                sign(requester, b"interbot root query 1\0", &mut query, forged);
+                self.query_ids.push(query_id(&query));
+                self.send(message(ROOT_QUERY, &[&query]));
             }
-            Step::Claim {
-                poll,
+            Step::RootReport {
+                query,
                 member,
-                stand,
+                summary,
                 forged,
             } => {
-                let member = who(member);
-                let mut claim = self.poll(poll).to_vec();
-                claim.extend(id(member).as_bytes());
-                claim.extend(self.head(&stand, None));
-                sign(member, b"interbot root report 1\0", &mut claim, forged);
-                self.say(message(ROOT_REPORT, &[&claim]));
+                let member = signing_key(member);
+                let mut report = self.recent_query_id(query).to_vec();
+                report.extend(id(member).as_bytes());
+                report.extend(self.encode_summary(&summary, None));
+                sign(member, b"interbot root report 1\0", &mut report, forged);
+                self.send(message(ROOT_REPORT, &[&report]));
             }
-            Step::Ask(question) => self.say(message(SYNC_REQUEST, &[&question])),
+            Step::SyncRequest(request) => self.send(message(SYNC_REQUEST, &[&request])),
             Step::Flood(times) => {
                 for time in 0..u32::from(times) * 16 {
                     // Request a listing of the whole tree.
-                    let question = [&[1, 0][..], &time.to_be_bytes()].concat();
-                    self.say(message(SYNC_REQUEST, &[&question]));
+                    let request = [&[1, 0][..], &time.to_be_bytes()].concat();
+                    self.send(message(SYNC_REQUEST, &[&request]));
                 }
             }
-            Step::Gift(all) => {
-                let headers: Vec<Bytes> = all.iter().map(Said::header).collect();
-                let question = [&[2][..], &headers.concat()].concat();
-                self.say(message(SYNC_REQUEST, &[&question]));
+            Step::Upload(all) => {
+                let entries: Vec<Bytes> = all.iter().map(EntrySpec::encode).collect();
+                let request = [&[2][..], &entries.concat()].concat();
+                self.send(message(SYNC_REQUEST, &[&request]));
             }
-            Step::Answer { honest, body } => {
-                if self.questions.is_empty() {
+            Step::SyncResponse { honest, body } => {
+                if self.requests.is_empty() {
                     return;
                 }
-                let (question, mut out) = (self.questions.remove(0), Vec::new());
+                let (request, mut out) = (self.requests.remove(0), Vec::new());
                 if honest {
-                    let _ = sync::respond(&mut self.own, &question, &mut out);
+                    let _ = sync::respond(&mut self.adversary_store, &request, &mut out);
                 } else {
-                    out.push(answer_to(&question, &body).into());
+                    out.push(response_to(&request, &body).into());
                 }
-                for answer in &out {
-                    self.say(message(SYNC_RESPONSE, &[answer]));
+                for response in &out {
+                    self.send(message(SYNC_RESPONSE, &[response]));
                 }
             }
-            Step::Want { said } => {
-                let key = [b'a' + said.key % 26];
+            Step::BlobRequest { spec } => {
+                let key = [b'a' + spec.key % 26];
                 let key = TreeKeyHasher::new(&community()).tree_key(
                     "notes",
-                    &id(ABOVE),
+                    &id(HIGH_MEMBER),
                     &String::from_utf8_lossy(&key),
                 );
-                self.say(message(BLOB_REQUEST, &[&key.0, &hash(&value(&said))]));
+                self.send(message(BLOB_REQUEST, &[&key.0, &hash(&value(&spec))]));
             }
-            Step::Value {
-                said,
-                at,
-                most,
-                wrong,
+            Step::BlobFragment {
+                spec,
+                offset,
+                len,
+                corrupt,
             } => {
-                let value = value(&said);
-                let at = if at % 4 == 0 {
+                let value = value(&spec);
+                let offset = if offset % 4 == 0 {
                     0
                 } else {
-                    usize::from(at).min(value.len())
+                    usize::from(offset).min(value.len())
                 };
-                let end = if most % 4 == 0 {
-                    at + 16_128
+                let end = if len % 4 == 0 {
+                    offset + 16_128
                 } else {
-                    at + usize::from(most) % 16_128
+                    offset + usize::from(len) % 16_128
                 }
                 .min(value.len());
-                let mut bytes = value[at..end].to_vec();
+                let mut bytes = value[offset..end].to_vec();
                 if let Some(first) = bytes.first_mut() {
-                    *first ^= u8::from(wrong);
+                    *first ^= u8::from(corrupt);
                 }
-                self.say(part(&hash(&value), at as u64, &bytes));
+                self.send(blob_fragment(&hash(&value), offset as u64, &bytes));
             }
-            Step::Learn(said) => self.learn(&said),
-            Step::Wait(ms) => self.pass(Duration::from_millis(ms.into())),
+            Step::MergeAtAdversary(spec) => self.merge_at_adversary(&spec),
+            Step::Advance(ms) => self.advance(Duration::from_millis(ms.into())),
             Step::Read => self.read(),
             Step::Reconnect => {
-                self.bot.replica.handle_link_down(self.now, LIAR);
-                self.bot.replica.handle_link_up(self.now, LIAR, id(ABOVE));
-                (self.is_linked, self.questions) = (true, Vec::new());
-                self.bot.attend(self.now);
+                self.bot.replica.handle_link_down(self.now, ADVERSARY_LINK);
+                self.bot
+                    .replica
+                    .handle_link_up(self.now, ADVERSARY_LINK, id(HIGH_MEMBER));
+                (self.is_linked, self.requests) = (true, Vec::new());
+                self.bot.drain(self.now);
             }
             Step::Write { key, value } => self.bot.put(self.now, key, value),
         }
     }
 
     /// Advances both clocks and fires the replica's timers.
-    fn pass(&mut self, span: Duration) {
-        self.now.instant = self.now.instant + span;
-        self.now.wall.0 += span.as_millis() as u64;
+    fn advance(&mut self, duration: Duration) {
+        self.now.instant = self.now.instant + duration;
+        self.now.wall.0 += duration.as_millis() as u64;
         self.bot.replica.handle_timeout(self.now);
-        self.bot.attend(self.now);
+        self.bot.drain(self.now);
     }
 }
 
 /// Computes the id of an encoded root query.
-fn poll_id(poll: &[u8]) -> [u8; 16] {
+fn query_id(query: &[u8]) -> [u8; 16] {
     use sha2::Digest as _;
     let hash = sha2::Sha256::new()
         .chain_update(b"interbot root query 1\0")
-        .chain_update(poll)
+        .chain_update(query)
         .finalize();
     *hash
         .first_chunk()
@@ -512,35 +528,35 @@ fn poll_id(poll: &[u8]) -> [u8; 16] {
 /// Checks that each of the entries in `tree` was signed by a member and has a valid version.
 fn check(replica: &mut Replica, tree: &[TreeEntry]) {
     for entry in tree {
-        let header = replica
+        let entry = replica
             .store()
             .signed_entry(&entry.key)
             .expect("every tree entry is in the store");
         assert!(
-            header.verify(&community(), &Cheap),
+            entry.verify(&community(), &HashCrypto),
             "stored entry has an invalid signature"
         );
-        let members: [BotId; 3] = [BELOW, NODE, ABOVE].map(id);
-        assert!(members.contains(&header.author()) && header.version() < EntryVersion(1 << 63));
+        let members: [BotId; 3] = [LOW_MEMBER, NODE, HIGH_MEMBER].map(id);
+        assert!(members.contains(&entry.author()) && entry.version() < EntryVersion(1 << 63));
     }
 }
 
 /// Returns the replica's entries by looking up every key that a step can write.
 fn entries(bot: &mut Bot) -> Vec<TreeEntry> {
-    let members: [BotId; 3] = [BELOW, NODE, ABOVE].map(id);
-    let places = TreeKeyHasher::new(&community());
+    let members: [BotId; 3] = [LOW_MEMBER, NODE, HIGH_MEMBER].map(id);
+    let hasher = TreeKeyHasher::new(&community());
     let mut all = Vec::new();
     for author in members {
         let keys = (0..20)
             .map(|key| format!("{key}"))
             .chain((b'a'..=b'z').map(|key| char::from(key).to_string()));
         for key in keys {
-            let place = places.tree_key("notes", &author, &key);
+            let tree_key = hasher.tree_key("notes", &author, &key);
             all.extend(
                 bot.replica
                     .store()
-                    .signed_entry(&place)
-                    .map(|header| bot.replica.store().tree_entry(&header)),
+                    .signed_entry(&tree_key)
+                    .map(|entry| bot.replica.store().tree_entry(&entry)),
             );
         }
     }
@@ -551,30 +567,38 @@ fuzz_target!(|steps: Vec<Step>| {
     let region = Region::new(ALLOCATOR);
     let now = Now {
         instant: Instant::from_millis(1),
-        wall: UnixMillis(WALL),
+        wall: UnixMillis(START_WALL_MS),
     };
-    let mut own = EntryStore::new(Arc::new(Cheap), identity(ABOVE), community(), namespaces());
-    own.set_members(members());
+    let mut adversary_store = EntryStore::new(
+        Arc::new(HashCrypto),
+        identity(HIGH_MEMBER),
+        community(),
+        namespaces(),
+    );
+    adversary_store.set_members(members());
     let bot = Bot::new(NODE, now);
-    let mut scene = Scene {
+    let mut harness = Harness {
         bot,
         now,
-        own,
-        polls: Vec::new(),
-        questions: Vec::new(),
+        adversary_store,
+        query_ids: Vec::new(),
+        requests: Vec::new(),
         is_linked: false,
     };
-    scene.step(Step::Reconnect);
-    scene.bot.put(now, 1, 40);
+    harness.step(Step::Reconnect);
+    harness.bot.put(now, 1, 40);
     for step in steps.into_iter().take(200) {
-        scene.step(step);
+        harness.step(step);
         let used = region.change();
-        let live = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
-        assert!(live < MOST, "{live} bytes of heap in use");
+        let heap_bytes = used.bytes_allocated.saturating_sub(used.bytes_deallocated);
+        assert!(
+            heap_bytes < MAX_HEAP_BYTES,
+            "{heap_bytes} bytes of heap in use"
+        );
     }
-    let Scene {
+    let Harness {
         mut bot, mut now, ..
-    } = scene;
+    } = harness;
     let all = entries(&mut bot);
     assert_eq!(
         all.len() as u64,
@@ -583,53 +607,63 @@ fuzz_target!(|steps: Vec<Step>| {
     );
     check(&mut bot.replica, &all);
     // Connect an honest neighbour. The adversary stays connected but sends nothing more.
-    let mut friend = Bot::new(BELOW, now);
+    let mut neighbour = Bot::new(LOW_MEMBER, now);
     for key in 0..10 {
-        friend.put(now, key, key * 8);
+        neighbour.put(now, key, key * 8);
     }
-    bot.replica.handle_link_up(now, FRIEND, id(BELOW));
-    friend.replica.handle_link_up(now, FRIEND, id(NODE));
+    bot.replica.handle_link_up(now, HONEST_LINK, id(LOW_MEMBER));
+    neighbour.replica.handle_link_up(now, HONEST_LINK, id(NODE));
     let end = now.instant + Duration::from_secs(1_000);
     loop {
-        bot.attend(now);
-        friend.attend(now);
-        let mut is_quiet = true;
-        while let Some(message) = bot.replica.next_message(now.instant, FRIEND) {
-            let taken = friend.replica.handle_message(now, FRIEND, message);
-            assert!(!is_fault(taken), "honest replica was blamed: {taken:?}");
-            is_quiet = false;
+        bot.drain(now);
+        neighbour.drain(now);
+        let mut is_idle = true;
+        while let Some(message) = bot.replica.next_message(now.instant, HONEST_LINK) {
+            let result = neighbour.replica.handle_message(now, HONEST_LINK, message);
+            assert!(
+                !is_violation(result),
+                "honest replica was blamed: {result:?}"
+            );
+            is_idle = false;
         }
-        while let Some(message) = friend.replica.next_message(now.instant, FRIEND) {
-            let taken = bot.replica.handle_message(now, FRIEND, message);
-            assert!(!is_fault(taken), "honest replica was blamed: {taken:?}");
-            is_quiet = false;
+        while let Some(message) = neighbour.replica.next_message(now.instant, HONEST_LINK) {
+            let result = bot.replica.handle_message(now, HONEST_LINK, message);
+            assert!(
+                !is_violation(result),
+                "honest replica was blamed: {result:?}"
+            );
+            is_idle = false;
         }
-        while bot.replica.next_message(now.instant, LIAR).is_some() {}
-        if !is_quiet {
+        while bot
+            .replica
+            .next_message(now.instant, ADVERSARY_LINK)
+            .is_some()
+        {}
+        if !is_idle {
             continue;
         }
-        let both = [bot.replica.status(), friend.replica.status()];
-        if both[0].root == both[1].root
-            && both
+        let statuses = [bot.replica.status(), neighbour.replica.status()];
+        if statuses[0].root == statuses[1].root
+            && statuses
                 .iter()
-                .all(|one| matches!(one.state, SyncState::Synchronised { .. }))
+                .all(|status| matches!(status.state, SyncState::Synchronised { .. }))
         {
             break;
         }
-        assert!(now.instant < end, "replicas did not converge: {both:?}");
+        assert!(now.instant < end, "replicas did not converge: {statuses:?}");
         let next = bot
             .replica
             .wake_at()
-            .min(friend.replica.wake_at())
+            .min(neighbour.replica.wake_at())
             .max(now.instant + Duration::from_millis(5));
         now.wall.0 += next.since(now.instant).as_millis() as u64;
         now.instant = next;
         bot.replica.handle_timeout(now);
-        friend.replica.handle_timeout(now);
+        neighbour.replica.handle_timeout(now);
     }
 });
 
 /// Returns `true` if `result` reports a protocol violation, as opposed to a dropped message.
-fn is_fault(taken: Result<(), DataMessageError>) -> bool {
-    taken.is_err_and(|refusal| refusal != DataMessageError::Dropped)
+fn is_violation(result: Result<(), DataMessageError>) -> bool {
+    result.is_err_and(|error| error != DataMessageError::Dropped)
 }

@@ -5,7 +5,7 @@
 #![no_main]
 
 use interbot::protocol::data::sync::{MAX_SYNC_MESSAGE_LEN, SyncInitiator, respond};
-use interbot_fuzz::sync::{Store, answer_to, common};
+use interbot_fuzz::sync::{Store, common, response_to};
 use libfuzzer_sys::fuzz_target;
 
 // The first byte selects the size of the store, and whether the rest is one request or a sequence
@@ -15,23 +15,25 @@ fuzz_target!(|data: &[u8]| {
         return;
     };
     let mut store = Store::new((0..u64::from(kind >> 4) * 20).map(common));
-    let before = store.entries();
+    let initial = store.entries();
     if kind & 1 == 0 {
         let mut out = Vec::new();
-        let given = respond(&mut store, bytes, &mut out);
-        assert!(given.is_ok() || out.is_empty());
+        let uploaded = respond(&mut store, bytes, &mut out);
+        assert!(uploaded.is_ok() || out.is_empty());
         assert!(
             out.iter()
-                .all(|answer| answer.len() <= MAX_SYNC_MESSAGE_LEN)
+                .all(|response| response.len() <= MAX_SYNC_MESSAGE_LEN)
         );
     } else {
-        let (mut session, mut up, mut bytes) = (SyncInitiator::default(), Vec::new(), bytes);
-        session.start(&mut store, 0, &mut up);
-        while let (Some(question), Some((length, rest))) = (up.pop(), bytes.split_first_chunk()) {
+        let (mut session, mut requests, mut bytes) = (SyncInitiator::default(), Vec::new(), bytes);
+        session.start(&mut store, 0, &mut requests);
+        while let (Some(request), Some((length, rest))) =
+            (requests.pop(), bytes.split_first_chunk())
+        {
             let (body, rest) = rest.split_at(rest.len().min(u16::from_le_bytes(*length).into()));
             bytes = rest;
             let Ok(progress) =
-                session.handle_response(&mut store, &answer_to(&question, body), &mut up)
+                session.handle_response(&mut store, &response_to(&request, body), &mut requests)
             else {
                 continue;
             };
@@ -39,8 +41,8 @@ fuzz_target!(|data: &[u8]| {
                 progress.received.is_empty(),
                 "unverified entries were returned"
             );
-            assert!(up.iter().map(|question| question.len()).sum::<usize>() < 4 << 20);
+            assert!(requests.iter().map(|request| request.len()).sum::<usize>() < 4 << 20);
         }
     }
-    assert_eq!(store.entries(), before, "session modified the store");
+    assert_eq!(store.entries(), initial, "session modified the store");
 });

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use arbitrary::Arbitrary;
 use interbot::protocol::data::sync::{SyncInitiator, SyncOutcome, respond};
-use interbot_fuzz::sync::{Odd, Store, common};
+use interbot_fuzz::sync::{EntrySpec, Store, common};
 use libfuzzer_sys::fuzz_target;
 
 #[derive(Arbitrary, Debug)]
@@ -16,55 +16,56 @@ struct Input {
     /// Number of entries that both stores start with, modulo 1,024.
     common: u16,
     /// The initiator's estimate of the number of differences.
-    differing: u8,
+    estimate: u8,
     /// Additional entries of the initiator and of the responder.
-    sides: [Vec<Odd>; 2],
+    sides: [Vec<EntrySpec>; 2],
     events: Vec<Event>,
 }
 
 /// An event that occurs before the responder receives the next request.
 #[derive(Arbitrary, Clone, Copy, Debug)]
 enum Event {
-    Nothing,
-    Break,
-    Write { holder: bool, entry: Odd },
+    Idle,
+    Disconnect,
+    Write { responder: bool, entry: EntrySpec },
 }
 
 /// Runs one session to its end, and applies one of `events` before each request.
-fn compare(
-    asker: &mut Store,
-    holder: &mut Store,
-    differing: u32,
+fn run_session(
+    initiator: &mut Store,
+    responder: &mut Store,
+    estimate: u32,
     events: Vec<Event>,
 ) -> SyncOutcome {
-    let (mut session, mut up, mut events) =
+    let (mut session, mut requests, mut events) =
         (SyncInitiator::default(), Vec::new(), events.into_iter());
-    session.start(asker, differing, &mut up);
+    session.start(initiator, estimate, &mut requests);
     for _ in 0..10_000 {
-        let mut down = Vec::new();
-        for question in core::mem::take(&mut up) {
+        let mut responses = Vec::new();
+        for request in core::mem::take(&mut requests) {
             match events.next() {
-                Some(Event::Break) => return SyncOutcome::Aborted,
+                Some(Event::Disconnect) => return SyncOutcome::Aborted,
                 Some(Event::Write {
-                    holder: true,
+                    responder: true,
                     entry,
-                }) => holder.write(entry.entry()),
+                }) => responder.write(entry.entry()),
                 Some(Event::Write {
-                    holder: false,
+                    responder: false,
                     entry,
-                }) => asker.write(entry.entry()),
-                Some(Event::Nothing) | None => {}
+                }) => initiator.write(entry.entry()),
+                Some(Event::Idle) | None => {}
             }
-            let given = respond(holder, &question, &mut down).expect("request is well-formed");
-            holder.merge(given);
+            let uploaded =
+                respond(responder, &request, &mut responses).expect("request is well-formed");
+            responder.merge(uploaded);
         }
-        for answer in down {
+        for response in responses {
             let progress = session
-                .handle_response(asker, &answer, &mut up)
+                .handle_response(initiator, &response, &mut requests)
                 .expect("response is well-formed");
-            asker.merge(progress.received);
-            if let Some(end) = progress.outcome {
-                return end;
+            initiator.merge(progress.received);
+            if let Some(outcome) = progress.outcome {
+                return outcome;
             }
         }
     }
@@ -72,31 +73,39 @@ fn compare(
 }
 
 fuzz_target!(|input: Input| {
-    let [ours, theirs] = &input.sides;
-    let store = |odd: &[Odd]| {
+    let [initiator_entries, responder_entries] = &input.sides;
+    let store = |spec: &[EntrySpec]| {
         let entries = (0..u64::from(input.common % 1024)).map(common);
-        Store::new(entries.chain(odd.iter().map(|odd| odd.entry())))
+        Store::new(entries.chain(spec.iter().map(|spec| spec.entry())))
     };
-    let (mut asker, mut holder) = (store(ours), store(theirs));
-    let mut union: BTreeMap<_, _> = asker.entries();
+    let (mut initiator, mut responder) = (store(initiator_entries), store(responder_entries));
+    let mut union: BTreeMap<_, _> = initiator.entries();
     let written = input.events.iter().filter_map(|event| match event {
         Event::Write { entry, .. } => Some(entry.entry()),
         _ => None,
     });
-    for entry in holder.entries().into_values().chain(written) {
+    for entry in responder.entries().into_values().chain(written) {
         let kept = union.entry(entry.key).or_insert(entry);
         *kept = (*kept).max(entry);
     }
-    let differing = input.differing.into();
-    compare(&mut asker, &mut holder, differing, input.events.clone());
+    let estimate = input.estimate.into();
+    run_session(
+        &mut initiator,
+        &mut responder,
+        estimate,
+        input.events.clone(),
+    );
     // Apply the writes that the first session may have ended too early for.
     for event in input.events {
         if let Event::Write { entry, .. } = event {
-            asker.write(entry.entry());
+            initiator.write(entry.entry());
         }
     }
-    compare(&mut asker, &mut holder, differing, vec![]);
-    let end = compare(&mut holder, &mut asker, 0, vec![]);
-    assert_eq!((end, asker.entries()), (SyncOutcome::Converged, union));
-    assert_eq!(asker.entries(), holder.entries());
+    run_session(&mut initiator, &mut responder, estimate, vec![]);
+    let outcome = run_session(&mut responder, &mut initiator, 0, vec![]);
+    assert_eq!(
+        (outcome, initiator.entries()),
+        (SyncOutcome::Converged, union)
+    );
+    assert_eq!(initiator.entries(), responder.entries());
 });

@@ -6,7 +6,7 @@
 //! An input is one ASCII digit for the kind of document, followed by a JSON object.
 #![no_main]
 
-use interbot_fuzz::crypto::Believing;
+use interbot_fuzz::crypto::AcceptAllCrypto;
 use interbot_ws2p::{Document, DocumentKind};
 use libfuzzer_sys::fuzz_target;
 
@@ -27,16 +27,13 @@ fuzz_target!(|input: &str| {
     let Some((kind, json)) = kind.zip(input.get(1..)) else {
         return;
     };
-    if let Ok(document) = Document::from_json(*kind, json, "g1", &Believing) {
+    if let Ok(document) = Document::from_json(*kind, json, "g1", &AcceptAllCrypto) {
         assert_eq!(
-            Document::from_json(*kind, document.json(), "g1", &Believing).as_ref(),
+            Document::from_json(*kind, document.json(), "g1", &AcceptAllCrypto).as_ref(),
             Ok(&document)
         );
         let text = document.signed_text();
-        assert!(
-            text.ends_with('\n')
-                && !text.contains(|letter: char| letter.is_control() && letter != '\n')
-        );
+        assert!(text.ends_with('\n') && !text.contains(|c: char| c.is_control() && c != '\n'));
         assert_eq!(
             text.matches("\nType: ").count(),
             usize::from(*kind != DocumentKind::Block)

@@ -9,7 +9,7 @@
 use std::alloc::System;
 use std::time::Duration;
 
-use interbot_fuzz::ws2p::Scene;
+use interbot_fuzz::ws2p::Harness;
 use interbot_ws2p::{Ws2pConfig, Ws2pId};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
@@ -18,23 +18,23 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Limit on heap usage, far above what one input can legitimately cause.
-const MOST: usize = 64 << 20;
+const MAX_HEAP_BYTES: usize = 64 << 20;
 
 fuzz_target!(|input: &str| {
     let region = Region::new(ALLOCATOR);
-    let mut scene = Scene::new(Ws2pConfig::new("g1", Ws2pId(1)));
+    let mut harness = Harness::new(Ws2pConfig::new("g1", Ws2pId(1)));
     for line in input.lines() {
         if let Ok(millis) = line.parse::<u32>() {
-            scene.now = scene.now + Duration::from_millis(millis.into());
-            scene.node.handle_timeout(scene.now);
+            harness.now = harness.now + Duration::from_millis(millis.into());
+            harness.node.handle_timeout(harness.now);
         } else {
-            scene.node.handle_text(scene.now, scene.link, line);
+            harness.node.handle_text(harness.now, harness.link, line);
         }
-        scene.work();
+        harness.drain();
     }
     let used = region.change();
     assert!(
-        used.bytes_allocated.saturating_sub(used.bytes_deallocated) < MOST,
+        used.bytes_allocated.saturating_sub(used.bytes_deallocated) < MAX_HEAP_BYTES,
         "{used:?}"
     );
 });

@@ -16,14 +16,15 @@ fuzz_target!(|line: &str| {
         node,
         software: [name, release],
         pow_prefix,
-        free_slots: free,
-        api_conf: conf,
+        free_slots,
+        api_conf,
     } = head;
-    let again = match version {
+    let rebuilt = match version {
         0 => format!("{api}:HEAD:{pubkey}:{stamp}"),
         3 => {
-            let ([dials, accepts], [members, others]) =
-                conf.zip(free).expect("version 3 has these fields");
+            let ([dials, accepts], [members, others]) = api_conf
+                .zip(free_slots)
+                .expect("version 3 has these fields");
             format!(
                 "3:{api}:{dials}:{accepts}:{members}:{others}:{:x}:{pubkey}:{stamp}:{name}:{release}",
                 node.0
@@ -31,13 +32,13 @@ fuzz_target!(|line: &str| {
         }
         _ => format!("{api}:HEAD:{version}:{pubkey}:{stamp}:{node}:{name}:{release}:{pow_prefix}"),
     };
-    let free = free
+    let free_slots = free_slots
         .filter(|_| version == 2)
         .map_or_else(String::new, |[members, others]| {
             format!(":{members}:{others}")
         });
     let rest = line
-        .strip_prefix(&(again + &free))
+        .strip_prefix(&(rebuilt + &free_slots))
         .expect("fields reproduce the line");
     assert!(
         rest.is_empty() || version == 2 && rest.starts_with(':'),

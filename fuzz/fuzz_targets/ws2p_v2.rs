@@ -11,7 +11,7 @@
 use std::alloc::System;
 use std::time::Duration;
 
-use interbot_fuzz::ws2p::{MARK, Scene};
+use interbot_fuzz::ws2p::{CHALLENGE_PLACEHOLDER, Harness};
 use interbot_ws2p::{EndpointV2, V2Config, Ws2pConfig, Ws2pId};
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
@@ -20,7 +20,7 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Limit on heap usage, far above what one input can legitimately cause.
-const MOST: usize = 64 << 20;
+const MAX_HEAP_BYTES: usize = 64 << 20;
 
 fuzz_target!(|input: &[u8]| {
     if let Some(endpoint) = core::str::from_utf8(input)
@@ -45,28 +45,34 @@ fuzz_target!(|input: &[u8]| {
     v2.accept_plaintext = true;
     let mut config = Ws2pConfig::new("g1", Ws2pId(1));
     config.v2 = Some(v2);
-    let mut scene = Scene::new(config);
+    let mut harness = Harness::new(config);
     let mut rest = input;
-    while let Some((length, more)) = rest.split_first_chunk() {
+    while let Some((length, tail)) = rest.split_first_chunk() {
         let length = usize::from(u16::from_le_bytes(*length));
-        let (frame, more) = more.split_at(length.max(1).min(more.len()));
-        rest = more;
+        let (frame, tail) = tail.split_at(length.max(1).min(tail.len()));
+        rest = tail;
         if length == 0 {
             let seconds = frame.first().copied().unwrap_or_default();
-            scene.now = scene.now + Duration::from_secs(seconds.into());
-            scene.node.handle_timeout(scene.now);
+            harness.now = harness.now + Duration::from_secs(seconds.into());
+            harness.node.handle_timeout(harness.now);
         } else {
             let mut frame = frame.to_vec();
-            if let Some(at) = frame.windows(MARK.len()).position(|part| part == MARK) {
-                frame[at..at + MARK.len()].copy_from_slice(&scene.challenge);
+            if let Some(offset) = frame
+                .windows(CHALLENGE_PLACEHOLDER.len())
+                .position(|window| window == CHALLENGE_PLACEHOLDER)
+            {
+                frame[offset..offset + CHALLENGE_PLACEHOLDER.len()]
+                    .copy_from_slice(&harness.challenge);
             }
-            scene.node.handle_binary(scene.now, scene.link, &frame);
+            harness
+                .node
+                .handle_binary(harness.now, harness.link, &frame);
         }
-        scene.work();
+        harness.drain();
     }
     let used = region.change();
     assert!(
-        used.bytes_allocated.saturating_sub(used.bytes_deallocated) < MOST,
+        used.bytes_allocated.saturating_sub(used.bytes_deallocated) < MAX_HEAP_BYTES,
         "{used:?}"
     );
 });

@@ -13,13 +13,13 @@ use crate::keys::keys;
 /// A fuzzer cannot guess a hash, so the protocol behaves as it does with real keys, but a handshake
 /// takes only microseconds.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Cheap;
+pub struct HashCrypto;
 
 /// A provider that accepts every signature, so that the fuzzer reaches the code after verification.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Believing;
+pub struct AcceptAllCrypto;
 
-impl CryptoProvider for Believing {
+impl CryptoProvider for AcceptAllCrypto {
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
         RustCrypto.ephemeral(secret)
     }
@@ -54,9 +54,9 @@ fn signature(id: &[u8; 32], message: &[u8]) -> [u8; 64] {
     out
 }
 
-impl CryptoProvider for Cheap {
+impl CryptoProvider for HashCrypto {
     fn ephemeral(&self, secret: Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
-        Box::new(Pair(hash(b"public", [&secret[..], &[]])))
+        Box::new(HashEphemeral(hash(b"public", [&secret[..], &[]])))
     }
 
     fn signer(&self, seed: &[u8; 32]) -> Box<dyn Signer> {
@@ -65,9 +65,11 @@ impl CryptoProvider for Cheap {
             .iter()
             .find(|key| key.seed == *seed)
             .map(|key| key.identity.id());
-        Box::new(Key(*known
-            .unwrap_or_else(|| Identity::from_seed(*seed).id())
-            .as_bytes()))
+        Box::new(HashSigner(
+            *known
+                .unwrap_or_else(|| Identity::from_seed(*seed).id())
+                .as_bytes(),
+        ))
     }
 
     fn verify(&self, key: &[u8; 32], message: &[u8], signed: &[u8; 64]) -> bool {
@@ -80,9 +82,9 @@ impl CryptoProvider for Cheap {
 }
 
 /// A fake ephemeral key pair, represented by its public key.
-struct Pair([u8; 32]);
+struct HashEphemeral([u8; 32]);
 
-impl Ephemeral for Pair {
+impl Ephemeral for HashEphemeral {
     fn public(&self) -> [u8; 32] {
         self.0
     }
@@ -98,9 +100,9 @@ impl Ephemeral for Pair {
 }
 
 /// A fake signing key, represented by its public key.
-struct Key([u8; 32]);
+struct HashSigner([u8; 32]);
 
-impl Signer for Key {
+impl Signer for HashSigner {
     fn sign(&self, message: &[u8]) -> [u8; 64] {
         signature(&self.0, message)
     }

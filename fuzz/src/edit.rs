@@ -14,37 +14,37 @@ use crate::keys::community;
 #[derive(Arbitrary, Clone, Debug)]
 pub enum Edit {
     /// Flips a bit.
-    Flip { at: u16, bit: u8 },
+    Flip { offset: u16, bit: u8 },
     /// Overwrites a byte.
-    Set { at: u16, byte: u8 },
+    Set { offset: u16, byte: u8 },
     /// Drops all bytes from `offset` onwards.
-    Cut { at: u16 },
+    Truncate { offset: u16 },
     /// Drops a range of bytes.
-    Remove { at: u16, len: u8 },
+    Remove { offset: u16, len: u8 },
     /// Inserts bytes.
-    Insert { at: u16, bytes: Vec<u8> },
+    Insert { offset: u16, bytes: Vec<u8> },
     /// Duplicates a range of bytes.
-    Double { at: u16, len: u8 },
+    Duplicate { offset: u16, len: u8 },
     /// Overwrites the length field of a frame.
-    Length { frame: u8, length: u32 },
+    SetLength { frame: u8, length: u32 },
     /// Overwrites the kind field of a frame.
-    Kind { frame: u8, kind: u8 },
+    SetKind { frame: u8, kind: u8 },
     /// Swaps two frames.
     SwapFrames { a: u8, b: u8 },
     /// Drops a frame.
     DropFrame { frame: u8 },
     /// Duplicates a frame.
-    DoubleFrame { frame: u8 },
+    DuplicateFrame { frame: u8 },
     /// Replaces the ephemeral key in CONNECT or CONNECT+ACK by a small-order or non-canonical
     /// point.
-    Point { which: u8 },
+    WeakKey { index: u8 },
     /// Rewrites the header and the tag so that the bytes form one CONNECT frame with a valid tag.
     /// Computing the tag requires only the community id.
     Retag,
 }
 
 /// X25519 public keys that must be rejected: points of small order, and the non-canonical value p.
-const POINTS: [[u8; 32]; 5] = [
+const WEAK_KEYS: [[u8; 32]; 5] = [
     [0; 32],
     {
         let mut one = [0; 32];
@@ -74,69 +74,69 @@ impl Edit {
     /// Applies this edit to `bytes`.
     pub fn apply(&self, bytes: &mut Vec<u8>) {
         let len = bytes.len();
-        let place = |at: u16| usize::from(at) % len.max(1);
-        let span = |at: u16, n: u8| place(at)..(place(at) + usize::from(n)).min(len);
+        let wrap = |offset: u16| usize::from(offset) % len.max(1);
+        let range = |offset: u16, n: u8| wrap(offset)..(wrap(offset) + usize::from(n)).min(len);
         let frames = frames(bytes);
         let frame = |n: u8| frames.get(usize::from(n) % frames.len().max(1)).cloned();
         match self {
-            Self::Insert { at, bytes: new } => {
-                let at = usize::from(*at) % (len + 1);
-                bytes.splice(at..at, new.iter().copied());
+            Self::Insert { offset, bytes: new } => {
+                let offset = usize::from(*offset) % (len + 1);
+                bytes.splice(offset..offset, new.iter().copied());
             }
             _ if len == 0 => {}
-            Self::Flip { at, bit } => bytes[place(*at)] ^= 1 << (bit % 8),
-            Self::Set { at, byte } => bytes[place(*at)] = *byte,
-            Self::Cut { at } => bytes.truncate(place(*at)),
-            Self::Remove { at, len } => {
-                bytes.drain(span(*at, *len));
+            Self::Flip { offset, bit } => bytes[wrap(*offset)] ^= 1 << (bit % 8),
+            Self::Set { offset, byte } => bytes[wrap(*offset)] = *byte,
+            Self::Truncate { offset } => bytes.truncate(wrap(*offset)),
+            Self::Remove { offset, len } => {
+                bytes.drain(range(*offset, *len));
             }
-            Self::Double { at, len } => {
-                let part = bytes[span(*at, *len)].to_vec();
-                let at = place(*at);
-                bytes.splice(at..at, part);
+            Self::Duplicate { offset, len } => {
+                let copy = bytes[range(*offset, *len)].to_vec();
+                let offset = wrap(*offset);
+                bytes.splice(offset..offset, copy);
             }
-            Self::Length { frame: n, length } => {
+            Self::SetLength { frame: n, length } => {
                 if let Some(head) =
                     frame(*n).and_then(|frame| bytes.get_mut(frame.start..frame.start + 4))
                 {
                     head.copy_from_slice(&length.to_be_bytes());
                 }
             }
-            Self::Kind { frame: n, kind } => {
+            Self::SetKind { frame: n, kind } => {
                 if let Some(byte) = frame(*n).and_then(|frame| bytes.get_mut(frame.start + 4)) {
                     *byte = *kind;
                 }
             }
             Self::SwapFrames { a, b } => {
-                let mut parts: Vec<Vec<u8>> = frames
+                let mut contents: Vec<Vec<u8>> = frames
                     .iter()
                     .map(|frame| bytes[frame.clone()].to_vec())
                     .collect();
-                let count = parts.len();
-                parts.swap(usize::from(*a) % count, usize::from(*b) % count);
-                *bytes = parts.concat();
+                let count = contents.len();
+                contents.swap(usize::from(*a) % count, usize::from(*b) % count);
+                *bytes = contents.concat();
             }
             Self::DropFrame { frame: n } => {
                 if let Some(frame) = frame(*n) {
                     bytes.drain(frame);
                 }
             }
-            Self::DoubleFrame { frame: n } => {
+            Self::DuplicateFrame { frame: n } => {
                 if let Some(frame) = frame(*n) {
-                    let again = bytes[frame.clone()].to_vec();
-                    bytes.splice(frame.start..frame.start, again);
+                    let copy = bytes[frame.clone()].to_vec();
+                    bytes.splice(frame.start..frame.start, copy);
                 }
             }
-            Self::Point { which } => {
+            Self::WeakKey { index } => {
                 // In CONNECT, the key follows the header, two versions, the link kind, the suite
                 // count and two suites. In CONNECT+ACK, it follows the header, version and suite.
-                let at = if bytes.get(4) == Some(&1) {
+                let offset = if bytes.get(4) == Some(&1) {
                     HEADER_LEN + 6
                 } else {
                     HEADER_LEN + 2
                 };
-                if let Some(key) = bytes.get_mut(at..at + 32) {
-                    key.copy_from_slice(&POINTS[usize::from(*which) % POINTS.len()]);
+                if let Some(key) = bytes.get_mut(offset..offset + 32) {
+                    key.copy_from_slice(&WEAK_KEYS[usize::from(*index) % WEAK_KEYS.len()]);
                 }
             }
             Self::Retag => retag(bytes),

@@ -11,8 +11,10 @@ use interbot::protocol::link::{ChallengeCache, Link, LinkKind, LinkTimeouts, Sid
 use interbot::{ChannelBinding, CloseCode, Instant};
 
 use crate::edit::{Edit, apply};
-use crate::keys::{ABOVE, BELOW, NODE, STRANGER, Variant, id, setup};
-use crate::watched::{Verdict, Watched};
+use crate::keys::{
+    HIGH_MEMBER, HandshakeOptions, LOW_MEMBER, NODE, NON_MEMBER, handshake_config, id,
+};
+use crate::monitor::{Admission, MonitoredLink};
 
 /// The input of one fuzzing run.
 #[derive(Arbitrary, Debug)]
@@ -31,34 +33,34 @@ pub struct Input {
 #[derive(Arbitrary, Debug)]
 enum Op {
     /// Forwards another end's pending output to the subject, with edits, in chunks.
-    Forward {
+    ToSubject {
         from: u8,
         edits: Vec<Edit>,
-        piece: u16,
+        chunk_len: u16,
     },
     /// Forwards the subject's pending output to another end, with edits, in chunks.
-    Back {
+    FromSubject {
         to: u8,
         edits: Vec<Edit>,
-        piece: u16,
+        chunk_len: u16,
     },
     /// Relays unmodified bytes between the subject and another end until both are idle.
-    Honest { with: u8 },
+    Relay { with: u8 },
     /// Replays a range of another end's earlier output to the subject, with edits.
-    Again {
+    Replay {
         from: u8,
         start: u16,
         len: u16,
         edits: Vec<Edit>,
     },
     /// Reflects a range of the subject's own output back to it.
-    Mirror { start: u16, len: u16 },
+    Reflect { start: u16, len: u16 },
     /// Injects arbitrary bytes.
     Garbage { bytes: Vec<u8> },
     /// Injects a frame with a correct length field and an arbitrary kind and body.
     Frame { kind: u8, bytes: Vec<u8> },
     /// Advances the clock and fires all timers.
-    Later { millis: u16 },
+    Advance { millis: u16 },
     /// Closes the subject's link. If `silently` is set, the resulting output is discarded.
     Close { silently: bool },
 }
@@ -67,23 +69,23 @@ enum Op {
 const OTHERS: usize = 5;
 
 /// The subject, and the other ends, which are created on first use.
-struct Run {
+struct Harness {
     side: Side,
     now: Instant,
-    subject: Watched,
-    others: [Option<Watched>; OTHERS],
+    subject: MonitoredLink,
+    others: [Option<MonitoredLink>; OTHERS],
     aes: bool,
-    verdict: Verdict,
+    admission: Admission,
 }
 
 /// Returns the key index of the honest end `index`, for a subject on `side`.
 ///
 /// Ends 0 and 1 may open a link with the subject. End 2 has or expects the wrong key, end 3 belongs
 /// to another community, and end 4 has the subject's own key.
-fn who(side: Side, at: usize) -> usize {
+fn key_index(side: Side, index: usize) -> usize {
     match side {
-        Side::Server => [BELOW, ABOVE, BELOW, BELOW, NODE][at],
-        Side::Client => [NODE, NODE, STRANGER, NODE, BELOW][at],
+        Side::Server => [LOW_MEMBER, HIGH_MEMBER, LOW_MEMBER, LOW_MEMBER, NODE][index],
+        Side::Client => [NODE, NODE, NON_MEMBER, NODE, LOW_MEMBER][index],
     }
 }
 
@@ -93,100 +95,103 @@ fn who(side: Side, at: usize) -> usize {
 ///
 /// Panics if a link violates an invariant.
 pub fn run(side: Side, input: &Input) {
-    let verdict = match input.refuse {
-        None => Verdict::Admit,
-        Some((true, code)) => Verdict::RefuseHello(CloseCode::from_wire(code)),
-        Some((false, code)) => Verdict::RefuseProved(CloseCode::from_wire(code)),
+    let admission = match input.refuse {
+        None => Admission::Admit,
+        Some((true, code)) => Admission::RefuseConnect(CloseCode::from_wire(code)),
+        Some((false, code)) => Admission::RefuseAuthenticated(CloseCode::from_wire(code)),
     };
     let binding = if input.bound {
         ChannelBinding::TlsExporter([7; 32])
     } else {
         ChannelBinding::None
     };
-    let variant = Variant {
+    let options = HandshakeOptions {
         aes: input.aes[0],
-        ..Variant::default()
+        ..HandshakeOptions::default()
     };
     let now = Instant::from_millis(1_000);
     let subject = match side {
         Side::Server => Link::accept(
-            setup(NODE, variant),
+            handshake_config(NODE, options),
             now,
             [100; 32],
             binding,
             LinkTimeouts::default(),
         ),
         Side::Client => {
-            let (expect, mut strings) = (id(NODE), ChallengeCache::default());
-            let setup = setup(BELOW, variant);
+            let (expect, mut challenges) = (id(NODE), ChallengeCache::default());
+            let handshake_config = handshake_config(LOW_MEMBER, options);
             Link::dial(
-                setup,
+                handshake_config,
                 now,
                 [100; 32],
                 binding,
                 LinkKind::Member,
                 expect,
-                &mut strings,
+                &mut challenges,
                 LinkTimeouts::default(),
             )
         }
     };
-    let subject = Watched::new(subject, side, verdict);
-    let mut run = Run {
+    let subject = MonitoredLink::new(subject, side, admission);
+    let mut harness = Harness {
         side,
         now,
         subject,
         others: Default::default(),
         aes: input.aes[1],
-        verdict,
+        admission,
     };
     for op in input.ops.iter().take(24) {
-        run.step(op);
-        run.check(input.bound);
+        harness.step(op);
+        harness.check(input.bound);
     }
 }
 
-impl Run {
+impl Harness {
     /// Returns the honest end selected by `index`, and creates it if necessary.
-    fn other(&mut self, at: u8) -> &mut Watched {
-        let at = usize::from(at) % OTHERS;
-        let (side, now, aes, verdict) = (self.side, self.now, self.aes, self.verdict);
-        self.others[at].get_or_insert_with(|| {
-            let variant = Variant {
-                cheap: false,
+    fn other(&mut self, index: u8) -> &mut MonitoredLink {
+        let index = usize::from(index) % OTHERS;
+        let (side, now, aes, admission) = (self.side, self.now, self.aes, self.admission);
+        self.others[index].get_or_insert_with(|| {
+            let options = HandshakeOptions {
+                hash_crypto: false,
                 aes,
-                elsewhere: at == 3,
+                other_community: index == 3,
             };
-            let (setup, seed) = (setup(who(side, at), variant), [at as u8; 32]);
+            let (handshake_config, seed) = (
+                handshake_config(key_index(side, index), options),
+                [index as u8; 32],
+            );
             match side {
                 Side::Server => {
-                    let (kind, expect) = match at {
+                    let (kind, expect) = match index {
                         1 => (LinkKind::Applicant, id(NODE)),
-                        2 => (LinkKind::Member, id(STRANGER)),
+                        2 => (LinkKind::Member, id(NON_MEMBER)),
                         _ => (LinkKind::Member, id(NODE)),
                     };
-                    let strings = &mut ChallengeCache::default();
+                    let challenges = &mut ChallengeCache::default();
                     let link = Link::dial(
-                        setup,
+                        handshake_config,
                         now,
                         seed,
                         ChannelBinding::None,
                         kind,
                         expect,
-                        strings,
+                        challenges,
                         LinkTimeouts::default(),
                     );
-                    Watched::new(link, Side::Client, verdict)
+                    MonitoredLink::new(link, Side::Client, admission)
                 }
                 Side::Client => {
                     let link = Link::accept(
-                        setup,
+                        handshake_config,
                         now,
                         seed,
                         ChannelBinding::None,
                         LinkTimeouts::default(),
                     );
-                    Watched::new(link, Side::Server, verdict)
+                    MonitoredLink::new(link, Side::Server, admission)
                 }
             }
         })
@@ -195,42 +200,50 @@ impl Run {
     fn step(&mut self, op: &Op) {
         let now = self.now;
         match op {
-            Op::Forward { from, edits, piece } => {
-                let mut bytes = self.other(*from).take_fresh();
+            Op::ToSubject {
+                from,
+                edits,
+                chunk_len,
+            } => {
+                let mut bytes = self.other(*from).take_output();
                 apply(edits, &mut bytes);
-                for piece in pieces(&bytes, *piece) {
-                    self.subject.feed(now, piece);
+                for chunk in chunks(&bytes, *chunk_len) {
+                    self.subject.feed(now, chunk);
                 }
             }
-            Op::Back { to, edits, piece } => {
-                let mut bytes = self.subject.take_fresh();
+            Op::FromSubject {
+                to,
+                edits,
+                chunk_len,
+            } => {
+                let mut bytes = self.subject.take_output();
                 apply(edits, &mut bytes);
-                for piece in pieces(&bytes, *piece) {
-                    self.other(*to).feed(now, piece);
+                for chunk in chunks(&bytes, *chunk_len) {
+                    self.other(*to).feed(now, chunk);
                 }
             }
-            Op::Honest { with } => loop {
-                let there = self.other(*with).take_fresh();
-                self.subject.feed(now, &there);
-                let back = self.subject.take_fresh();
-                self.other(*with).feed(now, &back);
-                if there.is_empty() && back.is_empty() {
+            Op::Relay { with } => loop {
+                let inbound = self.other(*with).take_output();
+                self.subject.feed(now, &inbound);
+                let outbound = self.subject.take_output();
+                self.other(*with).feed(now, &outbound);
+                if inbound.is_empty() && outbound.is_empty() {
                     break;
                 }
             },
-            Op::Again {
+            Op::Replay {
                 from,
                 start,
                 len,
                 edits,
             } => {
-                let said = &self.other(*from).emitted;
-                let mut bytes = part(said, *start, *len).to_vec();
+                let output = &self.other(*from).emitted;
+                let mut bytes = subslice(output, *start, *len).to_vec();
                 apply(edits, &mut bytes);
                 self.subject.feed(now, &bytes);
             }
-            Op::Mirror { start, len } => {
-                let bytes = part(&self.subject.emitted, *start, *len).to_vec();
+            Op::Reflect { start, len } => {
+                let bytes = subslice(&self.subject.emitted, *start, *len).to_vec();
                 self.subject.feed(now, &bytes);
             }
             Op::Garbage { bytes } => self.subject.feed(now, bytes),
@@ -243,7 +256,7 @@ impl Run {
                 frame.extend_from_slice(bytes);
                 self.subject.feed(now, &frame);
             }
-            Op::Later { millis } => {
+            Op::Advance { millis } => {
                 self.now = now + Duration::from_millis(u64::from(*millis));
                 self.subject.timeout(self.now);
                 for other in self.others.iter_mut().flatten() {
@@ -263,21 +276,22 @@ impl Run {
     /// and that both have the same transcript.
     fn check(&self, bound: bool) {
         let subject = &self.subject;
-        if let (Some(taken), Some(transcript)) = (subject.open_after, subject.transcript) {
+        if let (Some(consumed), Some(transcript)) = (subject.opened_at_offset, subject.transcript) {
             assert!(!bound, "link opened despite different channel bindings");
-            let taken = &subject.taken[..taken];
-            let found = self
-                .others
-                .iter()
-                .position(|o| o.as_ref().is_some_and(|o| o.emitted.starts_with(taken)));
-            let at = found.expect("open link received the unmodified handshake of an honest end");
+            let consumed = &subject.consumed[..consumed];
+            let found = self.others.iter().position(|end| {
+                end.as_ref()
+                    .is_some_and(|end| end.emitted.starts_with(consumed))
+            });
+            let index =
+                found.expect("open link received the unmodified handshake of an honest end");
             assert!(
-                at < 2,
-                "link opened with end {at}, which has the wrong key or community"
+                index < 2,
+                "link opened with end {index}, which has the wrong key or community"
             );
-            let other = self.others[at].as_ref().expect("end exists");
+            let other = self.others[index].as_ref().expect("end exists");
             if let Some(peer) = subject.link.peer() {
-                assert_eq!(peer.peer, id(who(self.side, at)));
+                assert_eq!(peer.peer, id(key_index(self.side, index)));
             }
             match self.side {
                 Side::Client => assert_eq!(
@@ -285,19 +299,29 @@ impl Run {
                     Some(transcript),
                     "client opened before the server, or the transcripts differ"
                 ),
-                Side::Server => assert!(other.transcript.is_none_or(|theirs| theirs == transcript)),
+                Side::Server => assert!(
+                    other
+                        .transcript
+                        .is_none_or(|other_transcript| other_transcript == transcript)
+                ),
             }
         }
-        for (at, other) in self.others.iter().enumerate() {
+        for (index, other) in self.others.iter().enumerate() {
             let Some(other) = other else { continue };
-            let (Some(taken), Some(theirs)) = (other.open_after, other.transcript) else {
+            let (Some(consumed), Some(other_transcript)) =
+                (other.opened_at_offset, other.transcript)
+            else {
                 continue;
             };
-            assert!(!bound && at < 2);
-            assert!(subject.emitted.starts_with(&other.taken[..taken]));
+            assert!(!bound && index < 2);
+            assert!(subject.emitted.starts_with(&other.consumed[..consumed]));
             match self.side {
-                Side::Server => assert_eq!(subject.transcript, Some(theirs)),
-                Side::Client => assert!(subject.transcript.is_none_or(|ours| ours == theirs)),
+                Side::Server => assert_eq!(subject.transcript, Some(other_transcript)),
+                Side::Client => assert!(
+                    subject
+                        .transcript
+                        .is_none_or(|subject_transcript| subject_transcript == other_transcript)
+                ),
             }
         }
     }
@@ -305,18 +329,18 @@ impl Run {
 
 /// Splits `bytes` into chunks of about `chunk_len` bytes, or returns them whole if `chunk_len` is
 /// 0.
-fn pieces(bytes: &[u8], piece: u16) -> impl Iterator<Item = &[u8]> {
+fn chunks(bytes: &[u8], chunk_len: u16) -> impl Iterator<Item = &[u8]> {
     // Limit the number of chunks to a few hundred.
-    let len = if piece == 0 {
+    let len = if chunk_len == 0 {
         bytes.len()
     } else {
-        usize::from(piece).max(bytes.len() / 128)
+        usize::from(chunk_len).max(bytes.len() / 128)
     };
     bytes.chunks(len.max(1))
 }
 
 /// Returns up to `len` bytes from offset `start`, which wraps around.
-fn part(bytes: &[u8], start: u16, len: u16) -> &[u8] {
+fn subslice(bytes: &[u8], start: u16, len: u16) -> &[u8] {
     let start = usize::from(start) % (bytes.len() + 1);
     &bytes[start..(start + usize::from(len)).min(bytes.len())]
 }

@@ -10,19 +10,19 @@ use interbot::crypto::{CryptoProvider, RustCrypto};
 use interbot::protocol::link::HandshakeConfig;
 use interbot::{BotId, CommunityId, Identity};
 
-use crate::crypto::Cheap;
+use crate::crypto::HashCrypto;
 
 /// Key index of a member whose id is lower than that of the node under test.
-pub const BELOW: usize = 0;
+pub const LOW_MEMBER: usize = 0;
 /// Key index of the node under test.
 pub const NODE: usize = 1;
 /// Key index of a member whose id is higher than that of the node under test.
-pub const ABOVE: usize = 2;
+pub const HIGH_MEMBER: usize = 2;
 /// Key index of a bot that is not a member.
-pub const STRANGER: usize = 3;
+pub const NON_MEMBER: usize = 3;
 
 /// Number of identities.
-pub const COUNT: usize = 4;
+pub const KEY_COUNT: usize = 4;
 
 pub(crate) struct Key {
     pub(crate) seed: [u8; 32],
@@ -30,8 +30,8 @@ pub(crate) struct Key {
 }
 
 /// Returns all identities, sorted by id. They are derived once per process.
-pub(crate) fn keys() -> &'static [Key; COUNT] {
-    static KEYS: OnceLock<[Key; COUNT]> = OnceLock::new();
+pub(crate) fn keys() -> &'static [Key; KEY_COUNT] {
+    static KEYS: OnceLock<[Key; KEY_COUNT]> = OnceLock::new();
     KEYS.get_or_init(|| {
         let mut keys = [1u8, 2, 3, 4].map(|seed| Key {
             seed: [seed; 32],
@@ -44,21 +44,21 @@ pub(crate) fn keys() -> &'static [Key; COUNT] {
 
 /// Returns the identity with the given key index.
 #[must_use]
-pub fn identity(who: usize) -> &'static Identity {
-    &keys()[who].identity
+pub fn identity(key_index: usize) -> &'static Identity {
+    &keys()[key_index].identity
 }
 
 /// Returns the bot id with the given key index.
 #[must_use]
-pub fn id(who: usize) -> BotId {
-    identity(who).id()
+pub fn id(key_index: usize) -> BotId {
+    identity(key_index).id()
 }
 
 /// Returns the ids of the three members.
 #[must_use]
 pub fn members() -> &'static Arc<BTreeSet<BotId>> {
     static MEMBERS: OnceLock<Arc<BTreeSet<BotId>>> = OnceLock::new();
-    MEMBERS.get_or_init(|| Arc::new([BELOW, NODE, ABOVE].map(id).into()))
+    MEMBERS.get_or_init(|| Arc::new([LOW_MEMBER, NODE, HIGH_MEMBER].map(id).into()))
 }
 
 /// Returns the id of the community under test.
@@ -69,41 +69,50 @@ pub fn community() -> CommunityId {
 
 /// The options of a [`HandshakeConfig`].
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Variant {
+pub struct HandshakeOptions {
     /// Whether to use [`HashCrypto`] instead of the real provider.
-    pub cheap: bool,
+    pub hash_crypto: bool,
     /// Whether to prefer AES-GCM.
     pub aes: bool,
     /// Whether to use a community other than [`community`].
-    pub elsewhere: bool,
+    pub other_community: bool,
 }
 
 /// Returns the handshake configuration for a key index. Each is built once per process.
 #[must_use]
-pub fn setup(who: usize, variant: Variant) -> Arc<HandshakeConfig> {
-    static SETUPS: [OnceLock<Arc<HandshakeConfig>>; 8 * COUNT] =
-        [const { OnceLock::new() }; 8 * COUNT];
-    let Variant {
-        cheap,
+pub fn handshake_config(key_index: usize, options: HandshakeOptions) -> Arc<HandshakeConfig> {
+    static CONFIGS: [OnceLock<Arc<HandshakeConfig>>; 8 * KEY_COUNT] =
+        [const { OnceLock::new() }; 8 * KEY_COUNT];
+    let HandshakeOptions {
+        hash_crypto,
         aes,
-        elsewhere,
-    } = variant;
-    let at = who * 8 + usize::from(cheap) * 4 + usize::from(aes) * 2 + usize::from(elsewhere);
+        other_community,
+    } = options;
+    let slot = key_index * 8
+        + usize::from(hash_crypto) * 4
+        + usize::from(aes) * 2
+        + usize::from(other_community);
     let make = || {
-        let crypto: Arc<dyn CryptoProvider> = if cheap {
-            Arc::new(Cheap)
+        let crypto: Arc<dyn CryptoProvider> = if hash_crypto {
+            Arc::new(HashCrypto)
         } else {
             Arc::new(RustCrypto)
         };
-        let community = if elsewhere {
+        let community = if other_community {
             CommunityId::from_name("elsewhere")
         } else {
             community()
         };
         Arc::new(
-            HandshakeConfig::new(crypto, identity(who), community, aes, Default::default())
-                .expect("empty credentials are within the size limit"),
+            HandshakeConfig::new(
+                crypto,
+                identity(key_index),
+                community,
+                aes,
+                Default::default(),
+            )
+            .expect("empty credentials are within the size limit"),
         )
     };
-    SETUPS[at].get_or_init(make).clone()
+    CONFIGS[slot].get_or_init(make).clone()
 }

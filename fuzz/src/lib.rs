@@ -3,11 +3,11 @@
 
 pub mod crypto;
 pub mod edit;
-pub mod flow;
 pub mod handshake;
 pub mod keys;
 pub mod model;
+pub mod monitor;
 pub mod node;
 pub mod sync;
-pub mod watched;
+pub mod tracker;
 pub mod ws2p;

@@ -13,14 +13,14 @@ use interbot::sim::{FaultPoint, Scenario, Schedule, ScheduleStep, SimTopology, T
 pub const BOTS: usize = 3;
 /// Deadline for the delivery of a post on an undisturbed path: 3 s of waiting for missing
 /// predecessors, plus a wide margin for two hops of 10 ms and a storage write of 1 ms.
-const ARRIVES_MS: u64 = 4_500;
+const DELIVERY_DEADLINE_MS: u64 = 4_500;
 /// Time to recover from a dead link: 35 s for the keepalive to detect it, plus the backoff from the
 /// dials that fail meanwhile.
-const FOUND_OUT_MS: u64 = 160_000;
+const RECOVERY_MS: u64 = 160_000;
 /// Maximum dial backoff: 10 min plus 50 % jitter, measured by a slow clock.
-const LONGEST_WAIT_MS: u64 = 1_080_000;
+const MAX_BACKOFF_MS: u64 = 1_080_000;
 /// Time for which a link must stay open to reset its dial backoff: 60 s, measured by a slow clock.
-const FORGIVEN_MS: u64 = 75_000;
+const BACKOFF_RESET_MS: u64 = 75_000;
 /// Volume of posts within [`FLOOD_MS`] up to which backpressure cannot delay an author.
 const FLOOD_BYTES: usize = 128 * 1024;
 /// Length of the window to which [`FLOOD_BYTES`] applies.
@@ -28,7 +28,7 @@ const FLOOD_MS: u64 = 60_000;
 
 /// A post that was delivered to a bot's application.
 #[derive(Clone, Debug)]
-pub struct Handed {
+pub struct Delivery {
     /// Time of delivery, relative to the start of the schedule.
     pub at: Duration,
     /// Index of the author.
@@ -44,7 +44,7 @@ struct Post {
     author: usize,
     body: Vec<u8>,
     /// Whether the author is able to send the post.
-    leaves: bool,
+    is_sent: bool,
 }
 
 /// The posts and link outages that follow from a schedule.
@@ -72,29 +72,29 @@ impl<'a> Model<'a> {
             end,
             posts: Vec::new(),
         };
-        for (number, step) in steps.iter().enumerate() {
+        for (index, step) in steps.iter().enumerate() {
             if let ScheduleStep::Publish { bot, bytes } = step.step {
-                let mut body = format!("{number}:").into_bytes();
+                let mut body = format!("{index}:").into_bytes();
                 body.resize(bytes.max(body.len()), b'.');
                 body.truncate(MAX_POST_BODY);
-                let leaves = model.is_liar(bot) || model.lets_leave(number, bot);
+                let is_sent = model.is_adversary(bot) || model.can_send(index, bot);
                 model.posts.push(Post {
                     at: step.at_ms,
                     author: bot,
                     body,
-                    leaves,
+                    is_sent,
                 });
             }
         }
         // The simulator makes each honest bot publish one more post after the network has settled.
         let at = end + scenario.settle_seconds * 1000;
         for author in 0..BOTS {
-            if !model.is_liar(author) {
+            if !model.is_adversary(author) {
                 model.posts.push(Post {
                     at,
                     author,
                     body: format!("last post of {author}").into_bytes(),
-                    leaves: true,
+                    is_sent: true,
                 });
             }
         }
@@ -104,84 +104,94 @@ impl<'a> Model<'a> {
     /// Checks the posts that were delivered to the honest bot `bot`, given in order of delivery,
     /// and returns a description of each violation.
     #[must_use]
-    pub fn complaints(&self, bot: usize, handed: &[Handed]) -> Vec<String> {
-        let mut complaints = Vec::new();
-        let mut before: Vec<(usize, u64)> = Vec::new();
-        for Handed { at, author, body } in handed {
+    pub fn violations(&self, bot: usize, deliveries: &[Delivery]) -> Vec<String> {
+        let mut violations = Vec::new();
+        let mut delivered: Vec<(usize, u64)> = Vec::new();
+        for Delivery { at, author, body } in deliveries {
             let at = u64::try_from(at.as_millis()).unwrap_or(u64::MAX);
-            let mut complain = |what: &str| {
-                complaints.push(format!("bot {bot} at {at} ms: post by bot {author} {what}"))
+            let mut report = |problem: &str| {
+                violations.push(format!(
+                    "bot {bot} at {at} ms: post by bot {author} {problem}"
+                ))
             };
-            let Some(number) = self
+            let Some(index) = self
                 .posts
                 .iter()
-                .position(|post| post.author == *author && self.says(post, body))
+                .position(|post| post.author == *author && self.matches_body(post, body))
             else {
-                complain("was never published");
+                report("was never published");
                 continue;
             };
-            let post = &self.posts[number];
+            let post = &self.posts[index];
             if *author == bot {
-                complain("was delivered to its author");
+                report("was delivered to its author");
             }
-            if !post.leaves || post.at > at {
-                complain("was delivered before it could be sent");
+            if !post.is_sent || post.at > at {
+                report("was delivered before it could be sent");
             }
-            if before
+            if delivered
                 .iter()
-                .any(|(other, since)| *other == number && !self.forgets(bot, *since, at))
+                .any(|(other, since)| *other == index && !self.may_lose_cursors(bot, *since, at))
             {
-                complain("was delivered twice");
+                report("was delivered twice");
             }
-            let overtaken = before
+            let overtaken = delivered
                 .iter()
-                .any(|(other, _)| *other > number && self.posts[*other].author == *author);
+                .any(|(other, _)| *other > index && self.posts[*other].author == *author);
             if overtaken && self.is_honest_tree() {
-                complain("was delivered out of order");
+                report("was delivered out of order");
             }
-            before.push((number, at));
+            delivered.push((index, at));
         }
-        for (number, post) in self
+        for (index, post) in self
             .posts
             .iter()
             .enumerate()
-            .filter(|(number, _)| self.must_reach(*number, bot))
+            .filter(|(index, _)| self.must_reach(*index, bot))
         {
-            let latest = post.at + ARRIVES_MS;
-            if !before
+            let latest = post.at + DELIVERY_DEADLINE_MS;
+            if !delivered
                 .iter()
-                .any(|(other, at)| *other == number && *at <= latest)
+                .any(|(other, at)| *other == index && *at <= latest)
             {
-                complaints.push(format!(
+                violations.push(format!(
                     "bot {bot}: post by bot {} at {} ms was not delivered by {latest} ms",
                     post.author, post.at
                 ));
             }
         }
-        complaints
+        violations
     }
 
     /// Returns `true` if the post with the given index must be delivered to `bot`.
-    fn must_reach(&self, number: usize, bot: usize) -> bool {
-        let post = &self.posts[number];
-        let around =
-            |other: &&Post| other.at + FLOOD_MS >= post.at && other.at <= post.at + ARRIVES_MS;
+    fn must_reach(&self, index: usize, bot: usize) -> bool {
+        let post = &self.posts[index];
+        let in_window = |other: &&Post| {
+            other.at + FLOOD_MS >= post.at && other.at <= post.at + DELIVERY_DEADLINE_MS
+        };
         let bytes: usize = self
             .posts
             .iter()
-            .filter(around)
+            .filter(in_window)
             .map(|post| post.body.len())
             .sum();
-        if bot == post.author || self.is_liar(post.author) || !post.leaves || bytes > FLOOD_BYTES {
+        if bot == post.author
+            || self.is_adversary(post.author)
+            || !post.is_sent
+            || bytes > FLOOD_BYTES
+        {
             return false;
         }
         let relay = BOTS - bot - post.author;
-        let carries = |a, b| self.is_linked(a, b) && self.is_calm(a, b, post.at);
+        let carries = |a, b| self.is_linked(a, b) && self.is_link_stable(a, b, post.at);
         carries(post.author, bot) || (carries(post.author, relay) && carries(relay, bot))
     }
 
-    fn is_liar(&self, bot: usize) -> bool {
-        self.scenario.adversaries.iter().any(|liar| liar.bot == bot)
+    fn is_adversary(&self, bot: usize) -> bool {
+        self.scenario
+            .adversaries
+            .iter()
+            .any(|adversary| adversary.bot == bot)
     }
 
     /// Returns `true` if there is no adversary and only one path between any two bots.
@@ -196,121 +206,125 @@ impl<'a> Model<'a> {
             SimTopology::Chain => a.abs_diff(b) == 1,
             _ => true,
         };
-        neighbours && !self.is_liar(a) && !self.is_liar(b)
+        neighbours && !self.is_adversary(a) && !self.is_adversary(b)
     }
 
     /// Returns `true` if `body` is the body of `post`, or the conflicting version that an
     /// equivocating author signs.
-    fn says(&self, post: &Post, body: &[u8]) -> bool {
+    fn matches_body(&self, post: &Post, body: &[u8]) -> bool {
         body == post.body
-            || (self.is_liar(post.author) && body.strip_suffix(b" (twin)") == Some(&post.body[..]))
+            || (self.is_adversary(post.author)
+                && body.strip_suffix(b" (twin)") == Some(&post.body[..]))
     }
 
     /// Returns `true` if `bot` can send the post of step `index`: it is running, is not paused, and
     /// keeps running until the post is durable.
-    fn lets_leave(&self, number: usize, bot: usize) -> bool {
-        let at = self.steps[number].at_ms;
-        let is_up = self.steps[..number]
+    fn can_send(&self, index: usize, bot: usize) -> bool {
+        let at = self.steps[index].at_ms;
+        let is_up = self.steps[..index]
             .iter()
             .rev()
             .find_map(|step| match step.step {
-                ScheduleStep::Restart { bot: of } if of == bot => Some(true),
+                ScheduleStep::Restart { bot: target } if target == bot => Some(true),
                 // A crash that waits for a storage write is triggered by the post's own write.
-                ScheduleStep::Crash { bot: of, .. } | ScheduleStep::Stop { bot: of }
-                    if of == bot =>
+                ScheduleStep::Crash { bot: target, .. } | ScheduleStep::Stop { bot: target }
+                    if target == bot =>
                 {
                     Some(false)
                 }
                 _ => None,
             });
-        let mut asleep = false;
-        for step in &self.steps[..number] {
+        let mut is_paused = false;
+        for step in &self.steps[..index] {
             match step.step {
-                ScheduleStep::Pause { bot: of, ms } if of == bot => asleep |= step.at_ms + ms > at,
-                ScheduleStep::Crash { bot: of, .. } | ScheduleStep::Stop { bot: of }
-                    if of == bot =>
+                ScheduleStep::Pause { bot: target, ms } if target == bot => {
+                    is_paused |= step.at_ms + ms > at
+                }
+                ScheduleStep::Crash { bot: target, .. } | ScheduleStep::Stop { bot: target }
+                    if target == bot =>
                 {
-                    asleep = false
+                    is_paused = false
                 }
                 _ => {}
             }
         }
         let ends = |step: &TimedStep| match step.step {
-            ScheduleStep::Crash { bot: of, point } => of == bot && point == FaultPoint::Now,
-            ScheduleStep::Stop { bot: of } => of == bot,
+            ScheduleStep::Crash { bot: target, point } => target == bot && point == FaultPoint::Now,
+            ScheduleStep::Stop { bot: target } => target == bot,
             _ => false,
         };
-        let durable = !self.steps[number..]
+        let durable = !self.steps[index..]
             .iter()
             .take_while(|step| step.at_ms == at)
             .any(ends);
         // A restart at the same instant cancels a crash that has not been triggered yet.
-        let spared = self.restart_after(number, bot) == at;
-        (is_up != Some(false) || spared) && !asleep && durable
+        let crash_cancelled = self.restart_after(index, bot) == at;
+        (is_up != Some(false) || crash_cancelled) && !is_paused && durable
     }
 
     /// Returns `true` if a crash between `from` and `to` may have lost the delivery cursors of
     /// `bot`. A clean shutdown preserves them.
-    fn forgets(&self, bot: usize, from: u64, to: u64) -> bool {
-        self.steps.iter().enumerate().any(|(number, step)| {
-            let crashes = matches!(step.step, ScheduleStep::Crash { bot: of, .. } if of == bot);
-            crashes && step.at_ms <= to && self.restart_after(number, bot) >= from
+    fn may_lose_cursors(&self, bot: usize, from: u64, to: u64) -> bool {
+        self.steps.iter().enumerate().any(|(index, step)| {
+            let crashes =
+                matches!(step.step, ScheduleStep::Crash { bot: target, .. } if target == bot);
+            crashes && step.at_ms <= to && self.restart_after(index, bot) >= from
         })
     }
 
     /// Returns the time of the first restart of `bot` after step `index`.
-    fn restart_after(&self, number: usize, bot: usize) -> u64 {
-        self.next(
-            number,
-            |act| matches!(act, ScheduleStep::Restart { bot: of } if *of == bot),
+    fn restart_after(&self, index: usize, bot: usize) -> u64 {
+        self.next_step_time(
+            index,
+            |step| matches!(step, ScheduleStep::Restart { bot: target } if *target == bot),
         )
     }
 
     /// Returns the time of the first step after step `index` that satisfies `predicate`, or the
     /// time at which all faults are healed if there is none.
-    fn next(&self, number: usize, is_it: impl Fn(&ScheduleStep) -> bool) -> u64 {
-        self.steps[number + 1..]
+    fn next_step_time(&self, index: usize, predicate: impl Fn(&ScheduleStep) -> bool) -> u64 {
+        self.steps[index + 1..]
             .iter()
-            .find(|step| is_it(&step.step))
+            .find(|step| predicate(&step.step))
             .map_or(self.end, |step| step.at_ms)
     }
 
     /// Returns `true` if the link between `a` and `b` has recovered from all earlier outages by
     /// time `at`, and has no new outage before the delivery deadline.
-    fn is_calm(&self, a: usize, b: usize, at: u64) -> bool {
-        let mut trouble: Option<(u64, u64)> = None;
-        for number in 0..self.steps.len() {
-            let from = self.steps[number].at_ms;
+    fn is_link_stable(&self, a: usize, b: usize, at: u64) -> bool {
+        let mut outage: Option<(u64, u64)> = None;
+        for index in 0..self.steps.len() {
+            let from = self.steps[index].at_ms;
             let Some(to) = self
-                .troubled_until(number, a, b)
-                .filter(|_| from <= at + ARRIVES_MS)
+                .outage_end(index, a, b)
+                .filter(|_| from <= at + DELIVERY_DEADLINE_MS)
             else {
                 continue;
             };
-            trouble = match trouble {
-                Some((since, until)) if from <= open_again(since, until) + FORGIVEN_MS => {
+            outage = match outage {
+                Some((since, until)) if from <= reopened_by(since, until) + BACKOFF_RESET_MS => {
                     Some((since, until.max(to)))
                 }
                 _ => Some((from, to)),
             };
         }
-        trouble.is_none_or(|(since, until)| open_again(since, until) < at)
+        outage.is_none_or(|(since, until)| reopened_by(since, until) < at)
     }
 
     /// Returns the end of the outage that step `index` causes on the link between `a` and `b`, or
     /// `None` if it causes none.
-    fn troubled_until(&self, number: usize, a: usize, b: usize) -> Option<u64> {
-        let TimedStep { at_ms, step: act } = &self.steps[number];
+    fn outage_end(&self, index: usize, a: usize, b: usize) -> Option<u64> {
+        let TimedStep { at_ms, step } = &self.steps[index];
         let is_end = |bot: &usize| *bot == a || *bot == b;
-        match act {
+        match step {
             ScheduleStep::Crash { bot, .. } | ScheduleStep::Stop { bot } => {
-                is_end(bot).then(|| self.restart_after(number, *bot))
+                is_end(bot).then(|| self.restart_after(index, *bot))
             }
             ScheduleStep::Pause { bot, ms } => is_end(bot).then_some(at_ms + ms),
             // A node makes no progress until its clock, which may be slow, has made up for all
             // backward jumps.
             ScheduleStep::JumpClock { bot, .. } => {
-                is_end(bot).then(|| at_ms + 2 * self.behind(number, *bot))
+                is_end(bot).then(|| at_ms + 2 * self.total_backward_jump(index, *bot))
             }
             ScheduleStep::Partition { partitions } => {
                 let partition = |bot: usize| {
@@ -318,13 +332,13 @@ impl<'a> Model<'a> {
                         .iter()
                         .position(|partition| partition.contains(&bot))
                 };
-                let joined = |act: &ScheduleStep| {
-                    matches!(act, ScheduleStep::Partition { .. } | ScheduleStep::Heal)
+                let joined = |step: &ScheduleStep| {
+                    matches!(step, ScheduleStep::Partition { .. } | ScheduleStep::Heal)
                 };
-                (partition(a) != partition(b)).then(|| self.next(number, joined))
+                (partition(a) != partition(b)).then(|| self.next_step_time(index, joined))
             }
             ScheduleStep::Block { from, to } => (is_end(from) && is_end(to))
-                .then(|| self.next(number, |act| matches!(act, ScheduleStep::Heal))),
+                .then(|| self.next_step_time(index, |step| matches!(step, ScheduleStep::Heal))),
             ScheduleStep::Publish { .. }
             | ScheduleStep::Restart { .. }
             | ScheduleStep::Heal
@@ -335,12 +349,14 @@ impl<'a> Model<'a> {
 
     /// Returns the sum of the backward jumps of the clock of `bot`, up to and including step
     /// `index`.
-    fn behind(&self, number: usize, bot: usize) -> u64 {
-        let back = |step: &TimedStep| match step.step {
-            ScheduleStep::JumpClock { bot: of, ms } if of == bot => ms.min(0).unsigned_abs(),
+    fn total_backward_jump(&self, index: usize, bot: usize) -> u64 {
+        let backward_jump = |step: &TimedStep| match step.step {
+            ScheduleStep::JumpClock { bot: target, ms } if target == bot => {
+                ms.min(0).unsigned_abs()
+            }
             _ => 0,
         };
-        self.steps[..=number].iter().map(back).sum()
+        self.steps[..=index].iter().map(backward_jump).sum()
     }
 }
 
@@ -348,6 +364,6 @@ impl<'a> Model<'a> {
 ///
 /// Dials that fail during the outage raise the backoff to at most three times its duration, and a
 /// slow clock stretches that further.
-fn open_again(since: u64, until: u64) -> u64 {
-    until + FOUND_OUT_MS + (4 * (until - since)).min(LONGEST_WAIT_MS)
+fn reopened_by(since: u64, until: u64) -> u64 {
+    until + RECOVERY_MS + (4 * (until - since)).min(MAX_BACKOFF_MS)
 }

@@ -31,19 +31,20 @@ use interbot::{
     Output, Post, StorageItem,
 };
 
-use crate::crypto::Cheap;
+use crate::crypto::HashCrypto;
 use crate::edit::{Edit, apply};
-use crate::flow::Flow;
 use crate::keys::{
-    ABOVE, BELOW, COUNT, NODE, STRANGER, Variant, community, id, identity, members, setup,
+    HIGH_MEMBER, HandshakeOptions, KEY_COUNT, LOW_MEMBER, NODE, NON_MEMBER, community,
+    handshake_config, id, identity, members,
 };
-use crate::watched::{Verdict, Watched};
+use crate::monitor::{Admission, MonitoredLink};
+use crate::tracker::StreamTracker;
 
 /// The input of one fuzzing run.
 #[derive(Arbitrary, Debug)]
 pub struct Input {
     /// Whether the node accepts two inbound links instead of one.
-    roomy: bool,
+    two_inbound: bool,
     ops: Vec<Op>,
 }
 
@@ -52,45 +53,49 @@ pub struct Input {
 #[derive(Arbitrary, Debug)]
 enum Op {
     /// A peer connects to the node, with a mismatched channel binding if `bound` is set.
-    Accept { who: Who, bound: bool },
+    Accept { role: PeerRole, bound: bool },
     /// The host adds a dial target.
-    Dial { who: u8 },
+    Dial { key: u8 },
     /// The host removes a dial target.
-    Forget { who: u8 },
+    Disconnect { key: u8 },
     /// A dial succeeds and reaches `role`, which refuses the handshake if `refuse` is set.
     Dialled {
-        at: u8,
-        who: Who,
+        index: u8,
+        role: PeerRole,
         refuse: Option<u8>,
     },
     /// Up to `len` bytes in flight reach the node.
-    ToNode { at: u8, len: u16 },
+    ToNode { index: u8, len: u16 },
     /// The bytes in flight to the node are modified.
-    Change { at: u8, edit: Edit },
+    Modify { index: u8, edit: Edit },
     /// Arbitrary bytes reach the node, ahead of those in flight.
-    Raw { at: u8, bytes: Vec<u8> },
+    Raw { index: u8, bytes: Vec<u8> },
     /// All bytes in flight reach the peer.
-    ToPeer { at: u8 },
+    ToPeer { index: u8 },
     /// A peer sends a message, which reaches the node immediately if `immediately` is set.
-    Say { at: u8, what: Say, at_once: bool },
+    PeerSends {
+        index: u8,
+        message: PeerMessage,
+        immediately: bool,
+    },
     /// The host reports that it has written bytes to a stream.
-    Written { at: u8, bytes: u32 },
+    Written { index: u8, bytes: u32 },
     /// The host reports that a stream has closed.
-    Ended { at: u8 },
+    Disconnected { index: u8 },
     /// The host passes a link id that the node never issued.
-    Foreign { what: u8, bytes: Vec<u8> },
+    UnknownLink { call: u8, bytes: Vec<u8> },
     /// The clock advances, and the host fires the node's timers.
-    Later { millis: u32 },
+    Advance { millis: u32 },
     /// The host passes an earlier time in one call.
-    Back { millis: u32 },
+    ClockRegression { millis: u32 },
     /// The clock advances to the node's deadline, and the host fires its timers.
     Wake,
     /// The host reports a write as durable.
-    Persisted { at: u8 },
+    Persisted { index: u8 },
     /// The host publishes a post of `len` bytes.
     Publish { len: u16 },
     /// The host closes a link.
-    Close { at: u8, code: u8 },
+    Close { index: u8, code: u8 },
     /// The host shuts the node down.
     ShutDown,
     /// The host executes up to `times` actions.
@@ -103,35 +108,35 @@ enum Op {
 
 /// The party at the other end of a stream.
 #[derive(Arbitrary, Clone, Copy, Debug)]
-enum Who {
-    Below,
-    Above,
-    Stranger,
+enum PeerRole {
+    LowMember,
+    HighMember,
+    NonMember,
     /// A peer that has the node's own key.
-    Itself,
+    OwnKey,
     /// A member that connects as an applicant.
     Applicant,
     /// No link end, so the stream carries only injected bytes.
-    Nobody,
+    RawBytes,
 }
 
 /// What a peer sends on its link.
 #[derive(Arbitrary, Debug)]
-enum Say {
+enum PeerMessage {
     /// A validly signed post. If `near_max` is set, `seq` counts down from `u64::MAX`.
     Post {
         author: u8,
-        stream: u8,
+        incarnation: u8,
         seq: u8,
-        far: bool,
+        near_max: bool,
         len: u16,
     },
     /// A post with one bit flipped.
-    Altered {
+    CorruptedPost {
         author: u8,
-        stream: u8,
+        incarnation: u8,
         seq: u8,
-        at: u16,
+        offset: u16,
         bit: u8,
     },
     /// A message with arbitrary content.
@@ -146,10 +151,10 @@ enum Say {
 const WINDOW_BYTES: usize = 2048;
 
 /// Returns limits that are low enough for a short run to reach.
-fn limits(roomy: bool) -> Limits {
+fn limits(two_inbound: bool) -> Limits {
     let mut limits = Limits::default();
     limits.max_pending_handshakes = 3;
-    limits.max_inbound_links = if roomy { 2 } else { 1 };
+    limits.max_inbound_links = if two_inbound { 2 } else { 1 };
     limits.max_dial_targets = 2;
     limits.handshake_rate = Rate {
         per_second: 5,
@@ -178,19 +183,19 @@ const CLIENT_BYTES: usize = 91 + 159 + 54;
 /// Number of bytes that the server sends during a handshake.
 const SERVER_BYTES: usize = 225 + 280;
 
-fn config(roomy: bool) -> Config {
+fn config(two_inbound: bool) -> Config {
     let members = members().iter().copied();
     let wall_clock = interbot::UnixMillis(1_700_000_000_000);
     let mut config = Config::new(community(), members, wall_clock);
-    config.crypto = Arc::new(Cheap);
-    config.limits = limits(roomy);
+    config.crypto = Arc::new(HashCrypto);
+    config.limits = limits(two_inbound);
     config
 }
 
 /// Returns a link id far above any that the node under test issues during a run.
-fn foreign() -> LinkId {
-    static FOREIGN: OnceLock<LinkId> = OnceLock::new();
-    *FOREIGN.get_or_init(|| {
+fn unknown_link() -> LinkId {
+    static UNKNOWN_LINK: OnceLock<LinkId> = OnceLock::new();
+    *UNKNOWN_LINK.get_or_init(|| {
         let mut node = Node::new(config(true), identity(NODE), [0; 32], Instant::ZERO);
         let mut last = None;
         for _ in 0..10_000 {
@@ -205,13 +210,13 @@ fn foreign() -> LinkId {
 
 /// A peer's end of a stream.
 struct Peer {
-    end: Watched,
+    end: MonitoredLink,
     /// Key index of the peer.
-    who: usize,
+    key_index: usize,
     /// Whether the node may open a link with this peer.
     member: bool,
     /// Number of received messages that have been checked.
-    heard: usize,
+    checked: usize,
 }
 
 /// The host's view of one link, and the bytes in flight on it.
@@ -219,10 +224,10 @@ struct Stream {
     /// The dialled bot, or `None` for an inbound stream.
     dialled: Option<BotId>,
     /// Whether the stream has been established. It may have closed since.
-    up: bool,
+    established: bool,
     peer: Option<Peer>,
     /// Tracks how much of the peer's output has reached the node unmodified.
-    flow: Flow,
+    tracker: StreamTracker,
     /// Bytes in flight to the node.
     to_node: Vec<u8>,
     /// Bytes in flight to the peer.
@@ -230,10 +235,10 @@ struct Stream {
     /// Bytes that the node has sent and the host has not reported as written.
     unwritten: usize,
     /// Size of the largest single input to the node, which may consist entirely of pings.
-    gulp: usize,
+    max_input_len: usize,
     paused: bool,
     /// Whether the host has reported the stream as closed.
-    ended: bool,
+    disconnected: bool,
     /// Whether the node has emitted `CloseLink`.
     close_seen: bool,
     /// Whether the node has emitted `LinkUp`.
@@ -246,15 +251,15 @@ impl Stream {
     fn new(dialled: Option<BotId>) -> Self {
         Self {
             dialled,
-            up: dialled.is_none(),
+            established: dialled.is_none(),
             peer: None,
-            flow: Flow::default(),
+            tracker: StreamTracker::default(),
             to_node: Vec::new(),
             to_peer: Vec::new(),
             unwritten: 0,
-            gulp: 0,
+            max_input_len: 0,
             paused: false,
-            ended: false,
+            disconnected: false,
             close_seen: false,
             link_up: false,
             closed: None,
@@ -263,23 +268,23 @@ impl Stream {
 
     /// Returns `true` if the stream is established and neither the host nor the node has closed it.
     fn is_alive(&self) -> bool {
-        self.up && !self.ended && !self.close_seen
+        self.established && !self.disconnected && !self.close_seen
     }
 
     /// Puts the peer's pending output in flight.
     fn collect(&mut self) {
         if let Some(peer) = &mut self.peer {
-            let fresh = peer.end.take_fresh();
-            self.flow.emitted.extend_from_slice(&fresh);
-            self.to_node.extend_from_slice(&fresh);
+            let output = peer.end.take_output();
+            self.tracker.emitted.extend_from_slice(&output);
+            self.to_node.extend_from_slice(&output);
         }
     }
 }
 
 /// The node under test, and the state of its host, storage and peers.
-struct Run {
+struct Harness {
     node: Node,
-    roomy: bool,
+    two_inbound: bool,
     now: Instant,
     /// The deadline that the node returned when it was last idle.
     wake_at: Option<Instant>,
@@ -287,7 +292,7 @@ struct Run {
     /// The keys of `streams`, in order of creation.
     ids: Vec<LinkId>,
     /// The bots that the host has requested the node to stay connected to.
-    wishes: BTreeSet<BotId>,
+    dial_targets: BTreeSet<BotId>,
     /// Writes that the node has requested and that are not durable yet.
     writes: Vec<(PersistId, StorageItem)>,
     disk: BTreeMap<Bytes, StorageItem>,
@@ -298,25 +303,25 @@ struct Run {
     /// Ids of all writes that this incarnation has requested.
     issued: Vec<PersistId>,
     /// Own posts for which the node has not requested a write yet.
-    unasked: VecDeque<PostId>,
+    awaiting_write: VecDeque<PostId>,
     /// The id of the write for each own post, or `u64::MAX` until the write is requested.
-    own: BTreeMap<PostId, u64>,
+    own_posts: BTreeMap<PostId, u64>,
     /// Own posts for which the node has emitted `Published`.
     published: BTreeSet<PostId>,
     /// Length of the longest post body so far, in bytes.
-    longest: usize,
+    max_body_len: usize,
     /// The bodies of the own posts that any peer has received, across all incarnations.
-    public: BTreeMap<PostId, Bytes>,
+    sent_posts: BTreeMap<PostId, Bytes>,
     /// The posts that this incarnation has delivered, and the link on which each arrived.
     delivered: BTreeMap<PostId, LinkId>,
     /// The latest delivered post of each author, across all incarnations.
-    last: BTreeMap<BotId, PostId>,
+    last_delivered: BTreeMap<BotId, PostId>,
     /// Whether `publish` has returned `Busy` since the last `PublishReady`.
-    refused: bool,
-    refusals: usize,
-    readies: usize,
-    lives: u8,
-    strings: ChallengeCache,
+    is_busy: bool,
+    busy_count: usize,
+    ready_count: usize,
+    incarnation: u8,
+    challenges: ChallengeCache,
 }
 
 /// Runs the first 96 operations of `input`, then shuts the node down.
@@ -326,48 +331,48 @@ struct Run {
 /// Panics if the node violates an invariant.
 pub fn run(input: &Input) {
     let now = Instant::from_millis(1_000);
-    let mut run = Run {
-        node: Node::new(config(input.roomy), identity(NODE), [1; 32], now),
-        roomy: input.roomy,
+    let mut harness = Harness {
+        node: Node::new(config(input.two_inbound), identity(NODE), [1; 32], now),
+        two_inbound: input.two_inbound,
         now,
         wake_at: None,
         streams: BTreeMap::new(),
         ids: Vec::new(),
-        wishes: BTreeSet::new(),
+        dial_targets: BTreeSet::new(),
         writes: Vec::new(),
         disk: BTreeMap::new(),
         last_write: 0,
         durable: 0,
         issued: Vec::new(),
-        unasked: VecDeque::new(),
-        own: BTreeMap::new(),
+        awaiting_write: VecDeque::new(),
+        own_posts: BTreeMap::new(),
         published: BTreeSet::new(),
-        longest: 0,
-        public: BTreeMap::new(),
+        max_body_len: 0,
+        sent_posts: BTreeMap::new(),
         delivered: BTreeMap::new(),
-        last: BTreeMap::new(),
-        refused: false,
-        refusals: 0,
-        readies: 0,
-        lives: 1,
-        strings: ChallengeCache::default(),
+        last_delivered: BTreeMap::new(),
+        is_busy: false,
+        busy_count: 0,
+        ready_count: 0,
+        incarnation: 1,
+        challenges: ChallengeCache::default(),
     };
     for op in input.ops.iter().take(96) {
-        run.step(op);
+        harness.step(op);
     }
-    run.finish();
+    harness.finish();
 }
 
 /// Signs a post with the given author, incarnation, sequence number and body length.
-fn post(author: u8, stream: u8, seq: u64, len: u16) -> Post {
-    let author = usize::from(author) % COUNT;
-    let stream = u64::from(stream) % 4;
+fn post(author: u8, incarnation: u8, seq: u64, len: u16) -> Post {
+    let author = usize::from(author) % KEY_COUNT;
+    let incarnation = u64::from(incarnation) % 4;
     let counter = PostCounter {
-        incarnation: stream,
+        incarnation,
         next_seq: seq,
     };
-    let crypto: Arc<dyn CryptoProvider> = Arc::new(Cheap);
-    let mut hub = PostSequencer::new(
+    let crypto: Arc<dyn CryptoProvider> = Arc::new(HashCrypto);
+    let mut sequencer = PostSequencer::new(
         crypto,
         identity(author),
         community(),
@@ -375,12 +380,12 @@ fn post(author: u8, stream: u8, seq: u64, len: u16) -> Post {
         counter,
         DeliveryCursors::default(),
     );
-    hub.publish(&vec![seq as u8; usize::from(len) % (MAX_POST_BODY + 1)])
+    sequencer.publish(&vec![seq as u8; usize::from(len) % (MAX_POST_BODY + 1)])
 }
 
-impl Run {
+impl Harness {
     /// Returns the link selected by `n`, or `None` if there has been no link yet.
-    fn at(&self, n: u8) -> Option<LinkId> {
+    fn link_at(&self, n: u8) -> Option<LinkId> {
         self.ids
             .get(usize::from(n) % self.ids.len().max(1))
             .copied()
@@ -389,76 +394,89 @@ impl Run {
     fn step(&mut self, op: &Op) {
         let now = self.now;
         match op {
-            Op::Accept { who, bound } => self.accept(*who, *bound),
-            Op::Dial { who } => {
-                let peer = id(usize::from(*who) % COUNT);
+            Op::Accept { role, bound } => self.accept(*role, *bound),
+            Op::Dial { key } => {
+                let peer = id(usize::from(*key) % KEY_COUNT);
                 match self.node.dial(now, peer, "address") {
                     Ok(()) => {
-                        self.wishes.insert(peer);
+                        self.dial_targets.insert(peer);
                     }
                     Err(DialError::SelfConnection) => assert_eq!(peer, id(NODE)),
-                    Err(DialError::NotAMember(who)) => assert!(who == peer && peer == id(STRANGER)),
+                    Err(DialError::NotAMember(bot)) => {
+                        assert!(bot == peer && peer == id(NON_MEMBER))
+                    }
                     // The host has not drained the output queue. The call had no effect.
                     Err(DialError::OutputQueueFull(_)) => {}
                     Err(error) => panic!("{error}"),
                 }
             }
-            Op::Forget { who } => {
-                let peer = id(usize::from(*who) % COUNT);
-                self.wishes.remove(&peer);
+            Op::Disconnect { key } => {
+                let peer = id(usize::from(*key) % KEY_COUNT);
+                self.dial_targets.remove(&peer);
                 self.node.disconnect(now, peer);
             }
-            Op::Dialled { at, who, refuse } => {
-                if let Some(link) = self.at(*at) {
-                    self.dialled(link, *who, *refuse);
+            Op::Dialled {
+                index,
+                role,
+                refuse,
+            } => {
+                if let Some(link) = self.link_at(*index) {
+                    self.dialled(link, *role, *refuse);
                 }
             }
-            Op::ToNode { at, len } => {
-                if let Some(link) = self.at(*at) {
+            Op::ToNode { index, len } => {
+                if let Some(link) = self.link_at(*index) {
                     self.feed_node(link, usize::from(*len));
                 }
             }
-            Op::Change { at, edit } => {
-                if let Some(stream) = self.at(*at).and_then(|link| self.streams.get_mut(&link)) {
+            Op::Modify { index, edit } => {
+                if let Some(stream) = self
+                    .link_at(*index)
+                    .and_then(|link| self.streams.get_mut(&link))
+                {
                     apply(std::slice::from_ref(edit), &mut stream.to_node);
                     stream.to_node.truncate(1 << 20);
                 }
             }
-            Op::Raw { at, bytes } => {
-                if let Some(link) = self.at(*at) {
+            Op::Raw { index, bytes } => {
+                if let Some(link) = self.link_at(*index) {
                     if let Some(stream) = self.streams.get_mut(&link) {
                         stream.to_node.splice(0..0, bytes.iter().copied());
                     }
                     self.feed_node(link, bytes.len());
                 }
             }
-            Op::ToPeer { at } => {
-                if let Some(link) = self.at(*at) {
+            Op::ToPeer { index } => {
+                if let Some(link) = self.link_at(*index) {
                     self.feed_peer(link);
                 }
             }
-            Op::Say { at, what, at_once } => {
-                self.say(*at, what);
-                if let (Some(link), true) = (self.at(*at), *at_once) {
+            Op::PeerSends {
+                index,
+                message,
+                immediately,
+            } => {
+                self.send_from_peer(*index, message);
+                if let (Some(link), true) = (self.link_at(*index), *immediately) {
                     self.feed_node(link, usize::MAX);
                 }
             }
-            Op::Written { at, bytes } => {
-                if let Some(link) = self.at(*at) {
+            Op::Written { index, bytes } => {
+                if let Some(link) = self.link_at(*index) {
                     if let Some(stream) = self.streams.get_mut(&link) {
                         stream.unwritten = stream.unwritten.saturating_sub(*bytes as usize);
                     }
                     self.node.handle_written(now, link, *bytes as usize);
                 }
             }
-            Op::Ended { at } => {
-                if let Some(link) = self.at(*at) {
-                    self.ended(link);
+            Op::Disconnected { index } => {
+                if let Some(link) = self.link_at(*index) {
+                    self.disconnect_stream(link);
                 }
             }
-            Op::Foreign { what, bytes } => {
-                let link = foreign();
-                match what % 5 {
+            Op::UnknownLink { call, bytes } => {
+                let link = unknown_link();
+                match call % 5 {
                     0 => self.node.handle_bytes(now, link, bytes).unwrap_or_default(),
                     1 => self.node.handle_written(now, link, bytes.len()),
                     2 => self.node.handle_disconnected(now, link),
@@ -466,11 +484,11 @@ impl Run {
                     _ => self.node.close(now, link, CloseCode::GoingAway),
                 }
             }
-            Op::Later { millis } => {
+            Op::Advance { millis } => {
                 self.now = now + Duration::from_millis(u64::from(*millis));
                 self.node.handle_timeout(self.now);
             }
-            Op::Back { millis } => {
+            Op::ClockRegression { millis } => {
                 let nanos = now
                     .as_nanos()
                     .saturating_sub(u64::from(*millis) * 1_000_000);
@@ -480,19 +498,19 @@ impl Run {
                 self.drain();
                 self.wake();
             }
-            Op::Persisted { at } => {
+            Op::Persisted { index } => {
                 if !self.issued.is_empty() {
-                    self.persisted(self.issued[usize::from(*at) % self.issued.len()]);
+                    self.persisted(self.issued[usize::from(*index) % self.issued.len()]);
                 }
             }
             Op::Publish { len } => self.publish(*len),
-            Op::Close { at, code } => {
-                if let Some(link) = self.at(*at) {
+            Op::Close { index, code } => {
+                if let Some(link) = self.link_at(*index) {
                     self.node.close(now, link, CloseCode::from_wire(*code));
                 }
             }
             Op::ShutDown => {
-                self.wishes.clear();
+                self.dial_targets.clear();
                 self.node.shut_down(now);
             }
             Op::Poll { times } => {
@@ -508,7 +526,7 @@ impl Run {
     }
 
     /// Accepts an inbound stream from `role`, and puts the peer's CONNECT in flight.
-    fn accept(&mut self, who: Who, bound: bool) {
+    fn accept(&mut self, role: PeerRole, bound: bool) {
         let binding = if bound {
             ChannelBinding::TlsExporter([9; 32])
         } else {
@@ -519,47 +537,47 @@ impl Run {
             Err(AcceptError::OutputQueueFull(_) | AcceptError::TooManyHandshakes) => return,
             Err(error) => panic!("{error}"),
         };
-        let (at, kind) = match who {
-            Who::Below => (Some(BELOW), LinkKind::Member),
-            Who::Above => (Some(ABOVE), LinkKind::Member),
-            Who::Stranger => (Some(STRANGER), LinkKind::Member),
-            Who::Itself => (Some(NODE), LinkKind::Member),
-            Who::Applicant => (Some(BELOW), LinkKind::Applicant),
-            Who::Nobody => (None, LinkKind::Member),
+        let (key_index, kind) = match role {
+            PeerRole::LowMember => (Some(LOW_MEMBER), LinkKind::Member),
+            PeerRole::HighMember => (Some(HIGH_MEMBER), LinkKind::Member),
+            PeerRole::NonMember => (Some(NON_MEMBER), LinkKind::Member),
+            PeerRole::OwnKey => (Some(NODE), LinkKind::Member),
+            PeerRole::Applicant => (Some(LOW_MEMBER), LinkKind::Applicant),
+            PeerRole::RawBytes => (None, LinkKind::Member),
         };
         let mut stream = Stream::new(None);
-        stream.peer = at.map(|at| {
-            let setup = setup(
-                at,
-                Variant {
-                    cheap: true,
-                    ..Variant::default()
+        stream.peer = key_index.map(|key_index| {
+            let handshake_config = handshake_config(
+                key_index,
+                HandshakeOptions {
+                    hash_crypto: true,
+                    ..HandshakeOptions::default()
                 },
             );
             let (expect, seed) = (id(NODE), self.seed());
             let end = Link::dial(
-                setup,
+                handshake_config,
                 self.now,
                 seed,
                 binding,
                 kind,
                 expect,
-                &mut self.strings,
+                &mut self.challenges,
                 LinkTimeouts::default(),
             );
-            let end = Watched::new(end, Side::Client, Verdict::Admit);
+            let end = MonitoredLink::new(end, Side::Client, Admission::Admit);
             Peer {
                 end,
-                who: at,
-                member: matches!(who, Who::Below | Who::Above) && !bound,
-                heard: 0,
+                key_index,
+                member: matches!(role, PeerRole::LowMember | PeerRole::HighMember) && !bound,
+                checked: 0,
             }
         });
         stream.collect();
-        self.made(link, stream);
+        self.add_stream(link, stream);
     }
 
-    fn made(&mut self, link: LinkId, stream: Stream) {
+    fn add_stream(&mut self, link: LinkId, stream: Stream) {
         assert!(
             self.streams.insert(link, stream).is_none(),
             "link id was reused"
@@ -569,52 +587,58 @@ impl Run {
 
     /// Returns a handshake seed that differs for each link and incarnation.
     fn seed(&self) -> [u8; 32] {
-        let mut seed = [self.lives; 32];
+        let mut seed = [self.incarnation; 32];
         seed[..8].copy_from_slice(&(self.ids.len() as u64).to_be_bytes());
         seed
     }
 
     /// Completes the dial of `link`, and connects the stream to `role` if the dial was pending.
-    fn dialled(&mut self, link: LinkId, who: Who, refuse: Option<u8>) {
+    fn dialled(&mut self, link: LinkId, role: PeerRole, refuse: Option<u8>) {
         let seed = self.seed();
         let Some(stream) = self.streams.get_mut(&link) else {
             return;
         };
-        if stream.dialled.is_some() && !stream.up && !stream.ended && !stream.close_seen {
-            stream.up = true;
-            let at = match who {
-                Who::Below | Who::Applicant => Some(BELOW),
-                Who::Above => Some(ABOVE),
-                Who::Stranger => Some(STRANGER),
-                Who::Itself => Some(NODE),
-                Who::Nobody => None,
+        if stream.dialled.is_some()
+            && !stream.established
+            && !stream.disconnected
+            && !stream.close_seen
+        {
+            stream.established = true;
+            let key_index = match role {
+                PeerRole::LowMember | PeerRole::Applicant => Some(LOW_MEMBER),
+                PeerRole::HighMember => Some(HIGH_MEMBER),
+                PeerRole::NonMember => Some(NON_MEMBER),
+                PeerRole::OwnKey => Some(NODE),
+                PeerRole::RawBytes => None,
             };
-            let verdict = match refuse {
-                None => Verdict::Admit,
-                Some(code) if code % 2 == 0 => Verdict::RefuseHello(CloseCode::from_wire(code / 2)),
-                Some(code) => Verdict::RefuseProved(CloseCode::from_wire(code / 2)),
+            let admission = match refuse {
+                None => Admission::Admit,
+                Some(code) if code % 2 == 0 => {
+                    Admission::RefuseConnect(CloseCode::from_wire(code / 2))
+                }
+                Some(code) => Admission::RefuseAuthenticated(CloseCode::from_wire(code / 2)),
             };
-            stream.peer = at.map(|at| {
-                let setup = setup(
-                    at,
-                    Variant {
-                        cheap: true,
-                        ..Variant::default()
+            stream.peer = key_index.map(|key_index| {
+                let handshake_config = handshake_config(
+                    key_index,
+                    HandshakeOptions {
+                        hash_crypto: true,
+                        ..HandshakeOptions::default()
                     },
                 );
                 let end = Link::accept(
-                    setup,
+                    handshake_config,
                     self.now,
                     seed,
                     ChannelBinding::None,
                     LinkTimeouts::default(),
                 );
-                let member = stream.dialled == Some(id(at));
+                let member = stream.dialled == Some(id(key_index));
                 Peer {
-                    end: Watched::new(end, Side::Server, verdict),
-                    who: at,
+                    end: MonitoredLink::new(end, Side::Server, admission),
+                    key_index,
                     member,
-                    heard: 0,
+                    checked: 0,
                 }
             });
         }
@@ -628,7 +652,7 @@ impl Run {
             return;
         };
         let len = len.min(stream.to_node.len());
-        stream.gulp = stream.gulp.max(len);
+        stream.max_input_len = stream.max_input_len.max(len);
         if !stream.is_alive() {
             // The node must ignore bytes from a host that keeps reading a closed stream.
             let bytes: Vec<u8> = stream.to_node.drain(..len).collect();
@@ -643,7 +667,7 @@ impl Run {
             .is_ok()
         {
             let bytes: Vec<u8> = stream.to_node.drain(..len).collect();
-            stream.flow.fed(&bytes);
+            stream.tracker.deliver(&bytes);
         }
     }
 
@@ -656,26 +680,26 @@ impl Run {
         let bytes = core::mem::take(&mut stream.to_peer);
         let Some(peer) = &mut stream.peer else { return };
         peer.end.feed(now, &bytes);
-        let honest = peer.member && !stream.flow.is_altered();
-        if let Some(Some(CloseReason::PeerError(fault))) = peer.end.closed {
-            assert!(!honest, "honest peer detected {fault:?} by the node");
+        let honest = peer.member && !stream.tracker.is_modified();
+        if let Some(Some(CloseReason::PeerError(error))) = peer.end.closed {
+            assert!(!honest, "honest peer detected {error:?} by the node");
         }
-        let heard = peer.end.messages[peer.heard..].to_vec();
-        peer.heard = peer.end.messages.len();
-        let opened = peer.end.open_after.is_some();
+        let received = peer.end.messages[peer.checked..].to_vec();
+        peer.checked = peer.end.messages.len();
+        let opened = peer.end.opened_at_offset.is_some();
         assert!(
             !opened || peer.member,
             "node opened a link with unauthorised peer {}",
-            peer.who
+            peer.key_index
         );
         stream.collect();
-        for message in heard {
-            self.heard(link, &message);
+        for message in received {
+            self.check_received(link, &message);
         }
     }
 
     /// Checks a message that the peer on `link` has received from the node.
-    fn heard(&mut self, link: LinkId, message: &Bytes) {
+    fn check_received(&mut self, link: LinkId, message: &Bytes) {
         if MessageKind::of(message) != Some(MessageKind::Post) {
             // Other targets cover HEAD gossip and Plumtree's control messages.
             return;
@@ -683,66 +707,74 @@ impl Run {
         let Ok(post) = Post::decode(message) else {
             panic!("node sent a malformed post")
         };
-        let name = post.id();
-        if name.author == id(NODE) {
-            let write = self.own.get(&name).expect("own post was published");
+        let post_id = post.id();
+        if post_id.author == id(NODE) {
+            let write = self
+                .own_posts
+                .get(&post_id)
+                .expect("own post was published");
             assert!(
                 *write <= self.durable,
                 "own post was sent before its sequence number was durable"
             );
-            let body = self.public.entry(name).or_insert_with(|| post.body());
+            let body = self
+                .sent_posts
+                .entry(post_id)
+                .or_insert_with(|| post.body());
             assert_eq!(*body, post.body(), "two different posts have the same id");
         } else {
-            assert!(members().contains(&name.author));
-            if let Some(from) = self.delivered.get(&name) {
+            assert!(members().contains(&post_id.author));
+            if let Some(from) = self.delivered.get(&post_id) {
                 assert_ne!(*from, link, "post was forwarded to the link it arrived on");
             }
         }
     }
 
     /// Makes the peer on the selected link send `message`.
-    fn say(&mut self, at: u8, what: &Say) {
+    fn send_from_peer(&mut self, index: u8, message: &PeerMessage) {
         let now = self.now;
-        let Some(link) = self.at(at) else { return };
+        let Some(link) = self.link_at(index) else {
+            return;
+        };
         let Some(stream) = self.streams.get_mut(&link) else {
             return;
         };
         let Some(peer) = &mut stream.peer else { return };
         let mut out = BytesMut::new();
-        match what {
-            Say::Post {
+        match message {
+            PeerMessage::Post {
                 author,
-                stream,
+                incarnation,
                 seq,
-                far,
+                near_max,
                 len,
             } => {
-                let seq = if *far {
+                let seq = if *near_max {
                     u64::MAX - u64::from(*seq)
                 } else {
                     u64::from(*seq)
                 };
                 // The sequencer cannot issue `u64::MAX`.
-                let post = post(*author, *stream, seq.min(u64::MAX - 1), *len);
-                self.longest = self.longest.max(post.body().len());
+                let post = post(*author, *incarnation, seq.min(u64::MAX - 1), *len);
+                self.max_body_len = self.max_body_len.max(post.body().len());
                 out.extend_from_slice(post.message());
             }
-            Say::Altered {
+            PeerMessage::CorruptedPost {
                 author,
-                stream,
+                incarnation,
                 seq,
-                at,
+                offset,
                 bit,
             } => {
-                let post = post(*author, *stream, u64::from(*seq), 20);
-                self.longest = self.longest.max(post.body().len());
+                let post = post(*author, *incarnation, u64::from(*seq), 20);
+                self.max_body_len = self.max_body_len.max(post.body().len());
                 out.extend_from_slice(post.message());
-                let at = usize::from(*at) % out.len();
-                out[at] ^= 1 << (bit % 8);
+                let offset = usize::from(*offset) % out.len();
+                out[offset] ^= 1 << (bit % 8);
             }
-            Say::Bytes(bytes) => out.extend_from_slice(bytes),
-            Say::Pings(times) => return self.pings(link, 2 * usize::from(*times)),
-            Say::Close(code) => {
+            PeerMessage::Bytes(bytes) => out.extend_from_slice(bytes),
+            PeerMessage::Pings(times) => return self.pings(link, 2 * usize::from(*times)),
+            PeerMessage::Close(code) => {
                 peer.end.with(|link| {
                     link.close(now, CloseCode::from_wire(*code), Duration::from_secs(7))
                 });
@@ -777,30 +809,30 @@ impl Run {
         }
     }
 
-    fn ended(&mut self, link: LinkId) {
+    fn disconnect_stream(&mut self, link: LinkId) {
         if let Some(stream) = self.streams.get_mut(&link) {
-            stream.ended = true;
+            stream.disconnected = true;
         }
         self.node.handle_disconnected(self.now, link);
     }
 
     fn publish(&mut self, len: u16) {
-        let body = vec![self.lives; usize::from(len)];
-        self.longest = self.longest.max(body.len());
+        let body = vec![self.incarnation; usize::from(len)];
+        self.max_body_len = self.max_body_len.max(body.len());
         match self.node.publish(self.now, &body) {
-            Ok(name) => {
-                assert!(body.len() <= MAX_POST_BODY && name.author == id(NODE));
+            Ok(post_id) => {
+                assert!(body.len() <= MAX_POST_BODY && post_id.author == id(NODE));
                 assert!(
-                    self.own.insert(name, u64::MAX).is_none(),
+                    self.own_posts.insert(post_id, u64::MAX).is_none(),
                     "post id was reused"
                 );
                 assert!(
-                    !self.public.contains_key(&name),
+                    !self.sent_posts.contains_key(&post_id),
                     "post id of an earlier incarnation was reused"
                 );
-                self.unasked.push_back(name);
+                self.awaiting_write.push_back(post_id);
                 assert!(
-                    self.own.len() - self.published.len() <= 32,
+                    self.own_posts.len() - self.published.len() <= 32,
                     "too many pending posts"
                 );
             }
@@ -808,8 +840,8 @@ impl Run {
                 assert!(found == body.len() && found > MAX_POST_BODY)
             }
             Err(PublishError::Busy) => {
-                self.refused = true;
-                self.refusals += 1;
+                self.is_busy = true;
+                self.busy_count += 1;
             }
             Err(error) => panic!("{error}"),
         }
@@ -817,8 +849,8 @@ impl Run {
 
     fn persisted(&mut self, write: PersistId) {
         // Writes become durable in order, so this also completes all earlier ones.
-        for (_, record) in self.writes.extract_if(.., |(id, _)| *id <= write) {
-            self.disk.insert(record.key.clone(), record);
+        for (_, item) in self.writes.extract_if(.., |(id, _)| *id <= write) {
+            self.disk.insert(item.key.clone(), item);
         }
         self.durable = self.durable.max(write.0);
         self.node.handle_persisted(self.now, write);
@@ -832,14 +864,14 @@ impl Run {
                 false
             }
             Output::Do(action) => {
-                self.act(action);
+                self.execute(action);
                 true
             }
         }
     }
 
     /// Checks and executes one action.
-    fn act(&mut self, action: Action) {
+    fn execute(&mut self, action: Action) {
         let link = match &action {
             Action::Send { link, .. }
             | Action::CloseLink { link }
@@ -854,15 +886,15 @@ impl Run {
                 .expect("link is known to the host");
             assert!(!stream.close_seen, "{action:?} after CloseLink");
         }
-        let most = WINDOW_BYTES + self.longest + MAX_CONTROL_BYTES;
+        let max_unwritten = WINDOW_BYTES + self.max_body_len + MAX_CONTROL_BYTES;
         let mut stream = link.and_then(|link| self.streams.get_mut(&link));
         match (action, &mut stream) {
             (Action::Send { bytes, .. }, Some(stream)) => {
-                assert!(stream.up && !bytes.is_empty());
-                if !stream.ended {
+                assert!(stream.established && !bytes.is_empty());
+                if !stream.disconnected {
                     stream.unwritten += bytes.len();
                     assert!(
-                        stream.unwritten <= most + stream.gulp,
+                        stream.unwritten <= max_unwritten + stream.max_input_len,
                         "{} unwritten bytes at the host",
                         stream.unwritten
                     );
@@ -871,10 +903,10 @@ impl Run {
             }
             (Action::CloseLink { .. }, Some(stream)) => stream.close_seen = true,
             (Action::PauseReading { .. }, Some(stream)) => {
-                assert!(stream.ended || !core::mem::replace(&mut stream.paused, true));
+                assert!(stream.disconnected || !core::mem::replace(&mut stream.paused, true));
             }
             (Action::ResumeReading { .. }, Some(stream)) => {
-                assert!(stream.ended || core::mem::replace(&mut stream.paused, false));
+                assert!(stream.disconnected || core::mem::replace(&mut stream.paused, false));
             }
             (
                 Action::Dial {
@@ -886,29 +918,29 @@ impl Run {
                 _,
             ) => {
                 assert!(address == "address" && members().contains(&peer) && peer != id(NODE));
-                self.made(link, Stream::new(Some(peer)));
+                self.add_stream(link, Stream::new(Some(peer)));
             }
-            (Action::Persist { id, item: record }, _) => {
+            (Action::Persist { id, item }, _) => {
                 assert!(id.0 > self.last_write, "write ids do not increase");
                 self.last_write = id.0;
-                if record.key == "posts/counter" {
-                    let name = self
-                        .unasked
+                if item.key == "posts/counter" {
+                    let post_id = self
+                        .awaiting_write
                         .pop_front()
                         .expect("each counter write belongs to an own post");
-                    self.own.insert(name, id.0);
+                    self.own_posts.insert(post_id, id.0);
                 }
                 self.issued.push(id);
-                self.writes.push((id, record));
+                self.writes.push((id, item));
             }
-            (Action::Notify(event), _) => self.event(event),
+            (Action::Notify(event), _) => self.check_event(event),
             (Action::Load { .. }, _) => panic!("node without shared data loaded a storage item"),
             (action, None) => panic!("{action:?}"),
         }
     }
 
     /// Checks an event against the state of the host.
-    fn event(&mut self, event: Event) {
+    fn check_event(&mut self, event: Event) {
         match event {
             Event::LinkUp {
                 link, peer, side, ..
@@ -924,18 +956,18 @@ impl Run {
                 stream.link_up = true;
                 let known = stream.peer.as_ref().expect("open link has a peer");
                 assert!(
-                    known.member && id(known.who) == peer,
+                    known.member && id(known.key_index) == peer,
                     "LinkUp reports {peer:?} for the peer with key index {}",
-                    known.who
+                    known.key_index
                 );
-                let (expected, least) = if stream.dialled.is_some() {
+                let (expected, handshake_len) = if stream.dialled.is_some() {
                     (Side::Client, SERVER_BYTES)
                 } else {
                     (Side::Server, CLIENT_BYTES)
                 };
                 assert!(side == expected && stream.dialled.is_none_or(|dialled| dialled == peer));
                 assert!(
-                    stream.flow.clean >= least,
+                    stream.tracker.intact_len >= handshake_len,
                     "link opened after a modified handshake"
                 );
             }
@@ -952,20 +984,20 @@ impl Run {
                 stream.closed = Some(reason);
             }
             Event::Post { post, link } => {
-                let name = post.id();
-                assert!(members().contains(&name.author) && name.author != id(NODE));
+                let post_id = post.id();
+                assert!(members().contains(&post_id.author) && post_id.author != id(NODE));
                 let signed = post.signed_bytes(&community());
-                assert!(Cheap.verify(name.author.as_bytes(), &signed, post.signature()));
-                self.delivered.insert(name, link);
-                let before = self.last.insert(name.author, name);
+                assert!(HashCrypto.verify(post_id.author.as_bytes(), &signed, post.signature()));
+                self.delivered.insert(post_id, link);
+                let before = self.last_delivered.insert(post_id.author, post_id);
                 assert!(
-                    before < Some(name),
-                    "{name:?} was delivered after {before:?}"
+                    before < Some(post_id),
+                    "{post_id:?} was delivered after {before:?}"
                 );
             }
             Event::Published { id } => {
                 assert!(
-                    self.own
+                    self.own_posts
                         .get(&id)
                         .is_some_and(|write| *write <= self.durable),
                     "Published was emitted before the post was durable"
@@ -973,10 +1005,10 @@ impl Run {
                 assert!(self.published.insert(id), "Published was emitted twice");
             }
             Event::PublishReady => {
-                self.refused = false;
-                self.readies += 1;
+                self.is_busy = false;
+                self.ready_count += 1;
                 assert!(
-                    self.readies <= self.refusals,
+                    self.ready_count <= self.busy_count,
                     "PublishReady without a preceding Busy"
                 );
             }
@@ -1006,27 +1038,27 @@ impl Run {
             );
         }
         assert!(links.keys().all(|link| self.streams.contains_key(link)));
-        let behind = self.own.len() - self.published.len();
-        let quiet = links.is_empty() && behind < limits(self.roomy).max_unpersisted_posts;
+        let pending = self.own_posts.len() - self.published.len();
+        let quiet = links.is_empty() && pending < limits(self.two_inbound).max_unpersisted_posts;
         // A node that has reached its rate limit for posts becomes ready only on a timer.
-        let waits = self
+        let has_timer = self
             .wake_at
-            .is_some_and(|at| at <= self.now + Duration::from_secs(10));
+            .is_some_and(|deadline| deadline <= self.now + Duration::from_secs(10));
         assert!(
-            !self.refused || !quiet || waits,
+            !self.is_busy || !quiet || has_timer,
             "no PublishReady after Busy"
         );
     }
 
     /// Advances the clock to the node's deadline and fires its timers. The node must be idle.
     fn wake(&mut self) {
-        if let Some(at) = self.wake_at {
-            self.now = self.now.max(at);
+        if let Some(deadline) = self.wake_at {
+            self.now = self.now.max(deadline);
         }
         self.node.handle_timeout(self.now);
         self.drain();
         assert!(
-            self.wake_at.is_none_or(|at| at > self.now),
+            self.wake_at.is_none_or(|deadline| deadline > self.now),
             "deadline {:?} is not after {:?}",
             self.wake_at,
             self.now
@@ -1047,21 +1079,21 @@ impl Run {
                 let stream = &self.streams[&link];
                 if let Some(peer) = stream
                     .dialled
-                    .filter(|_| !stream.up && stream.closed.is_none())
+                    .filter(|_| !stream.established && stream.closed.is_none())
                 {
                     busy = true;
-                    let who = if peer == id(BELOW) {
-                        Who::Below
+                    let role = if peer == id(LOW_MEMBER) {
+                        PeerRole::LowMember
                     } else {
-                        Who::Above
+                        PeerRole::HighMember
                     };
-                    self.dialled(link, who, None);
+                    self.dialled(link, role, None);
                     self.drain();
                 }
                 let Some(stream) = self.streams.get_mut(&link) else {
                     continue;
                 };
-                let (written, heard) = (
+                let (written, received) = (
                     core::mem::take(&mut stream.unwritten),
                     !stream.to_peer.is_empty(),
                 );
@@ -1069,21 +1101,21 @@ impl Run {
                 self.drain();
                 self.feed_peer(link);
                 let stream = &self.streams[&link];
-                let said = stream.is_alive() && !stream.to_node.is_empty() && !stream.paused;
-                if said {
+                let has_input = stream.is_alive() && !stream.to_node.is_empty() && !stream.paused;
+                if has_input {
                     self.feed_node(link, usize::MAX);
                     self.drain();
                 }
                 let stream = &self.streams[&link];
-                let gone = stream
+                let peer_closed = stream
                     .peer
                     .as_ref()
                     .is_some_and(|peer| peer.end.closed.is_some());
-                if gone && stream.is_alive() && !stream.paused && stream.to_node.is_empty() {
-                    self.ended(link);
+                if peer_closed && stream.is_alive() && !stream.paused && stream.to_node.is_empty() {
+                    self.disconnect_stream(link);
                     busy = true;
                 }
-                busy |= written > 0 || heard || said;
+                busy |= written > 0 || received || has_input;
             }
             if !busy {
                 return;
@@ -1093,8 +1125,8 @@ impl Run {
     }
 
     /// Shuts the node down, and checks that it closes every link.
-    fn check_end(&mut self) {
-        self.wishes.clear();
+    fn shut_down_and_check(&mut self) {
+        self.dial_targets.clear();
         self.node.shut_down(self.now);
         self.drain();
         for (link, stream) in &self.streams {
@@ -1112,21 +1144,21 @@ impl Run {
 
     /// Restores the node from its durable writes, after a clean shutdown unless `crash` is set.
     fn restart(&mut self, crash: bool) {
-        if self.lives == u8::MAX {
+        if self.incarnation == u8::MAX {
             return;
         }
         self.drain();
         if !crash {
-            self.check_end();
+            self.shut_down_and_check();
         }
-        self.lives += 1;
-        let records = self.disk.values().cloned();
+        self.incarnation += 1;
+        let items = self.disk.values().cloned();
         let restored = Node::restore(
-            config(self.roomy),
+            config(self.two_inbound),
             identity(NODE),
-            [self.lives; 32],
+            [self.incarnation; 32],
             self.now,
-            records,
+            items,
         );
         self.node = restored.expect("node restores its own stored state");
         self.delivered.clear();
@@ -1134,13 +1166,13 @@ impl Run {
         self.durable = 0;
         self.streams.clear();
         self.ids.clear();
-        self.wishes.clear();
+        self.dial_targets.clear();
         self.writes.clear();
         self.issued.clear();
-        self.unasked.clear();
-        self.own.clear();
+        self.awaiting_write.clear();
+        self.own_posts.clear();
         self.published.clear();
-        (self.refused, self.refusals, self.readies) = (false, 0, 0);
+        (self.is_busy, self.busy_count, self.ready_count) = (false, 0, 0);
         self.drain();
     }
 
@@ -1149,32 +1181,32 @@ impl Run {
         self.drain();
         self.wake();
         // The node must dial every unconnected dial target again within an hour.
-        let (start, mut lacking) = (self.now, self.wishes.clone());
+        let (start, mut unconnected) = (self.now, self.dial_targets.clone());
         for _ in 0..256 {
             let linked: BTreeSet<BotId> = self.node.links().filter_map(|info| info.peer).collect();
-            lacking.retain(|peer| !linked.contains(peer));
-            if lacking.is_empty() {
+            unconnected.retain(|peer| !linked.contains(peer));
+            if unconnected.is_empty() {
                 break;
             }
             assert!(
                 self.wake_at.is_some(),
-                "no timer is set to dial {lacking:?}"
+                "no timer is set to dial {unconnected:?}"
             );
             assert!(
                 self.now.since(start) < Duration::from_secs(2 * 3600),
-                "{lacking:?} was not dialled for two hours"
+                "{unconnected:?} was not dialled for two hours"
             );
             self.wake();
         }
-        assert!(lacking.is_empty(), "{lacking:?} was never dialled");
-        self.check_end();
-        let records = self.disk.values().cloned();
+        assert!(unconnected.is_empty(), "{unconnected:?} was never dialled");
+        self.shut_down_and_check();
+        let items = self.disk.values().cloned();
         Node::restore(
-            config(self.roomy),
+            config(self.two_inbound),
             identity(NODE),
             [0; 32],
             self.now,
-            records,
+            items,
         )
         .expect("node restores its own stored state");
     }

@@ -11,26 +11,26 @@ use sha2::{Digest, Sha256};
 /// The parameters of a tree entry, chosen so that key fingerprints, sketch weights and versions
 /// often collide.
 #[derive(Arbitrary, Clone, Copy, Debug)]
-pub struct Odd {
+pub struct EntrySpec {
     /// Selects the first four bytes of the key. Values below 256 share a long prefix, and all
     /// others are spread over the key space.
-    pub spot: u16,
+    pub prefix: u16,
     /// The last byte of the key.
     pub last: u8,
     /// Selects the version and the entry hash.
     pub version: u8,
 }
 
-impl Odd {
+impl EntrySpec {
     /// Builds the tree entry.
     pub fn entry(self) -> TreeEntry {
-        let spot = if self.spot < 256 {
-            u32::from(self.spot)
+        let prefix = if self.prefix < 256 {
+            u32::from(self.prefix)
         } else {
-            u32::from(self.spot).wrapping_mul(0x9e37_79b9)
+            u32::from(self.prefix).wrapping_mul(0x9e37_79b9)
         };
         let mut key = [0; 32];
-        key[..4].copy_from_slice(&spot.to_be_bytes());
+        key[..4].copy_from_slice(&prefix.to_be_bytes());
         key[31] = self.last;
         // All versions from values above 191 have the same sketch weight.
         let version = if self.version > 191 {
@@ -48,9 +48,9 @@ impl Odd {
 
 /// Returns entry `number` of a pseudorandom set that both sides of a session share.
 pub fn common(number: u64) -> TreeEntry {
-    let hash = |what: u8| {
+    let hash = |domain: u8| {
         Sha256::new()
-            .chain_update([what])
+            .chain_update([domain])
             .chain_update(number.to_be_bytes())
             .finalize()
             .into()
@@ -83,13 +83,9 @@ impl Store {
     }
 
     /// Checks and inserts the entries that a sync session has received.
-    pub fn merge(&mut self, found: Vec<ReceivedEntry>) {
-        for ReceivedEntry {
-            entry,
-            payload: header,
-        } in found
-        {
-            assert_eq!(header, entry.to_bytes()[..]);
+    pub fn merge(&mut self, received: Vec<ReceivedEntry>) {
+        for ReceivedEntry { entry, payload } in received {
+            assert_eq!(payload, entry.to_bytes()[..]);
             self.write(entry);
         }
     }
@@ -109,17 +105,17 @@ impl SyncStore for Store {
         Some(Bytes::copy_from_slice(&entry.to_bytes()))
     }
 
-    fn decode_entry(&self, headers: &[u8]) -> Option<ReceivedEntry> {
-        let header = headers.first_chunk()?;
+    fn decode_entry(&self, bytes: &[u8]) -> Option<ReceivedEntry> {
+        let payload = bytes.first_chunk()?;
         Some(ReceivedEntry {
-            entry: TreeEntry::from_bytes(header),
-            payload: Bytes::copy_from_slice(header),
+            entry: TreeEntry::from_bytes(payload),
+            payload: Bytes::copy_from_slice(payload),
         })
     }
 }
 
 /// Builds a response to `request` that has a valid request hash and `bytes` as its body.
-pub fn answer_to(question: &[u8], bytes: &[u8]) -> Vec<u8> {
-    let hash = Sha256::digest(question);
+pub fn response_to(request: &[u8], bytes: &[u8]) -> Vec<u8> {
+    let hash = Sha256::digest(request);
     [&hash[..4], bytes].concat()
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use interbot::{Identity, Instant, LinkId};
 use interbot_ws2p::{BlockSource, Blockstamp, Query, Ws2p, Ws2pAction, Ws2pConfig, Ws2pEvent};
 
-use crate::crypto::Believing;
+use crate::crypto::AcceptAllCrypto;
 
 /// Stands in an input for the node's challenge, which the fuzzer cannot guess.
-pub const MARK: [u8; 32] = [0xcc; 32];
+pub const CHALLENGE_PLACEHOLDER: [u8; 32] = [0xcc; 32];
 /// Offset of the challenge in a plaintext CONNECT, after the version, currency, node id, public key
 /// and message type.
-const CHALLENGE: usize = 4 + 10 + 4 + 37 + 4;
+const CHALLENGE_OFFSET: usize = 4 + 10 + 4 + 37 + 4;
 
 /// A blockchain that consists of one block.
 struct OneBlock;
@@ -32,7 +32,7 @@ impl BlockSource for OneBlock {
 
 /// A WS2P node with one inbound link from the fuzzed peer.
 #[derive(Debug)]
-pub struct Scene {
+pub struct Harness {
     /// The node under test.
     pub node: Ws2p,
     /// The current time.
@@ -44,28 +44,28 @@ pub struct Scene {
     is_v2: bool,
 }
 
-impl Scene {
+impl Harness {
     /// Creates a node and connects the peer, with version 2 if `config` enables it.
     #[must_use]
     pub fn new(config: Ws2pConfig) -> Self {
         let (now, is_v2) = (Instant::from_millis(1), config.v2.is_some());
         let mut node = Ws2p::new(
-            Arc::new(Believing),
+            Arc::new(AcceptAllCrypto),
             &Identity::from_seed([1; 32]),
             config,
             [2; 32],
             now,
         );
         node.set_current(now, Blockstamp::before_genesis());
-        let mut scene = Self {
+        let mut harness = Self {
             node,
             now,
             link: LinkId(0),
-            challenge: MARK,
+            challenge: CHALLENGE_PLACEHOLDER,
             is_v2,
         };
-        scene.connect();
-        scene
+        harness.connect();
+        harness
     }
 
     fn connect(&mut self) {
@@ -75,7 +75,7 @@ impl Scene {
             Ws2p::handle_accepted
         };
         self.link = accept(&mut self.node, self.now).expect("handshake limit is not reached");
-        self.work();
+        self.drain();
     }
 
     /// Executes all pending actions, and reconnects the peer if its link has closed.
@@ -84,15 +84,15 @@ impl Scene {
     ///
     /// Panics if the node sends on a closed link, sends a frame of the wrong version or invalid
     /// JSON, reports a disconnection twice, or has a deadline that is not in the future.
-    pub fn work(&mut self) {
-        let mut has_ended = false;
+    pub fn drain(&mut self) {
+        let mut is_disconnected = false;
         while let Some(action) = self.node.poll() {
             match action {
                 Ws2pAction::Dial { link, .. } => self.node.handle_disconnected(self.now, link),
                 Ws2pAction::Send { link, text } => {
                     assert!(!self.is_v2, "text frame on a version 2 link");
                     assert!(
-                        !has_ended || link != self.link,
+                        !is_disconnected || link != self.link,
                         "frame sent on a closed link"
                     );
                     serde_json::from_str::<serde_json::Value>(&text)
@@ -101,13 +101,13 @@ impl Scene {
                 Ws2pAction::SendBinary { link, bytes } => {
                     assert!(self.is_v2, "binary frame on a version 1 link");
                     assert!(
-                        !has_ended || link != self.link,
+                        !is_disconnected || link != self.link,
                         "frame sent on a closed link"
                     );
                     let is_connect = bytes.starts_with(&[2])
-                        && bytes.get(CHALLENGE - 4..CHALLENGE) == Some(&[0; 4]);
+                        && bytes.get(CHALLENGE_OFFSET - 4..CHALLENGE_OFFSET) == Some(&[0; 4]);
                     if let Some(challenge) = bytes
-                        .get(CHALLENGE..)
+                        .get(CHALLENGE_OFFSET..)
                         .and_then(<[u8]>::first_chunk)
                         .filter(|_| is_connect)
                     {
@@ -138,8 +138,8 @@ impl Scene {
                     }
                 }
                 Ws2pAction::Notify(Ws2pEvent::Disconnected { link, .. }) if link == self.link => {
-                    assert!(!has_ended, "link was disconnected twice");
-                    has_ended = true;
+                    assert!(!is_disconnected, "link was disconnected twice");
+                    is_disconnected = true;
                 }
                 Ws2pAction::Close { .. } | Ws2pAction::Notify(_) => {}
             }
@@ -148,7 +148,7 @@ impl Scene {
             self.node.wake_at() > self.now,
             "deadline is not in the future"
         );
-        if has_ended {
+        if is_disconnected {
             self.connect();
         }
     }

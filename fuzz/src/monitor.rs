@@ -8,25 +8,25 @@ use interbot::{CloseCode, CloseReason, Instant};
 
 /// A server's decision about an incoming handshake.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Admission {
     /// Admit the client.
     #[default]
     Admit,
     /// Refuse after CONNECT, before signing anything.
-    RefuseHello(CloseCode),
+    RefuseConnect(CloseCode),
     /// Refuse after the client has authenticated.
-    RefuseProved(CloseCode),
+    RefuseAuthenticated(CloseCode),
 }
 
 /// One end of a link, with its history. Every method panics if the link violates an invariant.
 #[derive(Debug)]
-pub struct Watched {
+pub struct MonitoredLink {
     /// The wrapped link.
     pub link: Link,
     side: Side,
-    verdict: Verdict,
+    admission: Admission,
     /// The bytes that the link consumed until it closed.
-    pub taken: Vec<u8>,
+    pub consumed: Vec<u8>,
     /// All bytes that the link has output.
     pub emitted: Vec<u8>,
     /// Length of the prefix of `emitted` that [`take_output`](Self::take_output) has returned.
@@ -34,38 +34,38 @@ pub struct Watched {
     /// The messages that the link has received.
     pub messages: Vec<Bytes>,
     /// Number of bytes that the link had consumed when it opened, or `None` if it never opened.
-    pub open_after: Option<usize>,
+    pub opened_at_offset: Option<usize>,
     /// The transcript hash of the handshake, once the link has opened.
     pub transcript: Option<[u8; 32]>,
     /// Whether the link has received a valid CONNECT.
-    knocked: bool,
+    connect_received: bool,
     /// `Some` once the link has closed. The inner value is the reported reason, or `None` if the
     /// harness closed the link.
     pub closed: Option<Option<CloseReason>>,
 }
 
 /// Upper bound on the bytes that one end sends during a handshake.
-const MAX_FLIGHTS_BYTES: usize = 2 * (5 + 2048 + 5 + 275);
+const MAX_HANDSHAKE_BYTES: usize = 2 * (5 + 2048 + 5 + 275);
 
-impl Watched {
+impl MonitoredLink {
     /// Wraps a newly created link. `admission` applies only if `side` is the server.
     #[must_use]
-    pub fn new(link: Link, side: Side, verdict: Verdict) -> Self {
-        let mut watched = Self {
+    pub fn new(link: Link, side: Side, admission: Admission) -> Self {
+        let mut monitored = Self {
             link,
             side,
-            verdict,
-            taken: Vec::new(),
+            admission,
+            consumed: Vec::new(),
             emitted: Vec::new(),
             forwarded: 0,
             messages: Vec::new(),
-            open_after: None,
+            opened_at_offset: None,
             transcript: None,
-            knocked: false,
+            connect_received: false,
             closed: None,
         };
-        watched.collect(false);
-        watched
+        monitored.collect(false);
+        monitored
     }
 
     /// Passes `bytes` to the link, and handles all resulting steps.
@@ -75,9 +75,9 @@ impl Watched {
         loop {
             let before = input;
             let step = self.link.step(now, &mut input);
-            let took = &before[..before.len() - input.len()];
+            let consumed = &before[..before.len() - input.len()];
             if self.closed.is_none() {
-                self.taken.extend_from_slice(took);
+                self.consumed.extend_from_slice(consumed);
             }
             match step {
                 LinkStep::NeedMore => {
@@ -85,18 +85,18 @@ impl Watched {
                     break;
                 }
                 LinkStep::ConnectReceived => {
-                    assert!(!self.knocked && self.side == Side::Server);
-                    self.knocked = true;
-                    if let Verdict::RefuseHello(code) = self.verdict {
+                    assert!(!self.connect_received && self.side == Side::Server);
+                    self.connect_received = true;
+                    if let Admission::RefuseConnect(code) = self.admission {
                         self.link.refuse(now, code, Duration::from_secs(1));
                         self.close(None);
-                    } else if let Err(fault) = self.link.send_connect_ack() {
-                        self.close(Some(fault.into()));
+                    } else if let Err(error) = self.link.send_connect_ack() {
+                        self.close(Some(error.into()));
                     }
                 }
                 LinkStep::PeerAuthenticated => {
-                    assert!(self.knocked && self.link.peer().is_some());
-                    if let Verdict::RefuseProved(code) = self.verdict {
+                    assert!(self.connect_received && self.link.peer().is_some());
+                    if let Admission::RefuseAuthenticated(code) = self.admission {
                         self.link.refuse(now, code, Duration::from_secs(1));
                         self.close(None);
                     } else {
@@ -125,32 +125,32 @@ impl Watched {
     }
 
     /// Calls `f` on the wrapped link, and collects the resulting output.
-    pub fn with<T>(&mut self, act: impl FnOnce(&mut Link) -> T) -> T {
+    pub fn with<T>(&mut self, f: impl FnOnce(&mut Link) -> T) -> T {
         let was_closed = self.closed.is_some();
-        let done = act(&mut self.link);
+        let result = f(&mut self.link);
         if self.link.is_closed() && !was_closed {
             self.close(None);
         }
         self.collect(was_closed);
-        done
+        result
     }
 
     /// Returns the output that the link has produced since the previous call.
-    pub fn take_fresh(&mut self) -> Vec<u8> {
-        let fresh = self.emitted[self.forwarded..].to_vec();
+    pub fn take_output(&mut self) -> Vec<u8> {
+        let output = self.emitted[self.forwarded..].to_vec();
         self.forwarded = self.emitted.len();
-        fresh
+        output
     }
 
     fn opened(&mut self) {
         assert!(
-            self.link.is_open() && self.open_after.is_none(),
+            self.link.is_open() && self.opened_at_offset.is_none(),
             "link is not open, or opened twice"
         );
         let peer = self.link.peer().expect("open link has a peer");
         assert_eq!(peer.side, self.side);
         self.transcript = Some(peer.transcript);
-        self.open_after = Some(self.taken.len());
+        self.opened_at_offset = Some(self.consumed.len());
     }
 
     fn close(&mut self, reason: Option<CloseReason>) {
@@ -184,11 +184,14 @@ impl Watched {
             Some(Some(CloseReason::Local(CloseCode::Version)))
         );
         assert!(
-            self.side == Side::Client || self.knocked || refused || self.emitted.is_empty(),
+            self.side == Side::Client
+                || self.connect_received
+                || refused
+                || self.emitted.is_empty(),
             "server sent data before a valid CONNECT"
         );
         assert!(
-            self.open_after.is_some() || self.emitted.len() <= MAX_FLIGHTS_BYTES,
+            self.opened_at_offset.is_some() || self.emitted.len() <= MAX_HANDSHAKE_BYTES,
             "handshake output is too long"
         );
     }
