@@ -98,11 +98,11 @@ fn decode_many(mut bytes: &[u8]) -> Vec<SignedEntry> {
 /// Declares one namespace for each merge policy, with a quota that short inputs can exceed.
 fn namespaces() -> Namespaces {
     let quota = Quota::new(2, 100, 10);
-    let namespaces = Namespaces::default().declare("notes", MergePolicy::PerAuthor, quota);
-    let namespaces = namespaces
-        .and_then(|namespaces| namespaces.declare("topics", MergePolicy::LastWriterWins, quota));
-    namespaces
-        .and_then(|namespaces| namespaces.declare("bans", MergePolicy::Threshold(2), quota))
+    let declared = Namespaces::default().declare("notes", MergePolicy::PerAuthor, quota);
+    let declared = declared
+        .and_then(|declared| declared.declare("topics", MergePolicy::LastWriterWins, quota));
+    declared
+        .and_then(|declared| declared.declare("bans", MergePolicy::Threshold(2), quota))
         .expect("valid namespace names")
 }
 

@@ -74,13 +74,13 @@ impl Harness {
                     let _ = self.node.admit(now, "tea", &node);
                 }
             }
-            5 if length % 2 == 0 => {
+            5 if length.is_multiple_of(2) => {
                 let _ = self.node.leave(now, "tea");
             }
             5 => {
                 let _ = self.node.join(now, "tea", length % 4 == 1);
             }
-            6 if length % 2 == 0 => self.node.handle_connected(now, peer),
+            6 if length.is_multiple_of(2) => self.node.handle_connected(now, peer),
             6 => self.node.handle_disconnected(now, peer),
             _ => self.node.handle_bytes(now, peer, bytes),
         }

@@ -175,7 +175,7 @@ impl Harness {
                     Duration::from_secs(u64::from(*code)),
                 );
                 if *silently {
-                    self.ends[end].take_output();
+                    let _ = self.ends[end].take_output();
                 }
                 self.collect(end);
                 if sends_close {

@@ -148,7 +148,7 @@ fn sign(signer: usize, domain: &[u8], body: &mut Vec<u8>, forged: bool) {
 /// Returns the index of the key that the adversary signs with.
 fn signing_key(number: u8) -> usize {
     // The adversary holds one member's key and one non-member's key.
-    if number % 8 == 0 {
+    if number.is_multiple_of(8) {
         NON_MEMBER
     } else {
         HIGH_MEMBER

@@ -266,7 +266,7 @@ impl Harness {
             Op::Close { silently } => self.subject.with(|link| {
                 link.close(now, CloseCode::GoingAway, Duration::ZERO);
                 if *silently {
-                    link.take_output();
+                    let _ = link.take_output();
                 }
             }),
         }

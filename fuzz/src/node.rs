@@ -3,7 +3,6 @@
 //! The harness plays the host, the storage and all peers of one [`Node`], driven by a list of
 //! operations. It checks that:
 //!
-//!
 //! - each link is reported down exactly once, and has no action after `CloseLink`;
 //! - only members with an unmodified handshake can open a link;
 //! - the node's own posts are durable before they are sent, and their ids are never reused;

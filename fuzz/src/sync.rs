@@ -8,7 +8,7 @@ use interbot::protocol::data::sync::{ReceivedEntry, SyncStore};
 use interbot::protocol::data::{EntryHash, EntryVersion, Tree, TreeEntry, TreeKey};
 use sha2::{Digest, Sha256};
 
-/// The parameters of a tree entry, chosen so that key fingerprints, sketch weights and versions
+/// The parameters of a tree entry, chosen so that key fingerprints, hashes and versions
 /// often collide.
 #[derive(Arbitrary, Clone, Copy, Debug)]
 pub struct EntrySpec {
@@ -32,7 +32,7 @@ impl EntrySpec {
         let mut key = [0; 32];
         key[..4].copy_from_slice(&prefix.to_be_bytes());
         key[31] = self.last;
-        // All versions from values above 191 have the same sketch weight.
+        // Values above 191 become very large versions that differ only in their top byte.
         let version = if self.version > 191 {
             u64::from(self.version) << 56
         } else {
