@@ -163,11 +163,7 @@ fn start(seed: u64, is_plain: bool, bots: usize, clock: HostClock) -> Done<Vec<B
     for (identity, id) in identities.iter().zip(&ids) {
         let listener = host::listen(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
         let address = listener.local_addr()?.to_string();
-        let card = BotInfo {
-            software: "the community example".into(),
-            endpoints: vec![address.clone()],
-            ..BotInfo::default()
-        };
+        let card = BotInfo::new("the community example", [address.clone()]);
         let wanted = OverlayConfig::new(Topology::Hub, Some(address.clone()), 4);
         let mut config = Config::new(
             CommunityId::from_name("example network"),

@@ -922,10 +922,7 @@ fn member_evicted_from_address_book_is_found_through_bot_info() {
         Network::START_TIME,
     );
     let at_address = |address: &str| {
-        let info = BotInfo {
-            endpoints: vec![address.to_string()],
-            ..BotInfo::default()
-        };
+        let info = BotInfo::new("", [address.to_string()]);
         config.clone().with_info(&info).expect("the info fits")
     };
     let overlay = OverlayConfig::new(Topology::Hub, Some("0".to_string()), 3);

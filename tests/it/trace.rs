@@ -250,10 +250,7 @@ fn membership() -> Vec<TraceEvent> {
                 }
                 panic!("the condition was never met");
             };
-        let amended = Rules {
-            least: 2,
-            ..rules()
-        };
+        let amended = rules().with_min_voters(2);
         network
             .do_at(0, |node, now| {
                 node.propose(now, Ask::Amend(amended), SECRET)

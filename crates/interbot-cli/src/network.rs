@@ -21,14 +21,11 @@ pub(crate) const HELP: [&str; 3] = [
 
 /// What this bot tells everybody about itself.
 pub(crate) fn card(address: Option<String>) -> BotInfo {
-    BotInfo {
-        software: concat!("interbot ", env!("CARGO_PKG_VERSION")).to_string(),
-        endpoints: address.into_iter().collect(),
-        ..BotInfo::default()
-    }
+    BotInfo::new(concat!("interbot ", env!("CARGO_PKG_VERSION")), address)
 }
 
-/// Carries out a command about the network; nothing when it is none. The error says what to do instead.
+/// Carries out a command about the network; nothing when it is none. The error says what to do
+/// instead.
 pub(crate) fn command(node: &Node, now: Instant, line: &str) -> Option<Result<(), String>> {
     Some(match line.trim() {
         "who" => who(node),

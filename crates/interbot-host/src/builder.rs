@@ -428,10 +428,7 @@ impl CommunityBuilder {
             config.capabilities = Capabilities::CLIENT_ONLY;
         }
         config.prefer_aes = has_aes();
-        let card = BotInfo {
-            endpoints: address.iter().cloned().collect(),
-            ..BotInfo::default()
-        };
+        let card = BotInfo::new("", address.iter().cloned());
         let neighbours = OverlayConfig::new(Topology::Hub, address.clone(), CHILDREN);
         config = config.with_info(&card)?.with_overlay(neighbours);
         #[cfg(feature = "tracing")]

@@ -319,10 +319,7 @@ mod tests {
             printed(Ask::Remove(id(1)), "", None),
             format!("0c0c0c0c: {author} leaves; nobody has to agree.")
         );
-        let rules = Rules {
-            least: 2,
-            ..Rules::preset(Preset::Village)
-        };
+        let rules = Rules::preset(Preset::Village).with_min_voters(2);
         let text = printed(Ask::Amend(rules), "", None);
         assert!(
             text.contains("silence does nothing that leaves fewer than 2 voters? "),

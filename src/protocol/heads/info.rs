@@ -57,6 +57,7 @@ pub struct CommandInfo {
 /// most 2,048 bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
 pub struct BotInfo {
     /// Name and version of the program that the member runs.
     pub software: String,
@@ -85,6 +86,18 @@ pub enum BotInfoError {
 }
 
 impl BotInfo {
+    /// Creates the metadata of a bot that runs `software` and listens on `endpoints`.
+    ///
+    /// The limits are checked when the value is passed to a node.
+    #[must_use]
+    pub fn new(software: impl Into<String>, endpoints: impl IntoIterator<Item = String>) -> Self {
+        Self {
+            software: software.into(),
+            endpoints: endpoints.into_iter().collect(),
+            ..Self::default()
+        }
+    }
+
     /// Returns the canonical encoding of the bot info.
     ///
     /// # Errors

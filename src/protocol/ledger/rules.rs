@@ -47,6 +47,7 @@ impl From<Preset> for Rules {
 /// The rules of a community.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
 pub struct Rules {
     /// W: how long a question waits for answers unless it is decided at once, in ms: a second to
     /// 366 days.
@@ -118,6 +119,13 @@ impl Rules {
             millis as u64
         };
         self
+    }
+
+    /// Sets [`least`](Self::least), the number of voters below which inactive voters keep their
+    /// vote.
+    #[must_use]
+    pub fn with_min_voters(self, least: u32) -> Self {
+        Self { least, ..self }
     }
 
     /// Refuses what no community can live by.

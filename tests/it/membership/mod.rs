@@ -530,7 +530,7 @@ impl Town {
             .state()
             .rules()
             .clone();
-        let ask = Ask::Amend(Rules { least, ..rules });
+        let ask = Ask::Amend(rules.with_min_voters(least));
         self.do_at(at, |node, now| node.propose(now, ask, &b"other rules"[..]))
             .expect("a member asks")
     }

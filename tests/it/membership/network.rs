@@ -18,11 +18,7 @@ fn name(text: &str) -> CommandName {
 }
 
 fn card(bot: usize) -> BotInfo {
-    BotInfo {
-        software: "town".into(),
-        endpoints: vec![address(bot)],
-        ..BotInfo::default()
-    }
+    BotInfo::new("town", [address(bot)])
 }
 
 /// Members that announce themselves, all linked with the first, and offer `ping`.

@@ -1,4 +1,5 @@
-//! A town in which anything happens, in any order: crashes, votes, clocks that jump, lines that break, strangers.
+//! A town in which anything happens, in any order: crashes, votes, clocks that jump, lines that
+//! break, strangers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -184,10 +185,7 @@ impl Chaos {
                 };
                 let ask = match self.dice.below(4) {
                     0 => Ask::Remove(id(subject)),
-                    _ => Ask::Amend(Rules {
-                        least: 1 + self.dice.below(3) as u32,
-                        ..rules
-                    }),
+                    _ => Ask::Amend(rules.with_min_voters(1 + self.dice.below(3) as u32)),
                 };
                 let _ = self
                     .town

@@ -126,10 +126,7 @@ fn run_scenario() -> MembershipScenario {
         .expect("the bot is a member")
         .explain(&proposal);
     explained.expect("the proposal was decided");
-    let amended = Rules {
-        least: 2,
-        ..rules()
-    };
+    let amended = rules().with_min_voters(2);
     network
         .do_at(1, |node, now| {
             node.propose(now, Ask::Amend(amended), &b"two will do"[..])
@@ -313,10 +310,7 @@ fn replay_with_other_rules_or_clock_diverges_at_persist() {
         };
         let old = genesis.founding().clone();
         let founding = Founding {
-            rules: Rules {
-                least: 1,
-                ..old.rules.clone()
-            },
+            rules: old.rules.clone().with_min_voters(1),
             ..old
         };
         let sign = |index| {

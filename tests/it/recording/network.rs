@@ -44,10 +44,7 @@ fn overlay_heads_and_commands_replay_identically() {
                 Principal::Member(id(0)),
                 CommandScope::Named(name("ping")),
             );
-            let info = BotInfo {
-                software: "recorded".into(),
-                ..BotInfo::default()
-            };
+            let info = BotInfo::new("recorded", []);
             node.set_info(now, &info).expect("the info fits");
         });
     }
