@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 /// A string is not in the format that Duniter uses. The field names the expected format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid {0}")]
+#[error("cannot parse {0}: invalid syntax")]
 pub struct ParseError(pub &'static str);
 
 /// An Ed25519 public key. Its text form is Base58, with 43 or 44 characters.

@@ -8,37 +8,37 @@ use core::time::Duration;
 #[non_exhaustive]
 pub enum CloseCode {
     /// The link exceeded a time limit, such as the lifetime of an applicant link.
-    #[error("timeout")]
+    #[error("link exceeded its time limit")]
     Timeout,
     /// No link slot is free, or a rate limit is exceeded. The peer may retry later.
-    #[error("full")]
+    #[error("no capacity for another link")]
     Full,
     /// The link's slot is needed for a peer with a higher priority.
-    #[error("lower priority waiting")]
+    #[error("link slot is needed for a peer with higher priority")]
     LowerPriority,
     /// The peer belongs to another branch of the overlay tree, or a discovery link has ended.
-    #[error("other branch")]
+    #[error("peer is not needed as an overlay neighbour")]
     OtherBranch,
     /// The peer's key does not belong to a member of the community.
-    #[error("unknown member")]
+    #[error("key is not a member of the community")]
     UnknownMember,
     /// The peer's key is banned.
-    #[error("banned")]
+    #[error("key is banned")]
     Banned,
     /// A link with the peer already exists, and this one is a duplicate (rules L-54 and L-55).
-    #[error("already connected")]
+    #[error("a link between these bots already exists")]
     AlreadyConnected,
     /// The two sides have no protocol version in common.
-    #[error("version")]
+    #[error("no common protocol version")]
     Version,
     /// Another link with the same peer replaces this one (rule L-54).
-    #[error("replaced")]
+    #[error("replaced by another link to the same peer")]
     Replaced,
     /// The bot is shutting down, or its host asked to close the link.
-    #[error("going away")]
+    #[error("bot is shutting down or disconnecting")]
     GoingAway,
     /// A close code that this version does not know, with its wire number.
-    #[error("code {0}")]
+    #[error("unknown close code {0}")]
     Other(u8),
 }
 
@@ -102,7 +102,7 @@ pub enum PeerError {
     #[error("decryption failed")]
     DecryptFailed,
     /// A signature is invalid under the strict verification rule (L-9), or its key is weak.
-    #[error("bad signature")]
+    #[error("invalid signature")]
     BadSignature,
     /// The peer's ephemeral X25519 key has low order, so the shared secret is all zeros.
     #[error("ephemeral key has low order")]
@@ -121,7 +121,7 @@ pub enum PeerError {
     #[error("unexpected keepalive echo")]
     BadEcho,
     /// No valid record arrived within the keepalive timeout.
-    #[error("idle timeout")]
+    #[error("peer did not respond to keepalives")]
     IdleTimeout,
     /// The handshake did not complete before its deadline.
     #[error("handshake timeout")]
@@ -130,7 +130,7 @@ pub enum PeerError {
     #[error("record limit of the key exceeded")]
     KeyLimitExceeded,
     /// A record decrypted correctly, but the message in it is malformed or violates the protocol.
-    #[error("bad message")]
+    #[error("malformed or unexpected protocol message")]
     BadMessage,
     /// The peer reads too slowly: its send queue overflowed or made too little progress (rule
     /// P-11).
@@ -151,10 +151,10 @@ pub enum PeerError {
 #[non_exhaustive]
 pub enum CloseReason {
     /// The local side closed the link, and sent this code if the state of the link allowed it.
-    #[error("closed locally: {0}")]
+    #[error("link closed locally: {0}")]
     Local(CloseCode),
     /// The peer closed or refused the link with an authenticated CLOSE or KO.
-    #[error("closed by the peer: {code}")]
+    #[error("link closed by the peer: {code}")]
     Peer {
         /// The close code that the peer sent.
         code: CloseCode,
@@ -175,7 +175,7 @@ pub enum CloseReason {
     #[error("peer error: {0}")]
     PeerError(PeerError),
     /// The host reported that the stream closed or failed.
-    #[error("the stream ended")]
+    #[error("connection was lost")]
     Disconnected,
     /// The host could not connect to the dialled address within the dial timeout.
     #[error("the address could not be reached")]

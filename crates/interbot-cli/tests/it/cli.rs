@@ -618,7 +618,10 @@ fn three_bots(test: &str, tls: bool) {
     ann.say("post last words\nquit");
     bob.wait_for("post", |post| post["text"] == "last words");
     let closed = hub.wait_for("closed", |event| event["peer"] == ann_id.as_str());
-    assert_eq!(closed["reason"], "closed by the peer: going away");
+    assert_eq!(
+        closed["reason"],
+        "link closed by the peer: bot is shutting down or disconnecting"
+    );
     assert_eq!(ann.posts_until_end(), posts(&[(&hub_id, "welcome back")]));
     let kill = format!("kill -TERM {}", bob.child.id());
     assert!(
@@ -637,7 +640,10 @@ fn three_bots(test: &str, tls: bool) {
     ];
     assert_eq!(bob.posts_until_end(), posts(&from_others));
     let closed = hub.wait_for("closed", |event| event["peer"] == bob_id.as_str());
-    assert_eq!(closed["reason"], "closed by the peer: going away");
+    assert_eq!(
+        closed["reason"],
+        "link closed by the peer: bot is shutting down or disconnecting"
+    );
     let bobs = (&bob_id, "from bob: ü \"\\ \u{7}");
     // The terminal is closed; under `nohup` nobody cares.
     let is_ignored = std::fs::read_to_string("/proc/self/status")
@@ -940,14 +946,17 @@ fn a_stranger_and_a_second_bot_with_one_key_are_refused() {
     let stranger_id = place.keygen("stranger");
     let mut stranger = place.start("stranger", &["--no-listen", "--dial", &dial]);
     let closed = stranger.wait_for("closed", |_| true);
-    assert_eq!(closed["reason"], "closed by the peer: unknown member");
+    assert_eq!(
+        closed["reason"],
+        "link closed by the peer: key is not a member of the community"
+    );
     assert_eq!(closed["peer"], hub_id.as_str());
     assert!(closed["retry_in_ms"].as_u64().unwrap() > 0);
     let closed = hub.wait_for("closed", |_| true);
     assert_eq!(
         (&closed["reason"], &closed["peer"]),
         (
-            &"closed locally: unknown member".into(),
+            &"link closed locally: key is not a member of the community".into(),
             &stranger_id.into()
         )
     );
@@ -975,7 +984,10 @@ fn a_stranger_and_a_second_bot_with_one_key_are_refused() {
         &[&leaf[..], &["--records", "second.records"]].concat(),
     );
     let closed = second.wait_for("closed", |_| true);
-    assert_eq!(closed["reason"], "closed by the peer: already connected");
+    assert_eq!(
+        closed["reason"],
+        "link closed by the peer: a link between these bots already exists"
+    );
     assert!(
         closed["says"]
             .as_str()
