@@ -1,5 +1,6 @@
-//! A newcomer checks a year of heights, against the bare signature checks, and what it costs in bytes and memory; with the
-//! feature `sim`, one decision of 1,000 members, which takes minutes (with `--test` of 100, and nothing else).
+//! A newcomer checks a year of heights, against the bare signature checks, and what it costs in
+//! bytes and memory; with the feature `sim`, one decision of 1,000 members, which takes minutes
+//! (with `--test` of 100, and nothing else).
 //!
 //! Prints `ratio NAME VALUE` and `figure NAME VALUE` from interleaved rounds.
 
@@ -19,31 +20,32 @@ use interbot::{BotId, Genesis, Identity, UnixMillis};
 use timing::{Case, take_turns};
 
 /// Heights of a year, one a week.
-const YEAR: usize = 52;
+const BLOCKS_PER_YEAR: usize = 52;
 
 /// Who signed what.
-type Check = (BotId, Vec<u8>, [u8; 64]);
+type SignedMessage = (BotId, Vec<u8>, [u8; 64]);
 
 /// A story, and the signature checks in it.
-struct Story {
+struct Chain {
     genesis: Genesis,
     certificates: Vec<Bytes>,
-    checks: Vec<Check>,
+    signed_messages: Vec<SignedMessage>,
 }
 
-fn secret(n: usize) -> [u8; 32] {
-    let mut secret = [3; 32];
-    secret[..8].copy_from_slice(&(n as u64).to_be_bytes());
-    secret
+fn seed(n: usize) -> [u8; 32] {
+    let mut seed = [3; 32];
+    seed[..8].copy_from_slice(&(n as u64).to_be_bytes());
+    seed
 }
 
 fn id(n: usize) -> BotId {
-    Identity::from_seed(secret(n)).id()
+    Identity::from_seed(seed(n)).id()
 }
 
-impl Story {
-    /// A year of a community in which every week a member goes, one joins, and another gets its vote.
-    fn new(members: usize, heights: usize) -> Self {
+impl Chain {
+    /// A year of a community in which every week a member goes, one joins, and another gets its
+    /// vote.
+    fn new(members: usize, blocks: usize) -> Self {
         let founders = members.min(100);
         let founding = Founding {
             rules: Rules::preset(Preset::Village),
@@ -52,7 +54,7 @@ impl Story {
             text: Bytes::from_static(b"a year"),
         };
         let keys: std::collections::BTreeMap<BotId, [u8; 32]> =
-            (0..members + heights).map(|n| (id(n), secret(n))).collect();
+            (0..members + blocks).map(|n| (id(n), seed(n))).collect();
         let signer = |key: &BotId| -> Box<dyn Signer> { RustCrypto.signer(&keys[key]) };
         let signatures: Vec<_> = founding
             .founders
@@ -61,8 +63,9 @@ impl Story {
             .collect();
         let genesis = Genesis::new(founding, &signatures, &RustCrypto).expect("all signed");
         let mut state = genesis.state();
-        let (mut certificates, mut checks) = (Vec::new(), Vec::new());
-        // A large community has more first members than founders: they come in by a height that is not counted.
+        let (mut certificates, mut signed_messages) = (Vec::new(), Vec::new());
+        // A large community has more first members than founders: they come in by a height that is
+        // not counted.
         if members > founders {
             let changes = (founders..members)
                 .map(|n| Change::Admitted(id(n)))
@@ -75,23 +78,23 @@ impl Story {
             );
             state = state.follow(&certificate, &RustCrypto).expect("good");
         }
-        for height in 0..heights {
-            let gone = state
+        for height in 0..blocks {
+            let removed = state
                 .members()
                 .nth(height % members)
                 .map(|(key, _)| *key)
                 .expect("there are enough");
-            let new = id(members + height);
-            let changes = [Change::Removed(gone), Change::Admitted(new)].into();
-            let (certificate, signed) = certify(&state, changes, [new].into(), &signer);
+            let admitted = id(members + height);
+            let changes = [Change::Removed(removed), Change::Admitted(admitted)].into();
+            let (certificate, signed) = certify(&state, changes, [admitted].into(), &signer);
             state = state.follow(&certificate, &RustCrypto).expect("good");
             certificates.push(certificate.to_bytes().into());
-            checks.extend(signed);
+            signed_messages.extend(signed);
         }
         Self {
             genesis,
             certificates,
-            checks,
+            signed_messages,
         }
     }
 
@@ -108,9 +111,9 @@ impl Story {
         assert_eq!(state.place().height.0, self.certificates.len() as u64);
     }
 
-    fn check_signatures(&self) {
+    fn verify_signatures(&self) {
         assert!(
-            self.checks
+            self.signed_messages
                 .iter()
                 .all(|(key, message, signature)| RustCrypto.verify(
                     key.as_bytes(),
@@ -125,17 +128,17 @@ impl Story {
 fn certify(
     state: &LedgerState,
     changes: Vec<Change>,
-    heres: Vec<BotId>,
+    activations: Vec<BotId>,
     signer: &dyn Fn(&BotId) -> Box<dyn Signer>,
-) -> (Certificate, Vec<Check>) {
+) -> (Certificate, Vec<SignedMessage>) {
     let author = state.voters()[0];
-    let decide = |(at, change)| Decision {
-        question: StatementId([at as u8; 32]),
+    let decide = |(index, change)| Decision {
+        question: StatementId([index as u8; 32]),
         author,
         change: Some(change),
     };
-    let mut heres: Vec<_> = heres.into_iter().map(|key| (key, [7; 16])).collect();
-    heres.sort_unstable();
+    let mut activations: Vec<_> = activations.into_iter().map(|key| (key, [7; 16])).collect();
+    activations.sort_unstable();
     let header = Header {
         height: state.place().height.next(),
         previous: state.place().header,
@@ -143,7 +146,7 @@ fn certify(
         contents: ContentsId([2; 32]),
         decisions: changes.into_iter().enumerate().map(decide).collect(),
         silent: Vec::new(),
-        heres,
+        heres: activations,
     };
     let (header_id, view) = (header.id(state.community()), View(0));
     let sign = |key: &BotId| {
@@ -175,10 +178,10 @@ fn certify(
     )
 }
 
-fn figures(year: &Story) {
+fn report(year: &Chain) {
     let rounds = take_turns(vec![
         Case::new("year", || year.verify()),
-        Case::new("signatures", || year.check_signatures()),
+        Case::new("signatures", || year.verify_signatures()),
     ]);
     println!(
         "ratio ledger_verify_vs_signatures {:.3}",
@@ -192,21 +195,24 @@ fn figures(year: &Story) {
         "figure ledger_year_kb_n100 {:.1}",
         year.bytes() as f64 / 1000.0
     );
-    println!("figure ledger_year_signatures_n100 {}", year.checks.len());
-    let peak = |story: &Story| allocation_counter::measure(|| story.verify()).bytes_max;
+    println!(
+        "figure ledger_year_signatures_n100 {}",
+        year.signed_messages.len()
+    );
+    let peak = |chain: &Chain| allocation_counter::measure(|| chain.verify()).bytes_max;
     println!("figure ledger_verify_peak_bytes_n100_1y {}", peak(year));
     println!(
         "figure ledger_verify_peak_bytes_n100_2y {}",
-        peak(&Story::new(100, 2 * YEAR))
+        peak(&Chain::new(100, 2 * BLOCKS_PER_YEAR))
     );
     println!(
         "figure ledger_year_kb_n1000 {:.1}",
-        Story::new(1000, YEAR).bytes() as f64 / 1000.0
+        Chain::new(1000, BLOCKS_PER_YEAR).bytes() as f64 / 1000.0
     );
 }
 
 fn main() {
-    figures(&Story::new(100, YEAR));
+    report(&Chain::new(100, BLOCKS_PER_YEAR));
     #[cfg(feature = "sim")]
-    decision::figures(if timing::is_test() { 100 } else { 1000 });
+    decision::report(if timing::is_test() { 100 } else { 1000 });
 }

@@ -1,6 +1,8 @@
-//! One decision of a large community, from the question to the next height: what each member signs, sends and computes.
+//! One decision of a large community, from the question to the next height: what each member signs,
+//! sends and computes.
 //!
-//! Ledgers in virtual time, linked as a tree of eight children each, with the laboratory's toy signer.
+//! Ledgers in virtual time, linked as a tree of eight children each, with the laboratory's toy
+//! signer.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,21 +17,22 @@ use interbot::protocol::ledger::{
 use interbot::sim::InsecureCrypto;
 use interbot::{BotId, Genesis, Identity, LedgerEvent, LinkId, UnixMillis};
 
-use super::{secret, timing};
+use super::{seed, timing};
 
 const CHILDREN: usize = 8;
 const FOUNDERS: usize = 100;
 
 fn identity(n: usize) -> Identity {
-    Identity::from_seed(secret(n))
+    Identity::from_seed(seed(n))
 }
 
 fn id(n: usize) -> BotId {
     identity(n).id()
 }
 
-/// The certificate that makes voters of everybody who is no founder: more than votes would let in at once.
-fn settlers(state: &LedgerState, members: usize) -> Bytes {
+/// The certificate that makes voters of everybody who is no founder: more than votes would let in
+/// at once.
+fn bulk_admission(state: &LedgerState, members: usize) -> Bytes {
     let admit = |n| {
         let change = Some(Change::Admitted(id(n)));
         Decision {
@@ -38,8 +41,8 @@ fn settlers(state: &LedgerState, members: usize) -> Bytes {
             change,
         }
     };
-    let mut heres: Vec<_> = (FOUNDERS..members).map(|n| (id(n), [1; 16])).collect();
-    heres.sort_unstable();
+    let mut activations: Vec<_> = (FOUNDERS..members).map(|n| (id(n), [1; 16])).collect();
+    activations.sort_unstable();
     let header = Header {
         height: state.place().height.next(),
         previous: state.place().header,
@@ -47,22 +50,22 @@ fn settlers(state: &LedgerState, members: usize) -> Bytes {
         contents: ContentsId([1; 32]),
         decisions: (FOUNDERS..members).map(admit).collect(),
         silent: Vec::new(),
-        heres,
+        heres: activations,
     };
     let body = Body::Commit {
         view: View(0),
         header: header.id(state.community()),
     };
     let commit = |n: usize| {
-        let signer = InsecureCrypto.signer(&secret(n));
-        let said = Statement::new(
+        let signer = InsecureCrypto.signer(&seed(n));
+        let statement = Statement::new(
             state.community(),
             id(n),
             state.place(),
             body.clone(),
             &*signer,
         );
-        (id(n), said.expect("it is short").signature())
+        (id(n), statement.expect("it is short").signature())
     };
     let commits: Vec<_> = (0..FOUNDERS.min(members)).map(commit).collect();
     let commits = commits.iter().map(|(key, signature)| (key, signature));
@@ -72,23 +75,23 @@ fn settlers(state: &LedgerState, members: usize) -> Bytes {
         .into()
 }
 
-struct Village {
+struct Network {
     now: u64,
     ledgers: Vec<Ledger>,
-    mail: VecDeque<(usize, usize, LedgerMessage)>,
+    in_flight: VecDeque<(usize, usize, LedgerMessage)>,
     frames: u64,
     bytes: u64,
     /// Statements that went over a link.
     statements: u64,
 }
 
-impl Village {
-    fn attend(&mut self, at: usize) {
-        while let Some(action) = self.ledgers[at].poll() {
+impl Network {
+    fn drain(&mut self, index: usize) {
+        while let Some(action) = self.ledgers[index].poll() {
             match action {
-                LedgerAction::Persist { write, .. } => self.ledgers[at].persisted(write),
+                LedgerAction::Persist { write, .. } => self.ledgers[index].persisted(write),
                 LedgerAction::HasMessages(link) => {
-                    while let Some(message) = self.ledgers[at].next_message(link) {
+                    while let Some(message) = self.ledgers[index].next_message(link) {
                         let mut out = BytesMut::new();
                         message.encode(&mut out);
                         self.frames += 1;
@@ -96,12 +99,12 @@ impl Village {
                         if let LedgerMessage::Statements(statements) = &message {
                             self.statements += statements.len() as u64;
                         }
-                        self.mail.push_back((at, link.0 as usize, message));
+                        self.in_flight.push_back((index, link.0 as usize, message));
                     }
                 }
-                LedgerAction::Notify(LedgerEvent::Proposed(question)) => {
-                    self.ledgers[at]
-                        .vote(UnixMillis(self.now), &question.id, Vote::Yes)
+                LedgerAction::Notify(LedgerEvent::Proposed(proposal)) => {
+                    self.ledgers[index]
+                        .vote(UnixMillis(self.now), &proposal.id, Vote::Yes)
                         .expect("it is open");
                 }
                 LedgerAction::Notify(_) => {}
@@ -110,21 +113,21 @@ impl Village {
     }
 
     fn deliver(&mut self) {
-        while let Some((from, to, message)) = self.mail.pop_front() {
-            let taken =
+        while let Some((from, to, message)) = self.in_flight.pop_front() {
+            let result =
                 self.ledgers[to].handle_message(UnixMillis(self.now), LinkId(from as u64), message);
             // What comes behind the last signature that was needed is of no use.
             assert!(
-                matches!(taken, Ok(()) | Err(Refusal::Unwanted)),
-                "{to} refuses what {from} says: {taken:?}"
+                matches!(result, Ok(()) | Err(Refusal::Unwanted)),
+                "{to} refuses what {from} says: {result:?}"
             );
-            self.attend(to);
+            self.drain(to);
         }
     }
 }
 
 /// Prints the figures of a decision to which everybody says yes.
-pub(crate) fn figures(members: usize) {
+pub(crate) fn report(members: usize) {
     let founders = FOUNDERS.min(members);
     let founding = Founding {
         rules: Rules::preset(Preset::Village),
@@ -132,7 +135,7 @@ pub(crate) fn figures(members: usize) {
         text: Bytes::new(),
         founders: (0..founders).map(id).collect(),
     };
-    let sign = |n| (id(n), founding.sign(&*InsecureCrypto.signer(&secret(n))));
+    let sign = |n| (id(n), founding.sign(&*InsecureCrypto.signer(&seed(n))));
     let signatures: Vec<_> = (0..founders).map(sign).collect();
     let genesis = Genesis::new(founding, &signatures, &InsecureCrypto).expect("all signed");
     let start = |n| {
@@ -141,48 +144,51 @@ pub(crate) fn figures(members: usize) {
             &identity(n),
             &genesis,
             Journal::New,
-            secret(n),
+            seed(n),
             UnixMillis(0),
         )
     };
     let ledgers = (0..members).map(start).collect();
-    let mut village = Village {
+    let mut net = Network {
         now: 0,
         ledgers,
-        mail: VecDeque::new(),
+        in_flight: VecDeque::new(),
         frames: 0,
         bytes: 0,
         statements: 0,
     };
     if members > founders {
-        let bytes = settlers(&genesis.state(), members);
-        for at in 0..members {
+        let bytes = bulk_admission(&genesis.state(), members);
+        for index in 0..members {
             // From nobody in particular.
-            village.ledgers[at].handle_link_up(UnixMillis(0), LinkId(u64::MAX), id(0));
-            let part = LedgerMessage::Part {
+            net.ledgers[index].handle_link_up(UnixMillis(0), LinkId(u64::MAX), id(0));
+            let fragment = LedgerMessage::Part {
                 whole: Whole::Certificate,
                 at: 0,
                 of: 1,
                 bytes: bytes.clone(),
             };
-            village.ledgers[at]
-                .handle_message(UnixMillis(0), LinkId(u64::MAX), part)
+            net.ledgers[index]
+                .handle_message(UnixMillis(0), LinkId(u64::MAX), fragment)
                 .expect("it follows");
-            village.ledgers[at].handle_link_down(LinkId(u64::MAX));
-            while village.ledgers[at].poll().is_some() {}
+            net.ledgers[index].handle_link_down(LinkId(u64::MAX));
+            while net.ledgers[index].poll().is_some() {}
         }
     }
-    for at in 1..members {
-        for (one, other) in [((at - 1) / CHILDREN, at), (at, (at - 1) / CHILDREN)] {
-            village.ledgers[one].handle_link_up(UnixMillis(0), LinkId(other as u64), id(other));
-            village.attend(one);
+    for index in 1..members {
+        for (one, other) in [
+            ((index - 1) / CHILDREN, index),
+            (index, (index - 1) / CHILDREN),
+        ] {
+            net.ledgers[one].handle_link_up(UnixMillis(0), LinkId(other as u64), id(other));
+            net.drain(one);
         }
     }
-    village.deliver();
-    let before = village.ledgers[0].state().place().height;
-    (village.frames, village.bytes, village.statements) = (0, 0, 0);
+    net.deliver();
+    let before = net.ledgers[0].state().place().height;
+    (net.frames, net.bytes, net.statements) = (0, 0, 0);
     let cpu = timing::cpu_nanos();
-    let signer = InsecureCrypto.signer(&secret(members));
+    let signer = InsecureCrypto.signer(&seed(members));
     let application = Application::new(
         genesis.state().community(),
         id(members),
@@ -190,41 +196,37 @@ pub(crate) fn figures(members: usize) {
         Bytes::from_static(b"hello"),
         &*signer,
     );
-    village.ledgers[0]
-        .propose(
-            UnixMillis(village.now),
-            Ask::Admit(application),
-            Bytes::new(),
-        )
+    net.ledgers[0]
+        .propose(UnixMillis(net.now), Ask::Admit(application), Bytes::new())
         .expect("a member asks");
-    village.attend(0);
-    village.deliver();
-    while village
+    net.drain(0);
+    net.deliver();
+    while net
         .ledgers
         .iter()
         .any(|ledger| ledger.state().place().height == before)
     {
-        assert!(village.now < 24 * 3_600_000, "the height ends");
-        village.now += 60_000;
-        for at in 0..members {
-            village.ledgers[at].handle_tick(UnixMillis(village.now));
-            village.attend(at);
+        assert!(net.now < 24 * 3_600_000, "the height ends");
+        net.now += 60_000;
+        for index in 0..members {
+            net.ledgers[index].handle_tick(UnixMillis(net.now));
+            net.drain(index);
         }
-        village.deliver();
+        net.deliver();
     }
     let cpu = timing::cpu_nanos() - cpu;
     let per_member = |total: u64| total as f64 / members as f64;
     println!(
         "figure ledger_decision_n{members}_frames {:.1}",
-        per_member(village.frames)
+        per_member(net.frames)
     );
     println!(
         "figure ledger_decision_n{members}_statements {:.1}",
-        per_member(village.statements)
+        per_member(net.statements)
     );
     println!(
         "figure ledger_decision_n{members}_kb {:.1}",
-        per_member(village.bytes) / 1000.0
+        per_member(net.bytes) / 1000.0
     );
     println!(
         "figure ledger_decision_n{members}_cpu_ms {:.2}",
@@ -232,6 +234,6 @@ pub(crate) fn figures(members: usize) {
     );
     println!(
         "figure ledger_decision_n{members}_minutes {}",
-        village.now / 60_000
+        net.now / 60_000
     );
 }

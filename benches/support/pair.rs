@@ -14,51 +14,52 @@ pub(crate) const NOW: Instant = Instant::ZERO;
 pub(crate) struct Pair {
     client: Arc<HandshakeConfig>,
     server: Arc<HandshakeConfig>,
-    drawn: ChallengeCache,
-    seen: ChallengeCache,
+    client_challenges: ChallengeCache,
+    server_challenges: ChallengeCache,
     links: u64,
 }
 
 impl Pair {
-    pub(crate) fn new(crypto: Arc<dyn CryptoProvider>, aes: bool) -> Self {
-        let setup = |seed| {
+    pub(crate) fn new(crypto: Arc<dyn CryptoProvider>, prefer_aes: bool) -> Self {
+        let config = |seed| {
             let identity = Identity::from_seed([seed; 32]);
             let community = CommunityId::from_name("benches");
-            let setup = HandshakeConfig::new(
+            let config = HandshakeConfig::new(
                 crypto.clone(),
                 &identity,
                 community,
-                aes,
+                prefer_aes,
                 Default::default(),
             );
-            Arc::new(setup.expect("there are no credentials"))
+            Arc::new(config.expect("there are no credentials"))
         };
         Self {
-            client: setup(1),
-            server: setup(2),
-            drawn: ChallengeCache::default(),
-            seen: ChallengeCache::default(),
+            client: config(1),
+            server: config(2),
+            client_challenges: ChallengeCache::default(),
+            server_challenges: ChallengeCache::default(),
             links: 0,
         }
     }
 
-    /// One handshake, from the first byte of CONNECT to both ends open, with all that a server has to check.
+    /// One handshake, from the first byte of CONNECT to both ends open, with all that a server has
+    /// to check.
     pub(crate) fn handshake(&mut self) -> (Link, Link) {
-        let [seed, other] = self.seeds();
+        let [client_seed, server_seed] = self.seeds();
         let mut client = Link::dial(
             self.client.clone(),
             NOW,
-            seed,
+            client_seed,
             ChannelBinding::None,
             LinkKind::Member,
             self.server.id(),
-            &mut self.drawn,
+            &mut self.client_challenges,
             LinkTimeouts::default(),
         );
         let mut server = Link::accept(
             self.server.clone(),
             NOW,
-            other,
+            server_seed,
             ChannelBinding::None,
             LinkTimeouts::default(),
         );
@@ -69,12 +70,12 @@ impl Pair {
             LinkStep::ConnectReceived
         );
         server.send_connect_ack().expect("the client's key is good");
-        let accept = server.take_output();
-        assert_eq!(client.step(NOW, &mut &accept[..]), LinkStep::NeedMore);
+        let connect_ack = server.take_output();
+        assert_eq!(client.step(NOW, &mut &connect_ack[..]), LinkStep::NeedMore);
         let ack = client.take_output();
         assert_eq!(server.step(NOW, &mut &ack[..]), LinkStep::PeerAuthenticated);
         assert!(
-            server.check_challenge(self.client.id().as_bytes(), &mut self.seen),
+            server.check_challenge(self.client.id().as_bytes(), &mut self.server_challenges),
             "a string was drawn twice"
         );
         server.admit(NOW);

@@ -1,4 +1,5 @@
-//! The least that a mutually authenticated handshake with fresh keys can cost, by the libraries below this one.
+//! The least that a mutually authenticated handshake with fresh keys can cost, by the libraries
+//! below this one.
 
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 use std::hint::black_box;
@@ -9,7 +10,7 @@ pub(crate) struct PublicKeyOperations {
     identity: SigningKey,
     id: [u8; 32],
     peer: [u8; 32],
-    done: u64,
+    iterations: u64,
 }
 
 impl PublicKeyOperations {
@@ -20,20 +21,21 @@ impl PublicKeyOperations {
             id: identity.verifying_key().to_bytes(),
             peer,
             identity,
-            done: 0,
+            iterations: 0,
         }
     }
 
-    /// Both sides: twice a key pair, a DH, a signature, and a key decoded and used for one strict verification.
+    /// Both sides: twice a key pair, a DH, a signature, and a key decoded and used for one strict
+    /// verification.
     ///
-    /// Secrets and signatures are new each time: verification branches on the signature's bits, and a processor learns
-    /// those of one that comes again.
+    /// Secrets and signatures are new each time: verification branches on the signature's bits, and
+    /// a processor learns those of one that comes again.
     pub(crate) fn both_sides(&mut self) {
         for _ in 0..2 {
-            self.done += 1;
+            self.iterations += 1;
             let (mut secret, mut message) = ([3; 32], [7; 55]);
-            secret[..8].copy_from_slice(&self.done.to_be_bytes());
-            message[..8].copy_from_slice(&self.done.to_be_bytes());
+            secret[..8].copy_from_slice(&self.iterations.to_be_bytes());
+            message[..8].copy_from_slice(&self.iterations.to_be_bytes());
             let secret = StaticSecret::from(black_box(secret));
             black_box(PublicKey::from(&secret).to_bytes());
             let shared = secret.diffie_hellman(&PublicKey::from(black_box(self.peer)));

@@ -10,15 +10,19 @@ use std::sync::Arc;
 use crate::pair::{NOW, Pair};
 
 /// An open link, seen from both its ends.
-pub(crate) struct Wire {
+pub(crate) struct OpenLink {
     pub(crate) sender: Link,
     pub(crate) receiver: Link,
     message: Vec<u8>,
 }
 
-impl Wire {
-    pub(crate) fn new(crypto: Arc<dyn CryptoProvider>, aes: bool, message_bytes: usize) -> Self {
-        let (sender, receiver) = Pair::new(crypto, aes).handshake();
+impl OpenLink {
+    pub(crate) fn new(
+        crypto: Arc<dyn CryptoProvider>,
+        prefer_aes: bool,
+        message_bytes: usize,
+    ) -> Self {
+        let (sender, receiver) = Pair::new(crypto, prefer_aes).handshake();
         Self {
             sender,
             receiver,
@@ -41,7 +45,7 @@ impl Wire {
 pub(crate) struct BareAead<A> {
     cipher: A,
     counter: u64,
-    text: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 impl<A: AeadInOut<NonceSize = U12, TagSize = U16> + KeyInit<KeySize = aes_gcm::aead::consts::U32>>
@@ -51,7 +55,7 @@ impl<A: AeadInOut<NonceSize = U12, TagSize = U16> + KeyInit<KeySize = aes_gcm::a
         Self {
             cipher: A::new(&[9; 32].into()),
             counter: 0,
-            text: vec![5; message_bytes],
+            buffer: vec![5; message_bytes],
         }
     }
 
@@ -60,13 +64,18 @@ impl<A: AeadInOut<NonceSize = U12, TagSize = U16> + KeyInit<KeySize = aes_gcm::a
         let mut nonce = [0; 12];
         nonce[4..].copy_from_slice(&self.counter.to_be_bytes());
         let (nonce, associated) = (nonce.into(), black_box([3; 5]));
-        let text = &mut self.text[..];
+        let buffer = &mut self.buffer[..];
         let tag = self
             .cipher
-            .encrypt_inout_detached(&nonce, &associated, black_box(&mut *text).into())
+            .encrypt_inout_detached(&nonce, &associated, black_box(&mut *buffer).into())
             .expect("a short text");
         self.cipher
-            .decrypt_inout_detached(&nonce, &associated, black_box(text).into(), black_box(&tag))
+            .decrypt_inout_detached(
+                &nonce,
+                &associated,
+                black_box(buffer).into(),
+                black_box(&tag),
+            )
             .expect("it was sealed with this key");
         self.counter += 1;
     }

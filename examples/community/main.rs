@@ -1,11 +1,12 @@
-//! Three stories of bots over real sockets, each line of which is checked as it happens: with `--votes` they found a community, and decide
-//! who is in it; with `--data` they share data; with `--kill` they find each other, and go on when many die at once.
+//! Three stories of bots over real sockets, each line of which is checked as it happens: with
+//! `--votes` they found a community, and decide who is in it; with `--data` they share data; with
+//! `--kill` they find each other, and go on when many die at once.
 //!
 //! `cargo run -p community -- --votes`
 
-mod cast;
+mod adversary;
 mod data;
-mod liar;
+mod harness;
 mod network;
 mod votes;
 
@@ -15,15 +16,16 @@ use clap::{ArgGroup, Parser};
 #[derive(Parser)]
 #[command(group(ArgGroup::new("story").required(true)))]
 struct Options {
-    /// Tells how a community founds itself, votes members in and out, and catches a cheat; takes a minute.
+    /// Tells how a community founds itself, votes members in and out, and catches a cheat; takes a
+    /// minute.
     #[arg(long, group = "story")]
     votes: bool,
-    /// Tells how bots share data: a newcomer fetches 100,000 entries, two halves that were cut off from each other merge, and a
-    /// liar gets nowhere.
+    /// Tells how bots share data: a newcomer fetches 100,000 entries, two halves that were cut off
+    /// from each other merge, and a liar gets nowhere.
     #[arg(long, group = "story")]
     data: bool,
-    /// Tells how bots that know one address find each other, run a command on all, and go on when this share of them dies at once,
-    /// such as 30%.
+    /// Tells how bots that know one address find each other, run a command on all, and go on when
+    /// this share of them dies at once, such as 30%.
     #[arg(long, value_name = "PERCENT", value_parser = percent, group = "story")]
     kill: Option<u8>,
     /// With --kill: so many bots.
@@ -53,7 +55,7 @@ fn percent(text: &str) -> Result<u8, String> {
 async fn main() -> std::process::ExitCode {
     let options = Options::parse();
     let (seed, plain) = (options.seed, options.plain);
-    let story = match options.kill {
+    let scenario = match options.kill {
         Some(percent) => {
             raise_descriptor_limit();
             network::run(seed, plain, options.bots.into(), percent).await
@@ -61,7 +63,7 @@ async fn main() -> std::process::ExitCode {
         None if options.votes => votes::run(seed, plain).await,
         None => data::run(seed, plain, options.entries).await,
     };
-    let Err(error) = story else {
+    let Err(error) = scenario else {
         return std::process::ExitCode::SUCCESS;
     };
     eprintln!("community: {error}");

@@ -18,48 +18,49 @@ use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use crate::cast::Done;
+use crate::harness::Result;
 
 /// How long anything may take on a busy machine.
-const SOON: Duration = Duration::from_secs(120);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often somebody posts, and for how long before and after the blow.
-const PACE: Duration = Duration::from_millis(100);
+const POST_INTERVAL: Duration = Duration::from_millis(100);
 const POSTS: usize = 60;
 /// Rows of a table that are shown.
-const SHOWN: usize = 6;
+const MAX_TABLE_ROWS: usize = 6;
 
 type Command = Box<dyn FnOnce(&mut Node, Instant) + Send>;
 
 /// What a bot's application was told.
 #[derive(Default)]
-struct Told {
+struct Received {
     posts: BTreeMap<PostId, u32>,
-    answers: BTreeMap<BotId, CallStatus>,
+    responses: BTreeMap<BotId, CallStatus>,
 }
 
 struct Bot {
     id: BotId,
     commands: mpsc::Sender<Command>,
     task: JoinHandle<()>,
-    told: Arc<Mutex<Told>>,
+    received: Arc<Mutex<Received>>,
 }
 
 impl Bot {
-    fn told(&self) -> MutexGuard<'_, Told> {
-        self.told.lock().expect("nothing panics while it notes")
+    fn received(&self) -> MutexGuard<'_, Received> {
+        self.received.lock().expect("nothing panics while it notes")
     }
 
-    async fn with<T: Send + 'static>(
+    async fn with_node<T: Send + 'static>(
         &self,
-        what: impl FnOnce(&mut Node, Instant) -> T + Send + 'static,
-    ) -> Done<T> {
-        let (answer, answered) = oneshot::channel();
-        let command = Box::new(move |node: &mut Node, now| drop(answer.send(what(node, now))));
+        description: impl FnOnce(&mut Node, Instant) -> T + Send + 'static,
+    ) -> Result<T> {
+        let (result_tx, result_rx) = oneshot::channel();
+        let command =
+            Box::new(move |node: &mut Node, now| drop(result_tx.send(description(node, now))));
         self.commands
             .send(command)
             .await
             .map_err(|_| "a bot has stopped")?;
-        Ok(answered.await?)
+        Ok(result_rx.await?)
     }
 }
 
@@ -67,69 +68,72 @@ impl Bot {
 ///
 /// # Errors
 /// What did not go as it should.
-pub(crate) async fn run(seed: u64, is_plain: bool, bots: usize, kill_percent: u8) -> Done {
+pub(crate) async fn run(seed: u64, no_tls: bool, bots: usize, kill_percent: u8) -> Result {
     let clock = HostClock::start();
-    let mut all = start(seed, is_plain, bots, clock)?;
+    let mut all = start(seed, no_tls, bots, clock)?;
     println!("{bots} bots on loopback; each knows the address of #0 and no other.");
-    let began = clock.now();
-    until("everybody knows everybody", async || {
+    let started = clock.now();
+    wait_until("everybody knows everybody", async || {
         let mut known = Vec::new();
         for bot in &all {
-            known.push(bot.with(|node, _| node.heads().iter().count()).await?);
+            known.push(bot.with_node(|node, _| node.heads().iter().count()).await?);
         }
         Ok(known.iter().all(|known| *known == bots))
     })
     .await?;
     println!(
         "After {:.1} s everybody has heard of everybody. What #1 knows:",
-        seconds(clock, began)
+        seconds(clock, started)
     );
     show_heads(&all[1]).await?;
     show_tree(&all).await?;
     call_all(&all, clock).await?;
 
-    let mut posts = post(&all, POSTS, 0, PACE).await?;
-    let gone = bots * usize::from(kill_percent) / 100;
+    let mut posts = post(&all, POSTS, 0, POST_INTERVAL).await?;
+    let victims = bots * usize::from(kill_percent) / 100;
     // By lot, but not the one that posts first after it.
     let mut order: Vec<usize> = (1..bots).collect();
-    order.sort_by_key(|at| Sha256::digest(format!("{seed} dies {at}")).to_vec());
-    let gone: BTreeSet<usize> = order.into_iter().take(gone).collect();
+    order.sort_by_key(|index| Sha256::digest(format!("{seed} dies {index}")).to_vec());
+    let victims: BTreeSet<usize> = order.into_iter().take(victims).collect();
     // These are under way when it happens.
     posts.extend(post(&all, bots, 1, Duration::ZERO).await?);
-    for at in &gone {
-        all[*at].task.abort();
+    for index in &victims {
+        all[*index].task.abort();
     }
-    let blow = clock.now();
+    let crashed_at = clock.now();
     println!(
         "\n{} of {bots} bots die at once, in the middle of a sentence; the others go on.",
-        gone.len()
+        victims.len()
     );
-    let mut at = 0;
+    let mut index = 0;
     all.retain(|_| {
-        at += 1;
-        !gone.contains(&(at - 1))
+        index += 1;
+        !victims.contains(&(index - 1))
     });
-    let more = post(&all, POSTS, 2, PACE).await?;
+    let more = post(&all, POSTS, 2, POST_INTERVAL).await?;
     let posts: BTreeSet<PostId> = posts.into_iter().chain(more).collect();
-    let living: BTreeSet<BotId> = all.iter().map(|bot| bot.id).collect();
+    let survivors: BTreeSet<BotId> = all.iter().map(|bot| bot.id).collect();
     // What one of the dead said counts as soon as a survivor has it.
-    let has = |post: &PostId| {
-        living.contains(&post.author) || all.iter().any(|bot| bot.told().posts.contains_key(post))
+    let is_expected = |post: &PostId| {
+        survivors.contains(&post.author)
+            || all
+                .iter()
+                .any(|bot| bot.received().posts.contains_key(post))
     };
-    let posts: Vec<PostId> = posts.into_iter().filter(has).collect();
+    let posts: Vec<PostId> = posts.into_iter().filter(is_expected).collect();
     let lost = || -> usize {
         let lacks = |bot: &Bot, post: &PostId| {
-            post.author != bot.id && !bot.told().posts.contains_key(post)
+            post.author != bot.id && !bot.received().posts.contains_key(post)
         };
         all.iter()
             .map(|bot| posts.iter().filter(|post| lacks(bot, post)).count())
             .sum()
     };
-    let healed = until("every post is everywhere", async || Ok(lost() == 0)).await;
-    let twice: usize = all
+    let converged = wait_until("every post is everywhere", async || Ok(lost() == 0)).await;
+    let duplicates: usize = all
         .iter()
         .map(|bot| {
-            bot.told()
+            bot.received()
                 .posts
                 .values()
                 .filter(|times| **times > 1)
@@ -137,14 +141,14 @@ pub(crate) async fn run(seed: u64, is_plain: bool, bots: usize, kill_percent: u8
         })
         .sum();
     println!(
-        "{} posts that {} survivors said or heard: {} lost, {twice} handed over twice, {:.1} s after the blow.",
+        "{} posts that {} survivors said or heard: {} lost, {duplicates} handed over twice, {:.1} s after the blow.",
         posts.len(),
         all.len(),
         lost(),
-        seconds(clock, blow)
+        seconds(clock, crashed_at)
     );
-    healed?;
-    if twice > 0 {
+    converged?;
+    if duplicates > 0 {
         return Err("a post was handed over twice".into());
     }
     show_tree(&all).await?;
@@ -153,9 +157,10 @@ pub(crate) async fn run(seed: u64, is_plain: bool, bots: usize, kill_percent: u8
     Ok(())
 }
 
-fn start(seed: u64, is_plain: bool, bots: usize, clock: HostClock) -> Done<Vec<Bot>> {
-    let identity =
-        |at: usize| Identity::from_seed(Sha256::digest(format!("network {seed} {at}")).into());
+fn start(seed: u64, no_tls: bool, bots: usize, clock: HostClock) -> Result<Vec<Bot>> {
+    let identity = |index: usize| {
+        Identity::from_seed(Sha256::digest(format!("network {seed} {index}")).into())
+    };
     let identities: Vec<Identity> = (0..bots).map(identity).collect();
     let ids: Vec<BotId> = identities.iter().map(Identity::id).collect();
     let mut first = None;
@@ -163,15 +168,15 @@ fn start(seed: u64, is_plain: bool, bots: usize, clock: HostClock) -> Done<Vec<B
     for (identity, id) in identities.iter().zip(&ids) {
         let listener = host::listen(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
         let address = listener.local_addr()?.to_string();
-        let card = BotInfo::new("the community example", [address.clone()]);
-        let wanted = OverlayConfig::new(Topology::Hub, Some(address.clone()), 4);
+        let info = BotInfo::new("the community example", [address.clone()]);
+        let overlay = OverlayConfig::new(Topology::Hub, Some(address.clone()), 4);
         let mut config = Config::new(
             CommunityId::from_name("example network"),
             ids.clone(),
             wall_clock(),
         )
-        .with_info(&card)?
-        .with_overlay(wanted);
+        .with_info(&info)?
+        .with_overlay(overlay);
         config.prefer_aes = interbot_host::has_aes();
         let mut node = Node::new(config, identity, host::random_seed(), clock.now());
         let uptime = CommandName::new("uptime")?;
@@ -185,20 +190,20 @@ fn start(seed: u64, is_plain: bool, bots: usize, clock: HostClock) -> Done<Vec<B
         if contact != *id {
             node.add_peer_address(clock.now(), contact, contact_address);
         }
-        let tls = if is_plain { None } else { Some(Tls::new()) };
+        let tls = if no_tls { None } else { Some(Tls::new()) };
         let (commands, receiver) = mpsc::channel::<Command>(16);
-        let (told, note) = (
-            Arc::<Mutex<Told>>::default(),
-            |told: &Mutex<Told>, node: &mut Node, now, event| {
+        let (received, note) = (
+            Arc::<Mutex<Received>>::default(),
+            |received: &Mutex<Received>, node: &mut Node, now, event| {
                 on_event(
-                    &mut told.lock().expect("nothing panics while it notes"),
+                    &mut received.lock().expect("nothing panics while it notes"),
                     node,
                     now,
                     event,
                 );
             },
         );
-        let notes = told.clone();
+        let notes = received.clone();
         let task = tokio::spawn(async move {
             let mut host = Host::new(node, clock, tls, MemoryStore::default());
             host.is_local = true;
@@ -218,29 +223,29 @@ fn start(seed: u64, is_plain: bool, bots: usize, clock: HostClock) -> Done<Vec<B
             id: *id,
             commands,
             task,
-            told,
+            received,
         });
     }
     Ok(all)
 }
 
-fn on_event(told: &mut Told, node: &mut Node, now: Instant, event: Event) {
+fn on_event(received: &mut Received, node: &mut Node, now: Instant, event: Event) {
     match event {
-        Event::Post { post, .. } => *told.posts.entry(post.id()).or_default() += 1,
+        Event::Post { post, .. } => *received.posts.entry(post.id()).or_default() += 1,
         Event::Command(event) => match *event {
-            CommandEvent::Invocation(run) => {
+            CommandEvent::Invocation(invocation) => {
                 let seconds = format!("{:.1} s", now.as_nanos() as f64 / 1e9);
                 let mut result = Vec::new();
                 ciborium::into_writer(&seconds, &mut result).expect("a vector takes all");
                 // It was begun just now.
-                let _ = node.respond(now, &run.id, HandlerResult::Done(result.into()));
+                let _ = node.respond(now, &invocation.id, HandlerResult::Done(result.into()));
             }
             CommandEvent::Status {
                 from,
-                status: answer,
+                status: status,
                 ..
-            } if answer.is_final() => {
-                told.answers.insert(from, answer);
+            } if status.is_final() => {
+                received.responses.insert(from, status);
             }
             _ => {}
         },
@@ -249,40 +254,40 @@ fn on_event(told: &mut Told, node: &mut Node, now: Instant, event: Event) {
 }
 
 /// What one bot knows of the others.
-async fn show_heads(bot: &Bot) -> Done {
-    let rows = bot.with(|node, _| node.heads().iter().collect::<Vec<_>>());
+async fn show_heads(bot: &Bot) -> Result {
+    let rows = bot.with_node(|node, _| node.heads().iter().collect::<Vec<_>>());
     let rows = rows.await?;
     println!("  {:<14}{:>8}{:>7}{:>8}", "member", "age", "hops", "slots");
-    for seen in rows.iter().take(SHOWN) {
-        let (age, free) = (seen.age.as_secs(), seen.head.state().free_slots);
+    for entry in rows.iter().take(MAX_TABLE_ROWS) {
+        let (age, free) = (entry.age.as_secs(), entry.head.state().free_slots);
         println!(
             "  {:<14}{:>6} s{:>7}{:>8}",
-            seen.head.author().short(),
+            entry.head.author().short(),
             age,
-            seen.hops,
+            entry.hops,
             free
         );
     }
-    println!("  … and {} more", rows.len().saturating_sub(SHOWN));
+    println!("  … and {} more", rows.len().saturating_sub(MAX_TABLE_ROWS));
     Ok(())
 }
 
 /// Who hangs on whom.
-async fn show_tree(all: &[Bot]) -> Done {
-    let (mut children, mut spares) = (BTreeMap::<Option<BotId>, Vec<BotId>>::new(), 0);
+async fn show_tree(all: &[Bot]) -> Result {
+    let (mut children, mut standby_links) = (BTreeMap::<Option<BotId>, Vec<BotId>>::new(), 0);
     for bot in all {
-        let neighbours = bot.with(|node, _| {
+        let neighbours = bot.with_node(|node, _| {
             let neighbours = node.overlay()?;
-            let spares = neighbours
+            let standby_links = neighbours
                 .iter()
                 .filter(|neighbour| neighbour.role == Role::Standby);
-            Some((neighbours.parent(), spares.count()))
+            Some((neighbours.parent(), standby_links.count()))
         });
         let (parent, more) = neighbours.await?.unwrap_or_default();
         children.entry(parent).or_default().push(bot.id);
-        spares += more;
+        standby_links += more;
     }
-    println!("The tree, with {spares} spare links beside it:");
+    println!("The tree, with {standby_links} spare links beside it:");
     for root in children.get(&None).into_iter().flatten() {
         println!("  {}", root.short());
         draw(&children, *root, "  ");
@@ -290,44 +295,46 @@ async fn show_tree(all: &[Bot]) -> Done {
     Ok(())
 }
 
-fn draw(children: &BTreeMap<Option<BotId>, Vec<BotId>>, parent: BotId, before: &str) {
-    let below = children.get(&Some(parent)).map_or(&[][..], Vec::as_slice);
-    for (at, child) in below.iter().enumerate() {
-        let (branch, beside) = if at + 1 == below.len() {
+fn draw(children: &BTreeMap<Option<BotId>, Vec<BotId>>, parent: BotId, prefix: &str) {
+    let nodes = children.get(&Some(parent)).map_or(&[][..], Vec::as_slice);
+    for (index, child) in nodes.iter().enumerate() {
+        let (branch, indent) = if index + 1 == nodes.len() {
             ("└─", "   ")
         } else {
             ("├─", "│  ")
         };
-        println!("{before}{branch} {}", child.short());
-        draw(children, *child, &format!("{before}{beside}"));
+        println!("{prefix}{branch} {}", child.short());
+        draw(children, *child, &format!("{prefix}{indent}"));
     }
 }
 
-async fn call_all(all: &[Bot], clock: HostClock) -> Done {
-    let began = clock.now();
-    all[0].told().answers.clear();
+async fn call_all(all: &[Bot], clock: HostClock) -> Result {
+    let started = clock.now();
+    all[0].received().responses.clear();
     let name = CommandName::new("uptime")?;
     all[0]
-        .with(move |node, now| node.call(now, CallRequest::new(CallTarget::All, name, &[0xf6][..])))
+        .with_node(move |node, now| {
+            node.call(now, CallRequest::new(CallTarget::All, name, &[0xf6][..]))
+        })
         .await??;
-    let living: BTreeSet<BotId> = all[1..].iter().map(|bot| bot.id).collect();
-    until("everybody answered", async || {
-        Ok(living
+    let survivors: BTreeSet<BotId> = all[1..].iter().map(|bot| bot.id).collect();
+    wait_until("everybody answered", async || {
+        Ok(survivors
             .iter()
-            .all(|bot| all[0].told().answers.contains_key(bot)))
+            .all(|bot| all[0].received().responses.contains_key(bot)))
     })
     .await?;
-    let answers = all[0].told().answers.clone();
-    let done = answers
+    let responses = all[0].received().responses.clone();
+    let done = responses
         .values()
-        .filter(|answer| matches!(answer, CallStatus::Done(_)))
+        .filter(|status| matches!(status, CallStatus::Done(_)))
         .count();
     println!(
         "\n#0 calls `uptime` on all: {done} answers after {:.2} s.",
-        seconds(clock, began)
+        seconds(clock, started)
     );
-    for (bot, answer) in answers.iter().take(3) {
-        if let CallStatus::Done(result) = answer {
+    for (bot, status) in responses.iter().take(3) {
+        if let CallStatus::Done(result) = status {
             println!(
                 "  {}: {}",
                 bot.short(),
@@ -335,7 +342,7 @@ async fn call_all(all: &[Bot], clock: HostClock) -> Done {
             );
         }
     }
-    if done < living.len() {
+    if done < survivors.len() {
         Err("not everybody ran it".into())
     } else {
         Ok(())
@@ -343,29 +350,29 @@ async fn call_all(all: &[Bot], clock: HostClock) -> Done {
 }
 
 /// Lets one after the other post.
-async fn post(all: &[Bot], posts: usize, round: usize, pace: Duration) -> Done<Vec<PostId>> {
-    let mut made = Vec::new();
+async fn post(all: &[Bot], posts: usize, round: usize, interval: Duration) -> Result<Vec<PostId>> {
+    let mut ids = Vec::new();
     for number in 0..posts {
         let text = format!("post {number} of round {round}");
         let bot = &all[number % all.len()];
-        made.push(
-            bot.with(move |node, now| node.publish(now, text.as_bytes()))
+        ids.push(
+            bot.with_node(move |node, now| node.publish(now, text.as_bytes()))
                 .await??,
         );
-        tokio::time::sleep(pace).await;
+        tokio::time::sleep(interval).await;
     }
-    Ok(made)
+    Ok(ids)
 }
 
 fn seconds(clock: HostClock, since: Instant) -> f64 {
     clock.now().since(since).as_secs_f64()
 }
 
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> Done<bool>) -> Done {
-    let end = tokio::time::Instant::now() + SOON;
-    while !holds().await? {
+async fn wait_until(description: &str, mut condition: impl AsyncFnMut() -> Result<bool>) -> Result {
+    let end = tokio::time::Instant::now() + SHORT_TIMEOUT;
+    while !condition().await? {
         if tokio::time::Instant::now() > end {
-            return Err(format!("waited {SOON:?} until {what}").into());
+            return Err(format!("waited {SHORT_TIMEOUT:?} until {description}").into());
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

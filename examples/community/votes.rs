@@ -20,32 +20,32 @@ use interbot::{
 use interbot_host::{self as host, Tls};
 use tokio::task::JoinHandle;
 
-use crate::cast::{Cast, Done, Who};
-use crate::liar::Call;
-use Who::{Ann, Bob, Cleo, Dan, Eve, Frank, NewDan};
+use crate::adversary::Adversary;
+use crate::harness::{Character, Harness, Result};
+use Character::{Ann, Bob, Cleo, Dan, Eve, Frank, NewDan};
 
 /// The week of this story; a day is a second.
-const WEEK: Duration = Duration::from_secs(7);
+const VOTING_PERIOD: Duration = Duration::from_secs(7);
 /// How long anything that does not wait for the week may take, on a busy machine.
-const SOON: Duration = Duration::from_secs(30);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a decision may take that waits for it.
-const LATER: Duration = Duration::from_secs(60);
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an invitation lasts.
-const HOUR: Duration = Duration::from_secs(3600);
+const INVITATION_LIFETIME: Duration = Duration::from_secs(3600);
 
-const FOUNDERS: [Who; 5] = [Ann, Bob, Cleo, Dan, Eve];
+const FOUNDERS: [Character; 5] = [Ann, Bob, Cleo, Dan, Eve];
 
 /// Tells the story.
 ///
 /// # Errors
 /// What did not go as it should.
-pub(crate) async fn run(seed: u64, is_plain: bool) -> Done {
-    let tls = if is_plain { None } else { Some(Tls::new()) };
-    Story::begin(Cast::new(seed, tls))?.tell().await
+pub(crate) async fn run(seed: u64, no_tls: bool) -> Result {
+    let tls = if no_tls { None } else { Some(Tls::new()) };
+    Scenario::new(Harness::new(seed, tls))?.run().await
 }
 
-struct Story {
-    cast: Cast,
+struct Scenario {
+    harness: Harness,
     genesis: Genesis,
     /// The community as an outsider follows it, who has nothing but the genesis and the
     /// certificates.
@@ -53,97 +53,98 @@ struct Story {
     certificates: Vec<Bytes>,
 }
 
-impl Story {
-    fn begin(cast: Cast) -> Done<Self> {
+impl Scenario {
+    fn new(harness: Harness) -> Result<Self> {
         let founding = Founding {
-            rules: Rules::preset(Preset::Village).with_vote_window(WEEK),
-            founders: FOUNDERS.map(|who| cast.id(who)).into(),
+            rules: Rules::preset(Preset::Village).with_vote_window(VOTING_PERIOD),
+            founders: FOUNDERS.map(|bot| harness.id(bot)).into(),
             nonce: [1; 16],
             text: Bytes::from_static(b"a village"),
         };
-        let signatures = FOUNDERS.map(|who| {
+        let signatures = FOUNDERS.map(|bot| {
             (
-                cast.id(who),
-                founding.sign(&*cast.identity(who).signer(&RustCrypto)),
+                harness.id(bot),
+                founding.sign(&*harness.identity(bot).signer(&RustCrypto)),
             )
         });
         let genesis = Genesis::new(founding, &signatures, &RustCrypto)?;
         Ok(Self {
             state: genesis.state(),
             genesis,
-            cast,
+            harness,
             certificates: Vec::new(),
         })
     }
 
-    async fn tell(&mut self) -> Done {
-        let wires = if self.cast.tls().is_some() {
+    async fn run(&mut self) -> Result {
+        let transport = if self.harness.tls().is_some() {
             "TCP and TLS 1.3"
         } else {
             "bare TCP"
         };
         println!(
-            "A community that nobody owns: bots on loopback, {wires}. A week takes {} s here.",
-            WEEK.as_secs()
+            "A community that nobody owns: bots on loopback, {transport}. A week takes {} s here.",
+            VOTING_PERIOD.as_secs()
         );
         println!(
             "Each decision is a height: a certificate that a quorum signed, and that says who is in it now."
         );
-        self.found().await?;
-        self.let_in().await?;
-        let question = self.sleep().await?;
-        self.wake().await?;
-        self.cheat().await?;
-        self.lose_a_key().await?;
-        self.prove(question).await?;
-        self.compare().await
+        self.create_community().await?;
+        self.admit().await?;
+        let proposal = self.suspend().await?;
+        self.resume().await?;
+        self.equivocate().await?;
+        self.replace_key().await?;
+        self.prove(proposal).await?;
+        self.finish().await
     }
 
     // ---- the acts ----
 
-    async fn found(&mut self) -> Done {
-        self.act("Five found a community");
-        for who in FOUNDERS {
+    async fn create_community(&mut self) -> Result {
+        self.phase("Five found a community");
+        for bot in FOUNDERS {
             let config =
                 Config::from_genesis(self.genesis.clone(), Journal::New, host::wall_clock());
-            self.cast.start(who, config)?;
+            self.harness.start(bot, config)?;
         }
-        for who in [Bob, Cleo, Dan, Eve] {
-            self.dial(who, Ann).await?;
+        for bot in [Bob, Cleo, Dan, Eve] {
+            self.dial(bot, Ann).await?;
         }
         let (name, quorum) = (
             hex(&self.community().as_bytes()[..8]),
             self.state.numbers().quorum,
         );
-        self.say(
+        self.log(
             "all 5",
             format!("sign one founding, {name}…, and link up; {quorum} of them decide"),
         );
         Ok(())
     }
 
-    async fn let_in(&mut self) -> Done {
-        self.act("One is let in at once");
+    async fn admit(&mut self) -> Result {
+        self.phase("One is let in at once");
         let invitation = self.invite(Bob).await?;
-        let line = invitation.to_string();
-        self.say(
+        let text = invitation.to_string();
+        self.log(
             Bob,
             format!(
                 "invites frank by a line of text: {}… ({} letters)",
-                &line[..24],
-                line.len()
+                &text[..24],
+                text.len()
             ),
         );
         self.apply_with(Frank, &invitation, "I announce birthdays")?;
-        let question = self.asked(Frank).await?;
-        self.say(Frank, "dials bob, proves his key, and applies: \"I announce birthdays\"; bob's bot asks all others");
-        self.vote(question, Vote::Yes, &[Ann, Cleo, Dan]).await?;
-        self.say(
+        let proposal = self.wait_for_proposal(Frank).await?;
+        self.log(Frank, "dials bob, proves his key, and applies: \"I announce birthdays\"; bob's bot asks all others");
+        self.vote(proposal, Vote::Yes, &[Ann, Cleo, Dan]).await?;
+        self.log(
             "votes",
             "bob, ann, cleo and dan yes: as many as it takes to sign, so nobody waits for the week",
         );
-        self.decide(question, SOON, &FOUNDERS).await?;
-        self.is_member(Frank).await?;
+        self.wait_for_decision(proposal, SHORT_TIMEOUT, &FOUNDERS)
+            .await?;
+        self.wait_until_member(Frank).await?;
         let is_up = |event: &Event| {
             matches!(
                 event,
@@ -153,21 +154,21 @@ impl Story {
                 }
             )
         };
-        self.cast
-            .all_saw(SOON, &[Frank], "is linked as a member", is_up)
+        self.harness
+            .wait_for_event(SHORT_TIMEOUT, &[Frank], "is linked as a member", is_up)
             .await?;
-        self.cast
-            .with(Frank, |node, now| {
+        self.harness
+            .with_node(Frank, |node, now| {
                 node.publish(now, b"today is ann's birthday")
             })
             .await??;
-        let frank = self.cast.id(Frank);
-        let is_it =
+        let frank = self.harness.id(Frank);
+        let predicate =
             |event: &Event| matches!(event, Event::Post { post, .. } if post.id().author == frank);
-        self.cast
-            .all_saw(SOON, &FOUNDERS, "hears frank", is_it)
+        self.harness
+            .wait_for_event(SHORT_TIMEOUT, &FOUNDERS, "hears frank", predicate)
             .await?;
-        self.say(
+        self.log(
             Frank,
             "posts \"today is ann's birthday\": all five hear it. He votes in a week",
         );
@@ -176,100 +177,101 @@ impl Story {
 
     /// A question that opinions differ about takes the whole week, and one voter is away for all of
     /// it.
-    async fn sleep(&mut self) -> Done<StatementId> {
-        self.act("One is away for a whole question");
-        self.cast.cut_off(Eve).await;
-        self.say(Eve, "loses power");
-        let ask = Ask::Remove(self.cast.id(Frank));
-        let question = self
-            .cast
-            .with(Cleo, |node, now| {
+    async fn suspend(&mut self) -> Result<StatementId> {
+        self.phase("One is away for a whole question");
+        self.harness.crash(Eve).await;
+        self.log(Eve, "loses power");
+        let ask = Ask::Remove(self.harness.id(Frank));
+        let proposal = self
+            .harness
+            .with_node(Cleo, |node, now| {
                 node.propose(now, ask, &b"too many birthdays"[..])
             })
             .await??;
-        self.say(Cleo, "asks to remove frank: \"too many birthdays\"");
-        self.vote(question, Vote::Yes, &[Dan]).await?;
-        self.vote(question, Vote::No, &[Ann, Bob]).await?;
-        self.say("votes", "cleo and dan yes, ann and bob no: that takes the week, and more than half of the answers");
-        self.decide(question, LATER, &[Ann, Bob, Cleo, Dan, Frank])
+        self.log(Cleo, "asks to remove frank: \"too many birthdays\"");
+        self.vote(proposal, Vote::Yes, &[Dan]).await?;
+        self.vote(proposal, Vote::No, &[Ann, Bob]).await?;
+        self.log("votes", "cleo and dan yes, ann and bob no: that takes the week, and more than half of the answers");
+        self.wait_for_decision(proposal, LONG_TIMEOUT, &[Ann, Bob, Cleo, Dan, Frank])
             .await?;
-        let eve = self.cast.id(Eve);
-        self.expect(
+        let eve = self.harness.id(Eve);
+        self.ensure(
             self.state.get(&eve).is_some() && !self.state.is_voter(&eve),
             "eve sleeps",
         )?;
-        self.say(Eve, "stays a member; as she sleeps, nobody waits for her");
-        Ok(question)
+        self.log(Eve, "stays a member; as she sleeps, nobody waits for her");
+        Ok(proposal)
     }
 
-    async fn wake(&mut self) -> Done {
-        self.act("She wakes by herself");
-        let knew = self.certificates.len();
-        self.cast.start(
+    async fn resume(&mut self) -> Result {
+        self.phase("She wakes by herself");
+        let missed_height = self.certificates.len();
+        self.harness.start(
             Eve,
             Config::from_storage(self.community(), host::wall_clock()),
         )?;
         for other in [Ann, Bob] {
             self.dial(Eve, other).await?;
         }
-        self.stand(knew, &[Eve]).await?;
-        self.say(
+        self.wait_for_block(missed_height, &[Eve]).await?;
+        self.log(
             Eve,
             "has power again: her bot goes on from its records, reads what she missed, and says that it is here",
         );
         // Only so many get their vote at once as may vanish again without harm.
         while ![Eve, Frank]
             .iter()
-            .all(|who| self.state.is_voter(&self.cast.id(*who)))
+            .all(|bot| self.state.is_voter(&self.harness.id(*bot)))
         {
-            self.next_height(LATER, &[Ann, Bob, Cleo, Dan, Eve, Frank])
+            self.next_block(LONG_TIMEOUT, &[Ann, Bob, Cleo, Dan, Eve, Frank])
                 .await?;
         }
         Ok(())
     }
 
-    async fn cheat(&mut self) -> Done {
-        self.act("One cheats");
-        self.cast.stop(Frank).await?;
-        let calls = self.lie().await?;
-        self.say(
+    async fn equivocate(&mut self) -> Result {
+        self.phase("One cheats");
+        self.harness.stop(Frank).await?;
+        let sessions = self.send_conflicting_prepares().await?;
+        self.log(
             Frank,
             "his owner uses his key by hand: tells ann that he agrees to one decision, and cleo to another",
         );
-        let (frank, honest) = (self.cast.id(Frank), FOUNDERS);
-        let is_shown = |event: &Event| matches!(ledger_event(event), Some(LedgerEvent::Contradicted(who)) if *who == frank);
-        self.cast
-            .all_saw(
-                SOON,
+        let (frank, honest) = (self.harness.id(Frank), FOUNDERS);
+        let is_equivocation = |event: &Event| matches!(ledger_event(event), Some(LedgerEvent::Contradicted(bot)) if *bot == frank);
+        self.harness
+            .wait_for_event(
+                SHORT_TIMEOUT,
                 &honest,
                 "hears that frank contradicts himself",
-                is_shown,
+                is_equivocation,
             )
             .await?;
-        self.say(
+        self.log(
             "all 5",
             "hold both, signed by frank: no word against word. Nothing follows before a vote",
         );
-        let asked = move |node: &Node| {
+        let find_proposal = move |node: &Node| {
             let open = node.ledger()?.questions();
             open.into_iter()
                 .find(|open| open.ask == Ask::Remove(frank))
                 .map(|open| (open.id, open.author))
         };
-        let (question, author) = self
-            .cast
-            .shows(SOON, Ann, "is asked about frank", asked)
+        let (proposal, author) = self
+            .harness
+            .wait_for_state(SHORT_TIMEOUT, Ann, "is asked about frank", find_proposal)
             .await?;
-        self.say(
-            self.cast.name(&author),
+        self.log(
+            self.harness.name(&author),
             "this bot asks all members by itself whether he is to go, and abstains; their owners decide",
         );
-        self.vote(question, Vote::Yes, &[Ann, Bob, Cleo, Dan])
+        self.vote(proposal, Vote::Yes, &[Ann, Bob, Cleo, Dan])
             .await?;
-        self.say("votes", "ann, bob, cleo and dan yes");
-        self.decide(question, SOON, &honest).await?;
-        for call in calls {
-            let reason = tokio::time::timeout(SOON, call)
+        self.log("votes", "ann, bob, cleo and dan yes");
+        self.wait_for_decision(proposal, SHORT_TIMEOUT, &honest)
+            .await?;
+        for session in sessions {
+            let reason = tokio::time::timeout(SHORT_TIMEOUT, session)
                 .await
                 .map_err(|_| "nobody hung up on the liar")???;
             let is_out = matches!(
@@ -279,12 +281,12 @@ impl Story {
                     ..
                 }
             );
-            self.expect(
+            self.ensure(
                 is_out,
                 &format!("the liar is told that it is out, not \"{reason}\""),
             )?;
         }
-        self.say(
+        self.log(
             Frank,
             "is told on both links that he is no member, and they are closed",
         );
@@ -292,65 +294,67 @@ impl Story {
     }
 
     /// Frank's key signs two Prepares in one view; ann hears one of them, cleo the other.
-    async fn lie(&self) -> Done<Vec<JoinHandle<std::io::Result<CloseReason>>>> {
+    async fn send_conflicting_prepares(
+        &self,
+    ) -> Result<Vec<JoinHandle<std::io::Result<CloseReason>>>> {
         let (frank, identity, place) = (
-            self.cast.id(Frank),
-            self.cast.identity(Frank),
+            self.harness.id(Frank),
+            self.harness.identity(Frank),
             self.state.place(),
         );
         let height = u32::try_from(place.height.0)?;
-        let mut facts = PeerParams::default();
-        facts.epoch_height = height;
-        facts.epoch_id = place.header.0;
-        let setup = Arc::new(HandshakeConfig::new(
+        let mut params = PeerParams::default();
+        params.epoch_height = height;
+        params.epoch_id = place.header.0;
+        let config = Arc::new(HandshakeConfig::new(
             Arc::new(RustCrypto),
             identity,
             self.community(),
             interbot_host::has_aes(),
-            facts,
+            params,
         )?);
         let signer = identity.signer(&RustCrypto);
-        let mut calls = Vec::new();
+        let mut sessions = Vec::new();
         for (to, header) in [(Ann, HeaderId([1; 32])), (Cleo, HeaderId([2; 32]))] {
             let body = Body::Prepare {
                 view: View(0),
                 header,
             };
-            let said = Statement::new(&self.community(), frank, place, body, &*signer)?;
-            let call = Call {
-                setup: setup.clone(),
-                to: self.cast.id(to),
-                address: self.cast.address(to).to_owned(),
-                clock: self.cast.clock,
-                tls: self.cast.tls().cloned(),
+            let statement = Statement::new(&self.community(), frank, place, body, &*signer)?;
+            let adversary = Adversary {
+                config: config.clone(),
+                target: self.harness.id(to),
+                address: self.harness.address(to).to_owned(),
+                clock: self.harness.clock,
+                tls: self.harness.tls().cloned(),
             };
             let mut message = BytesMut::new();
-            LedgerMessage::Statements(vec![said.bytes().clone()]).encode(&mut message);
-            calls.push(tokio::spawn(call.say(message, |_| None)));
+            LedgerMessage::Statements(vec![statement.bytes().clone()]).encode(&mut message);
+            sessions.push(tokio::spawn(adversary.run(message, |_| None)));
         }
-        Ok(calls)
+        Ok(sessions)
     }
 
     /// Whoever comes with a new key is a newcomer, and believes nobody.
-    async fn lose_a_key(&mut self) -> Done {
-        self.act("One loses his key");
-        self.cast.cut_off(Dan).await;
-        self.say(
+    async fn replace_key(&mut self) -> Result {
+        self.phase("One loses his key");
+        self.harness.crash(Dan).await;
+        self.log(
             Dan,
             "his disk is gone, and his key with it. He makes a new one, and rings ann up",
         );
         let invitation = self.invite(Ann).await?;
         let checkpoint = invitation.checkpoint().height.0;
-        self.expect(
+        self.ensure(
             checkpoint == self.certificates.len() as u64,
             "the invitation carries a checkpoint",
         )?;
         self.apply_with(NewDan, &invitation, "dan, with a new key")?;
-        let question = self.asked(NewDan).await?;
-        let up = self.cast.saw(NewDan, |event| {
+        let proposal = self.wait_for_proposal(NewDan).await?;
+        let up = self.harness.first_event(NewDan, |event| {
             matches!(event, Event::LinkUp { .. }).then_some(())
         });
-        let read = self.cast.saw(NewDan, |event| match event {
+        let read = self.harness.first_event(NewDan, |event| match event {
             Event::JoinProgress(JoinState::Reading { height }) => {
                 (*height >= checkpoint).then_some(())
             }
@@ -361,39 +365,40 @@ impl Story {
         let (Some((up, ())), Some((read, ()))) = (up, read) else {
             return Err("the newcomer read nothing".into());
         };
-        let took = millis(read.since(up));
-        self.say(
+        let elapsed = millis(read.since(up));
+        self.log(
             NewDan,
-            format!("reads all {checkpoint} certificates, checks them from the founding on, and applies: {took}"),
+            format!("reads all {checkpoint} certificates, checks them from the founding on, and applies: {elapsed}"),
         );
         let others = [Bob, Cleo, Eve];
-        self.vote(question, Vote::Yes, &others).await?;
-        self.decide(question, SOON, &[Ann, Bob, Cleo, Eve]).await?;
-        self.is_member(NewDan).await?;
-        let old = Ask::Remove(self.cast.id(Dan));
-        let question = self
-            .cast
-            .with(Ann, |node, now| {
+        self.vote(proposal, Vote::Yes, &others).await?;
+        self.wait_for_decision(proposal, SHORT_TIMEOUT, &[Ann, Bob, Cleo, Eve])
+            .await?;
+        self.wait_until_member(NewDan).await?;
+        let old = Ask::Remove(self.harness.id(Dan));
+        let proposal = self
+            .harness
+            .with_node(Ann, |node, now| {
                 node.propose(now, old, &b"his key is lost"[..])
             })
             .await??;
-        self.vote(question, Vote::Yes, &others).await?;
-        self.decide(question, SOON, &[Ann, Bob, Cleo, Eve, NewDan])
+        self.vote(proposal, Vote::Yes, &others).await?;
+        self.wait_for_decision(proposal, SHORT_TIMEOUT, &[Ann, Bob, Cleo, Eve, NewDan])
             .await
     }
 
     /// Why frank stayed the first time, for anybody who has nothing but bytes.
-    async fn prove(&mut self, question: StatementId) -> Done {
-        self.act("Why was frank not removed the first time?");
+    async fn prove(&mut self, proposal: StatementId) -> Result {
+        self.phase("Why was frank not removed the first time?");
         let explained = self
-            .cast
-            .read(Ann, move |ledger| ledger.explain(&question))
+            .harness
+            .with_ledger(Ann, move |ledger| ledger.explain(&proposal))
             .await?;
         let (proof, explained) = explained.ok_or("ann took part, and can prove it")?;
-        let told = self.cast.with_names(&explained.to_string());
-        let (outcome, rule) = told.split_once(". ").ok_or("the outcome, and the rule")?;
-        self.say(Ann, format!("{outcome}.\n{:20}{rule}", ""));
-        self.expect(
+        let text = self.harness.with_names(&explained.to_string());
+        let (outcome, rule) = text.split_once(". ").ok_or("the outcome, and the rule")?;
+        self.log(Ann, format!("{outcome}.\n{:20}{rule}", ""));
+        self.ensure(
             (explained.tally.yes, explained.tally.no) == (2, 2),
             "two and two",
         )?;
@@ -402,43 +407,46 @@ impl Story {
             Bytes::from(self.genesis.to_bytes()),
             Bytes::from(proof.to_bytes()),
         );
-        let began = self.cast.clock.now();
+        let started = self.harness.clock.now();
         let genesis = Genesis::from_bytes(&genesis, &RustCrypto)?;
-        let story: Vec<_> = self
+        let chain: Vec<_> = self
             .certificates
             .iter()
             .map(|bytes| Certificate::from_bytes(bytes))
             .collect::<Result<_, _>>()?;
         let verified =
-            Proof::from_bytes(&proof)?.verify_from_genesis(&genesis, &story, &RustCrypto)?;
-        let took = millis(self.cast.clock.now().since(began));
-        self.expect(verified == explained, "the proof says what ann said")?;
-        self.say(
+            Proof::from_bytes(&proof)?.verify_from_genesis(&genesis, &chain, &RustCrypto)?;
+        let elapsed = millis(self.harness.clock.now().since(started));
+        self.ensure(verified == explained, "the proof says what ann said")?;
+        self.log(
             "proof",
             format!(
-                "{} bytes, verified from the founding on in {took}, no bot asked: it is so",
+                "{} bytes, verified from the founding on in {elapsed}, no bot asked: it is so",
                 proof.len()
             ),
         );
         Ok(())
     }
 
-    async fn compare(&mut self) -> Done {
-        self.act("Where everybody stands");
+    async fn finish(&mut self) -> Result {
+        self.phase("Where everybody stands");
         let members = [Ann, Bob, Cleo, Eve, NewDan];
-        for who in members {
-            let state = self.cast.read(who, |ledger| ledger.state().clone()).await?;
-            self.expect(
+        for bot in members {
+            let state = self
+                .harness
+                .with_ledger(bot, |ledger| ledger.state().clone())
+                .await?;
+            self.ensure(
                 state == self.state,
-                &format!("{} tells the same story", who.name()),
+                &format!("{} tells the same story", bot.name()),
             )?;
         }
         let place = self.state.place();
-        self.expect(
+        self.ensure(
             self.state.members().count() == members.len(),
             "five members",
         )?;
-        self.say(
+        self.log(
             "all 5",
             format!(
                 "are at height {}, header {}…",
@@ -446,19 +454,19 @@ impl Story {
                 hex(&place.header.0[..8])
             ),
         );
-        self.say(
+        self.log(
             "outsider",
             "who has but the founding and the certificates comes to the same members",
         );
         let health = self
-            .cast
-            .with(Ann, |node, _| node.health())
+            .harness
+            .with_node(Ann, |node, _| node.health())
             .await?
             .ok_or("there is a ledger")?;
-        self.expect(health.can_decide(), "enough are there")?;
-        self.say("health", self.cast.with_names(&health.to_string()));
-        for who in members {
-            self.cast.stop(who).await?;
+        self.ensure(health.can_decide(), "enough are there")?;
+        self.log("health", self.harness.with_names(&health.to_string()));
+        for bot in members {
+            self.harness.stop(bot).await?;
         }
         println!(
             "\n{} heights in {:.0} s; each line was checked as it happened",
@@ -470,20 +478,23 @@ impl Story {
 
     // ---- what happens in several of them ----
 
-    async fn dial(&self, who: Who, other: Who) -> Done {
-        let (id, address) = (self.cast.id(other), self.cast.address(other).to_owned());
-        self.cast
-            .with(who, move |node, now| node.dial(now, id, address))
+    async fn dial(&self, bot: Character, other: Character) -> Result {
+        let (id, address) = (
+            self.harness.id(other),
+            self.harness.address(other).to_owned(),
+        );
+        self.harness
+            .with_node(bot, move |node, now| node.dial(now, id, address))
             .await??;
         let is_up = move |node: &Node| {
             node.links()
                 .any(|link| link.peer == Some(id) && link.open_since.is_some())
                 .then_some(())
         };
-        self.cast
-            .shows(
-                SOON,
-                who,
+        self.harness
+            .wait_for_state(
+                SHORT_TIMEOUT,
+                bot,
                 &format!("is linked with {}", other.name()),
                 is_up,
             )
@@ -491,79 +502,94 @@ impl Story {
     }
 
     /// An invitation whose record is durable.
-    async fn invite(&self, who: Who) -> Done<Invitation> {
-        const OPEN: &str = "join/invitations";
-        let address = self.cast.address(who).to_owned();
-        let before = self.cast.record(who, OPEN);
+    async fn invite(&self, bot: Character) -> Result<Invitation> {
+        const INVITATIONS_KEY: &str = "join/invitations";
+        let address = self.harness.address(bot).to_owned();
+        let before = self.harness.storage_item(bot, INVITATIONS_KEY);
         let invitation = self
-            .cast
-            .with(who, move |node, now| node.invite(now, &address, None, HOUR))
+            .harness
+            .with_node(bot, move |node, now| {
+                node.invite(now, &address, None, INVITATION_LIFETIME)
+            })
             .await??;
-        let is_written = async || Ok((self.cast.record(who, OPEN) != before).then_some(()));
-        self.cast
-            .until(SOON, "an invitation is written down", is_written)
+        let is_durable =
+            async || Ok((self.harness.storage_item(bot, INVITATIONS_KEY) != before).then_some(()));
+        self.harness
+            .wait_until(SHORT_TIMEOUT, "an invitation is written down", is_durable)
             .await?;
         Ok(invitation)
     }
 
     /// A newcomer starts with nothing but a line of text, and a few words for the members' owners.
-    fn apply_with(&mut self, who: Who, invitation: &Invitation, words: &'static str) -> Done {
-        let line = invitation.to_string();
-        self.cast.start(
-            who,
-            Config::from_invitation(line.parse()?, words, host::wall_clock()),
+    fn apply_with(
+        &mut self,
+        bot: Character,
+        invitation: &Invitation,
+        reason: &'static str,
+    ) -> Result {
+        let text = invitation.to_string();
+        self.harness.start(
+            bot,
+            Config::from_invitation(text.parse()?, reason, host::wall_clock()),
         )
     }
 
     /// Waits until the members are asked for a newcomer.
-    async fn asked(&self, who: Who) -> Done<StatementId> {
-        let asked = |node: &Node| match node.join_state()? {
+    async fn wait_for_proposal(&self, bot: Character) -> Result<StatementId> {
+        let pending_proposal = |node: &Node| match node.join_state()? {
             JoinState::Asked { question } => Some(question),
             _ => None,
         };
-        self.cast.shows(SOON, who, "is asked for", asked).await
+        self.harness
+            .wait_for_state(SHORT_TIMEOUT, bot, "is asked for", pending_proposal)
+            .await
     }
 
     /// Owners answer.
-    async fn vote(&self, question: StatementId, answer: Vote, whos: &[Who]) -> Done {
-        for who in whos {
-            let is_here = move |node: &Node| {
+    async fn vote(&self, proposal: StatementId, vote: Vote, bots: &[Character]) -> Result {
+        for bot in bots {
+            let has_proposal = move |node: &Node| {
                 node.ledger()?
                     .questions()
                     .iter()
-                    .any(|open| open.id == question)
+                    .any(|open| open.id == proposal)
                     .then_some(())
             };
-            self.cast
-                .shows(SOON, *who, "has the question", is_here)
+            self.harness
+                .wait_for_state(SHORT_TIMEOUT, *bot, "has the question", has_proposal)
                 .await?;
-            self.cast
-                .with(*who, move |node, now| node.vote(now, question, answer))
+            self.harness
+                .with_node(*bot, move |node, now| node.vote(now, proposal, vote))
                 .await??;
         }
         Ok(())
     }
 
-    async fn is_member(&self, who: Who) -> Done {
-        let key = self.cast.id(who);
-        let is_in = move |node: &Node| {
+    async fn wait_until_member(&self, bot: Character) -> Result {
+        let key = self.harness.id(bot);
+        let is_member = move |node: &Node| {
             (node.ledger()?.state().get(&key).is_some() && node.join_state().is_none())
                 .then_some(())
         };
-        self.cast
-            .shows(SOON, who, "knows that it is a member", is_in)
+        self.harness
+            .wait_for_state(SHORT_TIMEOUT, bot, "knows that it is a member", is_member)
             .await
     }
 
     /// Waits for the height that decides a question.
-    async fn decide(&mut self, question: StatementId, within: Duration, present: &[Who]) -> Done {
+    async fn wait_for_decision(
+        &mut self,
+        proposal: StatementId,
+        timeout: Duration,
+        present: &[Character],
+    ) -> Result {
         loop {
-            let certificate = self.next_height(within, present).await?;
+            let certificate = self.next_block(timeout, present).await?;
             if certificate
                 .header
                 .decisions
                 .iter()
-                .any(|decision| decision.question == question)
+                .any(|decision| decision.question == proposal)
             {
                 return Ok(());
             }
@@ -572,84 +598,99 @@ impl Story {
 
     /// Waits for the next height, follows it as an outsider does, and says what it changed and who
     /// signed it.
-    async fn next_height(&mut self, within: Duration, present: &[Who]) -> Done<Certificate> {
+    async fn next_block(
+        &mut self,
+        timeout: Duration,
+        present: &[Character],
+    ) -> Result<Certificate> {
         let height = self.certificates.len() + 1;
-        let is_there =
-            move |node: &Node| node.ledger()?.certificate(Height(height as u64)).cloned();
+        let lookup = move |node: &Node| node.ledger()?.certificate(Height(height as u64)).cloned();
         let bytes = self
-            .cast
-            .shows(
-                within,
+            .harness
+            .wait_for_state(
+                timeout,
                 present[0],
                 &format!("is at height {height}"),
-                is_there,
+                lookup,
             )
             .await?;
         let certificate = Certificate::from_bytes(&bytes)?;
         let before = self.state.clone();
         self.state = before.follow(&certificate, &RustCrypto)?;
         self.certificates.push(bytes);
-        self.stand(height, present).await?;
+        self.wait_for_block(height, present).await?;
         let header = &certificate.header;
-        let mut news: Vec<String> = header
+        let mut changes: Vec<String> = header
             .decisions
             .iter()
             .map(|decision| match &decision.change {
-                Some(Change::Admitted(key)) => format!("{} is in", self.cast.name(key)),
-                Some(Change::Removed(key)) => format!("{} is out", self.cast.name(key)),
-                _ => format!("{}'s question is refused", self.cast.name(&decision.author)),
+                Some(Change::Admitted(key)) => format!("{} is in", self.harness.name(key)),
+                Some(Change::Removed(key)) => format!("{} is out", self.harness.name(key)),
+                _ => format!(
+                    "{}'s question is refused",
+                    self.harness.name(&decision.author)
+                ),
             })
             .collect();
-        news.extend(
+        changes.extend(
             self.names(&header.silent)
                 .map(|names| format!("{names} falls asleep")),
         );
-        let woken: Vec<BotId> = header.heres.iter().map(|(key, _)| *key).collect();
-        news.extend(
-            self.names(&woken)
+        let activated: Vec<BotId> = header.heres.iter().map(|(key, _)| *key).collect();
+        changes.extend(
+            self.names(&activated)
                 .map(|names| format!("{names} votes from now on")),
         );
         let signers: Vec<BotId> = certificate.signers(&before).copied().collect();
-        let (news, signers) = (news.join("; "), self.names(&signers).unwrap_or_default());
+        let (changes, signers) = (changes.join("; "), self.names(&signers).unwrap_or_default());
         let (members, voters) = (self.state.members().count(), self.state.voters().len());
-        self.say(
+        self.log(
             format!("HEIGHT {height}"),
-            format!("{news}. {members} members, {voters} vote; signed by {signers}"),
+            format!("{changes}. {members} members, {voters} vote; signed by {signers}"),
         );
         Ok(certificate)
     }
 
     /// Waits until these bots have a height, with the one header that the outsider has.
-    async fn stand(&self, height: usize, whos: &[Who]) -> Done {
+    async fn wait_for_block(&self, height: usize, bots: &[Character]) -> Result {
         let height = Height(height as u64);
-        for who in whos {
-            let is_there = move |node: &Node| node.ledger()?.place_at(height);
+        for bot in bots {
+            let lookup = move |node: &Node| node.ledger()?.place_at(height);
             let place = self
-                .cast
-                .shows(SOON, *who, &format!("is at height {}", height.0), is_there)
+                .harness
+                .wait_for_state(
+                    SHORT_TIMEOUT,
+                    *bot,
+                    &format!("is at height {}", height.0),
+                    lookup,
+                )
                 .await?;
-            self.expect(
+            self.ensure(
                 place == self.state.place(),
-                &format!("{} has the same header", who.name()),
+                &format!("{} has the same header", bot.name()),
             )?;
         }
         Ok(())
     }
 
-    fn expect(&self, holds: bool, what: &str) -> Done {
-        if holds {
+    fn ensure(&self, condition: bool, description: &str) -> Result {
+        if condition {
             Ok(())
         } else {
-            Err(format!("{}: it does not hold that {what}", self.cast.act).into())
+            Err(format!(
+                "{}: it does not hold that {description}",
+                self.harness.phase
+            )
+            .into())
         }
     }
 
     /// Names in the order in which they appeared; nothing for nobody.
     fn names(&self, keys: &[BotId]) -> Option<String> {
-        let names: Vec<&str> = Who::ALL
+        let names: Vec<&str> = Character::ALL
             .into_iter()
-            .filter(|who| keys.contains(&self.cast.id(*who)))
-            .map(Who::name)
+            .filter(|bot| keys.contains(&self.harness.id(*bot)))
+            .map(Character::name)
             .collect();
         let (last, first) = names.split_last()?;
         Some(if first.is_empty() {
@@ -666,16 +707,20 @@ impl Story {
     // ---- telling ----
 
     fn seconds(&self) -> f64 {
-        self.cast.clock.now().since(Instant::ZERO).as_secs_f64()
+        self.harness.clock.now().since(Instant::ZERO).as_secs_f64()
     }
 
-    fn act(&mut self, title: &'static str) {
-        self.cast.act = title;
+    fn phase(&mut self, title: &'static str) {
+        self.harness.phase = title;
         println!("\n{title}");
     }
 
-    fn say(&self, who: impl AsRef<str>, what: impl Display) {
-        println!("{:>6.1} s  {:<8}  {what}", self.seconds(), who.as_ref());
+    fn log(&self, bot: impl AsRef<str>, description: impl Display) {
+        println!(
+            "{:>6.1} s  {:<8}  {description}",
+            self.seconds(),
+            bot.as_ref()
+        );
     }
 }
 
@@ -686,8 +731,8 @@ fn ledger_event(event: &Event) -> Option<&LedgerEvent> {
     }
 }
 
-fn millis(took: Duration) -> String {
-    format!("{:.1} ms", took.as_secs_f64() * 1000.0)
+fn millis(elapsed: Duration) -> String {
+    format!("{:.1} ms", elapsed.as_secs_f64() * 1000.0)
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -88,9 +88,9 @@ impl Signer for SigningKey {
 struct AeadKey(LessSafeKey);
 
 impl Aead for AeadKey {
-    fn seal(&self, counter: u64, associated: &[u8], text: &mut [u8]) -> [u8; TAG_LEN] {
+    fn seal(&self, counter: u64, associated: &[u8], buffer: &mut [u8]) -> [u8; TAG_LEN] {
         self.0
-            .seal_in_place_separate_tag(nonce(counter), Aad::from(associated), text)
+            .seal_in_place_separate_tag(nonce(counter), Aad::from(associated), buffer)
             .expect("a record is far shorter than the cipher's limit")
             .as_ref()
             .try_into()

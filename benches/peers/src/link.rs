@@ -10,7 +10,7 @@ use crate::aws_lc::AwsLc;
 use crate::noise::Noise;
 use crate::pair::Pair;
 use crate::public_key::PublicKeyOperations;
-use crate::record::{BareAead, Wire};
+use crate::record::{BareAead, OpenLink};
 use crate::report::Report;
 use crate::timing::{Case, take_turns};
 use crate::tls::Tls;
@@ -24,7 +24,7 @@ pub(crate) fn compare() -> Report {
 
 fn handshakes(report: &mut Report) {
     let mut operations = PublicKeyOperations::new();
-    let (mut pure, mut chacha) = (
+    let (mut aes, mut chacha) = (
         Pair::new(Arc::new(RustCrypto), true),
         Pair::new(Arc::new(RustCrypto), false),
     );
@@ -38,7 +38,7 @@ fn handshakes(report: &mut Report) {
         Tls::with_raw_keys(aws_lc_rs::default_provider(), aws_lc_rs::kx_group::X25519);
     let rounds = take_turns(vec![
         Case::new("primitives", || operations.both_sides()),
-        Case::new("pure", || drop(pure.handshake())),
+        Case::new("pure", || drop(aes.handshake())),
         Case::new("chacha", || drop(chacha.handshake())),
         Case::new("awslc", || drop(aws_lc.handshake())),
         Case::new("snow", || drop(snow.handshake())),
@@ -47,8 +47,9 @@ fn handshakes(report: &mut Report) {
         Case::new("rustls_awslc", || drop(rustls_aws.handshake())),
         Case::new("rustls_awslc_raw_keys", || drop(rustls_aws_raw.handshake())),
     ]);
-    let mut ratio =
-        |name: &str, ours, theirs, bar| report.ratio(name, rounds.ratio(ours, theirs), bar);
+    let mut ratio = |name: &str, case, baseline, target| {
+        report.ratio(name, rounds.ratio(case, baseline), target)
+    };
     ratio("handshake_vs_primitives", "pure", "primitives", Some(1.10));
     ratio(
         "handshake_chacha_vs_primitives",
@@ -95,20 +96,22 @@ fn handshakes(report: &mut Report) {
 
 fn records(report: &mut Report) {
     const LEN: usize = 1024;
-    let pure = || Arc::new(RustCrypto);
+    let provider = || Arc::new(RustCrypto);
     // A record's plaintext is its message and the byte that says what it is.
     let (mut aes, mut chacha) = (
-        Wire::new(pure(), true, LEN - 1),
-        Wire::new(pure(), false, LEN - 1),
+        OpenLink::new(provider(), true, LEN - 1),
+        OpenLink::new(provider(), false, LEN - 1),
     );
-    let mut aws_lc = Wire::new(Arc::new(AwsLc), true, LEN - 1);
+    let mut aws_lc = OpenLink::new(Arc::new(AwsLc), true, LEN - 1);
     let (mut bare_aes, mut bare_chacha) = (
         BareAead::<Aes256Gcm>::new(LEN),
         BareAead::<ChaCha20Poly1305>::new(LEN),
     );
     // A message of 1 KiB makes a plaintext of one byte more, and so one more cipher block.
-    let (mut longer_aes, mut longer_chacha) =
-        (Wire::new(pure(), true, LEN), Wire::new(pure(), false, LEN));
+    let (mut longer_aes, mut longer_chacha) = (
+        OpenLink::new(provider(), true, LEN),
+        OpenLink::new(provider(), false, LEN),
+    );
     let rounds = take_turns(vec![
         Case::new("aead", || bare_aes.seal_and_open()),
         Case::new("record", || aes.seal_and_open()),

@@ -33,8 +33,8 @@ comparisons:
 --cpu, for gossip: only what a message costs, everybody in turns";
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let report = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let report = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["link"] => link::compare(),
         ["gossip"] => gossip::compare(false),
         ["gossip", "--long"] => gossip::compare(true),

@@ -3,25 +3,25 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering::Relaxed};
 
-struct Counting;
+struct CountingAllocator;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-static ON: AtomicBool = AtomicBool::new(false);
-static HELD: AtomicIsize = AtomicIsize::new(0);
-static PEAK: AtomicIsize = AtomicIsize::new(0);
+static ENABLED: AtomicBool = AtomicBool::new(false);
+static LIVE_BYTES: AtomicIsize = AtomicIsize::new(0);
+static PEAK_BYTES: AtomicIsize = AtomicIsize::new(0);
 
 fn count(bytes: isize) {
-    if ON.load(Relaxed) {
-        let held = HELD.fetch_add(bytes, Relaxed) + bytes;
-        PEAK.fetch_max(held, Relaxed);
+    if ENABLED.load(Relaxed) {
+        let live = LIVE_BYTES.fetch_add(bytes, Relaxed) + bytes;
+        PEAK_BYTES.fetch_max(live, Relaxed);
     }
 }
 
 // Every call goes to the system's allocator as it came.
 #[allow(unsafe_code)]
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size().cast_signed());
         unsafe { System.alloc(layout) }
@@ -32,52 +32,52 @@ unsafe impl GlobalAlloc for Counting {
         unsafe { System.alloc_zeroed(layout) }
     }
 
-    unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
+    unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
         count(-layout.size().cast_signed());
-        unsafe { System.dealloc(at, layout) }
+        unsafe { System.dealloc(ptr, layout) }
     }
 
     // Not every allocator can grow in place, so the peak has the old block beside the new one.
-    unsafe fn realloc(&self, at: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+    unsafe fn realloc(&self, ptr: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         count(new_size.cast_signed());
         count(-layout.size().cast_signed());
-        unsafe { System.realloc(at, layout, new_size) }
+        unsafe { System.realloc(ptr, layout, new_size) }
     }
 }
 
 /// Bytes on the heap.
 #[derive(Clone, Copy)]
-pub(crate) struct Memory {
+pub(crate) struct HeapUsage {
     /// What the result holds.
-    pub(crate) held: f64,
+    pub(crate) live: f64,
     /// The most that was held on the way.
     pub(crate) peak: f64,
 }
 
 /// Counts from now on.
 pub(crate) fn start() {
-    HELD.store(0, Relaxed);
-    PEAK.store(0, Relaxed);
-    ON.store(true, Relaxed);
+    LIVE_BYTES.store(0, Relaxed);
+    PEAK_BYTES.store(0, Relaxed);
+    ENABLED.store(true, Relaxed);
 }
 
 /// Bytes that were allocated since the start and not freed.
-pub(crate) fn held() -> f64 {
-    HELD.load(Relaxed) as f64
+pub(crate) fn live() -> f64 {
+    LIVE_BYTES.load(Relaxed) as f64
 }
 
 /// Counts no more.
-pub(crate) fn stop() -> Memory {
-    ON.store(false, Relaxed);
-    Memory {
-        held: held(),
-        peak: PEAK.load(Relaxed) as f64,
+pub(crate) fn stop() -> HeapUsage {
+    ENABLED.store(false, Relaxed);
+    HeapUsage {
+        live: live(),
+        peak: PEAK_BYTES.load(Relaxed) as f64,
     }
 }
 
 /// Runs something and tells what it left on the heap.
-pub(crate) fn measure<T>(make: impl FnOnce() -> T) -> (T, Memory) {
+pub(crate) fn measure<T>(make: impl FnOnce() -> T) -> (T, HeapUsage) {
     start();
-    let made = make();
-    (made, stop())
+    let value = make();
+    (value, stop())
 }

@@ -36,9 +36,9 @@ impl Noise {
         };
         let mut initiator = builder(0).build_initiator().expect("all keys are set");
         let mut responder = builder(1).build_responder().expect("all keys are set");
-        pass(&mut initiator, &mut responder);
-        pass(&mut responder, &mut initiator);
-        pass(&mut initiator, &mut responder);
+        transfer(&mut initiator, &mut responder);
+        transfer(&mut responder, &mut initiator);
+        transfer(&mut initiator, &mut responder);
         [initiator, responder].map(|side| {
             side.into_transport_mode()
                 .expect("three messages finish the pattern")
@@ -46,7 +46,7 @@ impl Noise {
     }
 }
 
-fn pass(from: &mut HandshakeState, to: &mut HandshakeState) {
+fn transfer(from: &mut HandshakeState, to: &mut HandshakeState) {
     let (mut message, mut payload) = ([0; 256], [0; 256]);
     let len = from
         .write_message(&[], &mut message)

@@ -1,35 +1,35 @@
 //! Lines for machines, then a table for people.
 
 /// One quotient and what it was to be.
-struct Row {
+struct Ratio {
     name: String,
     ratio: f64,
-    bar: Option<f64>,
+    target: Option<f64>,
 }
 
 /// A value that is to be small, and how small.
-struct Goal {
-    what: String,
+struct Target {
+    description: String,
     value: f64,
-    must: f64,
+    limit: f64,
     stretch: f64,
 }
 
 /// What a comparison found.
 #[derive(Default)]
 pub(crate) struct Report {
-    rows: Vec<Row>,
+    ratios: Vec<Ratio>,
     figures: Vec<(String, f64)>,
-    goals: Vec<Goal>,
+    targets: Vec<Target>,
 }
 
 impl Report {
     /// Adds a quotient ours / theirs; without a bar it is there for information.
-    pub(crate) fn ratio(&mut self, name: impl Into<String>, ratio: f64, bar: Option<f64>) {
-        self.rows.push(Row {
+    pub(crate) fn ratio(&mut self, name: impl Into<String>, ratio: f64, target: Option<f64>) {
+        self.ratios.push(Ratio {
             name: name.into(),
             ratio,
-            bar,
+            target,
         });
     }
 
@@ -38,72 +38,84 @@ impl Report {
         self.figures.push((name.into(), value));
     }
 
-    /// Adds a line to the table of goals, which then stands in place of that of the quotients. An infinite bar is none.
-    pub(crate) fn goal(&mut self, what: impl Into<String>, value: f64, must: f64, stretch: f64) {
-        self.goals.push(Goal {
-            what: what.into(),
+    /// Adds a line to the table of goals, which then stands in place of that of the quotients. An
+    /// infinite bar is none.
+    pub(crate) fn target(
+        &mut self,
+        description: impl Into<String>,
+        value: f64,
+        limit: f64,
+        stretch: f64,
+    ) {
+        self.targets.push(Target {
+            description: description.into(),
             value,
-            must,
+            limit,
             stretch,
         });
     }
 
     pub(crate) fn print(&self) {
-        for row in &self.rows {
-            println!("ratio {} {:.3}", row.name, row.ratio);
+        for ratio in &self.ratios {
+            println!("ratio {} {:.3}", ratio.name, ratio.ratio);
         }
         for (name, value) in &self.figures {
             println!("figure {name} {value:.3}");
         }
-        if self.goals.is_empty() {
-            self.print_quotients()
+        if self.targets.is_empty() {
+            self.print_ratios()
         } else {
-            self.print_goals()
+            self.print_targets()
         }
     }
 
-    fn print_quotients(&self) {
+    fn print_ratios(&self) {
         println!("\n{:<34} {:>6} {:>6}", "ours / theirs", "ratio", "bar");
-        for Row { name, ratio, bar } in &self.rows {
-            match bar {
+        for Ratio {
+            name,
+            ratio,
+            target,
+        } in &self.ratios
+        {
+            match target {
                 None => println!("{name:<34} {ratio:>6.3} {:>6}", "-"),
-                Some(bar) => {
-                    let verdict = if ratio <= bar { "met" } else { "MISSED" };
-                    println!("{name:<34} {ratio:>6.3} {bar:>6.2}  {verdict}");
+                Some(target) => {
+                    let verdict = if ratio <= target { "met" } else { "MISSED" };
+                    println!("{name:<34} {ratio:>6.3} {target:>6.2}  {verdict}");
                 }
             }
         }
     }
 
-    fn print_goals(&self) {
+    fn print_targets(&self) {
         println!(
             "\n{:<64} {:>8} {:>8}        {:>8}",
             "goal", "value", "must", "stretch"
         );
-        let short = |value: f64| match value {
+        let format_value = |value: f64| match value {
             100.0.. => format!("{value:>8.0}"),
             1.0.. => format!("{value:>8.2}"),
             _ => format!("{value:>8.4}"),
         };
-        let verdict = |value: f64, bar: f64| match bar {
+        let verdict = |value: f64, target: f64| match target {
             f64::INFINITY => format!("{:>8}        ", "-"),
             _ => format!(
                 "{} {:<7}",
-                short(bar),
-                if value <= bar { "met" } else { "MISSED" }
+                format_value(target),
+                if value <= target { "met" } else { "MISSED" }
             ),
         };
-        for Goal {
-            what,
+        for Target {
+            description,
             value,
-            must,
+            limit,
             stretch,
-        } in &self.goals
+        } in &self.targets
         {
             println!(
-                "{what:<64} {} {}{}",
-                short(*value),
-                verdict(*value, *must),
+                "{description:<64} {} {}{}",
+                format_value(*value),
+                verdict(*value, *limit),
                 verdict(*value, *stretch)
             );
         }

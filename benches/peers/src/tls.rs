@@ -1,4 +1,5 @@
-//! A TLS 1.3 handshake by rustls, both sides in memory: mutual Ed25519, X25519 alone, no resumption, no tickets.
+//! A TLS 1.3 handshake by rustls, both sides in memory: mutual Ed25519, X25519 alone, no
+//! resumption, no tickets.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
@@ -28,7 +29,8 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    /// Each side has a self-signed Ed25519 certificate that the other trusts: rustls checks its signature and its name.
+    /// Each side has a self-signed Ed25519 certificate that the other trusts: rustls checks its
+    /// signature and its name.
     pub(crate) fn with_certificates(
         provider: CryptoProvider,
         group: &'static dyn SupportedKxGroup,
@@ -61,7 +63,8 @@ impl Tls {
         Self::with_full_handshakes(client, server)
     }
 
-    /// Each side knows the other's raw public key (RFC 7250): one signature check a side, as on our link.
+    /// Each side knows the other's raw public key (RFC 7250): one signature check a side, as on our
+    /// link.
     pub(crate) fn with_raw_keys(
         provider: CryptoProvider,
         group: &'static dyn SupportedKxGroup,
@@ -75,11 +78,11 @@ impl Tls {
             .public_key()
             .expect("providers tell the public half")
             .into_owned();
-        let own = Arc::new(CertifiedKey::new(
+        let certified_key = Arc::new(CertifiedKey::new(
             vec![CertificateDer::from(public.to_vec())],
             loaded,
         ));
-        let pinned = Arc::new(Pinned {
+        let pinned = Arc::new(PinnedKeyVerifier {
             key: public,
             algorithms: provider.signature_verification_algorithms,
         });
@@ -89,13 +92,15 @@ impl Tls {
             .dangerous()
             .with_custom_certificate_verifier(pinned.clone())
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(
-                own.clone(),
+                certified_key.clone(),
             )));
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .expect("the provider has TLS 1.3")
             .with_client_cert_verifier(pinned)
-            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(own)));
+            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(
+                certified_key,
+            )));
         Self::with_full_handshakes(client, server)
     }
 
@@ -117,8 +122,8 @@ impl Tls {
         let mut server = ServerConnection::new(self.server.clone()).expect("a good configuration");
         let mut wire = Vec::with_capacity(4096);
         while client.is_handshaking() || server.is_handshaking() {
-            pass(&mut client, &mut server, &mut wire);
-            pass(&mut server, &mut client, &mut wire);
+            transfer(&mut client, &mut server, &mut wire);
+            transfer(&mut server, &mut client, &mut wire);
         }
         (client, server)
     }
@@ -142,7 +147,7 @@ fn private_key(key: &rcgen::KeyPair) -> PrivateKeyDer<'static> {
     PrivateKeyDer::Pkcs8(key.serialize_der().into())
 }
 
-pub(crate) fn pass<A, B>(
+pub(crate) fn transfer<A, B>(
     from: &mut impl std::ops::DerefMut<Target = rustls::ConnectionCommon<A>>,
     to: &mut impl std::ops::DerefMut<Target = rustls::ConnectionCommon<B>>,
     wire: &mut Vec<u8>,
@@ -163,13 +168,13 @@ pub(crate) fn pass<A, B>(
 
 /// Takes one raw public key and no other.
 #[derive(Debug)]
-struct Pinned {
+struct PinnedKeyVerifier {
     key: SubjectPublicKeyInfoDer<'static>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Pinned {
-    fn compare(&self, presented: &CertificateDer<'_>) -> Result<(), Error> {
+impl PinnedKeyVerifier {
+    fn check_key(&self, presented: &CertificateDer<'_>) -> Result<(), Error> {
         let same = presented.as_ref() == self.key.as_ref();
         if same {
             Ok(())
@@ -178,7 +183,7 @@ impl Pinned {
         }
     }
 
-    fn check(
+    fn verify_signature(
         &self,
         message: &[u8],
         dss: &DigitallySignedStruct,
@@ -191,7 +196,7 @@ fn no_tls12() -> Result<HandshakeSignatureValid, Error> {
     Err(Error::General("TLS 1.3 only".into()))
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedKeyVerifier {
     fn verify_server_cert(
         &self,
         presented: &CertificateDer<'_>,
@@ -200,7 +205,7 @@ impl ServerCertVerifier for Pinned {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.compare(presented)
+        self.check_key(presented)
             .map(|()| ServerCertVerified::assertion())
     }
 
@@ -219,7 +224,7 @@ impl ServerCertVerifier for Pinned {
         _: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.check(message, dss)
+        self.verify_signature(message, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -231,7 +236,7 @@ impl ServerCertVerifier for Pinned {
     }
 }
 
-impl ClientCertVerifier for Pinned {
+impl ClientCertVerifier for PinnedKeyVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -242,7 +247,7 @@ impl ClientCertVerifier for Pinned {
         _: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.compare(presented)
+        self.check_key(presented)
             .map(|()| ClientCertVerified::assertion())
     }
 
@@ -261,7 +266,7 @@ impl ClientCertVerifier for Pinned {
         _: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.check(message, dss)
+        self.verify_signature(message, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -2,13 +2,14 @@
 //! each other merge, and a liar gets nowhere. Real nodes on real sockets; every line is printed
 //! once it has happened and was checked.
 
-mod liar;
+mod adversary;
 
 use std::fmt::Display;
 use std::io::IsTerminal;
 use std::sync::Arc;
 use std::time::Duration;
 
+use adversary::Attack;
 use bytes::BytesMut;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use interbot::crypto::RustCrypto;
@@ -20,255 +21,261 @@ use interbot::{
     Node, Quota, StoreEvent, SyncState,
 };
 use interbot_host::{self as host, Tls};
-use liar::Lie;
 
-use crate::cast::{Cast, Done, Who};
-use crate::liar::Call;
-use Who::{Ann, Bob, Cleo, Dan, Eve};
+use crate::adversary::Adversary;
+use crate::harness::{Character, Harness, Result};
+use Character::{Ann, Bob, Cleo, Dan, Eve};
 
 /// How long a small thing may take on a busy machine.
-const SOON: Duration = Duration::from_secs(60);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a first fetch may take, and a merge.
-const LONG: Duration = Duration::from_secs(600);
+const LONG_TIMEOUT: Duration = Duration::from_secs(600);
 /// Entries that are put at once: between two batches the node speaks to its disk and its links.
 const BATCH: u32 = 500;
 /// What changes while a bot is away.
-const MISSED: u32 = 10;
+const MISSED_WRITES: u32 = 10;
 /// What each half writes while the two are cut off from each other.
-const APART: u32 = 300;
+const PARTITION_WRITES: u32 = 300;
 
-const NAME: &str = "example data";
-const SPACE: &str = "things";
+const COMMUNITY_NAME: &str = "example data";
+const NAMESPACE: &str = "things";
 
 /// Tells the story.
 ///
 /// # Errors
 /// What did not go as it should.
-pub(crate) async fn run(seed: u64, is_plain: bool, entries: u32) -> Done {
-    let tls = if is_plain { None } else { Some(Tls::new()) };
-    Story {
-        cast: Cast::new(seed, tls),
+pub(crate) async fn run(seed: u64, no_tls: bool, entries: u32) -> Result {
+    let tls = if no_tls { None } else { Some(Tls::new()) };
+    Scenario {
+        harness: Harness::new(seed, tls),
         entries,
     }
-    .tell()
+    .run()
     .await
 }
 
-struct Story {
-    cast: Cast,
+struct Scenario {
+    harness: Harness,
     entries: u32,
 }
 
-impl Story {
-    async fn tell(&mut self) -> Done {
-        let wires = if self.cast.tls().is_some() {
+impl Scenario {
+    async fn run(&mut self) -> Result {
+        let transport = if self.harness.tls().is_some() {
             "TCP and TLS 1.3"
         } else {
             "bare TCP"
         };
         println!(
-            "Bots share data: what one puts under a key, all others have a moment later. On loopback, {wires}."
+            "Bots share data: what one puts under a key, all others have a moment later. On loopback, {transport}."
         );
-        self.begin().await?;
+        self.populate().await?;
         self.join().await?;
-        self.speak().await?;
-        self.come_back().await?;
-        self.part_and_merge().await?;
-        self.lie().await?;
-        self.compare().await
+        self.replicate_write().await?;
+        self.catch_up().await?;
+        self.partition_and_merge().await?;
+        self.attack_ann().await?;
+        self.finish().await
     }
 
     // ---- the acts ----
 
-    async fn begin(&mut self) -> Done {
-        self.act("One has a store");
+    async fn populate(&mut self) -> Result {
+        self.phase("One has a store");
         self.start(Ann, None)?;
-        let began = self.cast.clock.now();
+        let started = self.harness.clock.now();
         let mut next = 0;
         while next < self.entries {
             let end = self.entries.min(next + BATCH);
             self.put(Ann, next..end, "the first").await?;
             next = end;
         }
-        let look = async || Ok((self.cast.records(Ann) >= self.entries as usize).then_some(()));
-        self.cast
-            .until(LONG, "ann's disk has them all", look)
+        let probe =
+            async || Ok((self.harness.item_count(Ann) >= self.entries as usize).then_some(()));
+        self.harness
+            .wait_until(LONG_TIMEOUT, "ann's disk has them all", probe)
             .await?;
         let status = self.status(Ann).await?;
-        self.expect(
+        self.ensure(
             status.entries >= u64::from(self.entries),
             "ann has them all",
         )?;
-        let took = seconds(self.cast.clock.now().since(began));
+        let elapsed = seconds(self.harness.clock.now().since(started));
         let (count, root) = (thousands(self.entries.into()), short(&status.root));
-        self.say(
+        self.log(
             Ann,
-            format!("puts {count} entries, signs each, and has them on her disk: {took}"),
+            format!("puts {count} entries, signs each, and has them on her disk: {elapsed}"),
         );
-        self.more(format!("one hash stands for all of them: {root}"));
+        self.log_continued(format!("one hash stands for all of them: {root}"));
         Ok(())
     }
 
-    async fn join(&mut self) -> Done {
-        self.act("Others join, and check what they get");
-        for (who, parent) in [(Bob, Ann), (Cleo, Ann), (Dan, Cleo)] {
-            let (began, sent) = (self.cast.clock.now(), self.sent(parent).await?);
-            self.start(who, Some(parent))?;
-            self.watch(who).await?;
-            let took = seconds(self.cast.clock.now().since(began));
-            let ours = self.settled(&[who, parent]).await?;
-            let bytes = self.sent(parent).await? - sent;
-            let each = bytes / u64::from(self.entries);
-            let (count, from) = (thousands(ours.entries), parent.name());
+    async fn join(&mut self) -> Result {
+        self.phase("Others join, and check what they get");
+        for (bot, parent) in [(Bob, Ann), (Cleo, Ann), (Dan, Cleo)] {
+            let (started, sent_bytes) = (self.harness.clock.now(), self.sent_bytes(parent).await?);
+            self.start(bot, Some(parent))?;
+            self.show_progress(bot).await?;
+            let elapsed = seconds(self.harness.clock.now().since(started));
+            let status = self.wait_synced(&[bot, parent]).await?;
+            let bytes = self.sent_bytes(parent).await? - sent_bytes;
+            let bytes_per_entry = bytes / u64::from(self.entries);
+            let (count, from) = (thousands(status.entries), parent.name());
             let mb = format!("{:.1} MB", bytes as f64 / 1e6);
-            self.say(
-                who,
-                format!("fetches {count} entries from {from} in {took}: {mb}, {each} bytes each with the proof"),
+            self.log(
+                bot,
+                format!("fetches {count} entries from {from} in {elapsed}: {mb}, {bytes_per_entry} bytes each with the proof"),
             );
         }
-        self.settled(&[Ann, Bob, Cleo, Dan]).await?;
-        self.say(
+        self.wait_synced(&[Ann, Bob, Cleo, Dan]).await?;
+        self.log(
             "all 4",
             "are synchronised: each asked the others whether they have the same",
         );
         Ok(())
     }
 
-    async fn speak(&mut self) -> Done {
-        self.act("One puts, all have");
-        let began = self.cast.clock.now();
+    async fn replicate_write(&mut self) -> Result {
+        self.phase("One puts, all have");
+        let started = self.harness.clock.now();
         self.put(Dan, 7..8, "dan's word").await?;
-        let last = self.all_read(&[Ann, Bob, Cleo], 7, "dan's word").await?;
-        let took = millis(last.since(began));
-        self.say(
+        let last = self
+            .wait_for_value(&[Ann, Bob, Cleo], 7, "dan's word")
+            .await?;
+        let elapsed = millis(last.since(started));
+        self.log(
             Dan,
-            format!("writes over one of ann's entries; it is durable, signed, and at ann, bob and cleo after {took}"),
+            format!("writes over one of ann's entries; it is durable, signed, and at ann, bob and cleo after {elapsed}"),
         );
         Ok(())
     }
 
-    async fn come_back(&mut self) -> Done {
-        self.act("One was away");
-        self.cast.cut_off(Bob).await;
-        self.put(Ann, 100..100 + MISSED, "while bob was away")
+    async fn catch_up(&mut self) -> Result {
+        self.phase("One was away");
+        self.harness.crash(Bob).await;
+        self.put(Ann, 100..100 + MISSED_WRITES, "while bob was away")
             .await?;
-        self.settled(&[Ann, Cleo, Dan]).await?;
-        let sent = self.sent(Ann).await?;
+        self.wait_synced(&[Ann, Cleo, Dan]).await?;
+        let sent_bytes = self.sent_bytes(Ann).await?;
         self.start(Bob, Some(Ann))?;
-        self.settled(&[Ann, Bob]).await?;
-        let bytes = self.sent(Ann).await? - sent;
-        self.say(
+        self.wait_synced(&[Ann, Bob]).await?;
+        let bytes = self.sent_bytes(Ann).await? - sent_bytes;
+        self.log(
             Bob,
-            format!("had no power while {MISSED} entries changed; he goes on from his records, asks, and takes"),
+            format!("had no power while {MISSED_WRITES} entries changed; he goes on from his records, asks, and takes"),
         );
-        self.more(format!(
+        self.log_continued(format!(
             "what changed and no more: {:.1} kB from ann, handshake and all",
             bytes as f64 / 1e3
         ));
         Ok(())
     }
 
-    async fn part_and_merge(&mut self) -> Done {
-        self.act("Two halves that do not hear each other");
-        let ann = self.cast.id(Ann);
-        self.cast
-            .with(Cleo, move |node, now| node.disconnect(now, ann))
+    async fn partition_and_merge(&mut self) -> Result {
+        self.phase("Two halves that do not hear each other");
+        let ann = self.harness.id(Ann);
+        self.harness
+            .with_node(Cleo, move |node, now| node.disconnect(now, ann))
             .await?;
-        let cleo = self.cast.id(Cleo);
-        let is_alone = move |node: &Node| {
+        let cleo = self.harness.id(Cleo);
+        let is_partitioned = move |node: &Node| {
             node.links()
                 .all(|link| link.peer != Some(cleo))
                 .then_some(())
         };
-        self.cast
-            .shows(SOON, Ann, "has no link with cleo", is_alone)
+        self.harness
+            .wait_for_state(SHORT_TIMEOUT, Ann, "has no link with cleo", is_partitioned)
             .await?;
         // Some of them are the same keys.
         self.put(
             Ann,
-            1_000 % self.entries..(1_000 % self.entries) + APART.min(self.entries / 4),
+            1_000 % self.entries..(1_000 % self.entries) + PARTITION_WRITES.min(self.entries / 4),
             "ann's half",
         )
         .await?;
         self.put(
             Dan,
-            1_000 % self.entries + 50..(1_000 % self.entries) + 50 + APART.min(self.entries / 4),
+            1_000 % self.entries + 50
+                ..(1_000 % self.entries) + 50 + PARTITION_WRITES.min(self.entries / 4),
             "dan's half",
         )
         .await?;
-        self.say(
+        self.log(
             "ann, dan",
             "write on both sides, partly under the same keys",
         );
         let (one, other) = (self.status(Ann).await?, self.status(Cleo).await?);
-        self.expect(one.root != other.root, "the halves differ")?;
-        let address = self.cast.address(Ann).to_owned();
-        let began = self.cast.clock.now();
-        self.cast
-            .with(Cleo, move |node, now| node.dial(now, ann, address))
+        self.ensure(one.root != other.root, "the halves differ")?;
+        let address = self.harness.address(Ann).to_owned();
+        let started = self.harness.clock.now();
+        self.harness
+            .with_node(Cleo, move |node, now| node.dial(now, ann, address))
             .await??;
-        let took = self.same(&[Ann, Bob, Cleo, Dan]).await?.since(began);
-        self.say(
+        let elapsed = self
+            .wait_equal_roots(&[Ann, Bob, Cleo, Dan])
+            .await?
+            .since(started);
+        self.log(
             "all 4",
             format!(
                 "have the same again after {}; under each key the newest word holds",
-                seconds(took)
+                seconds(elapsed)
             ),
         );
-        self.settled(&[Ann, Bob, Cleo, Dan]).await?;
-        self.say("all 4", "have asked the others, and know it");
-        for who in [Ann, Bob, Cleo, Dan] {
-            let merged = self.cast.saw_last(who, |event| match event {
+        self.wait_synced(&[Ann, Bob, Cleo, Dan]).await?;
+        self.log("all 4", "have asked the others, and know it");
+        for bot in [Ann, Bob, Cleo, Dan] {
+            let merged = self.harness.last_event(bot, |event| match event {
                 Event::Data(event) => match &**event {
                     DataEvent::Merged(report) => Some(*report),
                     _ => None,
                 },
                 _ => None,
             });
-            if let Some((_, report)) = merged.filter(|(at, _)| *at > began) {
-                let (new, over) = (report.added, report.replaced);
-                self.say(
-                    who,
-                    format!("is told what the merge did: {new} new entries, {over} that replaced older ones"),
+            if let Some((_, report)) = merged.filter(|(at, _)| *at > started) {
+                let (new, replaced) = (report.added, report.replaced);
+                self.log(
+                    bot,
+                    format!("is told what the merge did: {new} new entries, {replaced} that replaced older ones"),
                 );
             }
         }
         Ok(())
     }
 
-    async fn lie(&mut self) -> Done {
-        self.act("One lies");
+    async fn attack_ann(&mut self) -> Result {
+        self.phase("One lies");
         let before = self.status(Ann).await?;
-        let word = self.cast.with(Ann, |node, _| {
-            let why = node
-                .data()?
-                .provenance(host::wall_clock(), SPACE, None, &key(7))?;
-            Some(why.entries.first()?.bytes().clone())
+        let signed_entry = self.harness.with_node(Ann, |node, _| {
+            let provenance =
+                node.data()?
+                    .provenance(host::wall_clock(), NAMESPACE, None, &key(7))?;
+            Some(provenance.entries.first()?.bytes().clone())
         });
-        let word = word.await?.ok_or("ann can show dan's word")?;
-        for (lie, says, end) in [
+        let signed_entry = signed_entry.await?.ok_or("ann can show dan's word")?;
+        for (attack, action, expected_reason) in [
             (
-                Lie::Boast,
+                Attack::FalseStatus,
                 "says that she has far more and newer data, and answers nonsense when ann asks",
                 "bad message",
             ),
             // Last, since a forger gets no link for a while.
             (
-                Lie::Forge(word),
+                Attack::ForgedEntry(signed_entry),
                 "hands ann a word of dan's that he never said",
                 "bad signature",
             ),
         ] {
-            let told = self.cast.clock.now();
-            let reason = self.call(Ann, lie).await?;
-            self.say(Eve, says);
-            self.expect(
+            let started = self.harness.clock.now();
+            let reason = self.run_attack(Ann, attack).await?;
+            self.log(Eve, action);
+            self.ensure(
                 matches!(reason, CloseReason::Disconnected | CloseReason::Peer { .. }),
                 "ann ends the link",
             )?;
-            let eve = self.cast.id(Eve);
-            let look = async || {
-                let closed = self.cast.saw_last(Ann, |event| match event {
+            let eve = self.harness.id(Eve);
+            let probe = async || {
+                let closed = self.harness.last_event(Ann, |event| match event {
                     Event::LinkDown {
                         peer: Some(peer),
                         reason,
@@ -276,25 +283,30 @@ impl Story {
                     } if *peer == eve => Some(reason.to_string()),
                     _ => None,
                 });
-                Ok(closed.filter(|(at, _)| *at > told).map(|(_, why)| why))
+                Ok(closed
+                    .filter(|(at, _)| *at > started)
+                    .map(|(_, reason_text)| reason_text))
             };
-            let why = self
-                .cast
-                .until(SOON, "ann has closed eve's link", look)
+            let reason_text = self
+                .harness
+                .wait_until(SHORT_TIMEOUT, "ann has closed eve's link", probe)
                 .await?;
-            self.expect(why.contains(end), &format!("ann says `{end}`, not `{why}`"))?;
-            self.more(format!(
-                "ann checks, closes the link ({why}), and nothing has changed"
+            self.ensure(
+                reason_text.contains(expected_reason),
+                &format!("ann says `{expected_reason}`, not `{reason_text}`"),
+            )?;
+            self.log_continued(format!(
+                "ann checks, closes the link ({reason_text}), and nothing has changed"
             ));
         }
         let after = self.status(Ann).await?;
-        self.expect(before.root == after.root, "ann's data are as they were")
+        self.ensure(before.root == after.root, "ann's data are as they were")
     }
 
-    async fn compare(&mut self) -> Done {
-        self.act("In the end");
-        let first = self.settled(&[Ann, Bob, Cleo, Dan]).await?;
-        self.say(
+    async fn finish(&mut self) -> Result {
+        self.phase("In the end");
+        let first = self.wait_synced(&[Ann, Bob, Cleo, Dan]).await?;
+        self.log(
             "all 4",
             format!(
                 "{} entries, one hash: {}",
@@ -302,82 +314,99 @@ impl Story {
                 short(&first.root)
             ),
         );
-        for who in [Dan, Cleo, Bob, Ann] {
-            self.cast.stop(who).await?;
+        for bot in [Dan, Cleo, Bob, Ann] {
+            self.harness.stop(bot).await?;
         }
         Ok(())
     }
 
     // ---- doing ----
 
-    fn start(&mut self, who: Who, parent: Option<Who>) -> Done {
-        let budget = Quota::new(2_000_000, 1 << 30, u32::MAX);
+    fn start(&mut self, bot: Character, parent: Option<Character>) -> Result {
+        let quota = Quota::new(2_000_000, 1 << 30, u32::MAX);
         let namespaces =
-            Namespaces::default().declare(SPACE, MergePolicy::LastWriterWins, budget)?;
-        let members: Vec<BotId> = Who::ALL.map(|who| self.cast.id(who)).into();
-        let config = Config::new(CommunityId::from_name(NAME), members, host::wall_clock())
-            .with_namespaces(namespaces);
-        let dial =
-            parent.map(|parent| (self.cast.id(parent), self.cast.address(parent).to_owned()));
-        self.cast
-            .start_with(who, config, move |node, now| match dial {
+            Namespaces::default().declare(NAMESPACE, MergePolicy::LastWriterWins, quota)?;
+        let members: Vec<BotId> = Character::ALL.map(|bot| self.harness.id(bot)).into();
+        let config = Config::new(
+            CommunityId::from_name(COMMUNITY_NAME),
+            members,
+            host::wall_clock(),
+        )
+        .with_namespaces(namespaces);
+        let dial = parent.map(|parent| {
+            (
+                self.harness.id(parent),
+                self.harness.address(parent).to_owned(),
+            )
+        });
+        self.harness
+            .start_with(bot, config, move |node, now| match dial {
                 Some((parent, address)) => node.dial(now, parent, address),
                 None => Ok(()),
             })
     }
 
-    async fn put(&self, who: Who, places: std::ops::Range<u32>, text: &'static str) -> Done {
+    async fn put(
+        &self,
+        bot: Character,
+        indices: std::ops::Range<u32>,
+        text: &'static str,
+    ) -> Result {
         let puts = move |node: &mut Node, now: Instant| {
-            for place in places {
-                node.put(now, SPACE, &key(place), text, None)?;
+            for index in indices {
+                node.put(now, NAMESPACE, &key(index), text, None)?;
             }
             Ok::<_, interbot::protocol::data::store::WriteError>(())
         };
-        Ok(self.cast.with(who, puts).await??)
+        Ok(self.harness.with_node(bot, puts).await??)
     }
 
     /// A liar says one thing to a bot; how that ended.
-    async fn call(&self, to: Who, lie: Lie) -> Done<CloseReason> {
-        let community = CommunityId::from_name(NAME);
-        let setup = HandshakeConfig::new(
+    async fn run_attack(&self, to: Character, attack: Attack) -> Result<CloseReason> {
+        let community = CommunityId::from_name(COMMUNITY_NAME);
+        let config = HandshakeConfig::new(
             Arc::new(RustCrypto),
-            self.cast.identity(Eve),
+            self.harness.identity(Eve),
             community,
             interbot_host::has_aes(),
             PeerParams::default(),
         )?;
-        let call = Call {
-            setup: Arc::new(setup),
-            to: self.cast.id(to),
-            address: self.cast.address(to).to_owned(),
-            clock: self.cast.clock,
-            tls: self.cast.tls().cloned(),
+        let adversary = Adversary {
+            config: Arc::new(config),
+            target: self.harness.id(to),
+            address: self.harness.address(to).to_owned(),
+            clock: self.harness.clock,
+            tls: self.harness.tls().cloned(),
         };
         let bytes = |message: DataMessage| {
             let mut bytes = BytesMut::new();
             message.encode(&mut bytes);
             bytes
         };
-        let says = call.say(bytes(lie.opening()), |heard| Lie::answer(heard).map(bytes));
-        Ok(tokio::time::timeout(SOON, says).await??)
+        let session = adversary.run(bytes(attack.opening()), |message| {
+            Attack::respond(message).map(bytes)
+        });
+        Ok(tokio::time::timeout(SHORT_TIMEOUT, session).await??)
     }
 
     // ---- looking ----
 
-    async fn status(&self, who: Who) -> Done<DataStatus> {
+    async fn status(&self, bot: Character) -> Result<DataStatus> {
         Ok(self
-            .cast
-            .with(who, |node, _| node.data_status())
+            .harness
+            .with_node(bot, |node, _| node.data_status())
             .await?
             .ok_or("every bot here shares data")?)
     }
 
-    async fn sent(&self, who: Who) -> Done<u64> {
-        self.cast.with(who, |node, _| node.stats().sent_bytes).await
+    async fn sent_bytes(&self, bot: Character) -> Result<u64> {
+        self.harness
+            .with_node(bot, |node, _| node.stats().sent_bytes)
+            .await
     }
 
     /// Waits until a bot is synchronised, and shows how far it is.
-    async fn watch(&self, who: Who) -> Done {
+    async fn show_progress(&self, bot: Character) -> Result {
         let bar = ProgressBar::new(self.entries.into());
         if !std::io::stderr().is_terminal() {
             bar.set_draw_target(ProgressDrawTarget::hidden());
@@ -386,26 +415,30 @@ impl Story {
             "            {msg:<8}  {wide_bar} {human_pos} of {human_len}",
         )?;
         bar.set_style(style);
-        bar.set_message(who.name());
-        let look = async || {
-            let status = self.status(who).await?;
+        bar.set_message(bot.name());
+        let probe = async || {
+            let status = self.status(bot).await?;
             bar.set_position(status.entries);
             Ok(matches!(status.state, SyncState::Synchronised { .. }).then_some(()))
         };
         let done = self
-            .cast
-            .until(LONG, &format!("{} has everything", who.name()), look)
+            .harness
+            .wait_until(
+                LONG_TIMEOUT,
+                &format!("{} has everything", bot.name()),
+                probe,
+            )
             .await;
         bar.finish_and_clear();
         done
     }
 
     /// Waits until all of them are synchronised and have the same.
-    async fn settled(&self, whos: &[Who]) -> Done<DataStatus> {
-        let look = async || {
+    async fn wait_synced(&self, bots: &[Character]) -> Result<DataStatus> {
+        let probe = async || {
             let mut all = Vec::new();
-            for who in whos {
-                all.push(self.status(*who).await?);
+            for bot in bots {
+                all.push(self.status(*bot).await?);
             }
             let is_same = all
                 .windows(2)
@@ -415,35 +448,42 @@ impl Story {
                 .all(|status| matches!(status.state, SyncState::Synchronised { .. }));
             Ok(if is_same && is_done { all.pop() } else { None })
         };
-        self.cast
-            .until(LONG, "all have the same and know it", look)
+        self.harness
+            .wait_until(LONG_TIMEOUT, "all have the same and know it", probe)
             .await
     }
 
     /// Waits until all of them have the same, whether they know it or not; when that was.
-    async fn same(&self, whos: &[Who]) -> Done<Instant> {
-        let look = async || {
+    async fn wait_equal_roots(&self, bots: &[Character]) -> Result<Instant> {
+        let probe = async || {
             let mut roots = Vec::new();
-            for who in whos {
-                roots.push(self.status(*who).await?.root);
+            for bot in bots {
+                roots.push(self.status(*bot).await?.root);
             }
             roots.dedup();
-            Ok((roots.len() == 1).then(|| self.cast.clock.now()))
+            Ok((roots.len() == 1).then(|| self.harness.clock.now()))
         };
-        self.cast.until(LONG, "all have the same", look).await
+        self.harness
+            .wait_until(LONG_TIMEOUT, "all have the same", probe)
+            .await
     }
 
     /// Waits until all of them read this under a key; when the last of them was told.
-    async fn all_read(&self, whos: &[Who], place: u32, text: &'static str) -> Done<Instant> {
+    async fn wait_for_value(
+        &self,
+        bots: &[Character],
+        index: u32,
+        text: &'static str,
+    ) -> Result<Instant> {
         let mut last = Instant::ZERO;
-        for who in whos {
-            let look = async || {
-                Ok(self.cast.saw_last(*who, |event| match event {
+        for bot in bots {
+            let probe = async || {
+                Ok(self.harness.last_event(*bot, |event| match event {
                     Event::Data(event) => match &**event {
-                        DataEvent::Store(StoreEvent::Changed(header))
-                            if header.key() == key(place) =>
+                        DataEvent::Store(StoreEvent::Changed(entry))
+                            if entry.key() == key(index) =>
                         {
-                            matches!(header.value(), Some(Value::Inline(value)) if value == text)
+                            matches!(entry.value(), Some(Value::Inline(value)) if value == text)
                                 .then_some(())
                         }
                         _ => None,
@@ -452,42 +492,46 @@ impl Story {
                 }))
             };
             let (at, ()) = self
-                .cast
-                .until(SOON, &format!("{} reads it", who.name()), look)
+                .harness
+                .wait_until(SHORT_TIMEOUT, &format!("{} reads it", bot.name()), probe)
                 .await?;
             last = last.max(at);
         }
         Ok(last)
     }
 
-    fn expect(&self, holds: bool, what: &str) -> Done {
-        if holds {
+    fn ensure(&self, condition: bool, description: &str) -> Result {
+        if condition {
             Ok(())
         } else {
-            Err(format!("{}: it does not hold that {what}", self.cast.act).into())
+            Err(format!(
+                "{}: it does not hold that {description}",
+                self.harness.phase
+            )
+            .into())
         }
     }
 
     // ---- telling ----
 
-    fn act(&mut self, title: &'static str) {
-        self.cast.act = title;
+    fn phase(&mut self, title: &'static str) {
+        self.harness.phase = title;
         println!("\n{title}");
     }
 
-    fn say(&self, who: impl AsRef<str>, what: impl Display) {
-        let since = self.cast.clock.now().since(Instant::ZERO).as_secs_f64();
-        println!("{since:>6.1} s  {:<8}  {what}", who.as_ref());
+    fn log(&self, bot: impl AsRef<str>, description: impl Display) {
+        let since = self.harness.clock.now().since(Instant::ZERO).as_secs_f64();
+        println!("{since:>6.1} s  {:<8}  {description}", bot.as_ref());
     }
 
     /// Goes on with what was said last.
-    fn more(&self, what: impl Display) {
-        println!("{:20}{what}", "");
+    fn log_continued(&self, description: impl Display) {
+        println!("{:20}{description}", "");
     }
 }
 
-fn key(place: u32) -> String {
-    format!("thing {place}")
+fn key(index: u32) -> String {
+    format!("thing {index}")
 }
 
 fn short(root: &Root) -> String {
@@ -498,12 +542,12 @@ fn short(root: &Root) -> String {
         + "…"
 }
 
-fn seconds(took: Duration) -> String {
-    format!("{:.1} s", took.as_secs_f64())
+fn seconds(elapsed: Duration) -> String {
+    format!("{:.1} s", elapsed.as_secs_f64())
 }
 
-fn millis(took: Duration) -> String {
-    format!("{:.1} ms", took.as_secs_f64() * 1000.0)
+fn millis(elapsed: Duration) -> String {
+    format!("{:.1} ms", elapsed.as_secs_f64() * 1000.0)
 }
 
 fn thousands(number: u64) -> String {

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
 use super::percentile;
-use super::sim::{Latency, MS, Queue, Random, SECOND};
+use super::sim::{EventQueue, Latency, MS, Rng, SECOND};
 
 const NODES: usize = 100;
 
@@ -21,17 +21,20 @@ const NODES: usize = 100;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Id {
     key: [u8; 32],
-    life: u16,
+    incarnation: u16,
 }
 
 impl Id {
-    fn new(at: usize) -> Self {
+    fn new(node_index: usize) -> Self {
         let mut key = [0xa5; 32];
-        key[..8].copy_from_slice(&(at as u64).to_be_bytes());
-        Self { key, life: 0 }
+        key[..8].copy_from_slice(&(node_index as u64).to_be_bytes());
+        Self {
+            key,
+            incarnation: 0,
+        }
     }
 
-    fn place(&self) -> usize {
+    fn index(&self) -> usize {
         usize::try_from(u64::from_be_bytes(
             *self.key.first_chunk().expect("8 of 32"),
         ))
@@ -44,7 +47,7 @@ impl Identity for Id {
 
     fn renew(&self) -> Option<Self> {
         Some(Self {
-            life: self.life + 1,
+            incarnation: self.incarnation + 1,
             ..*self
         })
     }
@@ -54,33 +57,33 @@ impl Identity for Id {
     }
 
     fn win_addr_conflict(&self, other: &Self) -> bool {
-        self.life > other.life
+        self.incarnation > other.incarnation
     }
 }
 
 /// Nothing is broadcast here.
-struct Silence;
+struct NoBroadcasts;
 
-struct Nothing;
+struct NoKey;
 
-impl Invalidates for Nothing {
+impl Invalidates for NoKey {
     fn invalidates(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl BroadcastHandler<Id> for Silence {
-    type Key = Nothing;
+impl BroadcastHandler<Id> for NoBroadcasts {
+    type Key = NoKey;
     type Error = Infallible;
 
-    fn receive_item(&mut self, _: &[u8], _: Option<&Id>) -> Result<Option<Nothing>, Infallible> {
+    fn receive_item(&mut self, _: &[u8], _: Option<&Id>) -> Result<Option<NoKey>, Infallible> {
         Ok(None)
     }
 }
 
-type Machine = Foca<Id, PostcardCodec, StdRng, Silence>;
+type FocaNode = Foca<Id, PostcardCodec, StdRng, NoBroadcasts>;
 
-enum Due {
+enum Input {
     Message(Bytes),
     Timer(Timer<Id>),
     Rejoin,
@@ -88,56 +91,62 @@ enum Due {
 
 /// What a hundred members said and thought of each other.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Judged {
+pub(super) struct SwimMeasurements {
     /// Sent by a member in a minute in which nothing happened.
     pub(super) idle_bytes: f64,
-    /// Members declared down in 120 s who were not: with 15 % of all messages lost, and with four members who stand still
-    /// for 16 of every 17 s.
+    /// Members declared down in 120 s who were not: with 15 % of all messages lost, and with four
+    /// members who stand still for 16 of every 17 s.
     pub(super) lossy: usize,
     pub(super) paused: usize,
     /// Seconds until a member knows that another one fell silent, the 99th of a hundred.
-    pub(super) noticed_s: f64,
+    pub(super) detection_s: f64,
 }
 
 struct Net {
-    nodes: Vec<Machine>,
-    queue: Queue<(usize, Due)>,
+    nodes: Vec<FocaNode>,
+    queue: EventQueue<(usize, Input)>,
     latency: Latency,
-    random: Random,
+    rng: Rng,
     loss_percent: usize,
     paused: usize,
     /// So many of the first are gone.
-    dead: usize,
+    crashed: usize,
     bytes: u64,
     /// When members were declared down.
     down: Vec<u64>,
 }
 
-pub(super) fn measure(latency: Latency, seed: u64) -> Judged {
+pub(super) fn measure(latency: Latency, seed: u64) -> SwimMeasurements {
     let count = NonZeroU32::new(NODES as u32).expect("some");
     let config = if latency == Latency::Wan {
         Config::new_wan(count)
     } else {
         Config::new_lan(count)
     };
-    let node = |at: usize| {
-        let random = StdRng::seed_from_u64(seed * 1_000_003 + at as u64);
-        Foca::with_custom_broadcast(Id::new(at), config.clone(), random, PostcardCodec, Silence)
+    let node = |node_index: usize| {
+        let rng = StdRng::seed_from_u64(seed * 1_000_003 + node_index as u64);
+        Foca::with_custom_broadcast(
+            Id::new(node_index),
+            config.clone(),
+            rng,
+            PostcardCodec,
+            NoBroadcasts,
+        )
     };
     let mut net = Net {
         nodes: (0..NODES).map(node).collect(),
-        queue: Queue::new(),
+        queue: EventQueue::new(),
         latency,
-        random: Random(seed ^ 5),
+        rng: Rng(seed ^ 5),
         loss_percent: 0,
         paused: 0,
-        dead: 0,
+        crashed: 0,
         bytes: 0,
         down: Vec::new(),
     };
-    for at in 1..NODES {
-        let contact = Id::new(net.random.below(at));
-        net.act(at, |node, runtime| {
+    for node_index in 1..NODES {
+        let contact = Id::new(net.rng.below(node_index));
+        net.with_node(node_index, |node, runtime| {
             node.announce(contact, runtime).expect("it is sent")
         });
         net.run(20 * MS);
@@ -151,72 +160,76 @@ pub(super) fn measure(latency: Latency, seed: u64) -> Judged {
         net.down.clear();
         net.run(120 * SECOND);
         (net.loss_percent, net.paused) = (0, 0);
-        let wrong = net.down.len();
+        let false_positives = net.down.len();
         net.run(60 * SECOND);
-        wrong
+        false_positives
     };
     let (lossy, paused) = (count(15, 0), count(0, 4));
     net.run(300 * SECOND);
-    let gone_at = net.queue.now;
-    net.dead = 5;
+    let crashed_at = net.queue.now;
+    net.crashed = 5;
     net.down.clear();
     net.run(300 * SECOND);
-    let mut noticed: Vec<f64> = net
+    let mut detection_times: Vec<f64> = net
         .down
         .iter()
-        .map(|at| (at - gone_at) as f64 / SECOND as f64)
+        .map(|time| (time - crashed_at) as f64 / SECOND as f64)
         .collect();
-    Judged {
+    SwimMeasurements {
         idle_bytes,
         lossy,
         paused,
-        noticed_s: percentile(&mut noticed, 99),
+        detection_s: percentile(&mut detection_times, 99),
     }
 }
 
 impl Net {
-    fn act(&mut self, at: usize, work: impl FnOnce(&mut Machine, &mut AccumulatingRuntime<Id>)) {
+    fn with_node(
+        &mut self,
+        node_index: usize,
+        work: impl FnOnce(&mut FocaNode, &mut AccumulatingRuntime<Id>),
+    ) {
         let mut runtime = AccumulatingRuntime::new();
-        work(&mut self.nodes[at], &mut runtime);
+        work(&mut self.nodes[node_index], &mut runtime);
         while let Some((to, bytes)) = runtime.to_send() {
             self.bytes += bytes.len() as u64;
-            if self.random.below(100) >= self.loss_percent {
-                let takes = self.latency.between(at, to.place());
-                self.queue.after(takes, (to.place(), Due::Message(bytes)));
+            if self.rng.below(100) >= self.loss_percent {
+                let delay = self.latency.between(node_index, to.index());
+                self.queue.after(delay, (to.index(), Input::Message(bytes)));
             }
         }
         while let Some((after, timer)) = runtime.to_schedule() {
             self.queue
-                .after(after.as_micros() as u64, (at, Due::Timer(timer)));
+                .after(after.as_micros() as u64, (node_index, Input::Timer(timer)));
         }
-        while let Some(told) = runtime.to_notify() {
-            match told {
+        while let Some(notification) = runtime.to_notify() {
+            match notification {
                 OwnedNotification::MemberDown(_) => self.down.push(self.queue.now),
-                OwnedNotification::Defunct => self.queue.after(SECOND, (at, Due::Rejoin)),
+                OwnedNotification::Defunct => self.queue.after(SECOND, (node_index, Input::Rejoin)),
                 _ => {}
             }
         }
     }
 
-    fn run(&mut self, span: u64) {
-        let until = self.queue.now + span;
-        while let Some((at, due)) = self.queue.pop(until) {
-            if at < self.dead {
+    fn run(&mut self, duration: u64) {
+        let until = self.queue.now + duration;
+        while let Some((node_index, input)) = self.queue.pop(until) {
+            if node_index < self.crashed {
                 continue;
             }
             let phase = self.queue.now % (17 * SECOND);
-            if at < self.paused && phase < 16 * SECOND {
-                self.queue.after(16 * SECOND - phase, (at, due));
+            if node_index < self.paused && phase < 16 * SECOND {
+                self.queue.after(16 * SECOND - phase, (node_index, input));
                 continue;
             }
             // What it cannot read or no longer expects is its own business.
-            self.act(at, |node, runtime| match due {
-                Due::Message(bytes) => drop(node.handle_data(&bytes, runtime)),
-                Due::Timer(timer) => drop(node.handle_timer(timer, runtime)),
-                Due::Rejoin => {
+            self.with_node(node_index, |node, runtime| match input {
+                Input::Message(bytes) => drop(node.handle_data(&bytes, runtime)),
+                Input::Timer(timer) => drop(node.handle_timer(timer, runtime)),
+                Input::Rejoin => {
                     let _ = node.reuse_down_identity();
-                    let again = node.identity().renew().expect("always");
-                    drop(node.change_identity(again, runtime));
+                    let renewed = node.identity().renew().expect("always");
+                    drop(node.change_identity(renewed, runtime));
                 }
             });
         }

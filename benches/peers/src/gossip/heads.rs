@@ -10,19 +10,19 @@ use interbot::protocol::heads::{Epoch, HeadAction, HeadMessage, Heads};
 use interbot::sim::{InsecureCrypto, Network};
 use interbot::{BotId, CommunityId, Instant, LinkId, Now, UnixMillis};
 
-use super::sim::{Latency, Queue, SECOND};
+use super::sim::{EventQueue, Latency, SECOND};
 
 const NODES: usize = 1_000;
 const CHILDREN: usize = 8;
 /// Lazy links of each node: to a spare parent and two others.
-const LAZY: usize = 3;
-const START: u64 = 1_800_000_000_000;
+const LAZY_LINKS: usize = 3;
+const START_MILLIS: u64 = 1_800_000_000_000;
 
 /// Counts signatures that are checked.
 #[derive(Debug, Default)]
-struct Counting(AtomicU64);
+struct CountingCrypto(AtomicU64);
 
-impl CryptoProvider for Counting {
+impl CryptoProvider for CountingCrypto {
     fn ephemeral(&self, secret: zeroize::Zeroizing<[u8; 32]>) -> Box<dyn Ephemeral> {
         InsecureCrypto.ephemeral(secret)
     }
@@ -52,7 +52,7 @@ enum Event {
 /// What a HEAD costs each node, the digests' share included.
 pub(super) struct Cost {
     pub(super) copies: f64,
-    pub(super) checks: f64,
+    pub(super) verifications: f64,
     pub(super) bytes: f64,
 }
 
@@ -60,7 +60,7 @@ struct Net {
     heads: Vec<Heads>,
     /// The two ends of each link.
     links: Vec<[usize; 2]>,
-    queue: Queue<Event>,
+    queue: EventQueue<Event>,
     wakes: Vec<u64>,
     bytes: u64,
     copies: u64,
@@ -69,7 +69,7 @@ struct Net {
 fn now(micros: u64) -> Now {
     Now {
         instant: Instant::from_nanos(micros * 1_000),
-        wall: UnixMillis(START + micros / 1_000),
+        wall: UnixMillis(START_MILLIS + micros / 1_000),
     }
 }
 
@@ -87,8 +87,8 @@ impl Net {
                     while let Some(message) = self.heads[node].next_message(id) {
                         message.encode(&mut out);
                         self.bytes += out.split().len() as u64;
-                        if let HeadMessage::Heads(told) = &message {
-                            self.copies += told.len() as u64;
+                        if let HeadMessage::Heads(heads) = &message {
+                            self.copies += heads.len() as u64;
                         }
                         let ends = self.links[usize::try_from(id.0).expect("a place")];
                         let to = if ends[0] == node { ends[1] } else { ends[0] };
@@ -142,16 +142,18 @@ impl Net {
 }
 
 pub(super) fn measure() -> Cost {
-    let crypto = Arc::new(Counting::default());
-    let members: BTreeSet<BotId> = (0..NODES).map(|at| Network::identity_of(at).id()).collect();
+    let crypto = Arc::new(CountingCrypto::default());
+    let members: BTreeSet<BotId> = (0..NODES)
+        .map(|index| Network::identity_of(index).id())
+        .collect();
     let members: Arc<[BotId]> = members.into_iter().collect();
     let community = CommunityId::from_name("gossip");
-    let node = |at: usize| {
+    let node = |index: usize| {
         let mut seed = [1; 32];
-        seed[..8].copy_from_slice(&at.to_be_bytes());
+        seed[..8].copy_from_slice(&index.to_be_bytes());
         let mut heads = Heads::new(
             crypto.clone(),
-            &Network::identity_of(at),
+            &Network::identity_of(index),
             community,
             seed,
             now(0),
@@ -161,7 +163,7 @@ pub(super) fn measure() -> Cost {
         heads
     };
     let heads = (0..NODES).map(node).collect();
-    let (queue, wakes) = (Queue::new(), vec![0; NODES]);
+    let (queue, wakes) = (EventQueue::new(), vec![0; NODES]);
     let mut net = Net {
         heads,
         links: Vec::new(),
@@ -170,32 +172,32 @@ pub(super) fn measure() -> Cost {
         bytes: 0,
         copies: 0,
     };
-    for at in 0..NODES {
-        net.drain(at);
-        if at > 0 {
-            net.link(at, (at - 1) / CHILDREN, true);
+    for index in 0..NODES {
+        net.drain(index);
+        if index > 0 {
+            net.link(index, (index - 1) / CHILDREN, true);
         }
     }
-    for at in 0..NODES {
-        for lazy in 1..=LAZY {
-            net.link(at, (at * 7 + lazy * 331) % NODES, false);
+    for index in 0..NODES {
+        for lazy in 1..=LAZY_LINKS {
+            net.link(index, (index * 7 + lazy * 331) % NODES, false);
         }
     }
     // Those who started together speak together at first.
     net.run(700 * SECOND);
-    let spoken = |net: &Net| {
+    let published = |net: &Net| {
         net.heads
             .iter()
             .map(|heads| u64::from(heads.version().seq))
             .sum::<u64>()
     };
-    let (before, checks) = (spoken(&net), crypto.0.load(Relaxed));
+    let (before, verifications) = (published(&net), crypto.0.load(Relaxed));
     (net.bytes, net.copies) = (0, 0);
     net.run(1_400 * SECOND);
-    let heard = (spoken(&net) - before) as f64 * (NODES as f64 - 1.0);
+    let deliveries = (published(&net) - before) as f64 * (NODES as f64 - 1.0);
     Cost {
-        copies: net.copies as f64 / heard,
-        checks: (crypto.0.load(Relaxed) - checks) as f64 / heard,
-        bytes: net.bytes as f64 / heard,
+        copies: net.copies as f64 / deliveries,
+        verifications: (crypto.0.load(Relaxed) - verifications) as f64 / deliveries,
+        bytes: net.bytes as f64 / deliveries,
     }
 }

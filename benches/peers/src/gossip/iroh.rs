@@ -13,25 +13,27 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::PAYLOAD_BYTES;
-use super::sim::{Latency, NOTICED, Overlay, Progress, Queue, Traffic};
+use super::sim::{
+    DeliveryTracker, EventQueue, FAILURE_DETECTION_DELAY, GossipNetwork, Latency, Traffic,
+};
 
 /// As long as a key, so that bytes and memory are what they would be.
 type Id = [u8; 32];
 
-fn id(at: usize) -> Id {
+fn id(node_index: usize) -> Id {
     let mut id = [0xa5; 32];
-    id[..8].copy_from_slice(&(at as u64).to_be_bytes());
+    id[..8].copy_from_slice(&(node_index as u64).to_be_bytes());
     id
 }
 
-fn place(id: &Id) -> usize {
+fn index_of(id: &Id) -> usize {
     usize::try_from(u64::from_be_bytes(*id.first_chunk().expect("8 of 32"))).expect("a place")
 }
 
-enum Due {
+enum Input {
     Message(usize, Message<Id>),
     Timer(Timer<Id>),
-    Lost(usize),
+    Disconnected(usize),
 }
 
 struct Node {
@@ -43,11 +45,11 @@ struct Node {
 pub(super) struct Net {
     nodes: Vec<Node>,
     links: BTreeSet<(usize, usize)>,
-    queue: Queue<(usize, Due)>,
+    queue: EventQueue<(usize, Input)>,
     latency: Latency,
     start: Instant,
     topic: TopicId,
-    progress: Progress,
+    progress: DeliveryTracker,
     traffic: Traffic,
     counts_bytes: bool,
 }
@@ -60,9 +62,14 @@ impl Net {
             config.broadcast.graft_timeout_1 = Duration::from_millis(800);
             config.broadcast.graft_timeout_2 = Duration::from_millis(200);
         }
-        let node = |at: usize| {
-            let random = StdRng::seed_from_u64(seed * 1_000_003 + at as u64);
-            let state = State::new(id(at), PeerData::new(Vec::new()), config.clone(), random);
+        let node = |node_index: usize| {
+            let rng = StdRng::seed_from_u64(seed * 1_000_003 + node_index as u64);
+            let state = State::new(
+                id(node_index),
+                PeerData::new(Vec::new()),
+                config.clone(),
+                rng,
+            );
             Node {
                 state,
                 is_alive: true,
@@ -72,34 +79,42 @@ impl Net {
         Self {
             nodes: (0..nodes).map(node).collect(),
             links: BTreeSet::new(),
-            queue: Queue::new(),
+            queue: EventQueue::new(),
             latency,
             start: Instant::now(),
             topic: [9; 32].into(),
-            progress: Progress::new(nodes),
+            progress: DeliveryTracker::new(nodes),
             traffic: Traffic::default(),
             counts_bytes: false,
         }
     }
 
-    fn handle(&mut self, at: usize, event: InEvent<Id>) {
+    fn handle(&mut self, node_index: usize, event: InEvent<Id>) {
         let now = self.start + Duration::from_micros(self.queue.now);
-        if !self.nodes[at].is_alive {
+        if !self.nodes[node_index].is_alive {
             return;
         }
-        let actions: Vec<_> = self.nodes[at].state.handle(event, now, None).collect();
+        let actions: Vec<_> = self.nodes[node_index]
+            .state
+            .handle(event, now, None)
+            .collect();
         for action in actions {
             match action {
-                OutEvent::SendMessage(to, message) => self.send(at, place(&to), message),
+                OutEvent::SendMessage(to, message) => self.send(node_index, index_of(&to), message),
                 OutEvent::ScheduleTimer(after, timer) => {
                     self.queue
-                        .after(after.as_micros() as u64, (at, Due::Timer(timer)));
+                        .after(after.as_micros() as u64, (node_index, Input::Timer(timer)));
                 }
                 OutEvent::DisconnectPeer(peer) => {
-                    let peer = place(&peer);
-                    if self.links.remove(&(at.min(peer), at.max(peer))) {
-                        self.queue
-                            .after(self.latency.between(at, peer) + 1, (peer, Due::Lost(at)));
+                    let peer = index_of(&peer);
+                    if self
+                        .links
+                        .remove(&(node_index.min(peer), node_index.max(peer)))
+                    {
+                        self.queue.after(
+                            self.latency.between(node_index, peer) + 1,
+                            (peer, Input::Disconnected(node_index)),
+                        );
                     }
                 }
                 OutEvent::EmitEvent(_, Event::Received(message)) => {
@@ -107,17 +122,17 @@ impl Net {
                     self.progress.deliver(
                         self.queue.now,
                         number,
-                        place(&message.delivered_from),
-                        at,
+                        index_of(&message.delivered_from),
+                        node_index,
                     );
                 }
                 OutEvent::EmitEvent(_, Event::NeighborUp(peer)) => {
-                    self.nodes[at].neighbours.push(place(&peer))
+                    self.nodes[node_index].neighbours.push(index_of(&peer))
                 }
                 OutEvent::EmitEvent(_, Event::NeighborDown(peer)) => {
-                    self.nodes[at]
+                    self.nodes[node_index]
                         .neighbours
-                        .retain(|other| *other != place(&peer));
+                        .retain(|other| *other != index_of(&peer));
                 }
                 OutEvent::PeerData(..) => {}
             }
@@ -129,7 +144,7 @@ impl Net {
         *(if is_payload {
             &mut self.traffic.payloads
         } else {
-            &mut self.traffic.controls
+            &mut self.traffic.control_messages
         }) += 1;
         if self.counts_bytes {
             self.traffic.bytes += message.size().expect("it can be encoded") as u64;
@@ -138,27 +153,28 @@ impl Net {
             self.links.insert((from.min(to), from.max(to)));
             self.queue.after(
                 self.latency.between(from, to),
-                (to, Due::Message(from, message)),
+                (to, Input::Message(from, message)),
             );
         } else {
-            self.queue.after(NOTICED, (from, Due::Lost(to)));
+            self.queue
+                .after(FAILURE_DETECTION_DELAY, (from, Input::Disconnected(to)));
         }
     }
 }
 
-impl Overlay for Net {
+impl GossipNetwork for Net {
     fn now(&self) -> u64 {
         self.queue.now
     }
 
     fn run(&mut self, until: u64) {
-        while let Some((at, due)) = self.queue.pop(until) {
-            let event = match due {
-                Due::Message(from, message) => InEvent::RecvMessage(id(from), message),
-                Due::Timer(timer) => InEvent::TimerExpired(timer),
-                Due::Lost(peer) => InEvent::PeerDisconnected(id(peer)),
+        while let Some((node_index, input)) = self.queue.pop(until) {
+            let event = match input {
+                Input::Message(from, message) => InEvent::RecvMessage(id(from), message),
+                Input::Timer(timer) => InEvent::TimerExpired(timer),
+                Input::Disconnected(peer) => InEvent::PeerDisconnected(id(peer)),
             };
-            self.handle(at, event);
+            self.handle(node_index, event);
         }
     }
 
@@ -179,7 +195,7 @@ impl Overlay for Net {
         self.handle(from, InEvent::Command(self.topic, command));
     }
 
-    fn progress(&self) -> &Progress {
+    fn progress(&self) -> &DeliveryTracker {
         &self.progress
     }
 
@@ -194,7 +210,8 @@ impl Overlay for Net {
     fn crash(&mut self, node: usize) {
         self.nodes[node].is_alive = false;
         for peer in self.neighbours(node) {
-            self.queue.after(NOTICED, (peer, Due::Lost(node)));
+            self.queue
+                .after(FAILURE_DETECTION_DELAY, (peer, Input::Disconnected(node)));
         }
     }
 

@@ -1,20 +1,20 @@
 //! Communities that spread messages, in virtual time.
 
 mod foca;
-mod goals;
+mod full_nodes;
 mod heads;
+mod interbot_net;
 mod iroh;
-mod ours;
 mod plumtree;
 mod scenario;
 mod sim;
-mod traitors;
-mod whole;
+mod targets;
+mod withholding;
 
 use rustix::time::{ClockId, clock_gettime};
 
-pub(crate) use goals::{compare, compare_cpu};
 pub(crate) use sim::splitmix;
+pub(crate) use targets::{compare, compare_cpu};
 
 const PAYLOAD_BYTES: usize = 200;
 

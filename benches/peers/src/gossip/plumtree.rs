@@ -14,24 +14,26 @@ use rand06::SeedableRng;
 use rand06::rngs::SmallRng;
 
 use super::PAYLOAD_BYTES;
-use super::sim::{Latency, NOTICED, Overlay, Progress, Queue, SECOND, Traffic};
+use super::sim::{
+    DeliveryTracker, EventQueue, FAILURE_DETECTION_DELAY, GossipNetwork, Latency, SECOND, Traffic,
+};
 
 /// On a wire: a tag, the sender's id, a message's id, two counts.
 const CONTROL_BYTES: u64 = 1 + 32 + 8 + 2;
 
-struct Words;
+struct PlumtreeTypes;
 
-impl System for Words {
+impl System for PlumtreeTypes {
     type NodeId = u32;
     type MessageId = u64;
     type MessagePayload = Arc<[u8]>;
 }
 
-enum Due {
+enum Input {
     View(ViewMessage<u32>),
-    Tree(TreeMessage<Words>),
+    Tree(TreeMessage<PlumtreeTypes>),
     Timer(Timer),
-    Lost(u32),
+    Disconnected(u32),
 }
 
 #[derive(Clone, Copy)]
@@ -45,26 +47,26 @@ enum Timer {
 
 struct Node {
     view: View<u32, SmallRng>,
-    tree: Tree<Words>,
+    tree: Tree<PlumtreeTypes>,
     /// Until when its clock was told.
-    at: u64,
-    armed: u64,
+    clock: u64,
+    expiry_at: u64,
     seen: VecDeque<(u64, u64)>,
     is_alive: bool,
 }
 
 pub(super) struct Net {
     nodes: Vec<Node>,
-    queue: Queue<(usize, Due)>,
+    queue: EventQueue<(usize, Input)>,
     latency: Latency,
-    progress: Progress,
+    progress: DeliveryTracker,
     traffic: Traffic,
 }
 
 impl Net {
     pub(super) fn new(nodes: usize, seed: u64, latency: Latency) -> Self {
-        let patience = if latency == Latency::Wan { 800 } else { 80 };
-        let node = |at: usize| {
+        let ihave_timeout_ms = if latency == Latency::Wan { 800 } else { 80 };
+        let node = |node_index: usize| {
             // What HyParView's paper takes for 10,000 nodes.
             let view = ViewOptions {
                 max_active_view_size: 5,
@@ -75,30 +77,42 @@ impl Net {
                 passive_random_walk_len: 3,
             };
             let tree = TreeOptions {
-                ihave_timeout: Duration::from_millis(patience),
+                ihave_timeout: Duration::from_millis(ihave_timeout_ms),
                 optimization_threshold: 7,
             };
-            let random = SmallRng::seed_from_u64(seed * 1_000_003 + at as u64);
+            let rng = SmallRng::seed_from_u64(seed * 1_000_003 + node_index as u64);
             Node {
-                view: View::with_options(at as u32, random, view),
-                tree: Tree::with_options(at as u32, tree),
-                at: 0,
-                armed: u64::MAX,
+                view: View::with_options(node_index as u32, rng, view),
+                tree: Tree::with_options(node_index as u32, tree),
+                clock: 0,
+                expiry_at: u64::MAX,
                 seen: VecDeque::new(),
                 is_alive: true,
             }
         };
-        let mut queue = Queue::new();
-        for at in 0..nodes {
-            let jitter = (at as u64 * 7919) % (30 * SECOND);
-            queue.at(15 * SECOND + jitter, (at, Due::Timer(Timer::Fill)));
-            queue.at(30 * SECOND + jitter, (at, Due::Timer(Timer::Shuffle)));
-            queue.at(45 * SECOND + jitter, (at, Due::Timer(Timer::Sync)));
-            queue.at(60 * SECOND + jitter, (at, Due::Timer(Timer::Forget)));
+        let mut queue = EventQueue::new();
+        for node_index in 0..nodes {
+            let jitter = (node_index as u64 * 7919) % (30 * SECOND);
+            queue.at(
+                15 * SECOND + jitter,
+                (node_index, Input::Timer(Timer::Fill)),
+            );
+            queue.at(
+                30 * SECOND + jitter,
+                (node_index, Input::Timer(Timer::Shuffle)),
+            );
+            queue.at(
+                45 * SECOND + jitter,
+                (node_index, Input::Timer(Timer::Sync)),
+            );
+            queue.at(
+                60 * SECOND + jitter,
+                (node_index, Input::Timer(Timer::Forget)),
+            );
         }
         let nodes: Vec<Node> = (0..nodes).map(node).collect();
         Self {
-            progress: Progress::new(nodes.len()),
+            progress: DeliveryTracker::new(nodes.len()),
             nodes,
             queue,
             latency,
@@ -106,45 +120,46 @@ impl Net {
         }
     }
 
-    fn send(&mut self, from: usize, to: u32, due: Due) {
-        let (bytes, is_payload) = match &due {
-            Due::View(ViewMessage::Shuffle(shuffle)) => {
+    fn send(&mut self, from: usize, to: u32, input: Input) {
+        let (bytes, is_payload) = match &input {
+            Input::View(ViewMessage::Shuffle(shuffle)) => {
                 (CONTROL_BYTES + 32 * shuffle.nodes.len() as u64, false)
             }
-            Due::View(ViewMessage::ShuffleReply(reply)) => {
+            Input::View(ViewMessage::ShuffleReply(reply)) => {
                 (CONTROL_BYTES + 32 * reply.nodes.len() as u64, false)
             }
-            Due::Tree(TreeMessage::Gossip(_)) => (CONTROL_BYTES + PAYLOAD_BYTES as u64, true),
+            Input::Tree(TreeMessage::Gossip(_)) => (CONTROL_BYTES + PAYLOAD_BYTES as u64, true),
             _ => (CONTROL_BYTES, false),
         };
         self.traffic.bytes += bytes;
         *(if is_payload {
             &mut self.traffic.payloads
         } else {
-            &mut self.traffic.controls
+            &mut self.traffic.control_messages
         }) += 1;
-        let place = to as usize;
-        if self.nodes[place].is_alive {
+        let to_index = to as usize;
+        if self.nodes[to_index].is_alive {
             self.queue
-                .after(self.latency.between(from, place), (place, due));
+                .after(self.latency.between(from, to_index), (to_index, input));
         } else {
-            self.queue.after(NOTICED, (from, Due::Lost(to)));
+            self.queue
+                .after(FAILURE_DETECTION_DELAY, (from, Input::Disconnected(to)));
         }
     }
 
     /// Carries out what a node asks for, until it is idle. What it delivers came from `from`.
-    fn pump(&mut self, at: usize, from: usize) {
+    fn drain(&mut self, node_index: usize, from: usize) {
         let now = self.queue.now;
         loop {
             let mut idle = true;
-            while let Some(action) = self.nodes[at].view.poll_action() {
+            while let Some(action) = self.nodes[node_index].view.poll_action() {
                 idle = false;
-                let tree = &mut self.nodes[at].tree;
+                let tree = &mut self.nodes[node_index].tree;
                 match action {
                     ViewAction::Send {
                         destination,
                         message,
-                    } => self.send(at, destination, Due::View(message)),
+                    } => self.send(node_index, destination, Input::View(message)),
                     ViewAction::Notify {
                         event: ViewEvent::NeighborUp { node },
                     } => tree.handle_neighbor_up(&node),
@@ -154,23 +169,23 @@ impl Net {
                     ViewAction::Disconnect { .. } => {}
                 }
             }
-            let node = &mut self.nodes[at];
-            if now > node.at {
+            let node = &mut self.nodes[node_index];
+            if now > node.clock {
                 node.tree
                     .clock_mut()
-                    .tick(Duration::from_micros(now - node.at));
-                node.at = now;
+                    .tick(Duration::from_micros(now - node.clock));
+                node.clock = now;
             }
-            while let Some(action) = self.nodes[at].tree.poll_action() {
+            while let Some(action) = self.nodes[node_index].tree.poll_action() {
                 idle = false;
                 match action {
                     TreeAction::Send {
                         destination,
                         message,
-                    } => self.send(at, destination, Due::Tree(message)),
+                    } => self.send(node_index, destination, Input::Tree(message)),
                     TreeAction::Deliver { message } => {
-                        self.nodes[at].seen.push_back((now, message.id));
-                        self.progress.deliver(now, message.id, from, at);
+                        self.nodes[node_index].seen.push_back((now, message.id));
+                        self.progress.deliver(now, message.id, from, node_index);
                     }
                 }
             }
@@ -178,26 +193,30 @@ impl Net {
                 break;
             }
         }
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[node_index];
         if let Some(expiry) = node.tree.next_expiry_time() {
             let expiry = expiry.as_duration().as_micros() as u64 + 1;
-            if expiry < node.armed || node.armed <= now {
-                node.armed = expiry;
-                self.queue
-                    .at(expiry.max(now + 1), (at, Due::Timer(Timer::Expiry)));
+            if expiry < node.expiry_at || node.expiry_at <= now {
+                node.expiry_at = expiry;
+                self.queue.at(
+                    expiry.max(now + 1),
+                    (node_index, Input::Timer(Timer::Expiry)),
+                );
             }
         }
     }
 
     /// Lets a timer do its work, and says when it is due again.
-    fn run_timer(&mut self, at: usize, timer: Timer) -> Option<u64> {
-        let (now, node) = (self.queue.now, &mut self.nodes[at]);
+    fn run_timer(&mut self, node_index: usize, timer: Timer) -> Option<u64> {
+        let (now, node) = (self.queue.now, &mut self.nodes[node_index]);
         match timer {
             Timer::Shuffle => node.view.shuffle_passive_view(),
             Timer::Fill => node.view.fill_active_view(),
             Timer::Sync => node.view.sync_active_view(),
             Timer::Forget => {
-                while let Some((_, id)) = node.seen.pop_front_if(|(at, _)| *at + 30 * SECOND < now)
+                while let Some((_, id)) = node
+                    .seen
+                    .pop_front_if(|(time, _)| *time + 30 * SECOND < now)
                 {
                     node.tree.forget_message(&id);
                 }
@@ -213,42 +232,42 @@ impl Net {
     }
 }
 
-impl Overlay for Net {
+impl GossipNetwork for Net {
     fn now(&self) -> u64 {
         self.queue.now
     }
 
     fn run(&mut self, until: u64) {
-        while let Some((at, due)) = self.queue.pop(until) {
-            let node = &mut self.nodes[at];
+        while let Some((node_index, input)) = self.queue.pop(until) {
+            let node = &mut self.nodes[node_index];
             if !node.is_alive {
                 continue;
             }
-            let mut from = at;
-            match due {
-                Due::View(message) => node.view.handle_protocol_message(message),
-                Due::Tree(message) => {
+            let mut from = node_index;
+            match input {
+                Input::View(message) => node.view.handle_protocol_message(message),
+                Input::Tree(message) => {
                     from = *message.sender() as usize;
                     node.tree.handle_protocol_message(message);
                 }
-                Due::Lost(peer) => node.view.disconnect(&peer, false),
-                Due::Timer(timer) => {
-                    if let Some(again) = self.run_timer(at, timer) {
-                        self.queue.after(again, (at, Due::Timer(timer)));
+                Input::Disconnected(peer) => node.view.disconnect(&peer, false),
+                Input::Timer(timer) => {
+                    if let Some(period) = self.run_timer(node_index, timer) {
+                        self.queue.after(period, (node_index, Input::Timer(timer)));
                     }
                     if matches!(timer, Timer::Forget) {
                         continue;
                     }
                 }
             }
-            self.pump(at, from);
+            self.drain(node_index, from);
         }
     }
 
     fn join(&mut self, node: usize, contact: usize) {
         if node != contact {
             self.nodes[node].view.join(contact as u32);
-            self.pump(node, node);
+            self.drain(node, node);
         }
     }
 
@@ -258,10 +277,10 @@ impl Overlay for Net {
         self.nodes[from]
             .tree
             .broadcast_message(Message::new(id, payload));
-        self.pump(from, from);
+        self.drain(from, from);
     }
 
-    fn progress(&self) -> &Progress {
+    fn progress(&self) -> &DeliveryTracker {
         &self.progress
     }
 
@@ -275,7 +294,10 @@ impl Overlay for Net {
     fn crash(&mut self, node: usize) {
         self.nodes[node].is_alive = false;
         for peer in self.neighbours(node) {
-            self.queue.after(NOTICED, (peer, Due::Lost(node as u32)));
+            self.queue.after(
+                FAILURE_DETECTION_DELAY,
+                (peer, Input::Disconnected(node as u32)),
+            );
         }
     }
 

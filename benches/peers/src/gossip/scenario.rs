@@ -1,12 +1,13 @@
-//! What every community goes through: it forms, one member speaks, then all, then it rests, then many fall silent.
+//! What every community goes through: it forms, one member speaks, then all, then it rests, then
+//! many fall silent.
 
-use super::sim::{Latency, MS, Overlay, Random, SECOND, Traffic};
+use super::sim::{GossipNetwork, Latency, MS, Rng, SECOND, Traffic};
 use super::{cpu_us, median};
 use crate::memory;
 
 /// One broadcast.
 #[derive(Clone, Copy)]
-struct Broadcast {
+struct BroadcastStats {
     reached: f64,
     copies: f64,
     hops: f64,
@@ -16,7 +17,7 @@ struct Broadcast {
 
 /// Many broadcasts.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Series {
+pub(super) struct SeriesStats {
     /// Share of the living that got a message, at least.
     pub(super) reached: f64,
     /// Copies for each node that needed one: Plumtree's RMR and one.
@@ -28,47 +29,50 @@ pub(super) struct Series {
     pub(super) cpu_us: f64,
 }
 
-impl Series {
-    fn of(all: &[Broadcast]) -> Self {
-        let mean = |of: fn(&Broadcast) -> f64| all.iter().map(of).sum::<f64>() / all.len() as f64;
-        let middle =
-            |of: fn(&Broadcast) -> f64| median(&mut all.iter().map(of).collect::<Vec<_>>());
+impl SeriesStats {
+    fn aggregate(all: &[BroadcastStats]) -> Self {
+        let mean = |field: fn(&BroadcastStats) -> f64| {
+            all.iter().map(field).sum::<f64>() / all.len() as f64
+        };
+        let median_of = |field: fn(&BroadcastStats) -> f64| {
+            median(&mut all.iter().map(field).collect::<Vec<_>>())
+        };
         Self {
-            reached: all.iter().map(|one| one.reached).fold(1.0, f64::min),
-            copies: mean(|one| one.copies),
-            hops: mean(|one| one.hops),
-            last_ms: middle(|one| one.last_ms),
-            cpu_us: middle(|one| one.cpu_us),
+            reached: all.iter().map(|stats| stats.reached).fold(1.0, f64::min),
+            copies: mean(|stats| stats.copies),
+            hops: mean(|stats| stats.hops),
+            last_ms: median_of(|stats| stats.last_ms),
+            cpu_us: median_of(|stats| stats.cpu_us),
         }
     }
 }
 
 /// What was seen of one community.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct Measurements {
     /// On the heap, for each node: when all have joined, and after all that was said.
-    pub(super) joined_bytes: f64,
-    pub(super) used_bytes: f64,
+    pub(super) heap_after_join: f64,
+    pub(super) heap_after_traffic: f64,
     /// The latter without what is kept of each member that spoke.
-    pub(super) lean_bytes: f64,
-    pub(super) islands: usize,
+    pub(super) heap_without_windows: f64,
+    pub(super) components: usize,
     pub(super) degree: f64,
-    pub(super) single: Series,
-    pub(super) random: Series,
+    pub(super) single: SeriesStats,
+    pub(super) random: SeriesStats,
     /// Sent by each node in a minute in which nobody speaks.
     pub(super) idle_bytes: f64,
-    pub(super) crash: Crash,
+    pub(super) crash: CrashStats,
 }
 
 /// What became of a community of which many fell silent at once.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Crash {
+pub(super) struct CrashStats {
     /// Share of the survivors that the first message reached within 4 s.
     pub(super) first_reached: f64,
     /// Messages that did not reach all of them within 30 s.
     pub(super) lost: usize,
     /// When all of them hung together again, for good.
-    pub(super) joined_s: f64,
+    pub(super) reconnected_s: f64,
 }
 
 /// Its size, its lines, and its draws.
@@ -81,91 +85,95 @@ pub(super) struct Scenario {
 
 impl Scenario {
     /// Everybody joins by one who came before.
-    pub(super) fn form(&self, overlay: &mut impl Overlay) -> Random {
-        let mut random = Random(self.seed ^ 0xabcd);
+    pub(super) fn bootstrap(&self, net: &mut impl GossipNetwork) -> Rng {
+        let mut rng = Rng(self.seed ^ 0xabcd);
         for node in 0..self.nodes {
-            let contact = if node == 0 { 0 } else { random.below(node) };
-            overlay.join(node, contact);
-            overlay.run(overlay.now() + 5 * MS);
+            let contact = if node == 0 { 0 } else { rng.below(node) };
+            net.join(node, contact);
+            net.run(net.now() + 5 * MS);
         }
-        overlay.run(overlay.now() + 180 * SECOND);
-        random
+        net.run(net.now() + 180 * SECOND);
+        rng
     }
 
     /// All of it; in the end so many of a hundred fall silent.
-    pub(super) fn run<O: Overlay>(&self, percent: usize, make: impl FnOnce() -> O) -> Seen {
+    pub(super) fn run<O: GossipNetwork>(
+        &self,
+        percent: usize,
+        make: impl FnOnce() -> O,
+    ) -> Measurements {
         memory::start();
-        let mut overlay = make();
-        let mut random = self.form(&mut overlay);
+        let mut net = make();
+        let mut rng = self.bootstrap(&mut net);
         let per_node = |bytes: f64| bytes / self.nodes as f64;
-        let heap = |overlay: &O| per_node(memory::held() - overlay.simulator_bytes() as f64);
-        let mut seen = Seen {
-            joined_bytes: heap(&overlay),
-            ..Seen::default()
+        let heap = |net: &O| per_node(memory::live() - net.simulator_bytes() as f64);
+        let mut result = Measurements {
+            heap_after_join: heap(&net),
+            ..Measurements::default()
         };
-        (seen.islands, seen.degree) = islands(&overlay, self.nodes);
+        (result.components, result.degree) = components(&net, self.nodes);
         let count = if self.nodes >= 10_000 { 40 } else { 100 };
         // The tree forms.
-        self.speak(&mut overlay, 1, 30, || 0);
-        seen.single = self.speak(&mut overlay, 1_000, count, || 0);
-        seen.random = self.speak(&mut overlay, 2_000, count, || random.below(self.nodes));
-        overlay.run(overlay.now() + 120 * SECOND);
-        overlay.count_bytes(true);
-        *overlay.traffic() = Traffic::default();
-        overlay.run(overlay.now() + 60 * SECOND);
-        overlay.count_bytes(false);
-        seen.idle_bytes = per_node((overlay.traffic().bytes + overlay.keepalive_bytes()) as f64);
-        seen.used_bytes = heap(&overlay);
-        overlay.forget_members();
-        seen.lean_bytes = heap(&overlay);
+        self.broadcast_series(&mut net, 1, 30, || 0);
+        result.single = self.broadcast_series(&mut net, 1_000, count, || 0);
+        result.random = self.broadcast_series(&mut net, 2_000, count, || rng.below(self.nodes));
+        net.run(net.now() + 120 * SECOND);
+        net.count_bytes(true);
+        *net.traffic() = Traffic::default();
+        net.run(net.now() + 60 * SECOND);
+        net.count_bytes(false);
+        result.idle_bytes = per_node((net.traffic().bytes + net.keepalive_bytes()) as f64);
+        result.heap_after_traffic = heap(&net);
+        net.clear_replay_windows();
+        result.heap_without_windows = heap(&net);
         memory::stop();
         if percent > 0 {
-            seen.crash = self.crash(&mut overlay, random, percent);
+            result.crash = self.crash(&mut net, rng, percent);
         }
-        seen
+        result
     }
 
     /// Many fall silent at once, while others go on speaking.
-    pub(super) fn crash<O: Overlay>(
+    pub(super) fn crash<O: GossipNetwork>(
         &self,
-        overlay: &mut O,
-        mut random: Random,
+        net: &mut O,
+        mut rng: Rng,
         percent: usize,
-    ) -> Crash {
+    ) -> CrashStats {
         let mut nodes: Vec<usize> = (0..self.nodes).collect();
-        random.shuffle(&mut nodes);
-        let (dead, alive) = nodes.split_at(self.nodes * percent / 100);
-        dead.iter().for_each(|node| overlay.crash(*node));
-        let began = overlay.now();
-        let (mut first_reached, mut joined_s) = (0.0, None);
+        rng.shuffle(&mut nodes);
+        let (crashed, alive) = nodes.split_at(self.nodes * percent / 100);
+        crashed.iter().for_each(|node| net.crash(*node));
+        let started = net.now();
+        let (mut first_reached, mut reconnected_s) = (0.0, None);
         let ids = 10_000..10_060;
         for id in ids.clone() {
-            let from = alive[random.below(alive.len())];
-            let reached = self.broadcast(overlay, from, id).reached;
+            let from = alive[rng.below(alive.len())];
+            let reached = self.broadcast(net, from, id).reached;
             if id == ids.start {
                 first_reached = reached;
             }
-            self.note_joined(overlay, began, &mut joined_s);
+            self.update_reconnected(net, started, &mut reconnected_s);
         }
         for _ in 0..60 {
-            overlay.run(overlay.now() + 5 * SECOND);
-            self.note_joined(overlay, began, &mut joined_s);
+            net.run(net.now() + 5 * SECOND);
+            self.update_reconnected(net, started, &mut reconnected_s);
         }
-        let all = &overlay.progress().all;
+        let all = &net.progress().all;
         let is_lost = |id: &u64| {
-            let ((reached, last), sent) = (all[id], began + (id - ids.start) * self.pause());
+            let ((reached, last), sent) = (all[id], started + (id - ids.start) * self.interval());
             reached < alive.len() || last > sent + 30 * SECOND
         };
         let lost = ids.clone().filter(is_lost).count();
-        Crash {
+        CrashStats {
             first_reached,
             lost,
-            joined_s: joined_s.unwrap_or(f64::INFINITY),
+            reconnected_s: reconnected_s.unwrap_or(f64::INFINITY),
         }
     }
 
     /// Between two messages.
-    fn pause(&self) -> u64 {
+    fn interval(&self) -> u64 {
         if self.latency == Latency::Lan {
             SECOND
         } else {
@@ -173,68 +181,72 @@ impl Scenario {
         }
     }
 
-    fn note_joined(&self, overlay: &impl Overlay, began: u64, joined_s: &mut Option<f64>) {
-        if islands(overlay, self.nodes).0 > 1 {
-            *joined_s = None;
+    fn update_reconnected(
+        &self,
+        net: &impl GossipNetwork,
+        started: u64,
+        reconnected_s: &mut Option<f64>,
+    ) {
+        if components(net, self.nodes).0 > 1 {
+            *reconnected_s = None;
         } else {
-            joined_s.get_or_insert((overlay.now() - began) as f64 / SECOND as f64);
+            reconnected_s.get_or_insert((net.now() - started) as f64 / SECOND as f64);
         }
     }
 
-    pub(super) fn speak<O: Overlay>(
+    pub(super) fn broadcast_series<O: GossipNetwork>(
         &self,
-        overlay: &mut O,
+        net: &mut O,
         id: u64,
         count: u64,
         mut from: impl FnMut() -> usize,
-    ) -> Series {
-        Series::of(
+    ) -> SeriesStats {
+        SeriesStats::aggregate(
             &(id..id + count)
-                .map(|id| self.broadcast(overlay, from(), id))
+                .map(|id| self.broadcast(net, from(), id))
                 .collect::<Vec<_>>(),
         )
     }
 
-    fn broadcast(&self, overlay: &mut impl Overlay, from: usize, id: u64) -> Broadcast {
-        *overlay.traffic() = Traffic::default();
-        let (began, cpu) = (overlay.now(), cpu_us());
-        overlay.broadcast(from, id);
-        overlay.run(began + self.pause());
+    fn broadcast(&self, net: &mut impl GossipNetwork, from: usize, id: u64) -> BroadcastStats {
+        *net.traffic() = Traffic::default();
+        let (started, cpu) = (net.now(), cpu_us());
+        net.broadcast(from, id);
+        net.run(started + self.interval());
         let cpu = cpu_us() - cpu;
-        let alive = (0..self.nodes)
-            .filter(|node| overlay.is_alive(*node))
-            .count() as f64;
-        let payloads = overlay.traffic().payloads as f64;
-        let progress = overlay.progress();
-        Broadcast {
+        let alive = (0..self.nodes).filter(|node| net.is_alive(*node)).count() as f64;
+        let payloads = net.traffic().payloads as f64;
+        let progress = net.progress();
+        BroadcastStats {
             reached: progress.reached as f64 / alive,
             copies: payloads / (progress.reached as f64 - 1.0).max(1.0),
             hops: progress.hops.into(),
-            last_ms: (progress.last - began) as f64 / MS as f64,
+            last_ms: (progress.last - started) as f64 / MS as f64,
             cpu_us: cpu / alive,
         }
     }
 }
 
 /// In how many parts the living are, and how many neighbours each has.
-pub(super) fn islands(overlay: &impl Overlay, nodes: usize) -> (usize, f64) {
-    let alive: Vec<usize> = (0..nodes).filter(|node| overlay.is_alive(*node)).collect();
+pub(super) fn components(net: &impl GossipNetwork, nodes: usize) -> (usize, f64) {
+    let alive: Vec<usize> = (0..nodes).filter(|node| net.is_alive(*node)).collect();
     let neighbours = |node: usize| {
-        overlay
-            .neighbours(node)
+        net.neighbours(node)
             .into_iter()
-            .filter(|node| overlay.is_alive(*node))
+            .filter(|node| net.is_alive(*node))
     };
-    let (mut met, mut count, mut links) = (vec![false; nodes], 0, 0);
+    let (mut visited, mut count, mut links) = (vec![false; nodes], 0, 0);
     for &start in &alive {
         links += neighbours(start).count();
-        if std::mem::replace(&mut met[start], true) {
+        if std::mem::replace(&mut visited[start], true) {
             continue;
         }
         count += 1;
-        let mut open = vec![start];
-        while let Some(node) = open.pop() {
-            open.extend(neighbours(node).filter(|next| !std::mem::replace(&mut met[*next], true)));
+        let mut stack = vec![start];
+        while let Some(node) = stack.pop() {
+            stack.extend(
+                neighbours(node).filter(|next| !std::mem::replace(&mut visited[*next], true)),
+            );
         }
     }
     (count, links as f64 / alive.len() as f64)

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 pub(super) const MS: u64 = 1_000;
 pub(super) const SECOND: u64 = 1_000_000;
 /// How long the end of a link goes unnoticed by the other one.
-pub(super) const NOTICED: u64 = 2 * SECOND;
+pub(super) const FAILURE_DETECTION_DELAY: u64 = 2 * SECOND;
 
 /// How long messages take.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,13 +36,13 @@ pub(crate) fn splitmix(x: u64) -> u64 {
 }
 
 /// Draws for the scenario: the same for everybody who goes through it.
-pub(super) struct Random(pub(super) u64);
+pub(super) struct Rng(pub(super) u64);
 
-impl Random {
+impl Rng {
     pub(super) fn below(&mut self, n: usize) -> usize {
-        let drawn = splitmix(self.0);
+        let value = splitmix(self.0);
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        ((u128::from(drawn) * n as u128) >> 64) as usize
+        ((u128::from(value) * n as u128) >> 64) as usize
     }
 
     pub(super) fn shuffle<T>(&mut self, all: &mut [T]) {
@@ -53,76 +53,76 @@ impl Random {
 }
 
 /// What is due; the earliest first, then the oldest.
-struct Due<E> {
+struct Scheduled<E> {
     at: u64,
-    number: u64,
+    seq: u64,
     event: E,
 }
 
-impl<E> PartialEq for Due<E> {
+impl<E> PartialEq for Scheduled<E> {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other) == Ordering::Equal
     }
 }
 
-impl<E> Eq for Due<E> {}
+impl<E> Eq for Scheduled<E> {}
 
-impl<E> PartialOrd for Due<E> {
+impl<E> PartialOrd for Scheduled<E> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl<E> Ord for Due<E> {
+impl<E> Ord for Scheduled<E> {
     fn cmp(&self, other: &Self) -> Ordering {
-        (other.at, other.number).cmp(&(self.at, self.number))
+        (other.at, other.seq).cmp(&(self.at, self.seq))
     }
 }
 
 /// Events in the order of their times, in microseconds.
-pub(super) struct Queue<E> {
-    heap: BinaryHeap<Due<E>>,
-    number: u64,
+pub(super) struct EventQueue<E> {
+    heap: BinaryHeap<Scheduled<E>>,
+    seq: u64,
     pub(super) now: u64,
 }
 
-impl<E> Queue<E> {
+impl<E> EventQueue<E> {
     pub(super) const fn new() -> Self {
         Self {
             heap: BinaryHeap::new(),
-            number: 0,
+            seq: 0,
             now: 0,
         }
     }
 
     pub(super) fn at(&mut self, at: u64, event: E) {
-        self.number += 1;
-        self.heap.push(Due {
+        self.seq += 1;
+        self.heap.push(Scheduled {
             at,
-            number: self.number,
+            seq: self.seq,
             event,
         });
     }
 
-    pub(super) fn after(&mut self, span: u64, event: E) {
-        self.at(self.now + span, event);
+    pub(super) fn after(&mut self, duration: u64, event: E) {
+        self.at(self.now + duration, event);
     }
 
     /// What it takes on the heap, the events' own contents not counted.
     pub(super) fn bytes(&self) -> usize {
-        self.heap.capacity() * size_of::<Due<E>>()
+        self.heap.capacity() * size_of::<Scheduled<E>>()
     }
 
     /// The next event not later than `end`; without one it is `end` then.
     pub(super) fn pop(&mut self, end: u64) -> Option<E> {
-        let due = self
+        let next = self
             .heap
             .peek()
-            .is_some_and(|due| due.at <= end)
+            .is_some_and(|next| next.at <= end)
             .then(|| self.heap.pop())
             .flatten();
-        self.now = due.as_ref().map_or(end, |due| due.at);
-        due.map(|due| due.event)
+        self.now = next.as_ref().map_or(end, |next| next.at);
+        next.map(|next| next.event)
     }
 }
 
@@ -130,14 +130,14 @@ impl<E> Queue<E> {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Traffic {
     pub(super) payloads: u64,
-    pub(super) controls: u64,
+    pub(super) control_messages: u64,
     /// Counted only while that is asked for: it costs time.
     pub(super) bytes: u64,
 }
 
 /// Whom the current broadcast has reached.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct DeliveryTracker {
     id: u64,
     /// By node: the last broadcast that it got, and over how many hops.
     nodes: Vec<(u64, u16)>,
@@ -148,7 +148,7 @@ pub(super) struct Progress {
     pub(super) all: BTreeMap<u64, (usize, u64)>,
 }
 
-impl Progress {
+impl DeliveryTracker {
     pub(super) fn new(nodes: usize) -> Self {
         Self {
             nodes: vec![(0, 0); nodes],
@@ -177,15 +177,15 @@ impl Progress {
 }
 
 /// A simulated community that spreads messages.
-pub(super) trait Overlay {
+pub(super) trait GossipNetwork {
     fn now(&self) -> u64;
     fn run(&mut self, until: u64);
     /// A new node that knows one other; the first knows itself.
     fn join(&mut self, node: usize, contact: usize);
     fn broadcast(&mut self, from: usize, id: u64);
-    fn progress(&self) -> &Progress;
+    fn progress(&self) -> &DeliveryTracker;
     fn traffic(&mut self) -> &mut Traffic;
-    fn count_bytes(&mut self, on: bool);
+    fn count_bytes(&mut self, enabled: bool);
     /// It is silent from now on; its neighbours notice after 2 s.
     fn crash(&mut self, node: usize);
     fn is_alive(&self, node: usize) -> bool;
@@ -197,5 +197,5 @@ pub(super) trait Overlay {
     /// Heap that is the simulator's and not the machines'.
     fn simulator_bytes(&self) -> usize;
     /// Gives back what it keeps of each member that spoke, so that the rest can be weighed.
-    fn forget_members(&mut self) {}
+    fn clear_replay_windows(&mut self) {}
 }

@@ -1,8 +1,8 @@
 //! The ready host beside a NATS server and its client, over loopback sockets with TLS.
 
+mod components;
+mod interbot_bots;
 mod nats;
-mod ours;
-mod parts;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -10,19 +10,20 @@ use std::time::{Duration, Instant};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::mpsc;
 
+use self::components::{ComponentCosts, Components};
+use self::interbot_bots::Interbot;
 use self::nats::Nats;
-use self::ours::Village;
-use self::parts::{Costs, Parts};
 use crate::report::Report;
 
 /// Who hears each post.
-const OTHERS: usize = 10;
+const RECEIVERS: usize = 10;
 /// Bytes of a post, and of a value.
-const BODY: usize = 200;
-/// A machine's speed changes from one second to the next: all take turns, and quotients are taken within a round.
+const BODY_LEN: usize = 200;
+/// A machine's speed changes from one second to the next: all take turns, and quotients are taken
+/// within a round.
 const ROUNDS: usize = 31;
 /// How long a round takes at least: a bot of ours says at most 5,000 posts in ten seconds.
-const ROUND: Duration = Duration::from_millis(1_400);
+const MIN_ROUND_DURATION: Duration = Duration::from_millis(1_400);
 /// Posts one at a time in a round, and posts of a burst.
 const POSTS: usize = 60;
 const BURST: usize = 500;
@@ -30,29 +31,30 @@ const PUTS: usize = 10;
 /// A bot of ours runs 2 calls of one caller a second.
 const CALLS: usize = 3;
 /// Nothing takes so long; then something is lost.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One side: an author, ten others, and what they tell of what comes.
-trait Side {
+trait System {
     /// Sends a text to all others.
     async fn post(&self, body: Vec<u8>);
     /// Puts a value under a key of everybody's.
     async fn put(&self, key: &str, value: Vec<u8>);
     /// Has one of the others send a number back.
     async fn call(&self, number: u64) -> u64;
-    /// What the others heard: one word for each copy of a post, and for each value that the first of them could read.
-    fn heard(&mut self) -> &mut mpsc::UnboundedReceiver<Heard>;
+    /// What the others heard: one word for each copy of a post, and for each value that the first
+    /// of them could read.
+    fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Heard {
+enum Delivery {
     Post,
     Value,
 }
 
 /// What was measured of one side in a round, in microseconds.
 #[derive(Default)]
-struct Times {
+struct Timings {
     posts: Vec<f64>,
     /// CPU time of this process, by posts.
     post_cpu: f64,
@@ -63,10 +65,10 @@ struct Times {
 }
 
 struct Round {
-    parts: Costs,
-    ours: Times,
+    components: ComponentCosts,
+    measured: Timings,
     /// Nothing where there is no server.
-    nats: Option<Times>,
+    nats: Option<Timings>,
 }
 
 /// CPU time of all threads, in microseconds.
@@ -79,53 +81,58 @@ fn micros(since: Instant) -> f64 {
     since.elapsed().as_secs_f64() * 1e6
 }
 
-async fn hear(side: &mut impl Side, what: Heard, times: usize) {
-    for _ in 0..times {
-        let heard = tokio::time::timeout(PATIENCE, side.heard().recv())
+async fn await_deliveries(system: &mut impl System, expected: Delivery, count: usize) {
+    for _ in 0..count {
+        let deliveries = tokio::time::timeout(TIMEOUT, system.deliveries().recv())
             .await
             .expect("nothing is lost");
-        assert_eq!(heard, Some(what), "one thing at a time is measured");
+        assert_eq!(
+            deliveries,
+            Some(expected),
+            "one thing at a time is measured"
+        );
     }
 }
 
 /// One round: each thing so many times.
-async fn measure(side: &mut impl Side, round: usize) -> Times {
-    let mut times = Times::default();
+async fn measure(system: &mut impl System, round: usize) -> Timings {
+    let mut times = Timings::default();
     // Caches are warm for what counts, as for the parts.
     for _ in 0..POSTS / 4 {
-        side.post(vec![b'w'; BODY]).await;
-        hear(side, Heard::Post, OTHERS).await;
+        system.post(vec![b'w'; BODY_LEN]).await;
+        await_deliveries(system, Delivery::Post, RECEIVERS).await;
     }
     let cpu = cpu_micros();
     for _ in 0..POSTS {
         let start = Instant::now();
-        side.post(vec![b'p'; BODY]).await;
-        hear(side, Heard::Post, OTHERS).await;
+        system.post(vec![b'p'; BODY_LEN]).await;
+        await_deliveries(system, Delivery::Post, RECEIVERS).await;
         times.posts.push(micros(start));
     }
     times.post_cpu = (cpu_micros() - cpu) / POSTS as f64;
 
     let (start, cpu) = (Instant::now(), cpu_micros());
     for _ in 0..BURST {
-        side.post(vec![b'b'; BODY]).await;
+        system.post(vec![b'b'; BODY_LEN]).await;
     }
-    hear(side, Heard::Post, BURST * OTHERS).await;
+    await_deliveries(system, Delivery::Post, BURST * RECEIVERS).await;
     times.burst = micros(start) / BURST as f64;
     times.burst_cpu = (cpu_micros() - cpu) / BURST as f64;
 
     for put in 0..PUTS {
         let start = Instant::now();
-        side.put(
-            &format!("key{}", put % 10),
-            format!("{round} {put} {:BODY$}", "").into_bytes(),
-        )
-        .await;
-        hear(side, Heard::Value, 1).await;
+        system
+            .put(
+                &format!("key{}", put % 10),
+                format!("{round} {put} {:BODY_LEN$}", "").into_bytes(),
+            )
+            .await;
+        await_deliveries(system, Delivery::Value, 1).await;
         times.puts.push(micros(start));
     }
     for call in 0..CALLS as u64 {
         let start = Instant::now();
-        assert_eq!(side.call(call).await, call);
+        assert_eq!(system.call(call).await, call);
         times.calls.push(micros(start));
     }
     times
@@ -143,20 +150,20 @@ fn median(values: &[f64]) -> f64 {
 }
 
 /// A folder that goes when it is done with.
-pub(crate) struct Folder(PathBuf);
+pub(crate) struct TempDir(PathBuf);
 
-impl Folder {
+impl TempDir {
     /// In memory where the system has such a place: a disk's answer would hide all else.
     fn new(name: &str) -> Self {
-        let memory = Path::new("/dev/shm");
-        let parent = if memory.is_dir() {
-            memory.to_path_buf()
+        let shm = Path::new("/dev/shm");
+        let parent = if shm.is_dir() {
+            shm.to_path_buf()
         } else {
             std::env::temp_dir()
         };
-        let folder = parent.join(format!("interbot-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).expect("a folder for records can be made");
-        Self(folder)
+        let dir = parent.join(format!("interbot-{name}-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).expect("a folder for records can be made");
+        Self(dir)
     }
 
     fn path(&self) -> &Path {
@@ -164,33 +171,33 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
-async fn take_turns() -> Vec<Round> {
-    let (mut village, mut nats, mut parts) = (
-        Village::start().await,
+async fn run_rounds() -> Vec<Round> {
+    let (mut interbot, mut nats, mut components) = (
+        Interbot::start().await,
         Nats::start().await,
-        Parts::new().await,
+        Components::new().await,
     );
-    let (mut rounds, mut pace) = (Vec::new(), tokio::time::interval(ROUND));
+    let (mut rounds, mut interval) = (Vec::new(), tokio::time::interval(MIN_ROUND_DURATION));
     for round in 0..=ROUNDS {
-        pace.tick().await;
-        let theirs = match &mut nats {
+        interval.tick().await;
+        let baseline = match &mut nats {
             Some(nats) => Some(measure(nats, round).await),
             None => None,
         };
-        let ours = measure(&mut village, round).await;
+        let measured = measure(&mut interbot, round).await;
         rounds.push(Round {
-            ours,
-            nats: theirs,
-            parts: parts.measure().await,
+            measured,
+            nats: baseline,
+            components: components.measure().await,
         });
     }
-    village.stop().await;
+    interbot.stop().await;
     // The first one warms up.
     rounds.split_off(1)
 }
@@ -202,22 +209,23 @@ pub(crate) fn compare() -> Report {
         .enable_all()
         .build();
     let runtime = runtime.expect("the system has threads");
-    // In a task, as bots work: whoever is in `block_on` has a thread of its own, which the system would wake for each copy.
+    // In a task, as bots work: whoever is in `block_on` has a thread of its own, which the system
+    // would wake for each copy.
     let rounds = runtime
-        .block_on(runtime.spawn(take_turns()))
+        .block_on(runtime.spawn(run_rounds()))
         .expect("nothing is lost");
     let mut report = Report::default();
     report_nats(&mut report, &rounds);
-    report_parts(&mut report, &rounds);
+    report_components(&mut report, &rounds);
     report.figure(
         "host_put_many_entries_per_second",
-        runtime.block_on(ours::put_many()),
+        runtime.block_on(interbot_bots::put_many()),
     );
     report
 }
 
 /// The median over the rounds.
-fn usual(rounds: &[Round], value: impl Fn(&Round) -> f64) -> f64 {
+fn median_over_rounds(rounds: &[Round], value: impl Fn(&Round) -> f64) -> f64 {
     median(&rounds.iter().map(value).collect::<Vec<_>>())
 }
 
@@ -226,15 +234,18 @@ fn report_nats(report: &mut Report, rounds: &[Round]) {
     if !has_nats {
         println!("SKIP nats: there is no `nats-server` here; Debian's package has that name");
     }
-    let mut add = |name: &str, bar: Option<f64>, value: fn(&Times) -> f64| {
-        let theirs = |round: &Round| round.nats.as_ref().map_or(f64::NAN, value);
-        report.figure(name, usual(rounds, |round| value(&round.ours)));
+    let mut add = |name: &str, target: Option<f64>, value: fn(&Timings) -> f64| {
+        let baseline = |round: &Round| round.nats.as_ref().map_or(f64::NAN, value);
+        report.figure(
+            name,
+            median_over_rounds(rounds, |round| value(&round.measured)),
+        );
         if has_nats {
-            report.figure(format!("{name}_nats"), usual(rounds, theirs));
+            report.figure(format!("{name}_nats"), median_over_rounds(rounds, baseline));
             report.ratio(
                 format!("{name}_vs_nats"),
-                usual(rounds, |round| value(&round.ours) / theirs(round)),
-                bar,
+                median_over_rounds(rounds, |round| value(&round.measured) / baseline(round)),
+                target,
             );
         }
     };
@@ -243,61 +254,66 @@ fn report_nats(report: &mut Report, rounds: &[Round]) {
     add("host_put_to_get", None, |times| median(&times.puts));
     add("host_call", None, |times| median(&times.calls));
     // One round has too few posts for it.
-    let p99 = |all: Vec<&Times>| {
+    let p99 = |all: Vec<&Timings>| {
         percentile(
             &all.iter()
-                .flat_map(|it| it.posts.clone())
+                .flat_map(|times| times.posts.clone())
                 .collect::<Vec<_>>(),
             99,
         )
     };
-    let ours = p99(rounds.iter().map(|round| &round.ours).collect());
-    report.figure("host_post_p99", ours);
+    let measured = p99(rounds.iter().map(|round| &round.measured).collect());
+    report.figure("host_post_p99", measured);
     report.figure(
         "host_posts_per_second",
-        usual(rounds, |round| 1e6 / round.ours.burst),
+        median_over_rounds(rounds, |round| 1e6 / round.measured.burst),
     );
     if has_nats {
-        let all: Vec<&Times> = rounds.iter().flat_map(|round| &round.nats).collect();
+        let all: Vec<&Timings> = rounds.iter().flat_map(|round| &round.nats).collect();
         let bursts: Vec<f64> = all.iter().map(|times| times.burst).collect();
         report.figure("host_posts_per_second_nats", 1e6 / median(&bursts));
-        let theirs = p99(all);
-        report.figure("host_post_p99_nats", theirs);
-        report.ratio("host_post_p99_vs_nats", ours / theirs, None);
+        let baseline = p99(all);
+        report.figure("host_post_p99_nats", baseline);
+        report.ratio("host_post_p99_vs_nats", measured / baseline, None);
     }
 }
 
-fn report_parts(report: &mut Report, rounds: &[Round]) {
-    let mut ratio = |name: &str, bar, value: fn(&Times, &Costs) -> f64| {
+fn report_components(report: &mut Report, rounds: &[Round]) {
+    let mut ratio = |name: &str, target, value: fn(&Timings, &ComponentCosts) -> f64| {
         report.ratio(
             name,
-            usual(rounds, |round| value(&round.ours, &round.parts)),
-            bar,
+            median_over_rounds(rounds, |round| value(&round.measured, &round.components)),
+            target,
         );
     };
-    ratio("host_one_post_vs_parts", Some(1.2), |whole, it| {
-        whole.post_cpu / (it.node + it.tls + it.sockets)
+    ratio("host_one_post_vs_parts", Some(1.2), |total, costs| {
+        total.post_cpu / (costs.node + costs.tls + costs.sockets)
     });
-    ratio("host_one_post_vs_parts_and_records", None, |whole, it| {
-        whole.post_cpu / (it.node + it.tls + it.sockets + it.records)
-    });
+    ratio(
+        "host_one_post_vs_parts_and_records",
+        None,
+        |total, costs| total.post_cpu / (costs.node + costs.tls + costs.sockets + costs.storage),
+    );
     // Checks alone may take 0.7 of the time.
-    ratio("host_burst_post_vs_checks", Some(1.0 / 0.7), |whole, it| {
-        whole.burst_cpu / it.checks
-    });
-    let mut figure =
-        |name: &str, value: fn(&Round) -> f64| report.figure(name, usual(rounds, value));
-    figure("host_cpu_one_post", |round| round.ours.post_cpu);
-    figure("host_cpu_burst_post", |round| round.ours.burst_cpu);
-    figure("host_cpu_checks", |round| round.parts.checks);
-    figure("host_cpu_node", |round| round.parts.node);
-    figure("host_cpu_tls", |round| round.parts.tls);
-    figure("host_cpu_sockets", |round| round.parts.sockets);
-    figure("host_cpu_records", |round| round.parts.records);
+    ratio(
+        "host_burst_post_vs_checks",
+        Some(1.0 / 0.7),
+        |total, costs| total.burst_cpu / costs.signatures,
+    );
+    let mut figure = |name: &str, value: fn(&Round) -> f64| {
+        report.figure(name, median_over_rounds(rounds, value))
+    };
+    figure("host_cpu_one_post", |round| round.measured.post_cpu);
+    figure("host_cpu_burst_post", |round| round.measured.burst_cpu);
+    figure("host_cpu_checks", |round| round.components.signatures);
+    figure("host_cpu_node", |round| round.components.node);
+    figure("host_cpu_tls", |round| round.components.tls);
+    figure("host_cpu_sockets", |round| round.components.sockets);
+    figure("host_cpu_records", |round| round.components.storage);
     figure("host_share_of_checks_one_post", |round| {
-        round.parts.checks / round.ours.post_cpu
+        round.components.signatures / round.measured.post_cpu
     });
     figure("host_share_of_checks_burst", |round| {
-        round.parts.checks / round.ours.burst_cpu
+        round.components.signatures / round.measured.burst_cpu
     });
 }

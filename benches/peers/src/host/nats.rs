@@ -11,14 +11,14 @@ use async_nats::{Client, ConnectOptions};
 use futures_util::StreamExt;
 use tokio::sync::mpsc;
 
-use super::{Folder, Heard, OTHERS, Side};
+use super::{Delivery, RECEIVERS, System, TempDir};
 
 pub(super) struct Nats {
     author: Client,
     facts: kv::Store,
-    heard: mpsc::UnboundedReceiver<Heard>,
+    deliveries: mpsc::UnboundedReceiver<Delivery>,
     _server: Server,
-    _folder: Folder,
+    _dir: TempDir,
 }
 
 /// Ends with its last user.
@@ -36,12 +36,12 @@ impl Nats {
     pub(super) async fn start() -> Option<Self> {
         // The client asks for one, and there are two here.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let folder = Folder::new("nats");
-        let file = |name: &str| folder.path().join(name);
-        let made =
+        let dir = TempDir::new("nats");
+        let file = |name: &str| dir.path().join(name);
+        let certified =
             rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a DNS name");
-        std::fs::write(file("cert.pem"), made.cert.pem()).expect("the folder can be written");
-        std::fs::write(file("key.pem"), made.signing_key.serialize_pem())
+        std::fs::write(file("cert.pem"), certified.cert.pem()).expect("the folder can be written");
+        std::fs::write(file("key.pem"), certified.signing_key.serialize_pem())
             .expect("the folder can be written");
         let port = TcpListener::bind("127.0.0.1:0")
             .and_then(|free| free.local_addr())
@@ -96,18 +96,18 @@ impl Nats {
             .await
             .expect("the server keeps values");
         let facts = jetstream.get_key_value("facts").await.expect("it is there");
-        let (tell, heard) = mpsc::unbounded_channel();
-        for at in 0..OTHERS {
-            let (client, tell) = (connect().await, tell.clone());
+        let (sender, deliveries) = mpsc::unbounded_channel();
+        for index in 0..RECEIVERS {
+            let (client, sender) = (connect().await, sender.clone());
             let mut posts = client.subscribe("posts").await.expect("a good subject");
-            if at == 0 {
+            if index == 0 {
                 let mut calls = client.subscribe("echo").await.expect("a good subject");
-                let answers = client.clone();
+                let responder = client.clone();
                 tokio::spawn(async move {
                     while let Some(call) = calls.next().await {
-                        let back = call.reply.expect("a call has an address to answer to");
-                        answers
-                            .publish(back, call.payload)
+                        let reply_to = call.reply.expect("a call has an address to answer to");
+                        responder
+                            .publish(reply_to, call.payload)
                             .await
                             .expect("the server runs");
                     }
@@ -117,7 +117,7 @@ impl Nats {
                     .await
                     .expect("it is there");
                 let mut changes = facts.watch_all().await.expect("it is there");
-                let tell = tell.clone();
+                let sender = sender.clone();
                 tokio::spawn(async move {
                     while let Some(Ok(change)) = changes.next().await {
                         assert!(
@@ -126,7 +126,7 @@ impl Nats {
                                 .await
                                 .is_ok_and(|value| value.is_some())
                         );
-                        let _ = tell.send(Heard::Value);
+                        let _ = sender.send(Delivery::Value);
                     }
                 });
             }
@@ -134,21 +134,21 @@ impl Nats {
             tokio::spawn(async move {
                 let _client = client;
                 while posts.next().await.is_some() {
-                    let _ = tell.send(Heard::Post);
+                    let _ = sender.send(Delivery::Post);
                 }
             });
         }
         Some(Self {
             author,
             facts,
-            heard,
+            deliveries,
             _server: server,
-            _folder: folder,
+            _dir: dir,
         })
     }
 }
 
-impl Side for Nats {
+impl System for Nats {
     async fn post(&self, body: Vec<u8>) {
         self.author
             .publish("posts", body.into())
@@ -165,15 +165,15 @@ impl Side for Nats {
 
     async fn call(&self, number: u64) -> u64 {
         let body = number.to_be_bytes().to_vec();
-        let answer = self
+        let response = self
             .author
             .request("echo", body.into())
             .await
             .expect("somebody answers");
-        u64::from_be_bytes(answer.payload[..].try_into().expect("a number"))
+        u64::from_be_bytes(response.payload[..].try_into().expect("a number"))
     }
 
-    fn heard(&mut self) -> &mut mpsc::UnboundedReceiver<Heard> {
-        &mut self.heard
+    fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery> {
+        &mut self.deliveries
     }
 }

@@ -6,8 +6,8 @@ use interbot::protocol::data::TreeEntry;
 use merkle_search_tree::visitor::Visitor;
 use merkle_search_tree::{MerkleSearchTree, Node, Page};
 
-use super::data::{Data, Difference, HEADER_BYTES};
-use super::{Seen, Subject, median_time};
+use super::data::{Dataset, Difference, SIGNED_ENTRY_LEN};
+use super::{Reconciler, SyncCost, median_time};
 
 type Key = [u8; 32];
 type Hash = [u8; 16];
@@ -24,7 +24,7 @@ pub(crate) fn insert(tree: &mut Tree, entry: &TreeEntry) {
 }
 
 pub(crate) struct Mst<'a> {
-    data: &'a Data,
+    data: &'a Dataset,
     untouched: Vec<bool>,
     /// What both sides have in every difference.
     common: Tree,
@@ -32,7 +32,7 @@ pub(crate) struct Mst<'a> {
 }
 
 impl<'a> Mst<'a> {
-    pub(crate) fn new(data: &'a Data) -> Self {
+    pub(crate) fn new(data: &'a Dataset) -> Self {
         let untouched = data.untouched();
         let mut common = Tree::default();
         for (entry, _) in data
@@ -56,7 +56,7 @@ impl<'a> Mst<'a> {
         }
     }
 
-    fn side(&self, entries: &[TreeEntry]) -> Vec<Exported> {
+    fn side(&self, entries: &[TreeEntry]) -> Vec<ExportedPage> {
         let mut tree = self.common.clone();
         for entry in entries {
             insert(&mut tree, entry);
@@ -68,105 +68,112 @@ impl<'a> Mst<'a> {
     fn touched(&self, lacks: &[usize], older: &[usize]) -> Vec<TreeEntry> {
         let (lacks, older): (HashSet<_>, HashSet<_>) =
             (lacks.iter().collect(), older.iter().collect());
-        let places = (0..self.untouched.len())
-            .filter(|place| !self.untouched[*place] && !lacks.contains(place));
-        places
-            .map(|place| {
-                if older.contains(&place) {
-                    self.data.older(place)
+        let indices = (0..self.untouched.len())
+            .filter(|index| !self.untouched[*index] && !lacks.contains(index));
+        indices
+            .map(|index| {
+                if older.contains(&index) {
+                    self.data.older(index)
                 } else {
-                    self.data.entries[place]
+                    self.data.entries[index]
                 }
             })
             .collect()
     }
 }
 
-impl Subject for Mst<'_> {
-    fn reconcile(&mut self, difference: &Difference, repetitions: usize) -> Seen {
-        let holder = self.side(&self.touched(&difference.holder_lacks, &[]));
-        let asker = self.side(&self.touched(&difference.asker_lacks, &difference.asker_older));
-        let by_hash: HashMap<Hash, usize> = holder
+impl Reconciler for Mst<'_> {
+    fn reconcile(&mut self, difference: &Difference, repetitions: usize) -> SyncCost {
+        let responder = self.side(&self.touched(&difference.responder_lacks, &[]));
+        let initiator =
+            self.side(&self.touched(&difference.initiator_lacks, &difference.initiator_outdated));
+        let by_hash: HashMap<Hash, usize> = responder
             .iter()
             .enumerate()
-            .map(|(at, page)| (page.hash, at))
+            .map(|(index, page)| (page.hash, index))
             .collect();
-        let known: HashSet<Hash> = asker.iter().map(|page| page.hash).collect();
+        let known: HashSet<Hash> = initiator.iter().map(|page| page.hash).collect();
         let lacking: HashSet<Key> = difference
             .to_fetch()
             .into_iter()
-            .map(|place| self.data.entries[place].key.0)
+            .map(|index| self.data.entries[index].key.0)
             .collect();
-        let (mut bytes, mut trips, mut found) = (0, 0, 0);
+        let (mut bytes, mut round_trips, mut found) = (0, 0, 0);
         let cpu = median_time(repetitions, || {
-            (bytes, trips, found) = descend(&holder, &by_hash, &self.values, &known, &lacking);
+            (bytes, round_trips, found) =
+                descend(&responder, &by_hash, &self.values, &known, &lacking);
         });
         assert_eq!(found, lacking.len(), "the asker finds all that it lacks");
         let push = difference.to_push().len();
-        Seen {
+        SyncCost {
             bytes: bytes + push * TreeEntry::LEN,
-            signed_bytes: bytes + found * (32 + HEADER_BYTES) + push * HEADER_BYTES,
-            trips: trips + usize::from(push > 0),
+            signed_bytes: bytes + found * (32 + SIGNED_ENTRY_LEN) + push * SIGNED_ENTRY_LEN,
+            round_trips: round_trips + usize::from(push > 0),
             cpu,
         }
     }
 }
 
-/// One level for each round trip, all pages of a level in one message; entries travel inside the pages.
+/// One level for each round trip, all pages of a level in one message; entries travel inside the
+/// pages.
 fn descend(
-    holder: &[Exported],
+    responder: &[ExportedPage],
     by_hash: &HashMap<Hash, usize>,
     values: &HashMap<Key, TreeEntry>,
     known: &HashSet<Hash>,
     lacking: &HashSet<Key>,
 ) -> (usize, usize, usize) {
     // The root's hash, both ways.
-    let (mut bytes, mut trips) = (32, 1);
+    let (mut bytes, mut round_trips) = (32, 1);
     let mut found = HashSet::new();
-    let mut wanted: Vec<Hash> = holder.first().map(|root| root.hash).into_iter().collect();
+    let mut wanted: Vec<Hash> = responder
+        .first()
+        .map(|root| root.hash)
+        .into_iter()
+        .collect();
     wanted.retain(|hash| !known.contains(hash));
     while !wanted.is_empty() {
-        trips += 1;
+        round_trips += 1;
         bytes += 16 * wanted.len();
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         for hash in &wanted {
-            let page = &holder[by_hash[hash]];
-            answer.push(page.level);
-            answer.extend((page.entries.len() as u16).to_be_bytes());
-            for (key, below) in &page.entries {
-                answer.extend(values[key].to_bytes());
-                link(&mut answer, *below, holder);
+            let page = &responder[by_hash[hash]];
+            response.push(page.level);
+            response.extend((page.entries.len() as u16).to_be_bytes());
+            for (key, child) in &page.entries {
+                response.extend(values[key].to_bytes());
+                encode_link(&mut response, *child, responder);
             }
-            link(&mut answer, page.high, holder);
+            encode_link(&mut response, page.high, responder);
         }
-        bytes += answer.len();
-        wanted = read(&answer, known, lacking, &mut found);
+        bytes += response.len();
+        wanted = decode_response(&response, known, lacking, &mut found);
     }
-    (bytes, trips, found.len())
+    (bytes, round_trips, found.len())
 }
 
-fn link(answer: &mut Vec<u8>, page: Option<usize>, holder: &[Exported]) {
-    answer.push(u8::from(page.is_some()));
-    answer.extend(page.iter().flat_map(|page| holder[*page].hash));
+fn encode_link(response: &mut Vec<u8>, page: Option<usize>, responder: &[ExportedPage]) {
+    response.push(u8::from(page.is_some()));
+    response.extend(page.iter().flat_map(|page| responder[*page].hash));
 }
 
 /// Takes the entries that the asker lacks, and returns the hashes of pages that it does not know.
-fn read(
-    mut answer: &[u8],
+fn decode_response(
+    mut response: &[u8],
     known: &HashSet<Hash>,
     lacking: &HashSet<Key>,
     found: &mut HashSet<Key>,
 ) -> Vec<Hash> {
     let mut wanted = Vec::new();
     let mut take = |count: usize| {
-        let (taken, rest) = answer.split_at(count.min(answer.len()));
-        answer = rest;
+        let (taken, rest) = response.split_at(count.min(response.len()));
+        response = rest;
         taken
     };
     while let [_, high, low] = *take(3) {
         let entries = usize::from(u16::from_be_bytes([high, low]));
-        for place in 0..=entries {
-            if place < entries {
+        for index in 0..=entries {
+            if index < entries {
                 let key: Key = take(TreeEntry::LEN)[..32].try_into().expect("a key");
                 if lacking.contains(&key) {
                     found.insert(key);
@@ -184,7 +191,7 @@ fn read(
 }
 
 /// A page with its links, which are private in the crate.
-struct Exported {
+struct ExportedPage {
     hash: Hash,
     level: u8,
     entries: Vec<(Key, Option<usize>)>,
@@ -192,7 +199,7 @@ struct Exported {
 }
 
 /// The keys at the lowest level, where fifteen of sixteen are: alone they make a single page.
-pub(crate) fn lowest(tree: &mut Tree) -> Vec<Key> {
+pub(crate) fn leaf_keys(tree: &mut Tree) -> Vec<Key> {
     let pages = export(tree).into_iter().filter(|page| page.level == 0);
     pages
         .flat_map(|page| page.entries)
@@ -201,7 +208,7 @@ pub(crate) fn lowest(tree: &mut Tree) -> Vec<Key> {
 }
 
 /// Bytes of the largest page when its entries travel in it.
-pub(crate) fn widest_page(tree: &mut Tree) -> usize {
+pub(crate) fn largest_page_bytes(tree: &mut Tree) -> usize {
     export(tree)
         .iter()
         .map(|page| page.entries.len() * (TreeEntry::LEN + 1))
@@ -209,51 +216,51 @@ pub(crate) fn widest_page(tree: &mut Tree) -> usize {
         .unwrap_or(0)
 }
 
-fn export(tree: &mut Tree) -> Vec<Exported> {
+fn export(tree: &mut Tree) -> Vec<ExportedPage> {
     tree.root_hash();
-    let mut export = Export::default();
+    let mut export = PageExporter::default();
     tree.in_order_traversal(&mut export);
     export.pages
 }
 
 /// Rebuilds the links from the order of the visits.
 #[derive(Default)]
-struct Export {
-    pages: Vec<Exported>,
+struct PageExporter {
+    pages: Vec<ExportedPage>,
     open: Vec<usize>,
     /// For each node whose visit has begun: how many pages there were, and how many were open.
-    begun: Vec<(usize, usize)>,
+    node_stack: Vec<(usize, usize)>,
 }
 
-impl<'a> Visitor<'a, 16, Key> for Export {
+impl<'a> Visitor<'a, 16, Key> for PageExporter {
     fn visit_page(&mut self, page: &'a Page<16, Key>, high: bool) -> bool {
-        let at = self.pages.len();
+        let index = self.pages.len();
         let hash = *page.hash().expect("the root was asked for").as_bytes();
-        self.pages.push(Exported {
+        self.pages.push(ExportedPage {
             hash,
             level: page.level(),
             entries: Vec::new(),
             high: None,
         });
         if high {
-            let above = self.open.pop().expect("a high page hangs below another");
-            self.pages[above].high = Some(at);
+            let parent = self.open.pop().expect("a high page hangs below another");
+            self.pages[parent].high = Some(index);
         }
-        self.open.push(at);
+        self.open.push(index);
         true
     }
 
     fn pre_visit_node(&mut self, _: &'a Node<16, Key>) -> bool {
-        self.begun.push((self.pages.len(), self.open.len()));
+        self.node_stack.push((self.pages.len(), self.open.len()));
         true
     }
 
     fn visit_node(&mut self, node: &'a Node<16, Key>) -> bool {
-        let (first, depth) = self.begun.pop().expect("its visit has begun");
+        let (first, depth) = self.node_stack.pop().expect("its visit has begun");
         self.open.truncate(depth);
-        let owner = *self.open.last().expect("a node lies in a page");
-        let below = (self.pages.len() > first).then_some(first);
-        self.pages[owner].entries.push((*node.key(), below));
+        let page = *self.open.last().expect("a node lies in a page");
+        let child = (self.pages.len() > first).then_some(first);
+        self.pages[page].entries.push((*node.key(), child));
         true
     }
 }

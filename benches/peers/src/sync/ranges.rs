@@ -3,39 +3,39 @@
 use interbot::protocol::data::TreeEntry;
 use negentropy::{Id, Negentropy, NegentropyStorageVector};
 
-use super::data::{Data, Difference, HEADER_BYTES};
-use super::{Seen, Subject, median_time};
+use super::data::{Dataset, Difference, SIGNED_ENTRY_LEN};
+use super::{Reconciler, SyncCost, median_time};
 
 pub(crate) struct Ranges<'a> {
-    data: &'a Data,
+    data: &'a Dataset,
 }
 
 impl<'a> Ranges<'a> {
-    pub(crate) fn new(data: &'a Data) -> Self {
+    pub(crate) fn new(data: &'a Dataset) -> Self {
         Self { data }
     }
 }
 
-impl Subject for Ranges<'_> {
-    fn reconcile(&mut self, difference: &Difference, repetitions: usize) -> Seen {
-        let holder = storage(&difference.holder(self.data));
-        let asker = storage(&difference.asker(self.data));
-        let (mut bytes, mut trips, mut have, mut need) = (0, 0, vec![], vec![]);
+impl Reconciler for Ranges<'_> {
+    fn reconcile(&mut self, difference: &Difference, repetitions: usize) -> SyncCost {
+        let responder = storage(&difference.responder(self.data));
+        let initiator = storage(&difference.initiator(self.data));
+        let (mut bytes, mut round_trips, mut have, mut need) = (0, 0, vec![], vec![]);
         let cpu = median_time(repetitions, || {
-            (bytes, trips) = (0, 0);
+            (bytes, round_trips) = (0, 0);
             have.clear();
             need.clear();
-            let mut asker = Negentropy::borrowed(&asker, 0).expect("no limit of frames");
-            let mut holder = Negentropy::borrowed(&holder, 0).expect("no limit of frames");
-            let mut message = Some(asker.initiate().expect("a new session"));
-            while let Some(question) = message {
-                trips += 1;
-                let answer = holder
-                    .reconcile(&question)
+            let mut initiator = Negentropy::borrowed(&initiator, 0).expect("no limit of frames");
+            let mut responder = Negentropy::borrowed(&responder, 0).expect("no limit of frames");
+            let mut message = Some(initiator.initiate().expect("a new session"));
+            while let Some(request) = message {
+                round_trips += 1;
+                let response = responder
+                    .reconcile(&request)
                     .expect("what the other has written");
-                bytes += question.len() + answer.len();
-                message = asker
-                    .reconcile_with_ids(&answer, &mut have, &mut need)
+                bytes += request.len() + response.len();
+                message = initiator
+                    .reconcile_with_ids(&response, &mut have, &mut need)
                     .expect("what the other has written");
             }
         });
@@ -43,17 +43,18 @@ impl Subject for Ranges<'_> {
         have.dedup();
         need.sort_unstable();
         need.dedup();
-        // An outdated entry has an id of its own, which the asker believes to be missing at the holder.
+        // An outdated entry has an id of its own, which the asker believes to be missing at the
+        // holder.
         let (fetch, push) = (difference.to_fetch().len(), difference.to_push().len());
         assert_eq!(
             (need.len(), have.len()),
-            (fetch, push + difference.asker_older.len()),
+            (fetch, push + difference.initiator_outdated.len()),
             "the whole difference is found"
         );
-        Seen {
+        SyncCost {
             bytes: bytes + fetch * (32 + TreeEntry::LEN) + push * TreeEntry::LEN,
-            signed_bytes: bytes + fetch * (32 + HEADER_BYTES) + push * HEADER_BYTES,
-            trips: trips + usize::from(fetch + push > 0),
+            signed_bytes: bytes + fetch * (32 + SIGNED_ENTRY_LEN) + push * SIGNED_ENTRY_LEN,
+            round_trips: round_trips + usize::from(fetch + push > 0),
             cpu,
         }
     }

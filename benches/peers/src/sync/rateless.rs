@@ -3,15 +3,15 @@
 use interbot::protocol::data::TreeEntry;
 use riblt::{CodedSymbol, RandomMapping, RatelessIBLT, Symbol, UnmanagedRatelessIBLT};
 
-use super::data::{Data, Difference, HEADER_BYTES, MOST};
-use super::{Seen, Subject, median_time};
+use super::data::{Dataset, Difference, MAX_DIFFERENCE, SIGNED_ENTRY_LEN};
+use super::{Reconciler, SyncCost, median_time};
 
 /// Enough for the largest difference: two ids for each outdated entry, 1.4 symbols for each id.
-const SYMBOLS: usize = 4 * MOST;
+const SYMBOLS: usize = 4 * MAX_DIFFERENCE;
 
 /// What is put into the sketch.
 pub(crate) trait Item: Symbol {
-    fn of(entry: &TreeEntry) -> Self;
+    fn from_entry(entry: &TreeEntry) -> Self;
 }
 
 #[derive(Clone, Debug)]
@@ -30,58 +30,65 @@ impl<const LEN: usize> Symbol for Bytes<LEN> {
 }
 
 impl Item for Bytes<32> {
-    fn of(entry: &TreeEntry) -> Self {
+    fn from_entry(entry: &TreeEntry) -> Self {
         Self(entry.hash.0)
     }
 }
 
 impl Item for Bytes<{ TreeEntry::LEN }> {
-    fn of(entry: &TreeEntry) -> Self {
+    fn from_entry(entry: &TreeEntry) -> Self {
         Self(entry.to_bytes())
     }
 }
 
 pub(crate) struct Rateless<'a, T: Item> {
-    data: &'a Data,
-    /// The sketch of all entries; it is linear, so a side's is made of it and the sketch of its changes.
+    data: &'a Dataset,
+    /// The sketch of all entries; it is linear, so a side's is made of it and the sketch of its
+    /// changes.
     all: Vec<CodedSymbol<T>>,
 }
 
 impl<'a, T: Item> Rateless<'a, T> {
-    pub(crate) fn new(data: &'a Data) -> Self {
+    pub(crate) fn new(data: &'a Dataset) -> Self {
         Self {
             data,
-            all: sketch(data.entries.iter().map(T::of).collect()),
+            all: sketch(data.entries.iter().map(T::from_entry).collect()),
         }
     }
 
-    fn side(&self, gone: &[T], there: &[T]) -> Vec<CodedSymbol<T>> {
-        let (gone, there) = (sketch(gone.to_vec()), sketch(there.to_vec()));
-        let changes = gone.iter().zip(&there);
+    fn side(&self, removed: &[T], added: &[T]) -> Vec<CodedSymbol<T>> {
+        let (removed, added) = (sketch(removed.to_vec()), sketch(added.to_vec()));
+        let changes = removed.iter().zip(&added);
         self.all
             .iter()
             .zip(changes)
-            .map(|(all, (gone, there))| all.collapse(gone).combine(there))
+            .map(|(all, (removed, added))| all.collapse(removed).combine(added))
             .collect()
     }
 }
 
-impl<T: Item> Subject for Rateless<'_, T> {
-    fn reconcile(&mut self, difference: &Difference, repetitions: usize) -> Seen {
-        let newest = |places: &[usize]| {
-            places
+impl<T: Item> Reconciler for Rateless<'_, T> {
+    fn reconcile(&mut self, difference: &Difference, repetitions: usize) -> SyncCost {
+        let newest = |indices: &[usize]| {
+            indices
                 .iter()
-                .map(|place| T::of(&self.data.entries[*place]))
+                .map(|index| T::from_entry(&self.data.entries[*index]))
                 .collect::<Vec<_>>()
         };
         let older: Vec<T> = difference
-            .asker_older
+            .initiator_outdated
             .iter()
-            .map(|place| T::of(&self.data.older(*place)))
+            .map(|index| T::from_entry(&self.data.older(*index)))
             .collect();
-        let holder = self.side(&newest(&difference.holder_lacks), &[]);
-        let asker = self.side(
-            &newest(&[&difference.asker_lacks[..], &difference.asker_older].concat()),
+        let responder = self.side(&newest(&difference.responder_lacks), &[]);
+        let initiator = self.side(
+            &newest(
+                &[
+                    &difference.initiator_lacks[..],
+                    &difference.initiator_outdated,
+                ]
+                .concat(),
+            ),
             &older,
         );
         let differing = [
@@ -90,14 +97,14 @@ impl<T: Item> Subject for Rateless<'_, T> {
             older,
         ]
         .concat();
-        let symbols = needed(&differing);
+        let symbols = min_symbols(&differing);
         let cpu = median_time(repetitions, || {
             let mut left = UnmanagedRatelessIBLT::new();
-            left.coded_symbols = asker
+            left.coded_symbols = initiator
                 .iter()
-                .zip(&holder)
+                .zip(&responder)
                 .take(symbols)
-                .map(|(ours, theirs)| ours.collapse(theirs))
+                .map(|(interbot, baseline)| interbot.collapse(baseline))
                 .collect();
             let found = left.peel_all_symbols().len();
             assert!(
@@ -106,25 +113,26 @@ impl<T: Item> Subject for Rateless<'_, T> {
             );
         });
 
-        // A sum, its hash of 8 bytes, and a count as a variable-length number; before them the question, and a root's hash.
-        let sketch: usize = holder[..symbols]
+        // A sum, its hash of 8 bytes, and a count as a variable-length number; before them the
+        // question, and a root's hash.
+        let sketch: usize = responder[..symbols]
             .iter()
-            .map(|symbol| T::BYTE_ARRAY_LENGTH + 8 + number_bytes(symbol.count))
+            .map(|symbol| T::BYTE_ARRAY_LENGTH + 8 + varint_len(symbol.count))
             .sum();
         let sketch = 4 + 32 + sketch;
         let (fetch, push) = (difference.to_fetch().len(), difference.to_push().len());
         if T::BYTE_ARRAY_LENGTH == TreeEntry::LEN {
-            Seen {
+            SyncCost {
                 bytes: sketch + push * TreeEntry::LEN,
-                signed_bytes: sketch + fetch * (32 + HEADER_BYTES) + push * HEADER_BYTES,
-                trips: 1 + usize::from(push > 0),
+                signed_bytes: sketch + fetch * (32 + SIGNED_ENTRY_LEN) + push * SIGNED_ENTRY_LEN,
+                round_trips: 1 + usize::from(push > 0),
                 cpu,
             }
         } else {
-            Seen {
+            SyncCost {
                 bytes: sketch + fetch * (32 + TreeEntry::LEN) + push * TreeEntry::LEN,
-                signed_bytes: sketch + fetch * (32 + HEADER_BYTES) + push * HEADER_BYTES,
-                trips: 1 + usize::from(fetch + push > 0),
+                signed_bytes: sketch + fetch * (32 + SIGNED_ENTRY_LEN) + push * SIGNED_ENTRY_LEN,
+                round_trips: 1 + usize::from(fetch + push > 0),
                 cpu,
             }
         }
@@ -138,13 +146,14 @@ fn sketch<T: Item>(items: Vec<T>) -> Vec<CodedSymbol<T>> {
     sketch.coded_symbols
 }
 
-/// The fewest symbols that decode to these items: the crate's decoder is too slow to be asked for each length.
-fn needed<T: Item>(items: &[T]) -> usize {
-    let places: Vec<Vec<usize>> = items
+/// The fewest symbols that decode to these items: the crate's decoder is too slow to be asked for
+/// each length.
+fn min_symbols<T: Item>(items: &[T]) -> usize {
+    let indices: Vec<Vec<usize>> = items
         .iter()
         .map(|item| {
             RandomMapping::new(item)
-                .take_while(|at| *at < SYMBOLS)
+                .take_while(|cell| *cell < SYMBOLS)
                 .collect()
         })
         .collect();
@@ -152,23 +161,23 @@ fn needed<T: Item>(items: &[T]) -> usize {
         // The number of items in each symbol, and the exclusive or of which they are.
         let mut cells = vec![(0_usize, 0_usize); symbols];
         let within = |item: usize| {
-            places[item]
+            indices[item]
                 .iter()
                 .copied()
-                .take_while(move |at| *at < symbols)
+                .take_while(move |cell| *cell < symbols)
         };
         for item in 0..items.len() {
-            within(item).for_each(|at| cells[at] = (cells[at].0 + 1, cells[at].1 ^ item));
+            within(item).for_each(|cell| cells[cell] = (cells[cell].0 + 1, cells[cell].1 ^ item));
         }
-        let mut single: Vec<usize> = (0..symbols).filter(|at| cells[*at].0 == 1).collect();
+        let mut pure_cells: Vec<usize> = (0..symbols).filter(|cell| cells[*cell].0 == 1).collect();
         let mut left = items.len();
-        while let Some(at) = single.pop() {
-            let (count, item) = cells[at];
+        while let Some(cell) = pure_cells.pop() {
+            let (count, item) = cells[cell];
             if count == 1 {
                 left -= 1;
-                for at in within(item) {
-                    cells[at] = (cells[at].0 - 1, cells[at].1 ^ item);
-                    single.extend((cells[at].0 == 1).then_some(at));
+                for cell in within(item) {
+                    cells[cell] = (cells[cell].0 - 1, cells[cell].1 ^ item);
+                    pure_cells.extend((cells[cell].0 == 1).then_some(cell));
                 }
             }
         }
@@ -187,7 +196,7 @@ fn needed<T: Item>(items: &[T]) -> usize {
     low
 }
 
-fn number_bytes(count: i64) -> usize {
+fn varint_len(count: i64) -> usize {
     let zigzag = (count << 1 ^ count >> 63).cast_unsigned();
     (64 - zigzag.leading_zeros() as usize).div_ceil(7).max(1)
 }

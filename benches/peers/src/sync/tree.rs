@@ -1,94 +1,102 @@
-//! The tree itself beside merkle-search-tree with its own hash: building, one more entry and the new root, memory.
+//! The tree itself beside merkle-search-tree with its own hash: building, one more entry and the
+//! new root, memory.
 
 use std::hint::black_box;
 
 use interbot::protocol::data::{Tree, TreeEntry};
 
-use super::data::Data;
+use super::data::Dataset;
 use super::{median, mst};
 use crate::memory;
 use crate::report::Report;
 use crate::timing::cpu_nanos;
 
-/// Entries that are put in one after the other, each with a new root, between two looks at the clock.
+/// Entries that are put in one after the other, each with a new root, between two looks at the
+/// clock.
 const BATCH: usize = 20;
 /// Most batches in a round; together they add a tenth at most.
 const BATCHES: usize = 100;
 
 /// Ours / theirs, and what goals speak of besides.
-pub(crate) struct Trees {
+pub(crate) struct TreeStats {
     pub(crate) n: usize,
     pub(crate) build: f64,
     pub(crate) insert: f64,
     pub(crate) memory: f64,
     /// Bytes for each entry.
-    pub(crate) held: f64,
+    pub(crate) live: f64,
     /// The most that was held while it was built, for each entry.
     pub(crate) peak: f64,
 }
 
-pub(crate) fn compare(report: &mut Report, data: &Data, quick: bool) -> Trees {
+pub(crate) fn compare(report: &mut Report, data: &Dataset, quick: bool) -> TreeStats {
     let n = data.entries.len();
     let rounds = if quick || n > 100_000 { 3 } else { 9 };
     let (mut builds, mut sorted_builds, mut inserts) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..rounds {
         let entries = data.entries.clone();
-        let (ours, our_time) = timed(|| build(entries));
-        let (theirs, their_time) = timed(|| build_theirs(&data.entries));
-        builds.push((our_time, their_time));
+        let (interbot, interbot_nanos) = timed(|| build(entries));
+        let (baseline, mst_nanos) = timed(|| build_mst(&data.entries));
+        builds.push((interbot_nanos, mst_nanos));
         let mut entries = data.entries.clone();
-        let (_, their_time) = timed(|| {
+        let (_, mst_nanos) = timed(|| {
             entries.sort_unstable();
-            build_theirs(&entries)
+            build_mst(&entries)
         });
-        sorted_builds.push((our_time, their_time));
-        inserts.extend(insert(ours, theirs, data, round));
+        sorted_builds.push((interbot_nanos, mst_nanos));
+        inserts.extend(insert(interbot, baseline, data, round));
     }
-    let (_, ours) = memory::measure(|| build(data.entries.clone()));
-    let (_, theirs) = memory::measure(|| build_theirs(&data.entries));
-    let each = |bytes: f64| bytes / n as f64;
-    let found = Trees {
+    let (_, interbot) = memory::measure(|| build(data.entries.clone()));
+    let (_, baseline) = memory::measure(|| build_mst(&data.entries));
+    let per_entry = |bytes: f64| bytes / n as f64;
+    let stats = TreeStats {
         n,
-        build: quotient(&builds),
-        insert: quotient(&inserts),
-        memory: ours.held / theirs.held,
-        held: each(ours.held),
-        peak: each(ours.peak),
+        build: median_ratio(&builds),
+        insert: median_ratio(&inserts),
+        memory: interbot.live / baseline.live,
+        live: per_entry(interbot.live),
+        peak: per_entry(interbot.peak),
     };
-    let of = format!("n{}", n.ilog10());
-    report.ratio(format!("tree_build_{of}_vs_mst"), found.build, None);
+    let size = format!("n{}", n.ilog10());
+    report.ratio(format!("tree_build_{size}_vs_mst"), stats.build, None);
     // Entries do not come in the order of their keys; whoever has them all can sort them first.
     report.ratio(
-        format!("tree_build_{of}_vs_mst_sorted"),
-        quotient(&sorted_builds),
+        format!("tree_build_{size}_vs_mst_sorted"),
+        median_ratio(&sorted_builds),
         None,
     );
-    report.ratio(format!("tree_insert_{of}_vs_mst"), found.insert, None);
-    report.ratio(format!("tree_memory_{of}_vs_mst"), found.memory, None);
-    let micros = |times: &[(f64, f64)], of: fn(&(f64, f64)) -> f64| {
-        median(times.iter().map(of).collect()) / 1e3
+    report.ratio(format!("tree_insert_{size}_vs_mst"), stats.insert, None);
+    report.ratio(format!("tree_memory_{size}_vs_mst"), stats.memory, None);
+    let micros = |times: &[(f64, f64)], field: fn(&(f64, f64)) -> f64| {
+        median(times.iter().map(field).collect()) / 1e3
     };
     report.figure(
-        format!("tree_build_{of}_us"),
-        micros(&builds, |(ours, _)| *ours),
+        format!("tree_build_{size}_us"),
+        micros(&builds, |(interbot, _)| *interbot),
     );
     report.figure(
-        format!("mst_build_{of}_us"),
-        micros(&builds, |(_, theirs)| *theirs),
+        format!("mst_build_{size}_us"),
+        micros(&builds, |(_, baseline)| *baseline),
     );
     report.figure(
-        format!("tree_insert_{of}_us"),
-        micros(&inserts, |(ours, _)| *ours),
+        format!("tree_insert_{size}_us"),
+        micros(&inserts, |(interbot, _)| *interbot),
     );
     report.figure(
-        format!("mst_insert_{of}_us"),
-        micros(&inserts, |(_, theirs)| *theirs),
+        format!("mst_insert_{size}_us"),
+        micros(&inserts, |(_, baseline)| *baseline),
     );
-    report.figure(format!("tree_bytes_per_entry_{of}"), found.held);
-    report.figure(format!("tree_peak_bytes_per_entry_{of}"), found.peak);
-    report.figure(format!("mst_bytes_per_entry_{of}"), each(theirs.held));
-    report.figure(format!("mst_peak_bytes_per_entry_{of}"), each(theirs.peak));
-    found
+    report.figure(format!("tree_bytes_per_entry_{size}"), stats.live);
+    report.figure(format!("tree_peak_bytes_per_entry_{size}"), stats.peak);
+    report.figure(
+        format!("mst_bytes_per_entry_{size}"),
+        per_entry(baseline.live),
+    );
+    report.figure(
+        format!("mst_peak_bytes_per_entry_{size}"),
+        per_entry(baseline.peak),
+    );
+    stats
 }
 
 pub(crate) fn build(entries: Vec<TreeEntry>) -> Tree {
@@ -97,7 +105,7 @@ pub(crate) fn build(entries: Vec<TreeEntry>) -> Tree {
     tree
 }
 
-pub(crate) fn build_theirs(entries: &[TreeEntry]) -> mst::Tree {
+pub(crate) fn build_mst(entries: &[TreeEntry]) -> mst::Tree {
     let mut tree = mst::Tree::default();
     entries
         .iter()
@@ -108,36 +116,46 @@ pub(crate) fn build_theirs(entries: &[TreeEntry]) -> mst::Tree {
 
 fn timed<T>(make: impl FnOnce() -> T) -> (T, f64) {
     let start = cpu_nanos();
-    let made = make();
-    (made, cpu_nanos() - start)
+    let value = make();
+    (value, cpu_nanos() - start)
 }
 
 /// Nanoseconds of one entry and the new root, ours and theirs in turns.
-fn insert(mut ours: Tree, mut theirs: mst::Tree, data: &Data, round: usize) -> Vec<(f64, f64)> {
+fn insert(
+    mut interbot: Tree,
+    mut baseline: mst::Tree,
+    data: &Dataset,
+    round: usize,
+) -> Vec<(f64, f64)> {
     let batch = |batch| {
         let first = (round * BATCHES + batch) * BATCH;
         let entries: Vec<TreeEntry> = (first..first + BATCH)
             .map(|number| data.later(number))
             .collect();
-        let ((), our_time) = timed(|| {
+        let ((), interbot_nanos) = timed(|| {
             for entry in &entries {
-                ours.insert(*entry);
-                black_box(ours.root());
+                interbot.insert(*entry);
+                black_box(interbot.root());
             }
         });
-        let ((), their_time) = timed(|| {
+        let ((), mst_nanos) = timed(|| {
             for entry in &entries {
-                mst::insert(&mut theirs, entry);
-                black_box(theirs.root_hash());
+                mst::insert(&mut baseline, entry);
+                black_box(baseline.root_hash());
             }
         });
-        (our_time / BATCH as f64, their_time / BATCH as f64)
+        (interbot_nanos / BATCH as f64, mst_nanos / BATCH as f64)
     };
     (0..BATCHES.min(data.entries.len() / 10 / BATCH))
         .map(batch)
         .collect()
 }
 
-fn quotient(times: &[(f64, f64)]) -> f64 {
-    median(times.iter().map(|(ours, theirs)| ours / theirs).collect())
+fn median_ratio(times: &[(f64, f64)]) -> f64 {
+    median(
+        times
+            .iter()
+            .map(|(interbot, baseline)| interbot / baseline)
+            .collect(),
+    )
 }

@@ -13,14 +13,14 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 /// What goes wrong is told in words.
-pub(crate) type Done<T = ()> = Result<T, Box<dyn std::error::Error>>;
+pub(crate) type Result<T = (), E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 
 /// How often a story looks when no event tells it to.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Everybody who takes part, in the order in which they appear.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Who {
+pub(crate) enum Character {
     Ann,
     Bob,
     Cleo,
@@ -31,7 +31,7 @@ pub(crate) enum Who {
     NewDan,
 }
 
-impl Who {
+impl Character {
     pub(crate) const ALL: [Self; 7] = [
         Self::Ann,
         Self::Bob,
@@ -55,7 +55,7 @@ impl Who {
     }
 }
 
-impl AsRef<str> for Who {
+impl AsRef<str> for Character {
     fn as_ref(&self) -> &str {
         self.name()
     }
@@ -65,7 +65,7 @@ impl AsRef<str> for Who {
 type Command = Box<dyn FnOnce(&mut Node, Instant) -> Then + Send>;
 
 /// A bot that runs.
-struct Life {
+struct Running {
     commands: mpsc::Sender<Command>,
     task: JoinHandle<()>,
 }
@@ -73,59 +73,59 @@ struct Life {
 struct Bot {
     identity: Identity,
     address: String,
-    disk: MemoryStore,
+    storage: MemoryStore,
     /// With the moment at which each came.
     events: Arc<Mutex<Vec<(Instant, Event)>>>,
-    life: Option<Life>,
+    running: Option<Running>,
 }
 
 /// All bots, and what the story needs to watch them.
-pub(crate) struct Cast {
+pub(crate) struct Harness {
     pub(crate) clock: HostClock,
     tls: Option<Tls>,
     bots: Vec<Bot>,
     /// Something happened somewhere.
     changed: Arc<Notify>,
     /// What the story is about now, for whoever reads that it failed.
-    pub(crate) act: &'static str,
+    pub(crate) phase: &'static str,
 }
 
-impl Cast {
+impl Harness {
     pub(crate) fn new(seed: u64, tls: Option<Tls>) -> Self {
-        let bot = |who: Who| Bot {
+        let new_bot = |bot: Character| Bot {
             // Good for a demonstration, no secret at all.
             identity: Identity::from_seed(
-                Sha256::digest(format!("community {seed} {}", who.name())).into(),
+                Sha256::digest(format!("community {seed} {}", bot.name())).into(),
             ),
             address: String::new(),
-            disk: MemoryStore::default(),
+            storage: MemoryStore::default(),
             events: Arc::default(),
-            life: None,
+            running: None,
         };
-        let bots = Who::ALL.map(bot).into();
+        let bots = Character::ALL.map(new_bot).into();
         Self {
             clock: HostClock::start(),
             tls,
             bots,
             changed: Arc::default(),
-            act: "",
+            phase: "",
         }
     }
 
-    fn bot(&self, who: Who) -> &Bot {
-        &self.bots[who as usize]
+    fn bot(&self, bot: Character) -> &Bot {
+        &self.bots[bot as usize]
     }
 
-    pub(crate) fn id(&self, who: Who) -> BotId {
-        self.identity(who).id()
+    pub(crate) fn id(&self, bot: Character) -> BotId {
+        self.identity(bot).id()
     }
 
-    pub(crate) fn identity(&self, who: Who) -> &Identity {
-        &self.bot(who).identity
+    pub(crate) fn identity(&self, bot: Character) -> &Identity {
+        &self.bot(bot).identity
     }
 
-    pub(crate) fn address(&self, who: Who) -> &str {
-        &self.bot(who).address
+    pub(crate) fn address(&self, bot: Character) -> &str {
+        &self.bot(bot).address
     }
 
     pub(crate) const fn tls(&self) -> Option<&Tls> {
@@ -133,53 +133,53 @@ impl Cast {
     }
 
     pub(crate) fn name(&self, key: &BotId) -> &'static str {
-        Who::ALL
+        Character::ALL
             .into_iter()
-            .find(|who| self.id(*who) == *key)
-            .map_or("a stranger", Who::name)
+            .find(|bot| self.id(*bot) == *key)
+            .map_or("a stranger", Character::name)
     }
 
     /// Names in place of the keys that the library prints.
     pub(crate) fn with_names(&self, text: &str) -> String {
-        let named = |text: String, who: Who| {
-            let key = self.id(who);
-            text.replace(&key.to_string(), who.name())
-                .replace(&key.short(), who.name())
+        let replace_id = |text: String, bot: Character| {
+            let key = self.id(bot);
+            text.replace(&key.to_string(), bot.name())
+                .replace(&key.short(), bot.name())
         };
-        Who::ALL.into_iter().fold(text.to_owned(), named)
+        Character::ALL.into_iter().fold(text.to_owned(), replace_id)
     }
 
     /// Starts a bot behind a new port, with the records that it has.
-    pub(crate) fn start(&mut self, who: Who, config: Config) -> Done {
-        self.start_with(who, config, |_, _| Ok::<_, std::convert::Infallible>(()))
+    pub(crate) fn start(&mut self, bot: Character, config: Config) -> Result {
+        self.start_with(bot, config, |_, _| Ok::<_, std::convert::Infallible>(()))
     }
 
     /// The same, and something is done with its node first.
     pub(crate) fn start_with<E: std::error::Error + 'static>(
         &mut self,
-        who: Who,
+        bot: Character,
         mut config: Config,
-        first: impl FnOnce(&mut Node, Instant) -> Result<(), E>,
-    ) -> Done {
+        init: impl FnOnce(&mut Node, Instant) -> Result<(), E>,
+    ) -> Result {
         config.prefer_aes = host::has_aes();
         let listener = host::listen(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))
             .map_err(|e| format!("cannot listen on loopback: {e}"))?;
         let (clock, tls, changed) = (self.clock, self.tls.clone(), self.changed.clone());
-        let bot = &mut self.bots[who as usize];
+        let bot = &mut self.bots[bot as usize];
         bot.address = listener.local_addr()?.to_string();
-        let (mut disk, events) = (bot.disk.clone(), bot.events.clone());
-        let records = disk.read_all().expect("its records are in memory");
+        let (mut storage, events) = (bot.storage.clone(), bot.events.clone());
+        let items = storage.read_all().expect("its records are in memory");
         let mut node = Node::restore(
             config,
             &bot.identity,
             host::random_seed(),
             clock.now(),
-            records,
+            items,
         )?;
-        first(&mut node, clock.now())?;
+        init(&mut node, clock.now())?;
         let (commands, receiver) = mpsc::channel::<Command>(16);
         let task = tokio::spawn(async move {
-            let mut host = Host::new(node, clock, tls, disk);
+            let mut host = Host::new(node, clock, tls, storage);
             let on_event = |_: &mut Node, now: Instant, event: Event, _| {
                 events
                     .lock()
@@ -197,13 +197,13 @@ impl Cast {
             .await
             .expect("its records are in memory");
         });
-        bot.life = Some(Life { commands, task });
+        bot.running = Some(Running { commands, task });
         Ok(())
     }
 
     /// Stops a bot in order: its links hear goodbye.
-    pub(crate) async fn stop(&mut self, who: Who) -> Done {
-        if let Some(Life { commands, task }) = self.bots[who as usize].life.take() {
+    pub(crate) async fn stop(&mut self, bot: Character) -> Result {
+        if let Some(Running { commands, task }) = self.bots[bot as usize].running.take() {
             drop(commands);
             task.await?;
         }
@@ -211,155 +211,159 @@ impl Cast {
     }
 
     /// Takes a bot's power away.
-    pub(crate) async fn cut_off(&mut self, who: Who) {
-        if let Some(Life { task, .. }) = self.bots[who as usize].life.take() {
+    pub(crate) async fn crash(&mut self, bot: Character) {
+        if let Some(Running { task, .. }) = self.bots[bot as usize].running.take() {
             task.abort();
             let _ = task.await;
         }
     }
 
     /// Does something with a bot's node.
-    pub(crate) async fn with<T: Send + 'static>(
+    pub(crate) async fn with_node<T: Send + 'static>(
         &self,
-        who: Who,
-        what: impl FnOnce(&mut Node, Instant) -> T + Send + 'static,
-    ) -> Done<T> {
-        let gone = || format!("{} is not running", who.name());
-        let life = self.bot(who).life.as_ref().ok_or_else(gone)?;
-        let (answer, answered) = oneshot::channel();
+        bot: Character,
+        f: impl FnOnce(&mut Node, Instant) -> T + Send + 'static,
+    ) -> Result<T> {
+        let not_running = || format!("{} is not running", bot.name());
+        let running = self.bot(bot).running.as_ref().ok_or_else(not_running)?;
+        let (result_tx, result_rx) = oneshot::channel();
         let command = Box::new(move |node: &mut Node, now| {
-            let _ = answer.send(what(node, now));
+            let _ = result_tx.send(f(node, now));
             Then::GoOn
         });
-        life.commands.send(command).await.map_err(|_| gone())?;
-        Ok(answered.await.map_err(|_| gone())?)
+        running
+            .commands
+            .send(command)
+            .await
+            .map_err(|_| not_running())?;
+        Ok(result_rx.await.map_err(|_| not_running())?)
     }
 
     /// Reads a bot's ledger.
-    pub(crate) async fn read<T: Send + 'static>(
+    pub(crate) async fn with_ledger<T: Send + 'static>(
         &self,
-        who: Who,
-        what: impl FnOnce(&Ledger) -> T + Send + 'static,
-    ) -> Done<T> {
-        let read = self.with(who, |node, _| node.ledger().map(what)).await?;
-        Ok(read.ok_or_else(|| format!("{} has no ledger yet", who.name()))?)
+        bot: Character,
+        f: impl FnOnce(&Ledger) -> T + Send + 'static,
+    ) -> Result<T> {
+        let result = self.with_node(bot, |node, _| node.ledger().map(f)).await?;
+        Ok(result.ok_or_else(|| format!("{} has no ledger yet", bot.name()))?)
     }
 
     /// A record as it is durable now.
-    pub(crate) fn record(&self, who: Who, key: &str) -> Option<Bytes> {
-        self.bot(who)
-            .disk
+    pub(crate) fn storage_item(&self, bot: Character, key: &str) -> Option<Bytes> {
+        self.bot(bot)
+            .storage
             .clone()
             .get(&Bytes::copy_from_slice(key.as_bytes()))
             .ok()?
     }
 
     /// How many records are durable now.
-    pub(crate) fn records(&self, who: Who) -> usize {
-        self.bot(who)
-            .disk
+    pub(crate) fn item_count(&self, bot: Character) -> usize {
+        self.bot(bot)
+            .storage
             .clone()
             .read_all()
-            .map_or(0, |records| records.len())
+            .map_or(0, |items| items.len())
     }
 
     /// The first event of a bot in which there is what is looked for, and when it came.
-    pub(crate) fn saw<T>(
+    pub(crate) fn first_event<T>(
         &self,
-        who: Who,
-        mut pick: impl FnMut(&Event) -> Option<T>,
+        bot: Character,
+        mut filter: impl FnMut(&Event) -> Option<T>,
     ) -> Option<(Instant, T)> {
         let events = self
-            .bot(who)
+            .bot(bot)
             .events
             .lock()
             .expect("nothing panics while it notes");
         events
             .iter()
-            .find_map(|(at, event)| Some((*at, pick(event)?)))
+            .find_map(|(at, event)| Some((*at, filter(event)?)))
     }
 
     /// The same from the end: the last one.
-    pub(crate) fn saw_last<T>(
+    pub(crate) fn last_event<T>(
         &self,
-        who: Who,
-        mut pick: impl FnMut(&Event) -> Option<T>,
+        bot: Character,
+        mut filter: impl FnMut(&Event) -> Option<T>,
     ) -> Option<(Instant, T)> {
         let events = self
-            .bot(who)
+            .bot(bot)
             .events
             .lock()
             .expect("nothing panics while it notes");
         events
             .iter()
             .rev()
-            .find_map(|(at, event)| Some((*at, pick(event)?)))
+            .find_map(|(at, event)| Some((*at, filter(event)?)))
     }
 
     /// Waits until `look` finds something.
     ///
     /// # Errors
     /// Names the act, what was waited for, and where everybody stands.
-    pub(crate) async fn until<T>(
+    pub(crate) async fn wait_until<T>(
         &self,
-        within: Duration,
-        what: &str,
-        mut look: impl AsyncFnMut() -> Done<Option<T>>,
-    ) -> Done<T> {
-        let end = tokio::time::Instant::now() + within;
+        timeout: Duration,
+        description: &str,
+        mut probe: impl AsyncFnMut() -> Result<Option<T>>,
+    ) -> Result<T> {
+        let deadline = tokio::time::Instant::now() + timeout;
         loop {
-            if let Some(found) = look().await? {
+            if let Some(found) = probe().await? {
                 return Ok(found);
             }
-            if tokio::time::Instant::now() >= end {
+            if tokio::time::Instant::now() >= deadline {
                 return Err(format!(
-                    "{}: waited {within:?} until {what}\n{}",
-                    self.act,
-                    self.standing().await
+                    "{}: waited {timeout:?} until {description}\n{}",
+                    self.phase,
+                    self.status_report().await
                 )
                 .into());
             }
-            let _ = tokio::time::timeout(LOOK, self.changed.notified()).await;
+            let _ = tokio::time::timeout(POLL_INTERVAL, self.changed.notified()).await;
         }
     }
 
     /// Waits until a bot's node shows something.
-    pub(crate) async fn shows<T: Send + 'static>(
+    pub(crate) async fn wait_for_state<T: Send + 'static>(
         &self,
-        within: Duration,
-        who: Who,
-        what: &str,
-        look: impl Fn(&Node) -> Option<T> + Clone + Send + 'static,
-    ) -> Done<T> {
-        let what = format!("{} {what}", who.name());
-        let look = async || {
-            let look = look.clone();
-            self.with(who, move |node, _| look(node)).await
+        timeout: Duration,
+        bot: Character,
+        description: &str,
+        probe: impl Fn(&Node) -> Option<T> + Clone + Send + 'static,
+    ) -> Result<T> {
+        let description = format!("{} {description}", bot.name());
+        let probe = async || {
+            let probe = probe.clone();
+            self.with_node(bot, move |node, _| probe(node)).await
         };
-        self.until(within, &what, look).await
+        self.wait_until(timeout, &description, probe).await
     }
 
     /// Waits until all of them saw something.
-    pub(crate) async fn all_saw(
+    pub(crate) async fn wait_for_event(
         &self,
-        within: Duration,
-        whos: &[Who],
-        what: &str,
-        is_it: impl Fn(&Event) -> bool,
-    ) -> Done {
-        for who in whos {
-            let what = format!("{} {what}", who.name());
-            let look = async || Ok(self.saw(*who, |event| is_it(event).then_some(())));
-            self.until(within, &what, look).await?;
+        timeout: Duration,
+        bots: &[Character],
+        description: &str,
+        predicate: impl Fn(&Event) -> bool,
+    ) -> Result {
+        for bot in bots {
+            let description = format!("{} {description}", bot.name());
+            let probe = async || Ok(self.first_event(*bot, |event| predicate(event).then_some(())));
+            self.wait_until(timeout, &description, probe).await?;
         }
         Ok(())
     }
 
     /// Where everybody stands, for whoever looks for what went wrong.
-    async fn standing(&self) -> String {
+    async fn status_report(&self) -> String {
         let mut lines = Vec::new();
-        for who in Who::ALL {
-            let stands = self.with(who, |node, _| {
+        for bot in Character::ALL {
+            let status = self.with_node(bot, |node, _| {
                 let open = node.links().filter(|link| link.open_since.is_some()).count();
                 let data = node.data_status().map(|data| format!("{} entries, {:?}", data.entries, data.state));
                 let ledger = node.ledger().map(|ledger| {
@@ -371,11 +375,11 @@ impl Cast {
                         view.0
                     )
                 });
-                let stands = ledger.or(data).unwrap_or_default();
-                format!("{stands}, {open} links, {:?}", node.join_state())
+                let status = ledger.or(data).unwrap_or_default();
+                format!("{status}, {open} links, {:?}", node.join_state())
             });
-            if let Ok(stands) = stands.await {
-                lines.push(format!("  {}: {stands}", who.name()));
+            if let Ok(status) = status.await {
+                lines.push(format!("  {}: {status}", bot.name()));
             }
         }
         lines.join("\n")

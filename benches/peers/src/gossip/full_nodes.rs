@@ -1,4 +1,5 @@
-//! Ours: whole nodes in a tree of four, with their links and keepalives, in the laboratory's network.
+//! Ours: whole nodes in a tree of four, with their links and keepalives, in the laboratory's
+//! network.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ const BROADCASTS: usize = 100;
 
 /// CPU per node and broadcast, in microseconds.
 pub(super) fn measure(seed: u64) -> f64 {
-    let mut net = tree(seed);
+    let mut net = build_tree(seed);
     net.disable_event_history();
     let mut delivered = 0;
     let start = cpu_us();
@@ -35,11 +36,12 @@ pub(super) fn measure(seed: u64) -> f64 {
     (cpu_us() - start) / (BROADCASTS * NODES) as f64
 }
 
-/// Seconds until both ends of a link that carries nothing any more have noticed, the 99th of a hundred.
-pub(super) fn measure_silence(seed: u64) -> f64 {
-    let mut net = tree(seed);
+/// Seconds until both ends of a link that carries nothing any more have noticed, the 99th of a
+/// hundred.
+pub(super) fn measure_failure_detection(seed: u64) -> f64 {
+    let mut net = build_tree(seed);
     let mut cuts = Vec::new();
-    for (bot, parent) in (0..NODES).filter_map(link) {
+    for (bot, parent) in (0..NODES).filter_map(edge_to_parent) {
         net.set_blocked(bot, parent, true);
         net.set_blocked(parent, bot, true);
         cuts.extend([(bot, parent, net.now()), (parent, bot, net.now())]);
@@ -47,42 +49,42 @@ pub(super) fn measure_silence(seed: u64) -> f64 {
         net.run_for(Duration::from_millis(37));
     }
     net.run_for(Duration::from_secs(300));
-    let noticed = |&(bot, peer, cut): &(BotRef, BotRef, Instant)| {
+    let detection_time = |&(bot, peer, cut): &(BotRef, BotRef, Instant)| {
         let peer = net.id(peer);
-        let is_it = |event: &Event| matches!(event, Event::LinkDown { peer: Some(closed), .. } if *closed == peer);
+        let is_link_down = |event: &Event| matches!(event, Event::LinkDown { peer: Some(closed), .. } if *closed == peer);
         let closed = net
             .events(bot)
             .iter()
-            .find(|(at, event)| *at >= cut && is_it(event));
-        closed.map_or(f64::INFINITY, |(at, _)| at.since(cut).as_secs_f64())
+            .find(|(time, event)| *time >= cut && is_link_down(event));
+        closed.map_or(f64::INFINITY, |(time, _)| time.since(cut).as_secs_f64())
     };
-    percentile(&mut cuts.iter().map(noticed).collect::<Vec<_>>(), 99)
+    percentile(&mut cuts.iter().map(detection_time).collect::<Vec<_>>(), 99)
 }
 
 /// A bot and its parent.
-fn link(at: usize) -> Option<(BotRef, BotRef)> {
+fn edge_to_parent(index: usize) -> Option<(BotRef, BotRef)> {
     Some((
-        BotRef::from_index(at),
-        BotRef::from_index(at.checked_sub(1)? / 4),
+        BotRef::from_index(index),
+        BotRef::from_index(index.checked_sub(1)? / 4),
     ))
 }
 
-fn tree(seed: u64) -> Network {
+fn build_tree(seed: u64) -> Network {
     let mut net = Network::new(seed);
     net.enable_fast_mode();
     net.set_crypto(InsecureCrypto);
-    let ids = (0..NODES).map(|at| Network::identity_of(at).id());
+    let ids = (0..NODES).map(|index| Network::identity_of(index).id());
     let config = Config::new(CommunityId::from_name("gossip"), ids, Network::START_TIME);
-    for at in 0..NODES {
+    for index in 0..NODES {
         net.add_bot(config.clone());
-        let Some((bot, parent)) = link(at) else {
+        let Some((bot, parent)) = edge_to_parent(index) else {
             continue;
         };
-        let line = PathConfig::fixed(Duration::from_micros(
+        let path = PathConfig::fixed(Duration::from_micros(
             Latency::Wan.between(bot.index(), parent.index()),
         ));
-        net.set_path(bot, parent, line);
-        net.set_path(parent, bot, line);
+        net.set_path(bot, parent, path);
+        net.set_path(parent, bot, path);
         net.dial(bot, parent);
     }
     net.run_for(Duration::from_secs(60));

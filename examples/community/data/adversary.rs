@@ -6,32 +6,32 @@ use interbot::protocol::data::{DataMessage, EntryVersion, Root};
 use interbot_host as host;
 
 /// What it says.
-pub(super) enum Lie {
+pub(super) enum Attack {
     /// Somebody's signed entry, with another word in it.
-    Forge(Bytes),
+    ForgedEntry(Bytes),
     /// More and newer data than anybody has; and nonsense to whoever wants to see them.
-    Boast,
+    FalseStatus,
 }
 
-impl Lie {
+impl Attack {
     /// What it says first.
     pub(super) fn opening(&self) -> DataMessage {
         match self {
-            Self::Forge(header) => {
-                let mut header = header.to_vec();
+            Self::ForgedEntry(entry) => {
+                let mut entry = entry.to_vec();
                 // The last byte of the value, which stands before the signature.
-                let at = header.len() - 65;
-                header[at] ^= 1;
+                let index = entry.len() - 65;
+                entry[index] ^= 1;
                 // Newer than the true one, or nobody would look.
-                header[39] |= 0x40;
+                entry[39] |= 0x40;
                 DataMessage::Entry {
-                    signed: header.into(),
+                    signed: entry.into(),
                     value: Bytes::new(),
                 }
             }
-            Self::Boast => {
+            Self::FalseStatus => {
                 let now = EntryVersion::at(host::wall_clock());
-                let head = RootSummary {
+                let summary = RootSummary {
                     cutoff: now,
                     root: Some(Root([7; 32])),
                     entries: u32::MAX.into(),
@@ -39,13 +39,13 @@ impl Lie {
                     is_synchronised: true,
                     has_newer_entries: false,
                 };
-                DataMessage::Status(head)
+                DataMessage::Status(summary)
             }
         }
     }
 
     /// What it says when it is asked for entries.
-    pub(super) fn answer(message: &Bytes) -> Option<DataMessage> {
+    pub(super) fn respond(message: &Bytes) -> Option<DataMessage> {
         match DataMessage::decode(message) {
             Ok(DataMessage::SyncRequest(_)) => Some(DataMessage::SyncResponse(Bytes::from_static(
                 b"take my word for it",

@@ -15,7 +15,10 @@ use interbot::util::replay_window::ReplayWindow;
 use interbot::{BotId, CommunityId, Identity, Instant, LinkId, OverlayConfig};
 
 use super::PAYLOAD_BYTES;
-use super::sim::{Latency, MS, NOTICED, Overlay, Progress, Queue, Random, SECOND, Traffic};
+use super::sim::{
+    DeliveryTracker, EventQueue, FAILURE_DETECTION_DELAY, GossipNetwork, Latency, MS, Rng, SECOND,
+    Traffic,
+};
 use crate::memory;
 
 /// What a handshake sends in both directions, without credentials.
@@ -24,39 +27,39 @@ const HANDSHAKE_BYTES: u64 = 700;
 /// answers.
 const KEEPALIVE_BYTES: u64 = 6 * 2 * 17;
 /// How long it takes to notice that a packet was lost.
-const RESENT: u64 = 200 * MS;
+const RETRANSMISSION_DELAY: u64 = 200 * MS;
 
-enum What {
-    Live(Bytes),
-    Spread(PlumtreeMessage),
+enum EventKind {
+    Post(Bytes),
+    Plumtree(PlumtreeMessage),
     /// Rare and big.
-    Neighbour(Box<OverlayMessage>),
+    Overlay(Box<OverlayMessage>),
     /// The stream is ready and the handshake done, at both ends.
     Opened,
     Closed,
-    Unreachable,
-    SpreadTick,
-    NeighbourTick,
+    DialFailed,
+    PlumtreeTimeout,
+    OverlayTimeout,
 }
 
 struct Event {
     to: u32,
     /// For what is not about one link: who else it is about.
     id: u32,
-    what: What,
+    kind: EventKind,
 }
 
 struct Node {
-    spread: Plumtree,
+    plumtree: Plumtree,
     /// What came of each author. A bot puts it in order besides; here it counts how late it is.
     seen: BTreeMap<BotId, ReplayWindow>,
     /// When the next ticks are due.
-    spread_at: Option<u64>,
-    neighbours_at: Option<u64>,
+    plumtree_deadline: Option<u64>,
+    overlay_deadline: Option<u64>,
     is_alive: bool,
     /// Says nothing of live messages any more.
-    is_traitor: bool,
-    neighbours: Overlay,
+    is_withholding: bool,
+    overlay: Overlay,
 }
 
 struct Link {
@@ -70,20 +73,20 @@ pub(super) struct Net {
     ids: Vec<BotId>,
     /// By link.
     links: Vec<Link>,
-    queue: Queue<Event>,
+    queue: EventQueue<Event>,
     latency: Latency,
-    progress: Progress,
+    progress: DeliveryTracker,
     traffic: Traffic,
     counts_bytes: bool,
-    trouble: Trouble,
-    random: Random,
+    impairment: Impairment,
+    rng: Rng,
     /// While packets are lost, by link and end: when the last thing sent arrives.
     arrivals: BTreeMap<(u32, usize), u64>,
 }
 
 /// What goes wrong without anybody being gone.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Trouble {
+pub(super) struct Impairment {
     /// Packets that are lost, so that what they carry and all behind it come later.
     pub(super) loss_percent: usize,
     /// The first of all nodes stand still for 16 s of every 17: too short for their links to be
@@ -95,91 +98,91 @@ fn instant(micros: u64) -> Instant {
     Instant::from_nanos(micros * 1_000)
 }
 
-fn identity(at: usize) -> Identity {
+fn identity(index: usize) -> Identity {
     let mut secret = [0; 32];
-    secret[..8].copy_from_slice(&(at as u64 + 1).to_be_bytes());
+    secret[..8].copy_from_slice(&(index as u64 + 1).to_be_bytes());
     Identity::from_seed(secret)
 }
 
 impl Net {
     pub(super) fn new(nodes: usize, seed: u64, latency: Latency, topology: Topology) -> Self {
-        let ids: Vec<BotId> = (0..nodes).map(|at| identity(at).id()).collect();
+        let ids: Vec<BotId> = (0..nodes).map(|index| identity(index).id()).collect();
         let members: Arc<BTreeSet<BotId>> = Arc::new(ids.iter().copied().collect());
-        let node = |at: usize| {
-            let mut draw = [0; 32];
-            draw[..8].copy_from_slice(&seed.to_be_bytes());
-            draw[8..16].copy_from_slice(&(at as u64).to_be_bytes());
-            let address = Some(at.to_string());
+        let node = |index: usize| {
+            let mut node_seed = [0; 32];
+            node_seed[..8].copy_from_slice(&seed.to_be_bytes());
+            node_seed[8..16].copy_from_slice(&(index as u64).to_be_bytes());
+            let address = Some(index.to_string());
             let config = OverlayConfig::new(topology, address, 8);
-            let mut neighbours = Overlay::new(ids[at], config, draw, Instant::ZERO);
-            neighbours.set_members(Instant::ZERO, members.clone());
-            let (spread, seen) = (Plumtree::default(), BTreeMap::new());
+            let mut overlay = Overlay::new(ids[index], config, node_seed, Instant::ZERO);
+            overlay.set_members(Instant::ZERO, members.clone());
+            let (plumtree, seen) = (Plumtree::default(), BTreeMap::new());
             Node {
-                spread,
+                plumtree,
                 seen,
-                spread_at: None,
-                neighbours_at: None,
+                plumtree_deadline: None,
+                overlay_deadline: None,
                 is_alive: true,
-                is_traitor: false,
-                neighbours,
+                is_withholding: false,
+                overlay,
             }
         };
         Self {
             nodes: (0..nodes).map(node).collect(),
             ids,
             links: Vec::new(),
-            queue: Queue::new(),
+            queue: EventQueue::new(),
             latency,
-            progress: Progress::new(nodes),
+            progress: DeliveryTracker::new(nodes),
             traffic: Traffic::default(),
             counts_bytes: false,
-            trouble: Trouble::default(),
-            random: Random(seed ^ 5),
+            impairment: Impairment::default(),
+            rng: Rng(seed ^ 5),
             arrivals: BTreeMap::new(),
         }
     }
 
     /// What the machines of a node hold on the heap, and nothing of the simulator's; they are gone
     /// then.
-    pub(super) fn weigh(&mut self) -> f64 {
-        let (held, count) = (memory::held(), self.nodes.len() as f64);
+    pub(super) fn take_heap_per_node(&mut self) -> f64 {
+        let (live, count) = (memory::live(), self.nodes.len() as f64);
         self.nodes = Vec::new();
-        (held - memory::held()) / count
+        (live - memory::live()) / count
     }
 
     /// Makes so many of a hundred traitors, who keep their links and pass on nothing, and tells who
     /// is left.
-    pub(super) fn betray(&mut self, percent: usize) -> Vec<usize> {
+    pub(super) fn start_withholding(&mut self, percent: usize) -> Vec<usize> {
         let mut nodes: Vec<usize> = (0..self.nodes.len()).collect();
-        self.random.shuffle(&mut nodes);
+        self.rng.shuffle(&mut nodes);
         let honest = nodes.split_off(nodes.len() * percent / 100);
         nodes
             .iter()
-            .for_each(|node| self.nodes[*node].is_traitor = true);
+            .for_each(|node| self.nodes[*node].is_withholding = true);
         honest
     }
 
     /// How often a member took another parent in this time.
-    pub(super) fn moves(&mut self, trouble: Trouble, seconds: u64) -> usize {
-        self.trouble = trouble;
+    pub(super) fn parent_changes(&mut self, impairment: Impairment, seconds: u64) -> usize {
+        self.impairment = impairment;
         let parents = |net: &Self| {
             net.nodes
                 .iter()
-                .map(|node| node.neighbours.parent())
+                .map(|node| node.overlay.parent())
                 .collect::<Vec<_>>()
         };
-        let mut moves = 0;
+        let mut parent_changes = 0;
         for _ in 0..seconds {
             let before = parents(self);
             self.run(self.queue.now + SECOND);
-            moves += parents(self)
+            parent_changes += parents(self)
                 .iter()
                 .zip(&before)
                 .filter(|(now, before)| now != before)
                 .count();
         }
-        self.trouble = Trouble::default();
-        moves
+        self.impairment = Impairment::default();
+        parent_changes
     }
 
     /// Which end of a link a node is, and the other one.
@@ -192,55 +195,55 @@ impl Net {
         }
     }
 
-    fn handle(&mut self, Event { to, id, what }: Event) {
-        let (at, micros) = (to as usize, self.queue.now);
-        if !self.nodes[at].is_alive {
+    fn handle(&mut self, Event { to, id, kind }: Event) {
+        let (index, micros) = (to as usize, self.queue.now);
+        if !self.nodes[index].is_alive {
             return;
         }
         let now = instant(micros);
-        let node = &mut self.nodes[at];
-        match what {
-            What::SpreadTick if node.spread_at == Some(micros) => {
-                node.spread_at = None;
-                node.spread.handle_timeout(now);
-                self.drain_spread(at);
+        let node = &mut self.nodes[index];
+        match kind {
+            EventKind::PlumtreeTimeout if node.plumtree_deadline == Some(micros) => {
+                node.plumtree_deadline = None;
+                node.plumtree.handle_timeout(now);
+                self.drain_plumtree(index);
             }
-            What::NeighbourTick if node.neighbours_at == Some(micros) => {
-                node.neighbours_at = None;
-                node.neighbours.handle_timeout(now);
-                self.drain_neighbours(at);
+            EventKind::OverlayTimeout if node.overlay_deadline == Some(micros) => {
+                node.overlay_deadline = None;
+                node.overlay.handle_timeout(now);
+                self.drain_overlay(index);
             }
             // Something became due earlier.
-            What::SpreadTick | What::NeighbourTick => {}
-            What::Unreachable => {
-                node.neighbours
-                    .handle_dial_failed(now, self.ids[id as usize]);
-                self.drain_neighbours(at);
+            EventKind::PlumtreeTimeout | EventKind::OverlayTimeout => {}
+            EventKind::DialFailed => {
+                node.overlay.handle_dial_failed(now, self.ids[id as usize]);
+                self.drain_overlay(index);
             }
-            What::Opened => self.open(at, id as usize),
-            What::Closed => self.close(at, id),
-            What::Live(bytes) => self.receive(at, id, &bytes),
-            What::Spread(message) => {
-                node.spread.handle_message(now, LinkId(id.into()), message);
-                self.drain_spread(at);
+            EventKind::Opened => self.open(index, id as usize),
+            EventKind::Closed => self.close(index, id),
+            EventKind::Post(bytes) => self.receive(index, id, &bytes),
+            EventKind::Plumtree(message) => {
+                node.plumtree
+                    .handle_message(now, LinkId(id.into()), message);
+                self.drain_plumtree(index);
             }
-            What::Neighbour(message) => {
-                node.neighbours
+            EventKind::Overlay(message) => {
+                node.overlay
                     .handle_message(now, LinkId(id.into()), *message);
-                self.drain_neighbours(at);
+                self.drain_overlay(index);
             }
         }
     }
 
-    fn receive(&mut self, at: usize, id: u32, bytes: &Bytes) {
-        let (end, from) = self.ends(id, at);
+    fn receive(&mut self, index: usize, id: u32, bytes: &Bytes) {
+        let (end, from) = self.ends(id, index);
         if !self.links[id as usize].is_open[end] {
             return;
         }
-        let (now, node) = (instant(self.queue.now), &mut self.nodes[at]);
+        let (now, node) = (instant(self.queue.now), &mut self.nodes[index]);
         let post = Post::decode(bytes).expect("a post");
         let id = LinkId(id.into());
-        let name = MessageId::from_signature(post.signature());
+        let message_id = MessageId::from_signature(post.signature());
         if node
             .seen
             .entry(post.id().author)
@@ -248,21 +251,22 @@ impl Net {
             .insert(post.id().seq)
         {
             let number = u64::from_be_bytes(*post.body().first_chunk().expect("a number"));
-            if !node.is_traitor {
-                self.progress.deliver(self.queue.now, number, from, at);
+            if !node.is_withholding {
+                self.progress.deliver(self.queue.now, number, from, index);
             }
-            node.spread.broadcast(now, Some(id), name, post.message());
-            node.neighbours.handle_broadcast(now, false);
-            self.wake_neighbours(at);
+            node.plumtree
+                .broadcast(now, Some(id), message_id, post.message());
+            node.overlay.handle_broadcast(now, false);
+            self.schedule_overlay_timeout(index);
         } else {
-            node.spread.handle_duplicate(now, id, name);
+            node.plumtree.handle_duplicate(now, id, message_id);
         }
-        self.drain_spread(at);
+        self.drain_plumtree(index);
     }
 
     fn is_linked(&self, a: usize, b: usize) -> bool {
         self.nodes[a]
-            .neighbours
+            .overlay
             .peers()
             .any(|peer| peer == self.ids[b])
     }
@@ -279,7 +283,7 @@ impl Net {
                 Event {
                     to,
                     id,
-                    what: What::Unreachable,
+                    kind: EventKind::DialFailed,
                 },
             );
         }
@@ -293,35 +297,35 @@ impl Net {
             instant(self.queue.now),
             2 * self.latency.between(dialler, dialled),
         );
-        for (at, peer) in [(dialler, dialled), (dialled, dialler)] {
-            let node = &mut self.nodes[at];
-            node.spread
+        for (index, peer) in [(dialler, dialled), (dialled, dialler)] {
+            let node = &mut self.nodes[index];
+            node.plumtree
                 .handle_link_up(now, id, Duration::from_micros(round_trip));
-            node.neighbours
-                .handle_link_up(now, id, self.ids[peer], at == dialler, false);
-            self.drain_spread(at);
-            self.drain_neighbours(at);
+            node.overlay
+                .handle_link_up(now, id, self.ids[peer], index == dialler, false);
+            self.drain_plumtree(index);
+            self.drain_overlay(index);
         }
     }
 
-    fn close(&mut self, at: usize, id: u32) {
-        let (end, _) = self.ends(id, at);
+    fn close(&mut self, index: usize, id: u32) {
+        let (end, _) = self.ends(id, index);
         if std::mem::replace(&mut self.links[id as usize].is_open[end], false) {
-            let (now, node) = (instant(self.queue.now), &mut self.nodes[at]);
-            node.spread.handle_link_down(now, LinkId(id.into()));
-            node.neighbours.handle_link_down(now, LinkId(id.into()));
-            self.drain_neighbours(at);
-            self.drain_spread(at);
+            let (now, node) = (instant(self.queue.now), &mut self.nodes[index]);
+            node.plumtree.handle_link_down(now, LinkId(id.into()));
+            node.overlay.handle_link_down(now, LinkId(id.into()));
+            self.drain_overlay(index);
+            self.drain_plumtree(index);
         }
     }
 
-    fn send(&mut self, from: usize, id: LinkId, what: What) {
+    fn send(&mut self, from: usize, id: LinkId, kind: EventKind) {
         let id = u32::try_from(id.0).expect("few links");
         let (end, to) = self.ends(id, from);
         let mut at = self.queue.now + self.latency.between(from, to);
-        if self.trouble.loss_percent > 0 {
-            while self.random.below(100) < self.trouble.loss_percent {
-                at += RESENT;
+        if self.impairment.loss_percent > 0 {
+            while self.rng.below(100) < self.impairment.loss_percent {
+                at += RETRANSMISSION_DELAY;
             }
             // A stream keeps its order.
             let last = self.arrivals.entry((id, end)).or_default();
@@ -333,13 +337,13 @@ impl Net {
             Event {
                 to: to as u32,
                 id,
-                what,
+                kind,
             },
         );
     }
 
-    fn count(&mut self, encode: impl FnOnce(&mut BytesMut)) {
-        self.traffic.controls += 1;
+    fn count_control_message(&mut self, encode: impl FnOnce(&mut BytesMut)) {
+        self.traffic.control_messages += 1;
         if self.counts_bytes {
             let mut bytes = BytesMut::new();
             encode(&mut bytes);
@@ -347,162 +351,168 @@ impl Net {
         }
     }
 
-    fn drain_spread(&mut self, at: usize) {
-        while let Some(action) = self.nodes[at].spread.poll() {
+    fn drain_plumtree(&mut self, index: usize) {
+        while let Some(action) = self.nodes[index].plumtree.poll() {
             match action {
                 PlumtreeAction::Forward { .. }
                 | PlumtreeAction::Send {
                     message: PlumtreeMessage::IHave { .. },
                     ..
-                } if self.nodes[at].is_traitor => {}
+                } if self.nodes[index].is_withholding => {}
                 PlumtreeAction::Forward { link: id, bytes } => {
                     self.traffic.payloads += 1;
                     self.traffic.bytes += bytes.len() as u64;
-                    self.send(at, id, What::Live(bytes));
+                    self.send(index, id, EventKind::Post(bytes));
                 }
                 PlumtreeAction::Send { link: id, message } => {
-                    self.count(|out| message.encode(out));
-                    self.send(at, id, What::Spread(message));
+                    self.count_control_message(|out| message.encode(out));
+                    self.send(index, id, EventKind::Plumtree(message));
                 }
                 PlumtreeAction::ModeChanged { link: id, is_eager } => {
-                    self.nodes[at].neighbours.handle_mode_changed(id, is_eager);
-                    self.drain_neighbours(at);
+                    self.nodes[index].overlay.handle_mode_changed(id, is_eager);
+                    self.drain_overlay(index);
                 }
                 PlumtreeAction::BacklogAnnounced {
                     link: id,
-                    has_missing: has_news,
+                    has_missing: has_missing,
                 } => {
-                    self.nodes[at].neighbours.handle_backlog_announced(
+                    self.nodes[index].overlay.handle_backlog_announced(
                         instant(self.queue.now),
                         id,
-                        has_news,
+                        has_missing,
                     );
                 }
                 PlumtreeAction::SoleSource { link: id } => {
-                    self.nodes[at]
-                        .neighbours
+                    self.nodes[index]
+                        .overlay
                         .handle_sole_source(instant(self.queue.now), id);
-                    self.drain_neighbours(at);
+                    self.drain_overlay(index);
                 }
                 PlumtreeAction::Withholding {
                     link: id,
-                    offences: times,
+                    offences: offences,
                 } => {
-                    self.nodes[at].neighbours.handle_withholding(
+                    self.nodes[index].overlay.handle_withholding(
                         instant(self.queue.now),
                         id,
-                        times,
+                        offences,
                     );
-                    self.drain_neighbours(at);
+                    self.drain_overlay(index);
                 }
             }
         }
-        let node = &mut self.nodes[at];
-        if let Some(wake_at) = node.spread.wake_at() {
+        let node = &mut self.nodes[index];
+        if let Some(wake_at) = node.plumtree.wake_at() {
             let wake_at = wake_at.as_nanos().div_ceil(1_000).max(self.queue.now + 1);
-            if node.spread_at.is_none_or(|tick_at| wake_at < tick_at) {
-                node.spread_at = Some(wake_at);
+            if node
+                .plumtree_deadline
+                .is_none_or(|deadline| wake_at < deadline)
+            {
+                node.plumtree_deadline = Some(wake_at);
                 self.queue.at(
                     wake_at,
                     Event {
-                        to: at as u32,
+                        to: index as u32,
                         id: 0,
-                        what: What::SpreadTick,
+                        kind: EventKind::PlumtreeTimeout,
                     },
                 );
             }
         }
     }
 
-    fn dial(&mut self, at: usize, peer: usize) {
-        let (to, id) = (at as u32, peer as u32);
+    fn dial(&mut self, index: usize, peer: usize) {
+        let (to, id) = (index as u32, peer as u32);
         if self.nodes[peer].is_alive {
             // Two round trips: the stream's, and the handshake's.
-            let opened = 4 * self.latency.between(at, peer);
+            let opened = 4 * self.latency.between(index, peer);
             self.queue.after(
                 opened,
                 Event {
                     to,
                     id,
-                    what: What::Opened,
+                    kind: EventKind::Opened,
                 },
             );
         } else {
             self.queue.after(
-                NOTICED,
+                FAILURE_DETECTION_DELAY,
                 Event {
                     to,
                     id,
-                    what: What::Unreachable,
+                    kind: EventKind::DialFailed,
                 },
             );
         }
     }
 
-    fn drain_neighbours(&mut self, at: usize) {
-        while let Some(action) = self.nodes[at].neighbours.poll() {
+    fn drain_overlay(&mut self, index: usize) {
+        while let Some(action) = self.nodes[index].overlay.poll() {
             match action {
                 OverlayAction::Dial { address, .. } => {
-                    self.dial(at, address.parse().expect("a place"))
+                    self.dial(index, address.parse().expect("a place"))
                 }
-                OverlayAction::DialSilent { rotation: turn } => {
+                OverlayAction::DialSilent { rotation: rotation } => {
                     // Everybody has everybody's card, and hears of whom it is connected with.
-                    let peer = turn % self.nodes.len();
-                    if self.nodes[peer].neighbours.root() != self.nodes[at].neighbours.root() {
-                        self.dial(at, peer);
+                    let peer = rotation % self.nodes.len();
+                    if self.nodes[peer].overlay.root() != self.nodes[index].overlay.root() {
+                        self.dial(index, peer);
                     }
                 }
                 OverlayAction::Close { link: id, .. } => {
-                    self.send(at, id, What::Closed);
+                    self.send(index, id, EventKind::Closed);
                     let id = u32::try_from(id.0).expect("few links");
                     self.queue.after(
                         0,
                         Event {
-                            to: at as u32,
+                            to: index as u32,
                             id,
-                            what: What::Closed,
+                            kind: EventKind::Closed,
                         },
                     );
                 }
                 OverlayAction::Send { link: id, message } => {
-                    self.count(|out| message.encode(out));
-                    self.send(at, id, What::Neighbour(Box::new(message)));
+                    self.count_control_message(|out| message.encode(out));
+                    self.send(index, id, EventKind::Overlay(Box::new(message)));
                 }
                 OverlayAction::SetEager { link: id, is_eager } => {
-                    self.nodes[at]
-                        .spread
+                    self.nodes[index]
+                        .plumtree
                         .set_eager(instant(self.queue.now), id, is_eager);
-                    self.drain_spread(at);
+                    self.drain_plumtree(index);
                 }
                 OverlayAction::Persist { .. } => {}
             }
         }
-        self.wake_neighbours(at);
+        self.schedule_overlay_timeout(index);
     }
 
-    fn wake_neighbours(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
+    fn schedule_overlay_timeout(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
         let wake_at = node
-            .neighbours
+            .overlay
             .wake_at()
             .as_nanos()
             .div_ceil(1_000)
             .max(self.queue.now + 1);
-        if node.neighbours_at.is_none_or(|tick_at| wake_at < tick_at) {
-            node.neighbours_at = Some(wake_at);
+        if node
+            .overlay_deadline
+            .is_none_or(|deadline| wake_at < deadline)
+        {
+            node.overlay_deadline = Some(wake_at);
             self.queue.at(
                 wake_at,
                 Event {
-                    to: at as u32,
+                    to: index as u32,
                     id: 0,
-                    what: What::NeighbourTick,
+                    kind: EventKind::OverlayTimeout,
                 },
             );
         }
     }
 }
 
-impl Overlay for Net {
+impl GossipNetwork for Net {
     fn now(&self) -> u64 {
         self.queue.now
     }
@@ -510,7 +520,7 @@ impl Overlay for Net {
     fn run(&mut self, until: u64) {
         while let Some(event) = self.queue.pop(until) {
             let phase = self.queue.now % (17 * SECOND);
-            if (event.to as usize) < self.trouble.paused && phase < 16 * SECOND {
+            if (event.to as usize) < self.impairment.paused && phase < 16 * SECOND {
                 self.queue.after(16 * SECOND - phase, event);
             } else {
                 self.handle(event);
@@ -525,9 +535,9 @@ impl Overlay for Net {
             free_slots: 1,
         };
         self.nodes[node]
-            .neighbours
+            .overlay
             .add_contact(instant(self.queue.now), contact);
-        self.drain_neighbours(node);
+        self.drain_overlay(node);
     }
 
     fn broadcast(&mut self, from: usize, id: u64) {
@@ -539,26 +549,30 @@ impl Overlay for Net {
             incarnation: 1,
             next_seq: id,
         };
-        let (community, marks) = (CommunityId::from_name("gossip"), DeliveryCursors::default());
+        let (community, cursors) = (CommunityId::from_name("gossip"), DeliveryCursors::default());
         let post = PostSequencer::new(
             Arc::new(InsecureCrypto),
             &identity(from),
             community,
             Arc::default(),
             counter,
-            marks,
+            cursors,
         )
         .publish(&body);
-        let (name, taken) = (MessageId::from_signature(post.signature()), post.id());
+        let (message_id, post_id) = (MessageId::from_signature(post.signature()), post.id());
         let node = &mut self.nodes[from];
-        node.seen.entry(taken.author).or_default().insert(taken.seq);
+        node.seen
+            .entry(post_id.author)
+            .or_default()
+            .insert(post_id.seq);
         let now = instant(self.queue.now);
-        node.spread.broadcast(now, None, name, post.message());
-        node.neighbours.handle_broadcast(now, true);
-        self.drain_spread(from);
+        node.plumtree
+            .broadcast(now, None, message_id, post.message());
+        node.overlay.handle_broadcast(now, true);
+        self.drain_plumtree(from);
     }
 
-    fn progress(&self) -> &Progress {
+    fn progress(&self) -> &DeliveryTracker {
         &self.progress
     }
 
@@ -578,11 +592,11 @@ impl Overlay for Net {
                 let id = u32::try_from(id).expect("few links");
                 let to = self.ends(id, node).1 as u32;
                 self.queue.after(
-                    NOTICED,
+                    FAILURE_DETECTION_DELAY,
                     Event {
                         to,
                         id,
-                        what: What::Closed,
+                        kind: EventKind::Closed,
                     },
                 );
             }
@@ -606,7 +620,7 @@ impl Overlay for Net {
     }
 
     fn neighbours(&self, node: usize) -> Vec<usize> {
-        let all = self.nodes[node].neighbours.iter();
+        let all = self.nodes[node].overlay.iter();
         all.map(|neighbour| {
             self.ends(u32::try_from(neighbour.link.0).expect("few links"), node)
                 .1
@@ -614,7 +628,7 @@ impl Overlay for Net {
         .collect()
     }
 
-    fn forget_members(&mut self) {
+    fn clear_replay_windows(&mut self) {
         self.nodes.iter_mut().for_each(|node| node.seen.clear());
     }
 }

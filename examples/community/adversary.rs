@@ -12,20 +12,21 @@ use interbot_host::{self as host, HostClock, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// What a liar needs to speak to one member.
-pub(crate) struct Call {
-    pub(crate) setup: Arc<HandshakeConfig>,
-    pub(crate) to: BotId,
+pub(crate) struct Adversary {
+    pub(crate) config: Arc<HandshakeConfig>,
+    pub(crate) target: BotId,
     pub(crate) address: String,
     pub(crate) clock: HostClock,
     pub(crate) tls: Option<Tls>,
 }
 
-impl Call {
-    /// Links up, says one thing, answers what it hears, and listens until the other end has had enough.
-    pub(crate) async fn say(
+impl Adversary {
+    /// Links up, says one thing, answers what it hears, and listens until the other end has had
+    /// enough.
+    pub(crate) async fn run(
         self,
         opening: BytesMut,
-        answer: impl Fn(&Bytes) -> Option<BytesMut>,
+        respond: impl Fn(&Bytes) -> Option<BytesMut>,
     ) -> std::io::Result<CloseReason> {
         let (mut stream, binding) = host::dial(&self.address, self.tls.clone()).await?;
         let mut link = self.link(binding);
@@ -34,8 +35,8 @@ impl Call {
             stream.write_all(&link.take_output()).await?;
             stream.flush().await?;
             let now = self.clock.now();
-            let due = link.wake_at().map_or(Duration::MAX, |at| at.since(now));
-            let Ok(read) = tokio::time::timeout(due, stream.read(&mut buffer)).await else {
+            let timeout = link.wake_at().map_or(Duration::MAX, |at| at.since(now));
+            let Ok(read) = tokio::time::timeout(timeout, stream.read(&mut buffer)).await else {
                 match link.handle_timeout(self.clock.now()) {
                     Some(reason) => return Ok(reason),
                     None => continue,
@@ -47,31 +48,31 @@ impl Call {
             }
             let now = self.clock.now();
             loop {
-                let said = match link.step(now, &mut input) {
+                let message = match link.step(now, &mut input) {
                     LinkStep::Open => Some(opening.clone()),
-                    LinkStep::Message(message) => answer(&message),
+                    LinkStep::Message(message) => respond(&message),
                     LinkStep::Closed(reason) => return Ok(reason),
                     LinkStep::NeedMore => break,
                     LinkStep::ConnectReceived | LinkStep::PeerAuthenticated => None,
                 };
-                if let Some(said) = said {
-                    let _ = link.send(now, &said);
+                if let Some(message) = message {
+                    let _ = link.send(now, &message);
                 }
             }
         }
     }
 
     fn link(&self, binding: ChannelBinding) -> Link {
-        let (setup, now, seed) = (self.setup.clone(), self.clock.now(), host::random_seed());
-        let (expect, mut strings) = (self.to, ChallengeCache::default());
+        let (config, now, seed) = (self.config.clone(), self.clock.now(), host::random_seed());
+        let (peer, mut challenges) = (self.target, ChallengeCache::default());
         Link::dial(
-            setup,
+            config,
             now,
             seed,
             binding,
             LinkKind::Member,
-            expect,
-            &mut strings,
+            peer,
+            &mut challenges,
             LinkTimeouts::default(),
         )
     }
