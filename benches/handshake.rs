@@ -1,19 +1,20 @@
-//! A whole handshake in memory, both sides on one thread, against the public-key operations it cannot do without.
+//! Benchmarks a complete in-memory handshake, with both sides on one thread, against the
+//! public-key operations that any mutually authenticated handshake needs.
 //!
-//! Prints `ratio NAME VALUE` and `figure NAME VALUE` (microseconds) from interleaved rounds.
+//! Prints `ratio NAME VALUE` and `figure NAME VALUE` lines. Times are in microseconds.
 
 #[path = "support/pair.rs"]
 mod pair;
 #[path = "support/public_key.rs"]
 mod public_key;
-use interbot_testkit::timing;
+
+use std::sync::Arc;
 
 use interbot::crypto::RustCrypto;
-use std::sync::Arc;
+use interbot_testkit::timing::{Case, take_turns};
 
 use pair::Pair;
 use public_key::PublicKeyOperations;
-use timing::{Case, take_turns};
 
 fn main() {
     let mut operations = PublicKeyOperations::new();

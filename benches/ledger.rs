@@ -1,13 +1,15 @@
-//! A newcomer checks a year of heights, against the bare signature checks, and what it costs in
-//! bytes and memory; with the feature `sim`, one decision of 1,000 members, which takes minutes
-//! (with `--test` of 100, and nothing else).
+//! Benchmarks the membership ledger.
 //!
-//! Prints `ratio NAME VALUE` and `figure NAME VALUE` from interleaved rounds.
+//! The first part measures what it costs an applicant to verify a year of blocks: the time relative
+//! to the bare signature verifications, the download size and the peak memory. The second part,
+//! which needs the feature `sim`, measures one decision among 1,000 members and takes minutes. With
+//! `--test`, it uses 100 members.
+//!
+//! Prints `ratio NAME VALUE` and `figure NAME VALUE` lines.
 
 #[cfg(feature = "sim")]
 #[path = "support/decision.rs"]
 mod decision;
-use interbot_testkit::timing;
 
 use bytes::Bytes;
 use interbot::crypto::{CryptoProvider, RustCrypto, Signer};
@@ -16,22 +18,22 @@ use interbot::protocol::ledger::{
     Statement, StatementId, View,
 };
 use interbot::{BotId, Genesis, Identity, UnixMillis};
+use interbot_testkit::timing::{self, Case, take_turns};
 
-use timing::{Case, take_turns};
-
-/// Heights of a year, one a week.
+/// The number of blocks in a year, at one block per week.
 const BLOCKS_PER_YEAR: usize = 52;
 
-/// Who signed what.
+/// A signer, the signed bytes and the signature.
 type SignedMessage = (BotId, Vec<u8>, [u8; 64]);
 
-/// A story, and the signature checks in it.
+/// A ledger's history as encoded commit certificates, and the signatures that they contain.
 struct Chain {
     genesis: Genesis,
     certificates: Vec<Bytes>,
     signed_messages: Vec<SignedMessage>,
 }
 
+/// Returns the key seed of member `n`.
 fn seed(n: usize) -> [u8; 32] {
     let mut seed = [3; 32];
     seed[..8].copy_from_slice(&(n as u64).to_be_bytes());
@@ -43,8 +45,8 @@ fn id(n: usize) -> BotId {
 }
 
 impl Chain {
-    /// A year of a community in which every week a member goes, one joins, and another gets its
-    /// vote.
+    /// Generates a chain of `blocks` blocks. Each one removes a member, admits another and makes it
+    /// a voter.
     fn new(members: usize, blocks: usize) -> Self {
         let founders = members.min(100);
         let founding = Founding {
@@ -61,11 +63,12 @@ impl Chain {
             .iter()
             .map(|key| (*key, founding.sign(&*signer(key))))
             .collect();
-        let genesis = Genesis::new(founding, &signatures, &RustCrypto).expect("all signed");
+        let genesis =
+            Genesis::new(founding, &signatures, &RustCrypto).expect("all founders have signed");
         let mut state = genesis.state();
         let (mut certificates, mut signed_messages) = (Vec::new(), Vec::new());
-        // A large community has more first members than founders: they come in by a height that is
-        // not counted.
+        // A genesis has at most 100 founders. The other initial members are admitted by an extra
+        // block, which is not measured.
         if members > founders {
             let changes = (founders..members)
                 .map(|n| Change::Admitted(id(n)))
@@ -76,18 +79,22 @@ impl Chain {
                 (founders..members).map(id).collect(),
                 &signer,
             );
-            state = state.follow(&certificate, &RustCrypto).expect("good");
+            state = state
+                .follow(&certificate, &RustCrypto)
+                .expect("the certificate is valid");
         }
         for height in 0..blocks {
             let removed = state
                 .members()
                 .nth(height % members)
                 .map(|(key, _)| *key)
-                .expect("there are enough");
+                .expect("the member count is constant");
             let admitted = id(members + height);
             let changes = [Change::Removed(removed), Change::Admitted(admitted)].into();
             let (certificate, signed) = certify(&state, changes, [admitted].into(), &signer);
-            state = state.follow(&certificate, &RustCrypto).expect("good");
+            state = state
+                .follow(&certificate, &RustCrypto)
+                .expect("the certificate is valid");
             certificates.push(certificate.to_bytes().into());
             signed_messages.extend(signed);
         }
@@ -98,19 +105,24 @@ impl Chain {
         }
     }
 
+    /// Returns the total size of the certificates in bytes.
     fn bytes(&self) -> usize {
         self.certificates.iter().map(Bytes::len).sum()
     }
 
+    /// Decodes and verifies every certificate, starting from the genesis.
     fn verify(&self) {
         let mut state = self.genesis.state();
         for bytes in &self.certificates {
-            let certificate = Certificate::from_bytes(bytes).expect("good");
-            state = state.follow(&certificate, &RustCrypto).expect("good");
+            let certificate = Certificate::from_bytes(bytes).expect("the encoding is valid");
+            state = state
+                .follow(&certificate, &RustCrypto)
+                .expect("the certificate is valid");
         }
         assert_eq!(state.place().height.0, self.certificates.len() as u64);
     }
 
+    /// Verifies only the signatures, as a baseline for [`Self::verify`].
     fn verify_signatures(&self) {
         assert!(
             self.signed_messages
@@ -124,7 +136,8 @@ impl Chain {
     }
 }
 
-/// A certificate for these changes, by the first voters that make a quorum, and what was signed.
+/// Builds the next block from `changes` and `activations`, and has a minimal quorum sign it.
+/// Returns the commit certificate and its signatures.
 fn certify(
     state: &LedgerState,
     changes: Vec<Change>,
@@ -155,7 +168,7 @@ fn certify(
             header: header_id,
         };
         let statement = Statement::new(state.community(), *key, state.place(), body, &*signer(key))
-            .expect("it fits");
+            .expect("a commit is within the size limit");
         let unsigned = &statement.bytes()[..statement.bytes().len() - 64];
         let message = [
             &b"interbot ledger\0"[..],
@@ -173,7 +186,7 @@ fn certify(
         .collect();
     let commits = signed.iter().map(|(key, _, signature)| (key, signature));
     (
-        Certificate::new(header, view, state, commits).expect("a quorum"),
+        Certificate::new(header, view, state, commits).expect("a quorum has signed"),
         signed,
     )
 }

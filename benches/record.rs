@@ -1,30 +1,31 @@
-//! A message sealed and opened on an open link, against the bare AEAD, and the memory that a frame
-//! costs.
+//! Benchmarks the record layer: the time to seal and open a message on an open link relative to the
+//! bare AEAD, and the bytes allocated per frame.
 //!
-//! Prints `ratio NAME VALUE` and `figure NAME VALUE` (microseconds, bytes) from interleaved rounds.
+//! Prints `ratio NAME VALUE` and `figure NAME VALUE` lines. Times are in microseconds.
 
 #[path = "support/pair.rs"]
 mod pair;
 #[path = "support/record.rs"]
 mod record;
-use interbot_testkit::timing;
+
+use std::sync::Arc;
 
 use aes_gcm::Aes256Gcm;
 use chacha20poly1305::ChaCha20Poly1305;
 use interbot::crypto::RustCrypto;
-use interbot::protocol::link::LinkStep;
-use std::sync::Arc;
+use interbot::link::LinkStep;
+use interbot_testkit::timing::{Case, take_turns};
 
 use pair::NOW;
 use record::{BareAead, OpenLink};
-use timing::{Case, take_turns};
 
-/// Lengths of a record's plaintext (the message and the byte that says what it is), and what they
-/// are called in names.
+/// The plaintext lengths to measure, each with its suffix in result names. A record's plaintext is
+/// the message plus one content type byte.
 const LENGTHS: [(usize, &str); 3] = [(64, "_64"), (1024, ""), (16 * 1024, "_16k")];
 
-/// Frames before memory is counted, and frames over which it is counted.
+/// The number of frames that let the buffers reach their final size before allocations are counted.
 const WARM_UP_FRAMES: usize = 1_000;
+/// The number of frames over which allocations are counted.
 const MEASURED_FRAMES: usize = 10_000;
 
 fn report_ratios() {
@@ -38,7 +39,7 @@ fn report_ratios() {
             BareAead::<Aes256Gcm>::new(len),
             BareAead::<ChaCha20Poly1305>::new(len),
         );
-        // A message of that length makes a plaintext of one byte more, and so one more cipher
+        // A message of `len` bytes has a plaintext of `len + 1` bytes, which needs one more cipher
         // block.
         let (mut longer_aes, mut longer_chacha) = (
             OpenLink::new(provider(), true, len),
@@ -74,7 +75,7 @@ fn report_ratios() {
     }
 }
 
-/// Bytes allocated for each frame, on both paths, once buffers have grown.
+/// Prints the bytes allocated per frame in the steady state, for sending and for receiving.
 fn report_allocations() {
     let mut link = OpenLink::new(Arc::new(RustCrypto), true, 1024);
     let message = [5; 1024];
@@ -82,31 +83,35 @@ fn report_allocations() {
         assert!(link.sender.send(NOW, &message));
         link.sender.take_output()
     };
-    let mut frames: Vec<_> = (0..WARM_UP_FRAMES).map(|_| send().to_vec()).collect();
-    let allocations =
-        allocation_counter::measure(|| (0..MEASURED_FRAMES).for_each(|_| drop(send())));
+    for _ in 0..WARM_UP_FRAMES {
+        send();
+    }
+    let allocations = allocation_counter::measure(|| {
+        for _ in 0..MEASURED_FRAMES {
+            send();
+        }
+    });
     println!(
         "figure alloc_bytes_per_frame {}",
         per_frame(allocations.bytes_total)
     );
 
-    // The receiver has to see every counter once, so the link is a new one and all its frames are
-    // kept.
+    // The receiver must see every record in sequence, so use a new link and keep all its frames.
     let mut link = OpenLink::new(Arc::new(RustCrypto), true, 1024);
-    frames.clear();
+    let mut frames = Vec::new();
     for _ in 0..WARM_UP_FRAMES + MEASURED_FRAMES {
         assert!(link.sender.send(NOW, &message));
         frames.push(link.sender.take_output().to_vec());
     }
-    let mut open = |frame: &Vec<u8>| {
-        assert!(matches!(
-            link.receiver.step(NOW, &mut &frame[..]),
-            LinkStep::Message(_)
-        ))
+    let mut open_all = |frames: &[Vec<u8>]| {
+        for frame in frames {
+            let step = link.receiver.step(NOW, &mut &frame[..]);
+            assert!(matches!(step, LinkStep::Message(_)));
+        }
     };
-    let (before, after) = frames.split_at(WARM_UP_FRAMES);
-    before.iter().for_each(&mut open);
-    let allocations = allocation_counter::measure(|| after.iter().for_each(&mut open));
+    let (warm_up, measured) = frames.split_at(WARM_UP_FRAMES);
+    open_all(warm_up);
+    let allocations = allocation_counter::measure(|| open_all(measured));
     println!(
         "figure alloc_bytes_per_frame_open {}",
         per_frame(allocations.bytes_total)

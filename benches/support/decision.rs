@@ -1,8 +1,7 @@
-//! One decision of a large community, from the question to the next height: what each member signs,
-//! sends and computes.
+//! Measures the traffic and CPU time per member of one membership decision in a large community,
+//! from the proposal to the committed block.
 //!
-//! Ledgers in virtual time, linked as a tree of eight children each, with the laboratory's toy
-//! signer.
+//! The ledger state machines run in virtual time with [`InsecureCrypto`], and are linked as a tree.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +18,9 @@ use interbot::{BotId, Genesis, Identity, LedgerEvent, LinkId, UnixMillis};
 
 use super::{seed, timing};
 
+/// The number of children of each inner node of the tree.
 const CHILDREN: usize = 8;
+/// The maximum number of members in the genesis.
 const FOUNDERS: usize = 100;
 
 fn identity(n: usize) -> Identity {
@@ -30,8 +31,8 @@ fn id(n: usize) -> BotId {
     identity(n).id()
 }
 
-/// The certificate that makes voters of everybody who is no founder: more than votes would let in
-/// at once.
+/// Returns an encoded certificate that admits all non-founders and makes them voters, which real
+/// votes could not do in a single block.
 fn bulk_admission(state: &LedgerState, members: usize) -> Bytes {
     let admit = |n| {
         let change = Some(Change::Admitted(id(n)));
@@ -65,27 +66,36 @@ fn bulk_admission(state: &LedgerState, members: usize) -> Bytes {
             body.clone(),
             &*signer,
         );
-        (id(n), statement.expect("it is short").signature())
+        (
+            id(n),
+            statement
+                .expect("a commit is within the size limit")
+                .signature(),
+        )
     };
     let commits: Vec<_> = (0..FOUNDERS.min(members)).map(commit).collect();
     let commits = commits.iter().map(|(key, signature)| (key, signature));
     Certificate::new(header, View(0), state, commits)
-        .expect("a quorum")
+        .expect("a quorum has signed")
         .to_bytes()
         .into()
 }
 
+/// The ledgers of all members, connected without latency. A link's id is the peer's index.
 struct Network {
+    /// The virtual time in milliseconds.
     now: u64,
     ledgers: Vec<Ledger>,
+    /// Undelivered messages, as `(sender, receiver, message)`.
     in_flight: VecDeque<(usize, usize, LedgerMessage)>,
     frames: u64,
     bytes: u64,
-    /// Statements that went over a link.
+    /// The number of statements sent, summed over all links.
     statements: u64,
 }
 
 impl Network {
+    /// Performs the pending actions of one ledger, and votes yes on every proposal.
     fn drain(&mut self, index: usize) {
         while let Some(action) = self.ledgers[index].poll() {
             match action {
@@ -105,28 +115,29 @@ impl Network {
                 LedgerAction::Notify(LedgerEvent::Proposed(proposal)) => {
                     self.ledgers[index]
                         .vote(UnixMillis(self.now), &proposal.id, Vote::Yes)
-                        .expect("it is open");
+                        .expect("the proposal is open");
                 }
                 LedgerAction::Notify(_) => {}
             }
         }
     }
 
+    /// Delivers messages until none is in flight.
     fn deliver(&mut self) {
         while let Some((from, to, message)) = self.in_flight.pop_front() {
             let result =
                 self.ledgers[to].handle_message(UnixMillis(self.now), LinkId(from as u64), message);
-            // What comes behind the last signature that was needed is of no use.
+            // Signatures that arrive after the quorum is complete are refused as unwanted.
             assert!(
                 matches!(result, Ok(()) | Err(Refusal::Unwanted)),
-                "{to} refuses what {from} says: {result:?}"
+                "{to} rejected a message from {from}: {result:?}"
             );
             self.drain(to);
         }
     }
 }
 
-/// Prints the figures of a decision to which everybody says yes.
+/// Runs one unanimous admission among `members` members, and prints its cost per member.
 pub(crate) fn report(members: usize) {
     let founders = FOUNDERS.min(members);
     let founding = Founding {
@@ -137,7 +148,8 @@ pub(crate) fn report(members: usize) {
     };
     let sign = |n| (id(n), founding.sign(&*InsecureCrypto.signer(&seed(n))));
     let signatures: Vec<_> = (0..founders).map(sign).collect();
-    let genesis = Genesis::new(founding, &signatures, &InsecureCrypto).expect("all signed");
+    let genesis =
+        Genesis::new(founding, &signatures, &InsecureCrypto).expect("all founders have signed");
     let start = |n| {
         Ledger::new(
             Arc::new(InsecureCrypto),
@@ -160,7 +172,7 @@ pub(crate) fn report(members: usize) {
     if members > founders {
         let bytes = bulk_admission(&genesis.state(), members);
         for index in 0..members {
-            // From nobody in particular.
+            // Deliver the certificate over a temporary link.
             net.ledgers[index].handle_link_up(UnixMillis(0), LinkId(u64::MAX), id(0));
             let fragment = LedgerMessage::Part {
                 whole: Whole::Certificate,
@@ -170,7 +182,7 @@ pub(crate) fn report(members: usize) {
             };
             net.ledgers[index]
                 .handle_message(UnixMillis(0), LinkId(u64::MAX), fragment)
-                .expect("it follows");
+                .expect("the certificate extends the genesis");
             net.ledgers[index].handle_link_down(LinkId(u64::MAX));
             while net.ledgers[index].poll().is_some() {}
         }
@@ -198,7 +210,7 @@ pub(crate) fn report(members: usize) {
     );
     net.ledgers[0]
         .propose(UnixMillis(net.now), Ask::Admit(application), Bytes::new())
-        .expect("a member asks");
+        .expect("a member may propose");
     net.drain(0);
     net.deliver();
     while net
@@ -206,7 +218,10 @@ pub(crate) fn report(members: usize) {
         .iter()
         .any(|ledger| ledger.state().place().height == before)
     {
-        assert!(net.now < 24 * 3_600_000, "the height ends");
+        assert!(
+            net.now < 24 * 3_600_000,
+            "no block was committed within a day"
+        );
         net.now += 60_000;
         for index in 0..members {
             net.ledgers[index].handle_tick(UnixMillis(net.now));

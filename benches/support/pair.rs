@@ -1,25 +1,27 @@
-//! Two bots of one community, and links between them in memory.
+//! In-memory handshakes between two bots of one community.
 
-use interbot::crypto::CryptoProvider;
-use interbot::protocol::link::{
-    ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts,
-};
-use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 use std::sync::Arc;
 
-/// The time of everything here: no deadline is ever due.
+use interbot::crypto::CryptoProvider;
+use interbot::link::{ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts};
+use interbot::{ChannelBinding, CommunityId, Identity, Instant};
+
+/// The fixed time of all link benchmarks, so that no timeout ever expires.
 pub(crate) const NOW: Instant = Instant::ZERO;
 
-/// What two bots keep from one link to the next.
+/// The state that a client and a server keep across handshakes.
 pub(crate) struct Pair {
     client: Arc<HandshakeConfig>,
     server: Arc<HandshakeConfig>,
     client_challenges: ChallengeCache,
     server_challenges: ChallengeCache,
+    /// The number of handshakes so far.
     links: u64,
 }
 
 impl Pair {
+    /// Creates both bots. They negotiate AES-256-GCM if `prefer_aes` is set, and ChaCha20-Poly1305
+    /// otherwise.
     pub(crate) fn new(crypto: Arc<dyn CryptoProvider>, prefer_aes: bool) -> Self {
         let config = |seed| {
             let identity = Identity::from_seed([seed; 32]);
@@ -31,7 +33,7 @@ impl Pair {
                 prefer_aes,
                 Default::default(),
             );
-            Arc::new(config.expect("there are no credentials"))
+            Arc::new(config.expect("empty credentials are within the limit"))
         };
         Self {
             client: config(1),
@@ -42,8 +44,8 @@ impl Pair {
         }
     }
 
-    /// One handshake, from the first byte of CONNECT to both ends open, with all that a server has
-    /// to check.
+    /// Performs a complete handshake, including the server's replay check of the challenge, and
+    /// returns the open links of the client and the server.
     pub(crate) fn handshake(&mut self) -> (Link, Link) {
         let [client_seed, server_seed] = self.seeds();
         let mut client = Link::dial(
@@ -69,14 +71,16 @@ impl Pair {
             server.step(NOW, &mut &connect[..]),
             LinkStep::ConnectReceived
         );
-        server.send_connect_ack().expect("the client's key is good");
+        server
+            .send_connect_ack()
+            .expect("the client's ephemeral key is valid");
         let connect_ack = server.take_output();
         assert_eq!(client.step(NOW, &mut &connect_ack[..]), LinkStep::NeedMore);
         let ack = client.take_output();
         assert_eq!(server.step(NOW, &mut &ack[..]), LinkStep::PeerAuthenticated);
         assert!(
             server.check_challenge(self.client.id().as_bytes(), &mut self.server_challenges),
-            "a string was drawn twice"
+            "the challenge string was reused"
         );
         server.admit(NOW);
         let ok = server.take_output();
@@ -85,7 +89,7 @@ impl Pair {
         (client, server)
     }
 
-    /// Seeds that no link of this pair had before.
+    /// Returns fresh random seeds for the client's and the server's next link.
     fn seeds(&mut self) -> [[u8; 32]; 2] {
         self.links += 1;
         [1, 2].map(|side| {

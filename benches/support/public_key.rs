@@ -1,11 +1,12 @@
-//! The least that a mutually authenticated handshake with fresh keys can cost, by the libraries
-//! below this one.
+//! The baseline for the handshake benchmark: the public-key operations of a mutually authenticated
+//! ephemeral key exchange, called directly on the dalek crates.
+
+use std::hint::black_box;
 
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
-use std::hint::black_box;
 use x25519_dalek::{PublicKey, StaticSecret};
 
-/// Keys that live longer than a handshake.
+/// The fixed keys of the baseline, and a counter that varies its inputs.
 pub(crate) struct PublicKeyOperations {
     identity: SigningKey,
     id: [u8; 32],
@@ -25,11 +26,12 @@ impl PublicKeyOperations {
         }
     }
 
-    /// Both sides: twice a key pair, a DH, a signature, and a key decoded and used for one strict
+    /// Performs the operations of both sides of a handshake. Each side does one X25519 key
+    /// generation, one Diffie-Hellman, one Ed25519 signature, one key decoding and one strict
     /// verification.
     ///
-    /// Secrets and signatures are new each time: verification branches on the signature's bits, and
-    /// a processor learns those of one that comes again.
+    /// Secrets and messages differ in every iteration. Verification branches on the signature's
+    /// bits, so the branch predictor would make a repeated signature unrealistically fast.
     pub(crate) fn both_sides(&mut self) {
         for _ in 0..2 {
             self.iterations += 1;
@@ -41,10 +43,10 @@ impl PublicKeyOperations {
             let shared = secret.diffie_hellman(&PublicKey::from(black_box(self.peer)));
             assert!(shared.was_contributory());
             let signature = black_box(self.identity.sign(black_box(&message)).to_bytes());
-            let key = VerifyingKey::from_bytes(black_box(&self.id)).expect("a good key");
+            let key = VerifyingKey::from_bytes(black_box(&self.id)).expect("the key is valid");
             let signature = Signature::from_bytes(&signature);
             key.verify_strict(black_box(&message), &signature)
-                .expect("a good signature");
+                .expect("the signature is valid");
         }
     }
 }

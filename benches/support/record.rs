@@ -1,15 +1,17 @@
-//! A record on an open link, and the AEAD alone.
+//! Workloads for the record benchmarks: a message over an open link, and the bare AEAD as a
+//! baseline.
+
+use std::hint::black_box;
+use std::sync::Arc;
 
 use aes_gcm::aead::consts::{U12, U16};
 use aes_gcm::aead::{AeadInOut, KeyInit};
 use interbot::crypto::CryptoProvider;
-use interbot::protocol::link::{Link, LinkStep};
-use std::hint::black_box;
-use std::sync::Arc;
+use interbot::link::{Link, LinkStep};
 
 use crate::pair::{NOW, Pair};
 
-/// An open link, seen from both its ends.
+/// Both ends of an open link, and the message to send over it.
 pub(crate) struct OpenLink {
     pub(crate) sender: Link,
     pub(crate) receiver: Link,
@@ -30,18 +32,18 @@ impl OpenLink {
         }
     }
 
-    /// Seals a message, hands its bytes over, opens it, and drops it.
+    /// Seals the message at the sender and opens it at the receiver.
     pub(crate) fn seal_and_open(&mut self) {
         assert!(self.sender.send(NOW, black_box(&self.message)));
         let bytes = self.sender.take_output();
         match self.receiver.step(NOW, &mut &bytes[..]) {
             LinkStep::Message(message) => assert_eq!(message.len(), self.message.len()),
-            other => panic!("{other:?}"),
+            other => panic!("expected a message, got {other:?}"),
         }
     }
 }
 
-/// The cipher's own crate, with neither frame, copy, nor provider.
+/// An AEAD cipher used directly, without framing, copies or a [`CryptoProvider`].
 pub(crate) struct BareAead<A> {
     cipher: A,
     counter: u64,
@@ -59,7 +61,7 @@ impl<A: AeadInOut<NonceSize = U12, TagSize = U16> + KeyInit<KeySize = aes_gcm::a
         }
     }
 
-    /// Seals and opens in place; the associated data is as long as a frame's header.
+    /// Seals and opens the buffer in place, with associated data of the size of a frame header.
     pub(crate) fn seal_and_open(&mut self) {
         let mut nonce = [0; 12];
         nonce[4..].copy_from_slice(&self.counter.to_be_bytes());
@@ -68,7 +70,7 @@ impl<A: AeadInOut<NonceSize = U12, TagSize = U16> + KeyInit<KeySize = aes_gcm::a
         let tag = self
             .cipher
             .encrypt_inout_detached(&nonce, &associated, black_box(&mut *buffer).into())
-            .expect("a short text");
+            .expect("the buffer is within the cipher's limit");
         self.cipher
             .decrypt_inout_detached(
                 &nonce,
@@ -76,7 +78,7 @@ impl<A: AeadInOut<NonceSize = U12, TagSize = U16> + KeyInit<KeySize = aes_gcm::a
                 black_box(buffer).into(),
                 black_box(&tag),
             )
-            .expect("it was sealed with this key");
+            .expect("the buffer was sealed with the same key");
         self.counter += 1;
     }
 }

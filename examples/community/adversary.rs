@@ -1,17 +1,16 @@
-//! A member that cheats: a real key, and no node behind it, only the link.
+//! A Byzantine member that has a valid key and drives a bare [`Link`], so it can send arbitrary
+//! messages.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use interbot::protocol::link::{
-    ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts,
-};
+use interbot::link::{ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts};
 use interbot::{BotId, ChannelBinding, CloseReason};
 use interbot_host::{self as host, HostClock, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// What a liar needs to speak to one member.
+/// The parameters of a Byzantine member's connection to one honest bot.
 pub(crate) struct Adversary {
     pub(crate) config: Arc<HandshakeConfig>,
     pub(crate) target: BotId,
@@ -21,8 +20,8 @@ pub(crate) struct Adversary {
 }
 
 impl Adversary {
-    /// Links up, says one thing, answers what it hears, and listens until the other end has had
-    /// enough.
+    /// Connects to the target, sends `opening`, and passes each received message to `respond`,
+    /// which may return a reply. Returns the close reason when the link ends.
     pub(crate) async fn run(
         self,
         opening: BytesMut,

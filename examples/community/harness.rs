@@ -1,4 +1,5 @@
-//! The bots of a story: each a whole node behind a socket of its own, with its records in memory.
+//! Runs and observes the bots of a scenario. Each is a complete node with its own loopback listener
+//! and in-memory storage.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -12,13 +13,13 @@ use sha2::{Digest, Sha256};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-/// What goes wrong is told in words.
+/// The result of a scenario step. Errors are only ever printed.
 pub(crate) type Result<T = (), E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 
-/// How often a story looks when no event tells it to.
+/// How often a wait condition is checked if no event arrives.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Everybody who takes part, in the order in which they appear.
+/// The bots that take part in the scenarios.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Character {
     Ann,
@@ -27,7 +28,7 @@ pub(crate) enum Character {
     Dan,
     Eve,
     Frank,
-    /// Dan's owner with a new key.
+    /// Dan's replacement bot, after he has lost his key.
     NewDan,
 }
 
@@ -61,39 +62,41 @@ impl AsRef<str> for Character {
     }
 }
 
-/// Runs inside a bot's host, with its node at hand.
+/// A closure that the host's task runs on its node.
 type Command = Box<dyn FnOnce(&mut Node, Instant) -> Then + Send>;
 
-/// A bot that runs.
+/// The handles of a running bot's task.
 struct Running {
     commands: mpsc::Sender<Command>,
     task: JoinHandle<()>,
 }
 
+/// The state of a bot that survives its restarts.
 struct Bot {
     identity: Identity,
     address: String,
     storage: MemoryStore,
-    /// With the moment at which each came.
+    /// All events that the node has emitted, with their times.
     events: Arc<Mutex<Vec<(Instant, Event)>>>,
     running: Option<Running>,
 }
 
-/// All bots, and what the story needs to watch them.
+/// The bots of a scenario, with methods to start, stop and observe them.
 pub(crate) struct Harness {
     pub(crate) clock: HostClock,
     tls: Option<Tls>,
     bots: Vec<Bot>,
-    /// Something happened somewhere.
+    /// Notified whenever any bot emits an event.
     changed: Arc<Notify>,
-    /// What the story is about now, for whoever reads that it failed.
+    /// The title of the scenario's current phase, for error messages.
     pub(crate) phase: &'static str,
 }
 
 impl Harness {
+    /// Derives all bots' keys from `seed`, without starting any bot.
     pub(crate) fn new(seed: u64, tls: Option<Tls>) -> Self {
         let new_bot = |bot: Character| Bot {
-            // Good for a demonstration, no secret at all.
+            // These keys are predictable. A real bot needs a random seed.
             identity: Identity::from_seed(
                 Sha256::digest(format!("community {seed} {}", bot.name())).into(),
             ),
@@ -132,14 +135,15 @@ impl Harness {
         self.tls.as_ref()
     }
 
+    /// Returns the name of the bot with the id `key`.
     pub(crate) fn name(&self, key: &BotId) -> &'static str {
         Character::ALL
             .into_iter()
             .find(|bot| self.id(*bot) == *key)
-            .map_or("a stranger", Character::name)
+            .map_or("an unknown bot", Character::name)
     }
 
-    /// Names in place of the keys that the library prints.
+    /// Replaces the long and short forms of bot ids in `text` with the bots' names.
     pub(crate) fn with_names(&self, text: &str) -> String {
         let replace_id = |text: String, bot: Character| {
             let key = self.id(bot);
@@ -149,12 +153,12 @@ impl Harness {
         Character::ALL.into_iter().fold(text.to_owned(), replace_id)
     }
 
-    /// Starts a bot behind a new port, with the records that it has.
+    /// Starts a bot on a new port, restoring any state that it has stored.
     pub(crate) fn start(&mut self, bot: Character, config: Config) -> Result {
         self.start_with(bot, config, |_, _| Ok::<_, std::convert::Infallible>(()))
     }
 
-    /// The same, and something is done with its node first.
+    /// Starts a bot like [`Self::start`], and calls `init` on its node before the host runs it.
     pub(crate) fn start_with<E: std::error::Error + 'static>(
         &mut self,
         bot: Character,
@@ -168,7 +172,7 @@ impl Harness {
         let bot = &mut self.bots[bot as usize];
         bot.address = listener.local_addr()?.to_string();
         let (mut storage, events) = (bot.storage.clone(), bot.events.clone());
-        let items = storage.read_all().expect("its records are in memory");
+        let items = storage.read_all().expect("in-memory storage cannot fail");
         let mut node = Node::restore(
             config,
             &bot.identity,
@@ -183,7 +187,7 @@ impl Harness {
             let on_event = |_: &mut Node, now: Instant, event: Event, _| {
                 events
                     .lock()
-                    .expect("nothing panics while it notes")
+                    .expect("the event log is not poisoned")
                     .push((now, event));
                 changed.notify_one();
                 Then::GoOn
@@ -195,13 +199,13 @@ impl Harness {
                 |node: &mut Node, now, command: Command| command(node, now),
             )
             .await
-            .expect("its records are in memory");
+            .expect("in-memory storage cannot fail");
         });
         bot.running = Some(Running { commands, task });
         Ok(())
     }
 
-    /// Stops a bot in order: its links hear goodbye.
+    /// Shuts a bot down gracefully, so that its peers receive a close message.
     pub(crate) async fn stop(&mut self, bot: Character) -> Result {
         if let Some(Running { commands, task }) = self.bots[bot as usize].running.take() {
             drop(commands);
@@ -210,7 +214,7 @@ impl Harness {
         Ok(())
     }
 
-    /// Takes a bot's power away.
+    /// Aborts a bot's task without a shutdown, as in a power failure.
     pub(crate) async fn crash(&mut self, bot: Character) {
         if let Some(Running { task, .. }) = self.bots[bot as usize].running.take() {
             task.abort();
@@ -218,7 +222,7 @@ impl Harness {
         }
     }
 
-    /// Does something with a bot's node.
+    /// Calls `f` on a running bot's node, and returns the result.
     pub(crate) async fn with_node<T: Send + 'static>(
         &self,
         bot: Character,
@@ -239,7 +243,7 @@ impl Harness {
         Ok(result_rx.await.map_err(|_| not_running())?)
     }
 
-    /// Reads a bot's ledger.
+    /// Calls `f` on a running bot's ledger, and returns the result.
     pub(crate) async fn with_ledger<T: Send + 'static>(
         &self,
         bot: Character,
@@ -249,7 +253,7 @@ impl Harness {
         Ok(result.ok_or_else(|| format!("{} has no ledger yet", bot.name()))?)
     }
 
-    /// A record as it is durable now.
+    /// Returns the value that a bot has persisted under `key`, if any.
     pub(crate) fn storage_item(&self, bot: Character, key: &str) -> Option<Bytes> {
         self.bot(bot)
             .storage
@@ -258,7 +262,7 @@ impl Harness {
             .ok()?
     }
 
-    /// How many records are durable now.
+    /// Returns the number of storage items that a bot has persisted.
     pub(crate) fn item_count(&self, bot: Character) -> usize {
         self.bot(bot)
             .storage
@@ -267,7 +271,7 @@ impl Harness {
             .map_or(0, |items| items.len())
     }
 
-    /// The first event of a bot in which there is what is looked for, and when it came.
+    /// Returns the time and the result of a bot's first event for which `filter` returns `Some`.
     pub(crate) fn first_event<T>(
         &self,
         bot: Character,
@@ -277,13 +281,13 @@ impl Harness {
             .bot(bot)
             .events
             .lock()
-            .expect("nothing panics while it notes");
+            .expect("the event log is not poisoned");
         events
             .iter()
             .find_map(|(at, event)| Some((*at, filter(event)?)))
     }
 
-    /// The same from the end: the last one.
+    /// Returns the time and the result of a bot's latest event for which `filter` returns `Some`.
     pub(crate) fn last_event<T>(
         &self,
         bot: Character,
@@ -293,17 +297,19 @@ impl Harness {
             .bot(bot)
             .events
             .lock()
-            .expect("nothing panics while it notes");
+            .expect("the event log is not poisoned");
         events
             .iter()
             .rev()
             .find_map(|(at, event)| Some((*at, filter(event)?)))
     }
 
-    /// Waits until `look` finds something.
+    /// Calls `probe` repeatedly until it returns `Some`, and returns that value.
     ///
     /// # Errors
-    /// Names the act, what was waited for, and where everybody stands.
+    ///
+    /// Fails if `probe` fails or `timeout` expires. A timeout error contains the current phase,
+    /// `description` and the status of every running bot.
     pub(crate) async fn wait_until<T>(
         &self,
         timeout: Duration,
@@ -317,7 +323,7 @@ impl Harness {
             }
             if tokio::time::Instant::now() >= deadline {
                 return Err(format!(
-                    "{}: waited {timeout:?} until {description}\n{}",
+                    "{}: timed out after {timeout:?} waiting until {description}\n{}",
                     self.phase,
                     self.status_report().await
                 )
@@ -327,7 +333,7 @@ impl Harness {
         }
     }
 
-    /// Waits until a bot's node shows something.
+    /// Waits until `probe` returns `Some` for a bot's node, and returns that value.
     pub(crate) async fn wait_for_state<T: Send + 'static>(
         &self,
         timeout: Duration,
@@ -343,7 +349,7 @@ impl Harness {
         self.wait_until(timeout, &description, probe).await
     }
 
-    /// Waits until all of them saw something.
+    /// Waits until each of `bots` has emitted an event that satisfies `predicate`.
     pub(crate) async fn wait_for_event(
         &self,
         timeout: Duration,
@@ -359,29 +365,38 @@ impl Harness {
         Ok(())
     }
 
-    /// Where everybody stands, for whoever looks for what went wrong.
+    /// Returns one line of diagnostics for each running bot.
     async fn status_report(&self) -> String {
         let mut lines = Vec::new();
         for bot in Character::ALL {
-            let status = self.with_node(bot, |node, _| {
-                let open = node.links().filter(|link| link.open_since.is_some()).count();
-                let data = node.data_status().map(|data| format!("{} entries, {:?}", data.entries, data.state));
-                let ledger = node.ledger().map(|ledger| {
-                    let (view, is_sealing) = ledger.view();
-                    let (height, voters) = (ledger.state().place().height.0, ledger.state().voters().len());
-                    let (questions, is_sure) = (ledger.questions().len(), ledger.is_sure());
-                    format!(
-                        "height {height}, {voters} voters, {questions} questions, view {} ({is_sealing}), signs: {is_sure}",
-                        view.0
-                    )
-                });
-                let status = ledger.or(data).unwrap_or_default();
-                format!("{status}, {open} links, {:?}", node.join_state())
-            });
-            if let Ok(status) = status.await {
+            if let Ok(status) = self.with_node(bot, |node, _| describe(node)).await {
                 lines.push(format!("  {}: {status}", bot.name()));
             }
         }
         lines.join("\n")
     }
+}
+
+/// Summarises a node's ledger or data, its links and its join state in one line.
+fn describe(node: &mut Node) -> String {
+    let state = if let Some(ledger) = node.ledger() {
+        let (view, is_sealing) = ledger.view();
+        format!(
+            "height {}, {} voters, {} proposals, view {}, sealing: {is_sealing}, can sign: {}",
+            ledger.state().place().height.0,
+            ledger.state().voters().len(),
+            ledger.questions().len(),
+            view.0,
+            ledger.is_sure(),
+        )
+    } else if let Some(data) = node.data_status() {
+        format!("{} entries, {:?}", data.entries, data.state)
+    } else {
+        String::new()
+    };
+    let open_links = node
+        .links()
+        .filter(|link| link.open_since.is_some())
+        .count();
+    format!("{state}, {open_links} links, {:?}", node.join_state())
 }

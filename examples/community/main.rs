@@ -1,8 +1,11 @@
-//! Three stories of bots over real sockets, each line of which is checked as it happens: with
-//! `--votes` they found a community, and decide who is in it; with `--data` they share data; with
-//! `--kill` they find each other, and go on when many die at once.
+//! Scripted scenarios with real bots on loopback sockets, all in one process.
 //!
-//! `cargo run -p community -- --votes`
+//! - `--votes` demonstrates join/leave voting.
+//! - `--data` demonstrates Merkle-tree data sync.
+//! - `--kill` demonstrates peer discovery, commands, and broadcast during a mass failure.
+//!
+//! Each scenario checks its own results, and exits with a failure status if a check fails. Run one
+//! with `cargo run -p community -- --votes`.
 
 mod adversary;
 mod data;
@@ -12,50 +15,50 @@ mod votes;
 
 use clap::{ArgGroup, Parser};
 
-/// A community of bots over real sockets, in one process.
+/// Runs a scripted scenario with a community of bots on loopback sockets.
 #[derive(Parser)]
-#[command(group(ArgGroup::new("story").required(true)))]
+#[command(group(ArgGroup::new("scenario").required(true)))]
 struct Options {
-    /// Tells how a community founds itself, votes members in and out, and catches a cheat; takes a
-    /// minute.
-    #[arg(long, group = "story")]
+    /// Run the voting scenario: create a community, admit and remove members, and detect
+    /// equivocation.
+    #[arg(long, group = "scenario")]
     votes: bool,
-    /// Tells how bots share data: a newcomer fetches 100,000 entries, two halves that were cut off
-    /// from each other merge, and a liar gets nowhere.
-    #[arg(long, group = "story")]
+    /// Run the data sync scenario: download a store, heal a partition, and reject forged data.
+    #[arg(long, group = "scenario")]
     data: bool,
-    /// Tells how bots that know one address find each other, run a command on all, and go on when
-    /// this share of them dies at once, such as 30%.
-    #[arg(long, value_name = "PERCENT", value_parser = percent, group = "story")]
+    /// Run the failure scenario: form an overlay, then crash this share of the bots at once (at
+    /// most 80%).
+    #[arg(long, value_name = "PERCENT", value_parser = percent, group = "scenario")]
     kill: Option<u8>,
-    /// With --kill: so many bots.
+    /// The number of bots for --kill.
     #[arg(long, default_value_t = 30, requires = "kill", value_parser = clap::value_parser!(u16).range(2..))]
     bots: u16,
-    /// With --data: so many entries, from 100 to 1,000,000.
+    /// The number of entries for --data, from 100 to 1,000,000.
     #[arg(long, default_value_t = 100_000, requires = "data", value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     entries: u32,
-    /// Bare TCP, no TLS underneath.
+    /// Use TCP without the outer TLS layer. Links are still encrypted.
     #[arg(long)]
     plain: bool,
-    /// Fixes keys and texts (not timing).
+    /// The seed for the bots' keys and for the choice of bots to crash. Timing still varies.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
 
+/// Parses a percentage from 0 to 80, with an optional `%` sign.
 fn percent(text: &str) -> Result<u8, String> {
     let number = text
         .trim_end_matches('%')
         .parse()
         .ok()
         .filter(|percent| *percent <= 80);
-    number.ok_or_else(|| "write a share from 0% to 80%".to_string())
+    number.ok_or_else(|| "expected a percentage from 0% to 80%".to_string())
 }
 
 #[tokio::main]
 async fn main() -> std::process::ExitCode {
     let options = Options::parse();
     let (seed, plain) = (options.seed, options.plain);
-    let scenario = match options.kill {
+    let result = match options.kill {
         Some(percent) => {
             raise_descriptor_limit();
             network::run(seed, plain, options.bots.into(), percent).await
@@ -63,18 +66,18 @@ async fn main() -> std::process::ExitCode {
         None if options.votes => votes::run(seed, plain).await,
         None => data::run(seed, plain, options.entries).await,
     };
-    let Err(error) = scenario else {
+    let Err(error) = result else {
         return std::process::ExitCode::SUCCESS;
     };
     eprintln!("community: {error}");
     std::process::ExitCode::FAILURE
 }
 
-/// Lets this process have as many sockets as the system allows it.
+/// Raises the soft limit on open files to the hard limit, because every link needs two sockets.
 fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
-    // Where it fails, the links that find no socket say so.
+    // A failure is harmless here. If the limit is too low, opening a socket reports it later.
     let _ = setrlimit(
         Resource::Nofile,
         Rlimit {

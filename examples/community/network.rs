@@ -1,13 +1,15 @@
-//! A community finds itself: bots that know one address each come to know everybody, run a command
-//! on all, and go on posting while a share of them dies at once. Real nodes on real sockets; every
-//! line is printed once it has happened and was checked.
+//! The `--kill` scenario: overlay formation and recovery with real nodes on loopback sockets.
+//!
+//! The bots bootstrap from a single address, discover each other through HEAD gossip, and respond
+//! to a command. Then some of them crash at the same time. The scenario checks that every post
+//! still reaches every survivor exactly once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use interbot::protocol::overlay::{Role, Topology};
+use interbot::overlay::{Role, Topology};
 use interbot::{
     BotId, BotInfo, CallRequest, CallStatus, CallTarget, CommandEvent, CommandName, CommandScope,
     CommunityId, Config, Event, HandlerResult, Identity, Instant, Node, OverlayConfig, PostId,
@@ -20,23 +22,28 @@ use tokio::task::JoinHandle;
 
 use crate::harness::Result;
 
-/// How long anything may take on a busy machine.
+/// The timeout for each step, with a margin for a heavily loaded computer.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(120);
-/// How often somebody posts, and for how long before and after the blow.
+/// The time between two posts.
 const POST_INTERVAL: Duration = Duration::from_millis(100);
+/// The number of posts before the crash, and again after it.
 const POSTS: usize = 60;
-/// Rows of a table that are shown.
+/// The maximum number of members printed from a HEAD table.
 const MAX_TABLE_ROWS: usize = 6;
 
+/// A closure that the host's task runs on its node.
 type Command = Box<dyn FnOnce(&mut Node, Instant) + Send>;
 
-/// What a bot's application was told.
+/// The posts and command responses that a bot's application has received.
 #[derive(Default)]
 struct Received {
+    /// The number of times that each post was delivered.
     posts: BTreeMap<PostId, u32>,
+    /// The final status of the latest call, for each responding bot.
     responses: BTreeMap<BotId, CallStatus>,
 }
 
+/// The handles of a running bot.
 struct Bot {
     id: BotId,
     commands: mpsc::Sender<Command>,
@@ -46,16 +53,18 @@ struct Bot {
 
 impl Bot {
     fn received(&self) -> MutexGuard<'_, Received> {
-        self.received.lock().expect("nothing panics while it notes")
+        self.received.lock().expect("the mutex is not poisoned")
     }
 
+    /// Calls `f` on the bot's node, and returns the result.
     async fn with_node<T: Send + 'static>(
         &self,
-        description: impl FnOnce(&mut Node, Instant) -> T + Send + 'static,
+        f: impl FnOnce(&mut Node, Instant) -> T + Send + 'static,
     ) -> Result<T> {
         let (result_tx, result_rx) = oneshot::channel();
-        let command =
-            Box::new(move |node: &mut Node, now| drop(result_tx.send(description(node, now))));
+        let command = Box::new(move |node: &mut Node, now| {
+            let _ = result_tx.send(f(node, now));
+        });
         self.commands
             .send(command)
             .await
@@ -64,16 +73,17 @@ impl Bot {
     }
 }
 
-/// Tells the story.
+/// Runs the scenario with `bots` bots, of which `kill_percent` percent crash.
 ///
 /// # Errors
-/// What did not go as it should.
+///
+/// Fails if a step times out, or if a post is lost or delivered twice.
 pub(crate) async fn run(seed: u64, no_tls: bool, bots: usize, kill_percent: u8) -> Result {
     let clock = HostClock::start();
     let mut all = start(seed, no_tls, bots, clock)?;
-    println!("{bots} bots on loopback; each knows the address of #0 and no other.");
+    println!("Mass failure: {bots} bots start on loopback, knowing only the address of bot #0.");
     let started = clock.now();
-    wait_until("everybody knows everybody", async || {
+    wait_until("every bot has a HEAD of every member", async || {
         let mut known = Vec::new();
         for bot in &all {
             known.push(bot.with_node(|node, _| node.heads().iter().count()).await?);
@@ -82,7 +92,7 @@ pub(crate) async fn run(seed: u64, no_tls: bool, bots: usize, kill_percent: u8) 
     })
     .await?;
     println!(
-        "After {:.1} s everybody has heard of everybody. What #1 knows:",
+        "After {:.1} s, every bot has every member's HEAD (signed status). The table of bot #1:",
         seconds(clock, started)
     );
     show_heads(&all[1]).await?;
@@ -90,30 +100,27 @@ pub(crate) async fn run(seed: u64, no_tls: bool, bots: usize, kill_percent: u8) 
     call_all(&all, clock).await?;
 
     let mut posts = post(&all, POSTS, 0, POST_INTERVAL).await?;
-    let victims = bots * usize::from(kill_percent) / 100;
-    // By lot, but not the one that posts first after it.
+    let victim_count = bots * usize::from(kill_percent) / 100;
+    // Choose the victims pseudo-randomly. Bot #0 survives, because it makes the final call.
     let mut order: Vec<usize> = (1..bots).collect();
     order.sort_by_key(|index| Sha256::digest(format!("{seed} dies {index}")).to_vec());
-    let victims: BTreeSet<usize> = order.into_iter().take(victims).collect();
-    // These are under way when it happens.
+    let victims: BTreeSet<usize> = order.into_iter().take(victim_count).collect();
+    // These posts are still in flight when the bots crash.
     posts.extend(post(&all, bots, 1, Duration::ZERO).await?);
     for index in &victims {
         all[*index].task.abort();
     }
     let crashed_at = clock.now();
     println!(
-        "\n{} of {bots} bots die at once, in the middle of a sentence; the others go on.",
+        "\n{} of {bots} bots crash at once, with posts in flight. The survivors keep posting.",
         victims.len()
     );
-    let mut index = 0;
-    all.retain(|_| {
-        index += 1;
-        !victims.contains(&(index - 1))
-    });
+    let victim_ids: BTreeSet<BotId> = victims.iter().map(|&index| all[index].id).collect();
+    all.retain(|bot| !victim_ids.contains(&bot.id));
     let more = post(&all, POSTS, 2, POST_INTERVAL).await?;
     let posts: BTreeSet<PostId> = posts.into_iter().chain(more).collect();
     let survivors: BTreeSet<BotId> = all.iter().map(|bot| bot.id).collect();
-    // What one of the dead said counts as soon as a survivor has it.
+    // A crashed bot's post must reach all survivors if it has reached any of them.
     let is_expected = |post: &PostId| {
         survivors.contains(&post.author)
             || all
@@ -129,7 +136,7 @@ pub(crate) async fn run(seed: u64, no_tls: bool, bots: usize, kill_percent: u8) 
             .map(|bot| posts.iter().filter(|post| lacks(bot, post)).count())
             .sum()
     };
-    let converged = wait_until("every post is everywhere", async || Ok(lost() == 0)).await;
+    let converged = wait_until("every survivor has every post", async || Ok(lost() == 0)).await;
     let duplicates: usize = all
         .iter()
         .map(|bot| {
@@ -141,7 +148,7 @@ pub(crate) async fn run(seed: u64, no_tls: bool, bots: usize, kill_percent: u8) 
         })
         .sum();
     println!(
-        "{} posts that {} survivors said or heard: {} lost, {duplicates} handed over twice, {:.1} s after the blow.",
+        "{} posts among {} survivors: {} lost, {duplicates} duplicated (checked {:.1} s after the crash).",
         posts.len(),
         all.len(),
         lost(),
@@ -149,14 +156,16 @@ pub(crate) async fn run(seed: u64, no_tls: bool, bots: usize, kill_percent: u8) 
     );
     converged?;
     if duplicates > 0 {
-        return Err("a post was handed over twice".into());
+        return Err("a post was delivered more than once".into());
     }
     show_tree(&all).await?;
     call_all(&all, clock).await?;
-    println!("\nNobody told any of them what to do.");
+    println!("\nThe overlay repaired itself without a coordinator.");
     Ok(())
 }
 
+/// Starts `bots` bots in hub mode. Each registers the command `uptime` and knows the address of the
+/// first.
 fn start(seed: u64, no_tls: bool, bots: usize, clock: HostClock) -> Result<Vec<Bot>> {
     let identity = |index: usize| {
         Identity::from_seed(Sha256::digest(format!("network {seed} {index}")).into())
@@ -180,7 +189,11 @@ fn start(seed: u64, no_tls: bool, bots: usize, clock: HostClock) -> Result<Vec<B
         config.prefer_aes = interbot_host::has_aes();
         let mut node = Node::new(config, identity, host::random_seed(), clock.now());
         let uptime = CommandName::new("uptime")?;
-        node.register_command(clock.now(), uptime.clone(), "for how long the bot has run")?;
+        node.register_command(
+            clock.now(),
+            uptime.clone(),
+            "how long the bot has been running",
+        )?;
         node.grant(
             clock.now(),
             Principal::AnyMember,
@@ -192,23 +205,14 @@ fn start(seed: u64, no_tls: bool, bots: usize, clock: HostClock) -> Result<Vec<B
         }
         let tls = if no_tls { None } else { Some(Tls::new()) };
         let (commands, receiver) = mpsc::channel::<Command>(16);
-        let (received, note) = (
-            Arc::<Mutex<Received>>::default(),
-            |received: &Mutex<Received>, node: &mut Node, now, event| {
-                on_event(
-                    &mut received.lock().expect("nothing panics while it notes"),
-                    node,
-                    now,
-                    event,
-                );
-            },
-        );
-        let notes = received.clone();
+        let received = Arc::<Mutex<Received>>::default();
+        let task_received = received.clone();
         let task = tokio::spawn(async move {
             let mut host = Host::new(node, clock, tls, MemoryStore::default());
             host.is_local = true;
             let on_event = |node: &mut Node, now: Instant, event: Event, _| {
-                note(&notes, node, now, event);
+                let mut received = task_received.lock().expect("the mutex is not poisoned");
+                on_event(&mut received, node, now, event);
                 Then::GoOn
             };
             let on_command = |node: &mut Node, now, command: Command| {
@@ -217,7 +221,7 @@ fn start(seed: u64, no_tls: bool, bots: usize, clock: HostClock) -> Result<Vec<B
             };
             host.run(Some(listener), receiver, on_event, on_command)
                 .await
-                .expect("its records are in memory");
+                .expect("in-memory storage cannot fail");
         });
         all.push(Bot {
             id: *id,
@@ -229,6 +233,7 @@ fn start(seed: u64, no_tls: bool, bots: usize, clock: HostClock) -> Result<Vec<B
     Ok(all)
 }
 
+/// Records posts and call results in `received`, and responds to invocations of `uptime`.
 fn on_event(received: &mut Received, node: &mut Node, now: Instant, event: Event) {
     match event {
         Event::Post { post, .. } => *received.posts.entry(post.id()).or_default() += 1,
@@ -236,8 +241,8 @@ fn on_event(received: &mut Received, node: &mut Node, now: Instant, event: Event
             CommandEvent::Invocation(invocation) => {
                 let seconds = format!("{:.1} s", now.as_nanos() as f64 / 1e9);
                 let mut result = Vec::new();
-                ciborium::into_writer(&seconds, &mut result).expect("a vector takes all");
-                // It was begun just now.
+                ciborium::into_writer(&seconds, &mut result).expect("writing to a Vec cannot fail");
+                // The invocation has only just started, so it cannot have expired.
                 let _ = node.respond(now, &invocation.id, HandlerResult::Done(result.into()));
             }
             CommandEvent::Status {
@@ -253,15 +258,18 @@ fn on_event(received: &mut Received, node: &mut Node, now: Instant, event: Event
     }
 }
 
-/// What one bot knows of the others.
+/// Prints the first rows of a bot's HEAD table.
 async fn show_heads(bot: &Bot) -> Result {
     let rows = bot.with_node(|node, _| node.heads().iter().collect::<Vec<_>>());
     let rows = rows.await?;
-    println!("  {:<14}{:>8}{:>7}{:>8}", "member", "age", "hops", "slots");
+    println!(
+        "  {:<14}{:>8}{:>7}{:>12}",
+        "member", "age", "hops", "free slots"
+    );
     for entry in rows.iter().take(MAX_TABLE_ROWS) {
         let (age, free) = (entry.age.as_secs(), entry.head.state().free_slots);
         println!(
-            "  {:<14}{:>6} s{:>7}{:>8}",
+            "  {:<14}{:>6} s{:>7}{:>12}",
             entry.head.author().short(),
             age,
             entry.hops,
@@ -272,7 +280,7 @@ async fn show_heads(bot: &Bot) -> Result {
     Ok(())
 }
 
-/// Who hangs on whom.
+/// Prints the overlay's spanning tree.
 async fn show_tree(all: &[Bot]) -> Result {
     let (mut children, mut standby_links) = (BTreeMap::<Option<BotId>, Vec<BotId>>::new(), 0);
     for bot in all {
@@ -287,14 +295,15 @@ async fn show_tree(all: &[Bot]) -> Result {
         children.entry(parent).or_default().push(bot.id);
         standby_links += more;
     }
-    println!("The tree, with {standby_links} spare links beside it:");
-    for root in children.get(&None).into_iter().flatten() {
+    println!("\nThe overlay's spanning tree ({standby_links} standby links are not shown):");
+    for root in children.get(&None).map_or(&[][..], Vec::as_slice) {
         println!("  {}", root.short());
         draw(&children, *root, "  ");
     }
     Ok(())
 }
 
+/// Prints the descendants of `parent`, starting each line with `prefix`.
 fn draw(children: &BTreeMap<Option<BotId>, Vec<BotId>>, parent: BotId, prefix: &str) {
     let nodes = children.get(&Some(parent)).map_or(&[][..], Vec::as_slice);
     for (index, child) in nodes.iter().enumerate() {
@@ -308,17 +317,19 @@ fn draw(children: &BTreeMap<Option<BotId>, Vec<BotId>>, parent: BotId, prefix: &
     }
 }
 
+/// Has the first bot call `uptime` on all members, and checks that all running bots respond.
 async fn call_all(all: &[Bot], clock: HostClock) -> Result {
     let started = clock.now();
     all[0].received().responses.clear();
     let name = CommandName::new("uptime")?;
+    // The argument 0xf6 is CBOR's `null`.
     all[0]
         .with_node(move |node, now| {
             node.call(now, CallRequest::new(CallTarget::All, name, &[0xf6][..]))
         })
         .await??;
     let survivors: BTreeSet<BotId> = all[1..].iter().map(|bot| bot.id).collect();
-    wait_until("everybody answered", async || {
+    wait_until("every running bot has responded", async || {
         Ok(survivors
             .iter()
             .all(|bot| all[0].received().responses.contains_key(bot)))
@@ -330,7 +341,7 @@ async fn call_all(all: &[Bot], clock: HostClock) -> Result {
         .filter(|status| matches!(status, CallStatus::Done(_)))
         .count();
     println!(
-        "\n#0 calls `uptime` on all: {done} answers after {:.2} s.",
+        "\nBot #0 calls `uptime` on all members: {done} responses after {:.2} s, including:",
         seconds(clock, started)
     );
     for (bot, status) in responses.iter().take(3) {
@@ -343,13 +354,13 @@ async fn call_all(all: &[Bot], clock: HostClock) -> Result {
         }
     }
     if done < survivors.len() {
-        Err("not everybody ran it".into())
+        Err("the command failed on some bots".into())
     } else {
         Ok(())
     }
 }
 
-/// Lets one after the other post.
+/// Publishes `posts` posts from the bots in round-robin order, and returns their ids.
 async fn post(all: &[Bot], posts: usize, round: usize, interval: Duration) -> Result<Vec<PostId>> {
     let mut ids = Vec::new();
     for number in 0..posts {
@@ -368,11 +379,14 @@ fn seconds(clock: HostClock, since: Instant) -> f64 {
     clock.now().since(since).as_secs_f64()
 }
 
+/// Polls `condition` until it is true, and fails with `description` after [`SHORT_TIMEOUT`].
 async fn wait_until(description: &str, mut condition: impl AsyncFnMut() -> Result<bool>) -> Result {
     let end = tokio::time::Instant::now() + SHORT_TIMEOUT;
     while !condition().await? {
         if tokio::time::Instant::now() > end {
-            return Err(format!("waited {SHORT_TIMEOUT:?} until {description}").into());
+            return Err(
+                format!("timed out after {SHORT_TIMEOUT:?} waiting until {description}").into(),
+            );
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -1,6 +1,8 @@
-//! A community founds itself, lets somebody in, puts up with one that sleeps and not with one that
-//! cheats, and proves all of it: real nodes on real sockets, with a window of some seconds in place
-//! of a week. Every line is printed once it has happened and was checked.
+//! The `--votes` scenario: join/leave voting between real nodes on loopback sockets.
+//!
+//! Five bots create a community and admit a sixth. An offline voter is suspended and resumes, an
+//! equivocating member is removed, a member replaces a lost key, and a decision is verified
+//! offline. The scenario checks each step before it prints the result.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -24,21 +26,23 @@ use crate::adversary::Adversary;
 use crate::harness::{Character, Harness, Result};
 use Character::{Ann, Bob, Cleo, Dan, Eve, Frank, NewDan};
 
-/// The week of this story; a day is a second.
+/// The voting period, shortened from a week to one second per day.
 const VOTING_PERIOD: Duration = Duration::from_secs(7);
-/// How long anything that does not wait for the week may take, on a busy machine.
+/// The timeout for steps that do not wait for the voting period, with a margin for a heavily loaded
+/// computer.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a decision may take that waits for it.
+/// The timeout for a decision that waits for the end of the voting period.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long an invitation lasts.
+/// How long an invitation remains valid.
 const INVITATION_LIFETIME: Duration = Duration::from_secs(3600);
 
 const FOUNDERS: [Character; 5] = [Ann, Bob, Cleo, Dan, Eve];
 
-/// Tells the story.
+/// Runs the scenario.
 ///
 /// # Errors
-/// What did not go as it should.
+///
+/// Fails if a step times out or has an unexpected result.
 pub(crate) async fn run(seed: u64, no_tls: bool) -> Result {
     let tls = if no_tls { None } else { Some(Tls::new()) };
     Scenario::new(Harness::new(seed, tls))?.run().await
@@ -47,19 +51,20 @@ pub(crate) async fn run(seed: u64, no_tls: bool) -> Result {
 struct Scenario {
     harness: Harness,
     genesis: Genesis,
-    /// The community as an outsider follows it, who has nothing but the genesis and the
-    /// certificates.
+    /// The ledger state of an outside observer, computed only from the genesis and `certificates`.
     state: LedgerState,
+    /// The encoded commit certificates of all blocks so far.
     certificates: Vec<Bytes>,
 }
 
 impl Scenario {
+    /// Creates the genesis and has all founders sign it.
     fn new(harness: Harness) -> Result<Self> {
         let founding = Founding {
             rules: Rules::preset(Preset::Village).with_vote_window(VOTING_PERIOD),
             founders: FOUNDERS.map(|bot| harness.id(bot)).into(),
             nonce: [1; 16],
-            text: Bytes::from_static(b"a village"),
+            text: Bytes::from_static(b"example community"),
         };
         let signatures = FOUNDERS.map(|bot| {
             (
@@ -80,14 +85,14 @@ impl Scenario {
         let transport = if self.harness.tls().is_some() {
             "TCP and TLS 1.3"
         } else {
-            "bare TCP"
+            "TCP without TLS"
         };
         println!(
-            "A community that nobody owns: bots on loopback, {transport}. A week takes {} s here.",
+            "Join/leave voting over loopback ({transport}), with a voting period of {} s.",
             VOTING_PERIOD.as_secs()
         );
         println!(
-            "Each decision is a height: a certificate that a quorum signed, and that says who is in it now."
+            "Each decision is committed in a ledger block, which a quorum of the voters signs."
         );
         self.create_community().await?;
         self.admit().await?;
@@ -99,10 +104,10 @@ impl Scenario {
         self.finish().await
     }
 
-    // ---- the acts ----
+    // ---- phases ----
 
     async fn create_community(&mut self) -> Result {
-        self.phase("Five found a community");
+        self.phase("Five bots create a community");
         for bot in FOUNDERS {
             let config =
                 Config::from_genesis(self.genesis.clone(), Journal::New, host::wall_clock());
@@ -117,30 +122,33 @@ impl Scenario {
         );
         self.log(
             "all 5",
-            format!("sign one founding, {name}…, and link up; {quorum} of them decide"),
+            format!("sign the genesis of community {name}… and connect; the quorum is {quorum}"),
         );
         Ok(())
     }
 
     async fn admit(&mut self) -> Result {
-        self.phase("One is let in at once");
+        self.phase("An applicant is admitted");
         let invitation = self.invite(Bob).await?;
         let text = invitation.to_string();
         self.log(
             Bob,
             format!(
-                "invites frank by a line of text: {}… ({} letters)",
+                "gives frank an invitation: {}… ({} characters)",
                 &text[..24],
                 text.len()
             ),
         );
         self.apply_with(Frank, &invitation, "I announce birthdays")?;
         let proposal = self.wait_for_proposal(Frank).await?;
-        self.log(Frank, "dials bob, proves his key, and applies: \"I announce birthdays\"; bob's bot asks all others");
+        self.log(
+            Frank,
+            "connects to bob and applies (\"I announce birthdays\"); bob proposes to admit him",
+        );
         self.vote(proposal, Vote::Yes, &[Ann, Cleo, Dan]).await?;
         self.log(
             "votes",
-            "bob, ann, cleo and dan yes: as many as it takes to sign, so nobody waits for the week",
+            "yes: bob, ann, cleo, dan. That is a quorum, so the vote ends early",
         );
         self.wait_for_decision(proposal, SHORT_TIMEOUT, &FOUNDERS)
             .await?;
@@ -166,21 +174,26 @@ impl Scenario {
         let predicate =
             |event: &Event| matches!(event, Event::Post { post, .. } if post.id().author == frank);
         self.harness
-            .wait_for_event(SHORT_TIMEOUT, &FOUNDERS, "hears frank", predicate)
+            .wait_for_event(
+                SHORT_TIMEOUT,
+                &FOUNDERS,
+                "has received frank's post",
+                predicate,
+            )
             .await?;
         self.log(
             Frank,
-            "posts \"today is ann's birthday\": all five hear it. He votes in a week",
+            "posts \"today is ann's birthday\" to all five; he cannot vote until his probation ends",
         );
         Ok(())
     }
 
-    /// A question that opinions differ about takes the whole week, and one voter is away for all of
-    /// it.
+    /// Holds a tied vote that lasts the whole voting period while Eve is offline, so that she is
+    /// suspended. Returns the proposal's id.
     async fn suspend(&mut self) -> Result<StatementId> {
-        self.phase("One is away for a whole question");
+        self.phase("A voter is offline for a whole voting period");
         self.harness.crash(Eve).await;
-        self.log(Eve, "loses power");
+        self.log(Eve, "crashes");
         let ask = Ask::Remove(self.harness.id(Frank));
         let proposal = self
             .harness
@@ -188,23 +201,29 @@ impl Scenario {
                 node.propose(now, ask, &b"too many birthdays"[..])
             })
             .await??;
-        self.log(Cleo, "asks to remove frank: \"too many birthdays\"");
+        self.log(Cleo, "proposes to remove frank: \"too many birthdays\"");
         self.vote(proposal, Vote::Yes, &[Dan]).await?;
         self.vote(proposal, Vote::No, &[Ann, Bob]).await?;
-        self.log("votes", "cleo and dan yes, ann and bob no: that takes the week, and more than half of the answers");
+        self.log(
+            "votes",
+            "yes: cleo, dan; no: ann, bob. Without a quorum, the vote runs for the full period",
+        );
         self.wait_for_decision(proposal, LONG_TIMEOUT, &[Ann, Bob, Cleo, Dan, Frank])
             .await?;
         let eve = self.harness.id(Eve);
         self.ensure(
             self.state.get(&eve).is_some() && !self.state.is_voter(&eve),
-            "eve sleeps",
+            "eve is a suspended member",
         )?;
-        self.log(Eve, "stays a member; as she sleeps, nobody waits for her");
+        self.log(
+            Eve,
+            "remains a member, but does not count towards the quorum while suspended",
+        );
         Ok(proposal)
     }
 
     async fn resume(&mut self) -> Result {
-        self.phase("She wakes by herself");
+        self.phase("The suspended voter returns");
         let missed_height = self.certificates.len();
         self.harness.start(
             Eve,
@@ -216,9 +235,10 @@ impl Scenario {
         self.wait_for_block(missed_height, &[Eve]).await?;
         self.log(
             Eve,
-            "has power again: her bot goes on from its records, reads what she missed, and says that it is here",
+            "restarts from stored state, fetches the missed blocks, and asks to vote again",
         );
-        // Only so many get their vote at once as may vanish again without harm.
+        // A block activates only as many voters as the quorum can afford to lose, so this may take
+        // several.
         while ![Eve, Frank]
             .iter()
             .all(|bot| self.state.is_voter(&self.harness.id(*bot)))
@@ -230,12 +250,12 @@ impl Scenario {
     }
 
     async fn equivocate(&mut self) -> Result {
-        self.phase("One cheats");
+        self.phase("A member equivocates");
         self.harness.stop(Frank).await?;
         let sessions = self.send_conflicting_prepares().await?;
         self.log(
             Frank,
-            "his owner uses his key by hand: tells ann that he agrees to one decision, and cleo to another",
+            "signs two conflicting consensus messages, and sends one to ann and one to cleo",
         );
         let (frank, honest) = (self.harness.id(Frank), FOUNDERS);
         let is_equivocation = |event: &Event| matches!(ledger_event(event), Some(LedgerEvent::Contradicted(bot)) if *bot == frank);
@@ -243,13 +263,13 @@ impl Scenario {
             .wait_for_event(
                 SHORT_TIMEOUT,
                 &honest,
-                "hears that frank contradicts himself",
+                "has detected frank's equivocation",
                 is_equivocation,
             )
             .await?;
         self.log(
             "all 5",
-            "hold both, signed by frank: no word against word. Nothing follows before a vote",
+            "have both signed messages as evidence; removing frank still takes a vote",
         );
         let find_proposal = move |node: &Node| {
             let open = node.ledger()?.questions();
@@ -259,21 +279,26 @@ impl Scenario {
         };
         let (proposal, author) = self
             .harness
-            .wait_for_state(SHORT_TIMEOUT, Ann, "is asked about frank", find_proposal)
+            .wait_for_state(
+                SHORT_TIMEOUT,
+                Ann,
+                "has a proposal to remove frank",
+                find_proposal,
+            )
             .await?;
         self.log(
             self.harness.name(&author),
-            "this bot asks all members by itself whether he is to go, and abstains; their owners decide",
+            "automatically proposes to remove frank, and leaves the vote to the bots' owners",
         );
         self.vote(proposal, Vote::Yes, &[Ann, Bob, Cleo, Dan])
             .await?;
-        self.log("votes", "ann, bob, cleo and dan yes");
+        self.log("votes", "yes: ann, bob, cleo, dan");
         self.wait_for_decision(proposal, SHORT_TIMEOUT, &honest)
             .await?;
         for session in sessions {
             let reason = tokio::time::timeout(SHORT_TIMEOUT, session)
                 .await
-                .map_err(|_| "nobody hung up on the liar")???;
+                .map_err(|_| "frank's link was not closed after his removal")???;
             let is_out = matches!(
                 reason,
                 CloseReason::Peer {
@@ -283,17 +308,18 @@ impl Scenario {
             );
             self.ensure(
                 is_out,
-                &format!("the liar is told that it is out, not \"{reason}\""),
+                &format!("frank's link is closed with `UnknownMember`, but got \"{reason}\""),
             )?;
         }
         self.log(
             Frank,
-            "is told on both links that he is no member, and they are closed",
+            "is no longer a member, so ann and cleo close his links",
         );
         Ok(())
     }
 
-    /// Frank's key signs two Prepares in one view; ann hears one of them, cleo the other.
+    /// Signs two conflicting Prepare statements for one view with Frank's key, and sends one to Ann
+    /// and one to Cleo. Returns the tasks that run the two links.
     async fn send_conflicting_prepares(
         &self,
     ) -> Result<Vec<JoinHandle<std::io::Result<CloseReason>>>> {
@@ -335,13 +361,14 @@ impl Scenario {
         Ok(sessions)
     }
 
-    /// Whoever comes with a new key is a newcomer, and believes nobody.
+    /// Replaces Dan's lost key. The new key joins like any applicant and verifies the whole ledger,
+    /// and the old key is removed.
     async fn replace_key(&mut self) -> Result {
-        self.phase("One loses his key");
+        self.phase("A member loses his key");
         self.harness.crash(Dan).await;
         self.log(
             Dan,
-            "his disk is gone, and his key with it. He makes a new one, and rings ann up",
+            "loses his disk, generates a new key, and asks ann for an invitation",
         );
         let invitation = self.invite(Ann).await?;
         let checkpoint = invitation.checkpoint().height.0;
@@ -363,12 +390,14 @@ impl Scenario {
             _ => None,
         });
         let (Some((up, ())), Some((read, ()))) = (up, read) else {
-            return Err("the newcomer read nothing".into());
+            return Err("the applicant did not download the ledger".into());
         };
         let elapsed = millis(read.since(up));
         self.log(
             NewDan,
-            format!("reads all {checkpoint} certificates, checks them from the founding on, and applies: {elapsed}"),
+            format!(
+                "downloads and verifies all {checkpoint} blocks in {elapsed}, and applies to join"
+            ),
         );
         let others = [Bob, Cleo, Eve];
         self.vote(proposal, Vote::Yes, &others).await?;
@@ -387,22 +416,24 @@ impl Scenario {
             .await
     }
 
-    /// Why frank stayed the first time, for anybody who has nothing but bytes.
+    /// Has Ann produce a proof of the decision on `proposal`, and verifies it offline.
     async fn prove(&mut self, proposal: StatementId) -> Result {
-        self.phase("Why was frank not removed the first time?");
+        self.phase("A proof shows why the first proposal to remove frank failed");
         let explained = self
             .harness
             .with_ledger(Ann, move |ledger| ledger.explain(&proposal))
             .await?;
-        let (proof, explained) = explained.ok_or("ann took part, and can prove it")?;
+        let (proof, explained) = explained.ok_or("ann has no proof of the decision")?;
         let text = self.harness.with_names(&explained.to_string());
-        let (outcome, rule) = text.split_once(". ").ok_or("the outcome, and the rule")?;
+        let (outcome, rule) = text
+            .split_once(". ")
+            .ok_or("the explanation does not have two sentences")?;
         self.log(Ann, format!("{outcome}.\n{:20}{rule}", ""));
         self.ensure(
             (explained.tally.yes, explained.tally.no) == (2, 2),
-            "two and two",
+            "the tally is 2 yes and 2 no",
         )?;
-        // From here on nothing but bytes: no bot, no clock, no network.
+        // Verification needs only the encoded genesis, certificates and proof, and no running node.
         let (genesis, proof) = (
             Bytes::from(self.genesis.to_bytes()),
             Bytes::from(proof.to_bytes()),
@@ -417,11 +448,14 @@ impl Scenario {
         let verified =
             Proof::from_bytes(&proof)?.verify_from_genesis(&genesis, &chain, &RustCrypto)?;
         let elapsed = millis(self.harness.clock.now().since(started));
-        self.ensure(verified == explained, "the proof says what ann said")?;
+        self.ensure(
+            verified == explained,
+            "the verified proof matches ann's explanation",
+        )?;
         self.log(
             "proof",
             format!(
-                "{} bytes, verified from the founding on in {elapsed}, no bot asked: it is so",
+                "has {} bytes, and is verified offline against the genesis in {elapsed}",
                 proof.len()
             ),
         );
@@ -429,7 +463,7 @@ impl Scenario {
     }
 
     async fn finish(&mut self) -> Result {
-        self.phase("Where everybody stands");
+        self.phase("Final state");
         let members = [Ann, Bob, Cleo, Eve, NewDan];
         for bot in members {
             let state = self
@@ -438,46 +472,47 @@ impl Scenario {
                 .await?;
             self.ensure(
                 state == self.state,
-                &format!("{} tells the same story", bot.name()),
+                &format!("{} has the same ledger state as the observer", bot.name()),
             )?;
         }
         let place = self.state.place();
         self.ensure(
             self.state.members().count() == members.len(),
-            "five members",
+            "there are five members",
         )?;
         self.log(
             "all 5",
             format!(
-                "are at height {}, header {}…",
+                "are at height {}, block hash {}…",
                 place.height.0,
                 hex(&place.header.0[..8])
             ),
         );
         self.log(
-            "outsider",
-            "who has but the founding and the certificates comes to the same members",
+            "observer",
+            "derives the same member list from only the genesis and the signed blocks",
         );
         let health = self
             .harness
             .with_node(Ann, |node, _| node.health())
             .await?
-            .ok_or("there is a ledger")?;
-        self.ensure(health.can_decide(), "enough are there")?;
+            .ok_or("ann has no ledger")?;
+        self.ensure(health.can_decide(), "a quorum of the voters is online")?;
         self.log("health", self.harness.with_names(&health.to_string()));
         for bot in members {
             self.harness.stop(bot).await?;
         }
         println!(
-            "\n{} heights in {:.0} s; each line was checked as it happened",
+            "\n{} blocks were committed in {:.0} s, and all checks passed.",
             self.certificates.len(),
             self.seconds()
         );
         Ok(())
     }
 
-    // ---- what happens in several of them ----
+    // ---- shared steps ----
 
+    /// Has `bot` dial `other`, and waits until the link is open.
     async fn dial(&self, bot: Character, other: Character) -> Result {
         let (id, address) = (
             self.harness.id(other),
@@ -501,7 +536,7 @@ impl Scenario {
             .await
     }
 
-    /// An invitation whose record is durable.
+    /// Has `bot` create an invitation, and waits until it is persisted.
     async fn invite(&self, bot: Character) -> Result<Invitation> {
         const INVITATIONS_KEY: &str = "join/invitations";
         let address = self.harness.address(bot).to_owned();
@@ -515,12 +550,13 @@ impl Scenario {
         let is_durable =
             async || Ok((self.harness.storage_item(bot, INVITATIONS_KEY) != before).then_some(()));
         self.harness
-            .wait_until(SHORT_TIMEOUT, "an invitation is written down", is_durable)
+            .wait_until(SHORT_TIMEOUT, "the invitation is persisted", is_durable)
             .await?;
         Ok(invitation)
     }
 
-    /// A newcomer starts with nothing but a line of text, and a few words for the members' owners.
+    /// Starts `bot` as an applicant that has only the invitation's text. `reason` is shown to the
+    /// voters.
     fn apply_with(
         &mut self,
         bot: Character,
@@ -534,18 +570,24 @@ impl Scenario {
         )
     }
 
-    /// Waits until the members are asked for a newcomer.
+    /// Waits until the admission of the applicant `bot` has been proposed, and returns the
+    /// proposal's id.
     async fn wait_for_proposal(&self, bot: Character) -> Result<StatementId> {
         let pending_proposal = |node: &Node| match node.join_state()? {
             JoinState::Asked { question } => Some(question),
             _ => None,
         };
         self.harness
-            .wait_for_state(SHORT_TIMEOUT, bot, "is asked for", pending_proposal)
+            .wait_for_state(
+                SHORT_TIMEOUT,
+                bot,
+                "has been proposed for admission",
+                pending_proposal,
+            )
             .await
     }
 
-    /// Owners answer.
+    /// Casts `vote` for each of `bots`, as soon as that bot has received the proposal.
     async fn vote(&self, proposal: StatementId, vote: Vote, bots: &[Character]) -> Result {
         for bot in bots {
             let has_proposal = move |node: &Node| {
@@ -556,7 +598,12 @@ impl Scenario {
                     .then_some(())
             };
             self.harness
-                .wait_for_state(SHORT_TIMEOUT, *bot, "has the question", has_proposal)
+                .wait_for_state(
+                    SHORT_TIMEOUT,
+                    *bot,
+                    "has received the proposal",
+                    has_proposal,
+                )
                 .await?;
             self.harness
                 .with_node(*bot, move |node, now| node.vote(now, proposal, vote))
@@ -576,7 +623,7 @@ impl Scenario {
             .await
     }
 
-    /// Waits for the height that decides a question.
+    /// Follows new blocks until one of them decides `proposal`.
     async fn wait_for_decision(
         &mut self,
         proposal: StatementId,
@@ -596,8 +643,8 @@ impl Scenario {
         }
     }
 
-    /// Waits for the next height, follows it as an outsider does, and says what it changed and who
-    /// signed it.
+    /// Waits until all bots in `present` have committed the next block. Verifies it as the
+    /// observer, and prints its changes and signers.
     async fn next_block(
         &mut self,
         timeout: Duration,
@@ -624,34 +671,33 @@ impl Scenario {
             .decisions
             .iter()
             .map(|decision| match &decision.change {
-                Some(Change::Admitted(key)) => format!("{} is in", self.harness.name(key)),
-                Some(Change::Removed(key)) => format!("{} is out", self.harness.name(key)),
+                Some(Change::Admitted(key)) => format!("{} is admitted", self.harness.name(key)),
+                Some(Change::Removed(key)) => format!("{} is removed", self.harness.name(key)),
                 _ => format!(
-                    "{}'s question is refused",
+                    "{}'s proposal is rejected",
                     self.harness.name(&decision.author)
                 ),
             })
             .collect();
-        changes.extend(
-            self.names(&header.silent)
-                .map(|names| format!("{names} falls asleep")),
-        );
+        if let Some(names) = self.names(&header.silent) {
+            changes.push(format!("{names} is suspended"));
+        }
         let activated: Vec<BotId> = header.heres.iter().map(|(key, _)| *key).collect();
-        changes.extend(
-            self.names(&activated)
-                .map(|names| format!("{names} votes from now on")),
-        );
+        if let Some(names) = self.names(&activated) {
+            changes.push(format!("{names} can now vote"));
+        }
         let signers: Vec<BotId> = certificate.signers(&before).copied().collect();
         let (changes, signers) = (changes.join("; "), self.names(&signers).unwrap_or_default());
         let (members, voters) = (self.state.members().count(), self.state.voters().len());
         self.log(
-            format!("HEIGHT {height}"),
-            format!("{changes}. {members} members, {voters} vote; signed by {signers}"),
+            format!("BLOCK {height}"),
+            format!("{changes}. {members} members, {voters} voters; signed by {signers}"),
         );
         Ok(certificate)
     }
 
-    /// Waits until these bots have a height, with the one header that the outsider has.
+    /// Waits until `bots` have the block at `height`, and checks that it is the observer's latest
+    /// block.
     async fn wait_for_block(&self, height: usize, bots: &[Character]) -> Result {
         let height = Height(height as u64);
         for bot in bots {
@@ -667,25 +713,23 @@ impl Scenario {
                 .await?;
             self.ensure(
                 place == self.state.place(),
-                &format!("{} has the same header", bot.name()),
+                &format!("{} has the same block as the observer", bot.name()),
             )?;
         }
         Ok(())
     }
 
+    /// Fails with `description` unless `condition` is true.
     fn ensure(&self, condition: bool, description: &str) -> Result {
         if condition {
             Ok(())
         } else {
-            Err(format!(
-                "{}: it does not hold that {description}",
-                self.harness.phase
-            )
-            .into())
+            Err(format!("{}: expected that {description}", self.harness.phase).into())
         }
     }
 
-    /// Names in the order in which they appeared; nothing for nobody.
+    /// Formats the names of `keys` as a list such as "ann, bob and cleo". Returns `None` if there
+    /// are none.
     fn names(&self, keys: &[BotId]) -> Option<String> {
         let names: Vec<&str> = Character::ALL
             .into_iter()
@@ -704,17 +748,19 @@ impl Scenario {
         *self.state.community()
     }
 
-    // ---- telling ----
+    // ---- output ----
 
     fn seconds(&self) -> f64 {
         self.harness.clock.now().since(Instant::ZERO).as_secs_f64()
     }
 
+    /// Starts a new phase and prints its title.
     fn phase(&mut self, title: &'static str) {
         self.harness.phase = title;
         println!("\n{title}");
     }
 
+    /// Prints one line with the elapsed time, the acting bot and `description`.
     fn log(&self, bot: impl AsRef<str>, description: impl Display) {
         println!(
             "{:>6.1} s  {:<8}  {description}",

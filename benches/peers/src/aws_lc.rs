@@ -1,4 +1,4 @@
-//! A crypto provider on aws-lc-rs.
+//! A [`CryptoProvider`] based on aws-lc-rs, which also serves as an example of a custom provider.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::agreement::{PrivateKey, UnparsedPublicKey, X25519, agree};
@@ -8,7 +8,7 @@ use interbot::crypto::{
 };
 use zeroize::Zeroizing;
 
-/// The provider on aws-lc-rs.
+/// A provider that implements all primitives with aws-lc-rs.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AwsLc;
 
@@ -18,7 +18,7 @@ impl CryptoProvider for AwsLc {
             .expect("any 32 bytes are an X25519 key");
         let public = secret
             .compute_public_key()
-            .expect("an X25519 key has a public half");
+            .expect("every X25519 secret has a public key");
         let public = public
             .as_ref()
             .try_into()
@@ -33,6 +33,7 @@ impl CryptoProvider for AwsLc {
     }
 
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
+        // All members must accept the same signatures, so apply the protocol's strict checks first.
         passes_strict_checks(key, signature)
             && VerifyKey::new(&ED25519, key)
                 .verify(message, signature)
@@ -49,6 +50,7 @@ impl CryptoProvider for AwsLc {
     }
 }
 
+/// An ephemeral X25519 key pair.
 struct KeyPair {
     secret: PrivateKey,
     public: [u8; 32],
@@ -66,6 +68,8 @@ impl Ephemeral for KeyPair {
             (),
             |shared| {
                 let shared = Zeroizing::new(<[u8; 32]>::try_from(shared).map_err(|_| ())?);
+                // An all-zero shared secret means that the peer's key has low order (RFC 7748,
+                // section 6.1).
                 (*shared != [0; 32]).then_some(shared).ok_or(())
             },
         )
@@ -109,6 +113,7 @@ impl Aead for AeadKey {
     }
 }
 
+/// Returns the nonce of a record: four zero bytes and the big-endian record counter.
 fn nonce(counter: u64) -> Nonce {
     let mut nonce = [0; 12];
     nonce[4..].copy_from_slice(&counter.to_be_bytes());

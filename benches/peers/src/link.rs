@@ -1,10 +1,11 @@
-//! Handshakes and records.
+//! Compares the link's handshake with snow and rustls, and its record layer with the bare AEADs.
+
+use std::sync::Arc;
 
 use aes_gcm::Aes256Gcm;
 use chacha20poly1305::ChaCha20Poly1305;
 use interbot::crypto::RustCrypto;
 use rustls::crypto::{aws_lc_rs, ring};
-use std::sync::Arc;
 
 use crate::aws_lc::AwsLc;
 use crate::noise::Noise;
@@ -15,6 +16,7 @@ use crate::report::Report;
 use crate::timing::{Case, take_turns};
 use crate::tls::Tls;
 
+/// Runs the handshake and record benchmarks.
 pub(crate) fn compare() -> Report {
     let mut report = Report::default();
     handshakes(&mut report);
@@ -38,7 +40,7 @@ fn handshakes(report: &mut Report) {
         Tls::with_raw_keys(aws_lc_rs::default_provider(), aws_lc_rs::kx_group::X25519);
     let rounds = take_turns(vec![
         Case::new("primitives", || operations.both_sides()),
-        Case::new("pure", || drop(aes.handshake())),
+        Case::new("aes", || drop(aes.handshake())),
         Case::new("chacha", || drop(chacha.handshake())),
         Case::new("awslc", || drop(aws_lc.handshake())),
         Case::new("snow", || drop(snow.handshake())),
@@ -50,26 +52,26 @@ fn handshakes(report: &mut Report) {
     let mut ratio = |name: &str, case, baseline, target| {
         report.ratio(name, rounds.ratio(case, baseline), target)
     };
-    ratio("handshake_vs_primitives", "pure", "primitives", Some(1.10));
+    ratio("handshake_vs_primitives", "aes", "primitives", Some(1.10));
     ratio(
         "handshake_chacha_vs_primitives",
         "chacha",
         "primitives",
         Some(1.10),
     );
-    ratio("handshake_vs_snow", "pure", "snow", Some(0.75));
+    ratio("handshake_vs_snow", "aes", "snow", Some(0.75));
     ratio("handshake_chacha_vs_snow", "chacha", "snow", Some(0.75));
-    ratio("handshake_vs_rustls", "pure", "rustls", Some(0.70));
+    ratio("handshake_vs_rustls", "aes", "rustls", Some(0.70));
     ratio(
         "handshake_awslc_vs_rustls",
         "awslc",
         "rustls_awslc",
         Some(0.60),
     );
-    ratio("handshake_awslc_vs_pure", "awslc", "pure", None);
+    ratio("handshake_awslc_vs_rustcrypto", "awslc", "aes", None);
     ratio(
         "handshake_vs_rustls_raw_keys",
-        "pure",
+        "aes",
         "rustls_raw_keys",
         None,
     );
@@ -81,7 +83,7 @@ fn handshakes(report: &mut Report) {
     );
     for (name, case) in [
         ("primitives", "primitives"),
-        ("handshake", "pure"),
+        ("handshake", "aes"),
         ("handshake_chacha", "chacha"),
         ("handshake_awslc", "awslc"),
         ("snow", "snow"),
@@ -97,7 +99,7 @@ fn handshakes(report: &mut Report) {
 fn records(report: &mut Report) {
     const LEN: usize = 1024;
     let provider = || Arc::new(RustCrypto);
-    // A record's plaintext is its message and the byte that says what it is.
+    // A record's plaintext is the message plus one content type byte.
     let (mut aes, mut chacha) = (
         OpenLink::new(provider(), true, LEN - 1),
         OpenLink::new(provider(), false, LEN - 1),
@@ -107,7 +109,7 @@ fn records(report: &mut Report) {
         BareAead::<Aes256Gcm>::new(LEN),
         BareAead::<ChaCha20Poly1305>::new(LEN),
     );
-    // A message of 1 KiB makes a plaintext of one byte more, and so one more cipher block.
+    // A 1 KiB message has a plaintext of 1,025 bytes, which needs one more cipher block.
     let (mut longer_aes, mut longer_chacha) = (
         OpenLink::new(provider(), true, LEN),
         OpenLink::new(provider(), false, LEN),
@@ -134,7 +136,7 @@ fn records(report: &mut Report) {
         None,
     );
     report.ratio(
-        "record_awslc_vs_pure",
+        "record_awslc_vs_rustcrypto",
         rounds.ratio("record_awslc", "record"),
         None,
     );

@@ -1,4 +1,4 @@
-//! Measures interbot and the libraries it is compared with, side by side in one run. See README.md.
+//! Benchmarks that compare interbot with other libraries. `README.md` describes the method.
 
 mod aws_lc;
 mod gossip;
@@ -14,23 +14,25 @@ mod public_key;
 mod record;
 mod report;
 mod sync;
-use interbot_testkit::timing;
 mod tls;
 
 use std::process::ExitCode;
 
+use interbot_testkit::timing;
+
 const USAGE: &str = "usage: cargo run --release -- COMPARISON [--quick | --long | --cpu]
 
 comparisons:
-  link    handshakes and records, against their primitives, snow, and rustls
-  gossip  simulated communities of a thousand and more, against iroh-gossip, plumtree with hyparview, and foca
-  tree    the tree of shared data, against merkle-search-tree
-  sync    that, and data made equal, against negentropy, merkle-search-tree and riblt
-  host    the ready host over sockets with TLS, against a NATS server, and against its own parts
+  link    handshake and record layer, against the bare primitives, snow and rustls
+  gossip  simulated broadcast among 1,000 to 10,000 nodes, against iroh-gossip, plumtree and foca
+  tree    the Merkle tree, against merkle-search-tree
+  sync    `tree`, plus set reconciliation against negentropy, merkle-search-tree and riblt
+  host    the tokio host over TLS sockets, against a NATS server and against its own components
 
---quick, for the last two: at most 100,000 entries
---long, for gossip: a hundred seeds, and ten thousand nodes of iroh-gossip's
---cpu, for gossip: only what a message costs, everybody in turns";
+options:
+  --quick  tree, sync: use at most 100,000 entries
+  --long   gossip: use 100 seeds for mass failures, and run iroh-gossip with 10,000 nodes
+  --cpu    gossip: measure only the CPU time per broadcast, with the libraries interleaved";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();

@@ -1,4 +1,5 @@
-//! An allocator that counts, but only while memory is measured: times are taken without it.
+//! A global allocator that tracks heap usage. Tracking is off by default, so that it does not
+//! distort timings.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering::Relaxed};
@@ -19,7 +20,7 @@ fn count(bytes: isize) {
     }
 }
 
-// Every call goes to the system's allocator as it came.
+// SAFETY: every method forwards its arguments unchanged to the system allocator.
 #[allow(unsafe_code)]
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -37,7 +38,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
         unsafe { System.dealloc(ptr, layout) }
     }
 
-    // Not every allocator can grow in place, so the peak has the old block beside the new one.
+    // Not every allocator can grow a block in place, so the peak includes both blocks.
     unsafe fn realloc(&self, ptr: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         count(new_size.cast_signed());
         count(-layout.size().cast_signed());
@@ -45,28 +46,28 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 }
 
-/// Bytes on the heap.
+/// Heap usage in bytes, relative to the start of a measurement.
 #[derive(Clone, Copy)]
 pub(crate) struct HeapUsage {
-    /// What the result holds.
+    /// The bytes still allocated at the end of the measurement.
     pub(crate) live: f64,
-    /// The most that was held on the way.
+    /// The maximum number of bytes allocated at any one time.
     pub(crate) peak: f64,
 }
 
-/// Counts from now on.
+/// Resets the counters and starts tracking allocations.
 pub(crate) fn start() {
     LIVE_BYTES.store(0, Relaxed);
     PEAK_BYTES.store(0, Relaxed);
     ENABLED.store(true, Relaxed);
 }
 
-/// Bytes that were allocated since the start and not freed.
+/// Returns the bytes allocated minus the bytes freed since [`start`].
 pub(crate) fn live() -> f64 {
     LIVE_BYTES.load(Relaxed) as f64
 }
 
-/// Counts no more.
+/// Stops tracking allocations, and returns the heap usage since [`start`].
 pub(crate) fn stop() -> HeapUsage {
     ENABLED.store(false, Relaxed);
     HeapUsage {
@@ -75,7 +76,7 @@ pub(crate) fn stop() -> HeapUsage {
     }
 }
 
-/// Runs something and tells what it left on the heap.
+/// Calls `make`, and returns its result and its heap usage.
 pub(crate) fn measure<T>(make: impl FnOnce() -> T) -> (T, HeapUsage) {
     start();
     let value = make();

@@ -1,12 +1,13 @@
-//! A Noise XX handshake by snow, both sides in memory.
+//! An in-memory Noise XX handshake with snow.
 
 use snow::params::NoiseParams;
 use snow::{Builder, HandshakeState, Keypair, TransportState};
 
-/// Mutual authentication with fresh keys and hidden identities: the pattern nearest to our link.
+/// The Noise protocol closest to interbot's link: mutual authentication, ephemeral keys and
+/// identity hiding.
 const PATTERN: &str = "Noise_XX_25519_ChaChaPoly_SHA256";
 
-/// Two parties with their static keys.
+/// The static keys of an initiator and a responder.
 pub(crate) struct Noise {
     params: NoiseParams,
     keys: [Keypair; 2],
@@ -14,11 +15,11 @@ pub(crate) struct Noise {
 
 impl Noise {
     pub(crate) fn new() -> Self {
-        let params: NoiseParams = PATTERN.parse().expect("a pattern that snow knows");
+        let params: NoiseParams = PATTERN.parse().expect("snow supports the pattern");
         let keys = || {
             Builder::new(params.clone())
                 .generate_keypair()
-                .expect("the system has random bytes")
+                .expect("the system RNG is available")
         };
         Self {
             keys: [keys(), keys()],
@@ -26,13 +27,13 @@ impl Noise {
         }
     }
 
-    /// One handshake, three messages, until both sides can send data.
+    /// Performs the three handshake messages, and returns both sides in transport mode.
     pub(crate) fn handshake(&self) -> [TransportState; 2] {
         let builder = |side: usize| {
             let builder = Builder::new(self.params.clone());
             builder
                 .local_private_key(&self.keys[side].private)
-                .expect("a key of 32 bytes")
+                .expect("the key has 32 bytes")
         };
         let mut initiator = builder(0).build_initiator().expect("all keys are set");
         let mut responder = builder(1).build_responder().expect("all keys are set");
@@ -46,11 +47,12 @@ impl Noise {
     }
 }
 
+/// Passes the next handshake message, with an empty payload, from one side to the other.
 fn transfer(from: &mut HandshakeState, to: &mut HandshakeState) {
     let (mut message, mut payload) = ([0; 256], [0; 256]);
     let len = from
         .write_message(&[], &mut message)
-        .expect("its turn to write");
+        .expect("the sender writes next in the pattern");
     to.read_message(&message[..len], &mut payload)
-        .expect("an honest message");
+        .expect("the handshake message is valid");
 }

@@ -1,21 +1,23 @@
-//! Lines for machines, then a table for people.
+//! Benchmark output: machine-readable `ratio` and `figure` lines, followed by a summary table.
 
-/// One quotient and what it was to be.
+/// A measurement of interbot divided by that of a baseline, with an optional upper bound.
 struct Ratio {
     name: String,
     ratio: f64,
     target: Option<f64>,
 }
 
-/// A value that is to be small, and how small.
+/// A measured value and its upper bounds. An infinite bound means that there is none.
 struct Target {
     description: String,
     value: f64,
+    /// The bound that the value is expected to meet.
     limit: f64,
+    /// A more ambitious bound.
     stretch: f64,
 }
 
-/// What a comparison found.
+/// The results of one comparison.
 #[derive(Default)]
 pub(crate) struct Report {
     ratios: Vec<Ratio>,
@@ -24,7 +26,7 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Adds a quotient ours / theirs; without a bar it is there for information.
+    /// Adds a ratio of interbot to a baseline, and its upper bound if it has one.
     pub(crate) fn ratio(&mut self, name: impl Into<String>, ratio: f64, target: Option<f64>) {
         self.ratios.push(Ratio {
             name: name.into(),
@@ -33,13 +35,13 @@ impl Report {
         });
     }
 
-    /// Adds a value that is no quotient.
+    /// Adds an absolute measurement.
     pub(crate) fn figure(&mut self, name: impl Into<String>, value: f64) {
         self.figures.push((name.into(), value));
     }
 
-    /// Adds a line to the table of goals, which then stands in place of that of the quotients. An
-    /// infinite bar is none.
+    /// Adds a row to the table of targets, which is then printed instead of the table of ratios.
+    /// Pass infinity for a bound that does not apply.
     pub(crate) fn target(
         &mut self,
         description: impl Into<String>,
@@ -55,6 +57,7 @@ impl Report {
         });
     }
 
+    /// Prints all results to standard output.
     pub(crate) fn print(&self) {
         for ratio in &self.ratios {
             println!("ratio {} {:.3}", ratio.name, ratio.ratio);
@@ -70,7 +73,10 @@ impl Report {
     }
 
     fn print_ratios(&self) {
-        println!("\n{:<34} {:>6} {:>6}", "ours / theirs", "ratio", "bar");
+        println!(
+            "\n{:<34} {:>6} {:>6}",
+            "interbot / baseline", "ratio", "target"
+        );
         for Ratio {
             name,
             ratio,
@@ -89,8 +95,8 @@ impl Report {
 
     fn print_targets(&self) {
         println!(
-            "\n{:<64} {:>8} {:>8}        {:>8}",
-            "goal", "value", "must", "stretch"
+            "\n{:<72} {:>8} {:>8}        {:>8}",
+            "metric", "value", "target", "stretch"
         );
         let format_value = |value: f64| match value {
             100.0.. => format!("{value:>8.0}"),
@@ -113,7 +119,7 @@ impl Report {
         } in &self.targets
         {
             println!(
-                "{description:<64} {} {}{}",
+                "{description:<72} {} {}{}",
                 format_value(*value),
                 verdict(*value, *limit),
                 verdict(*value, *stretch)

@@ -1,5 +1,7 @@
-//! A TLS 1.3 handshake by rustls, both sides in memory: mutual Ed25519, X25519 alone, no
-//! resumption, no tickets.
+//! An in-memory TLS 1.3 handshake with rustls: mutual Ed25519 authentication, X25519 only, and no
+//! session resumption.
+
+use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
@@ -20,51 +22,52 @@ use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
     ServerConfig, ServerConnection, SignatureScheme,
 };
-use std::sync::Arc;
 
-/// Two parties, configured once.
+/// A client and a server configuration, which are reused for every handshake.
 pub(crate) struct Tls {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
 }
 
 impl Tls {
-    /// Each side has a self-signed Ed25519 certificate that the other trusts: rustls checks its
-    /// signature and its name.
+    /// Configures both sides with a self-signed Ed25519 certificate that the other side trusts.
+    /// Each side verifies two signatures: the certificate's and the handshake's.
     pub(crate) fn with_certificates(
         provider: CryptoProvider,
         group: &'static dyn SupportedKxGroup,
     ) -> Self {
         let provider = with_one_group(provider, group);
         let key = key_pair();
-        let parameters =
-            rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a DNS name");
+        let parameters = rcgen::CertificateParams::new(["localhost".to_owned()])
+            .expect("localhost is a valid DNS name");
         let certificate = parameters
             .self_signed(&key)
-            .expect("the key signs")
+            .expect("an Ed25519 key can sign a certificate")
             .der()
             .clone();
         let mut roots = RootCertStore::empty();
-        roots.add(certificate.clone()).expect("a good certificate");
+        roots
+            .add(certificate.clone())
+            .expect("the certificate is valid");
         let roots = Arc::new(roots);
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
         let client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
-            .expect("the provider has TLS 1.3")
+            .expect("the provider supports TLS 1.3")
             .with_root_certificates(roots)
             .with_client_auth_cert(vec![certificate.clone()], private_key(&key))
-            .expect("the key of this certificate");
+            .expect("the key matches the certificate");
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
-            .expect("the provider has TLS 1.3")
-            .with_client_cert_verifier(verifier.build().expect("there is a root"))
+            .expect("the provider supports TLS 1.3")
+            .with_client_cert_verifier(verifier.build().expect("the root store is not empty"))
             .with_single_cert(vec![certificate], private_key(&key))
-            .expect("the key of this certificate");
+            .expect("the key matches the certificate");
         Self::with_full_handshakes(client, server)
     }
 
-    /// Each side knows the other's raw public key (RFC 7250): one signature check a side, as on our
-    /// link.
+    /// Configures both sides with a pinned raw public key (RFC 7250). Each side verifies one
+    /// signature, as on an interbot link.
     pub(crate) fn with_raw_keys(
         provider: CryptoProvider,
         group: &'static dyn SupportedKxGroup,
@@ -73,10 +76,10 @@ impl Tls {
         let loaded = provider
             .key_provider
             .load_private_key(private_key(&key_pair()))
-            .expect("an Ed25519 key");
+            .expect("the provider supports Ed25519");
         let public = loaded
             .public_key()
-            .expect("providers tell the public half")
+            .expect("the provider exposes the public key")
             .into_owned();
         let certified_key = Arc::new(CertifiedKey::new(
             vec![CertificateDer::from(public.to_vec())],
@@ -88,7 +91,7 @@ impl Tls {
         });
         let client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
-            .expect("the provider has TLS 1.3")
+            .expect("the provider supports TLS 1.3")
             .dangerous()
             .with_custom_certificate_verifier(pinned.clone())
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(
@@ -96,7 +99,7 @@ impl Tls {
             )));
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
-            .expect("the provider has TLS 1.3")
+            .expect("the provider supports TLS 1.3")
             .with_client_cert_verifier(pinned)
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(
                 certified_key,
@@ -104,6 +107,7 @@ impl Tls {
         Self::with_full_handshakes(client, server)
     }
 
+    /// Disables session resumption on both sides.
     fn with_full_handshakes(mut client: ClientConfig, mut server: ServerConfig) -> Self {
         client.resumption = Resumption::disabled();
         server.send_tls13_tickets = 0;
@@ -114,12 +118,13 @@ impl Tls {
         }
     }
 
-    /// One handshake until both sides can send data.
+    /// Performs a full handshake, and returns both connections.
     pub(crate) fn handshake(&self) -> (ClientConnection, ServerConnection) {
-        let name = ServerName::try_from("localhost").expect("a DNS name");
+        let name = ServerName::try_from("localhost").expect("localhost is a valid DNS name");
         let mut client =
-            ClientConnection::new(self.client.clone(), name).expect("a good configuration");
-        let mut server = ServerConnection::new(self.server.clone()).expect("a good configuration");
+            ClientConnection::new(self.client.clone(), name).expect("the configuration is valid");
+        let mut server =
+            ServerConnection::new(self.server.clone()).expect("the configuration is valid");
         let mut wire = Vec::with_capacity(4096);
         while client.is_handshaking() || server.is_handshaking() {
             transfer(&mut client, &mut server, &mut wire);
@@ -140,13 +145,14 @@ fn with_one_group(
 }
 
 fn key_pair() -> rcgen::KeyPair {
-    rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).expect("the system has random bytes")
+    rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).expect("the system RNG is available")
 }
 
 fn private_key(key: &rcgen::KeyPair) -> PrivateKeyDer<'static> {
     PrivateKeyDer::Pkcs8(key.serialize_der().into())
 }
 
+/// Moves all pending TLS records from one connection to the other, using `wire` as a buffer.
 pub(crate) fn transfer<A, B>(
     from: &mut impl std::ops::DerefMut<Target = rustls::ConnectionCommon<A>>,
     to: &mut impl std::ops::DerefMut<Target = rustls::ConnectionCommon<B>>,
@@ -157,16 +163,17 @@ pub(crate) fn transfer<A, B>(
 {
     wire.clear();
     while from.wants_write() {
-        from.write_tls(wire).expect("memory takes all bytes");
+        from.write_tls(wire).expect("writing to a Vec cannot fail");
     }
     let mut rest = &wire[..];
     while !rest.is_empty() {
-        to.read_tls(&mut rest).expect("memory gives all bytes");
-        to.process_new_packets().expect("an honest peer");
+        to.read_tls(&mut rest)
+            .expect("reading from a slice cannot fail");
+        to.process_new_packets().expect("the TLS records are valid");
     }
 }
 
-/// Takes one raw public key and no other.
+/// A certificate verifier that accepts exactly one raw public key.
 #[derive(Debug)]
 struct PinnedKeyVerifier {
     key: SubjectPublicKeyInfoDer<'static>,
@@ -179,7 +186,9 @@ impl PinnedKeyVerifier {
         if same {
             Ok(())
         } else {
-            Err(Error::General("another key".into()))
+            Err(Error::General(
+                "the presented key is not the pinned key".into(),
+            ))
         }
     }
 

@@ -1,28 +1,29 @@
-//! What a member says that lies about data.
+//! The messages of a Byzantine member that attacks data sync.
 
 use bytes::Bytes;
 use interbot::protocol::data::replica::RootSummary;
 use interbot::protocol::data::{DataMessage, EntryVersion, Root};
 use interbot_host as host;
 
-/// What it says.
+/// An attack on another member's replica.
 pub(super) enum Attack {
-    /// Somebody's signed entry, with another word in it.
+    /// Sends a modified copy of this signed entry, which another member wrote.
     ForgedEntry(Bytes),
-    /// More and newer data than anybody has; and nonsense to whoever wants to see them.
+    /// Claims to have more and newer entries, and responds to sync requests with garbage.
     FalseStatus,
 }
 
 impl Attack {
-    /// What it says first.
+    /// Returns the message to send as soon as the link is open.
     pub(super) fn opening(&self) -> DataMessage {
         match self {
             Self::ForgedEntry(entry) => {
                 let mut entry = entry.to_vec();
-                // The last byte of the value, which stands before the signature.
+                // Modify the last byte of the value, which precedes the 64-byte signature.
                 let index = entry.len() - 65;
                 entry[index] ^= 1;
-                // Newer than the true one, or nobody would look.
+                // Raise the version, or the receiver would discard the entry as outdated without
+                // verifying it.
                 entry[39] |= 0x40;
                 DataMessage::Entry {
                     signed: entry.into(),
@@ -44,11 +45,11 @@ impl Attack {
         }
     }
 
-    /// What it says when it is asked for entries.
+    /// Returns a malformed response if `message` is a sync request, and `None` otherwise.
     pub(super) fn respond(message: &Bytes) -> Option<DataMessage> {
         match DataMessage::decode(message) {
             Ok(DataMessage::SyncRequest(_)) => Some(DataMessage::SyncResponse(Bytes::from_static(
-                b"take my word for it",
+                b"this is not a proof",
             ))),
             _ => None,
         }

@@ -1,6 +1,8 @@
-//! Bots share data: one has a store, others join and fetch it, two halves that were cut off from
-//! each other merge, and a liar gets nowhere. Real nodes on real sockets; every line is printed
-//! once it has happened and was checked.
+//! The `--data` scenario: Merkle-tree data sync between real nodes on loopback sockets.
+//!
+//! One bot fills a store and three others download it. Then a write is replicated, a bot catches up
+//! after a crash, a network partition heals, and a Byzantine member's attacks are rejected. The
+//! scenario checks each step before it prints the result.
 
 mod adversary;
 
@@ -26,24 +28,25 @@ use crate::adversary::Adversary;
 use crate::harness::{Character, Harness, Result};
 use Character::{Ann, Bob, Cleo, Dan, Eve};
 
-/// How long a small thing may take on a busy machine.
+/// The timeout for quick steps, with a margin for a heavily loaded computer.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a first fetch may take, and a merge.
+/// The timeout for an initial download or a merge.
 const LONG_TIMEOUT: Duration = Duration::from_secs(600);
-/// Entries that are put at once: between two batches the node speaks to its disk and its links.
+/// The number of entries written at once. Between batches, the host serves storage and links.
 const BATCH: u32 = 500;
-/// What changes while a bot is away.
+/// The number of entries that change while a bot is offline.
 const MISSED_WRITES: u32 = 10;
-/// What each half writes while the two are cut off from each other.
+/// The maximum number of entries that each side writes during the partition.
 const PARTITION_WRITES: u32 = 300;
 
 const COMMUNITY_NAME: &str = "example data";
 const NAMESPACE: &str = "things";
 
-/// Tells the story.
+/// Runs the scenario with a store of `entries` entries.
 ///
 /// # Errors
-/// What did not go as it should.
+///
+/// Fails if a step times out or has an unexpected result.
 pub(crate) async fn run(seed: u64, no_tls: bool, entries: u32) -> Result {
     let tls = if no_tls { None } else { Some(Tls::new()) };
     Scenario {
@@ -64,10 +67,10 @@ impl Scenario {
         let transport = if self.harness.tls().is_some() {
             "TCP and TLS 1.3"
         } else {
-            "bare TCP"
+            "TCP without TLS"
         };
         println!(
-            "Bots share data: what one puts under a key, all others have a moment later. On loopback, {transport}."
+            "Data sync: four bots replicate a signed key-value store over loopback ({transport})."
         );
         self.populate().await?;
         self.join().await?;
@@ -78,40 +81,40 @@ impl Scenario {
         self.finish().await
     }
 
-    // ---- the acts ----
+    // ---- phases ----
 
     async fn populate(&mut self) -> Result {
-        self.phase("One has a store");
+        self.phase("One bot fills the store");
         self.start(Ann, None)?;
         let started = self.harness.clock.now();
         let mut next = 0;
         while next < self.entries {
             let end = self.entries.min(next + BATCH);
-            self.put(Ann, next..end, "the first").await?;
+            self.put(Ann, next..end, "initial value").await?;
             next = end;
         }
         let probe =
             async || Ok((self.harness.item_count(Ann) >= self.entries as usize).then_some(()));
         self.harness
-            .wait_until(LONG_TIMEOUT, "ann's disk has them all", probe)
+            .wait_until(LONG_TIMEOUT, "ann has persisted all entries", probe)
             .await?;
         let status = self.status(Ann).await?;
         self.ensure(
             status.entries >= u64::from(self.entries),
-            "ann has them all",
+            "ann has all entries",
         )?;
         let elapsed = seconds(self.harness.clock.now().since(started));
         let (count, root) = (thousands(self.entries.into()), short(&status.root));
         self.log(
             Ann,
-            format!("puts {count} entries, signs each, and has them on her disk: {elapsed}"),
+            format!("writes, signs and stores {count} entries in {elapsed}"),
         );
-        self.log_continued(format!("one hash stands for all of them: {root}"));
+        self.log_continued(format!("Merkle root: {root}"));
         Ok(())
     }
 
     async fn join(&mut self) -> Result {
-        self.phase("Others join, and check what they get");
+        self.phase("Three bots join, and download and verify the store");
         for (bot, parent) in [(Bob, Ann), (Cleo, Ann), (Dan, Cleo)] {
             let (started, sent_bytes) = (self.harness.clock.now(), self.sent_bytes(parent).await?);
             self.start(bot, Some(parent))?;
@@ -124,34 +127,34 @@ impl Scenario {
             let mb = format!("{:.1} MB", bytes as f64 / 1e6);
             self.log(
                 bot,
-                format!("fetches {count} entries from {from} in {elapsed}: {mb}, {bytes_per_entry} bytes each with the proof"),
+                format!("downloads {count} entries from {from} in {elapsed}: {mb}, {bytes_per_entry} bytes per entry"),
             );
         }
         self.wait_synced(&[Ann, Bob, Cleo, Dan]).await?;
         self.log(
             "all 4",
-            "are synchronised: each asked the others whether they have the same",
+            "are in sync, and have confirmed each other's Merkle roots",
         );
         Ok(())
     }
 
     async fn replicate_write(&mut self) -> Result {
-        self.phase("One puts, all have");
+        self.phase("A write is replicated");
         let started = self.harness.clock.now();
-        self.put(Dan, 7..8, "dan's word").await?;
+        self.put(Dan, 7..8, "dan's value").await?;
         let last = self
-            .wait_for_value(&[Ann, Bob, Cleo], 7, "dan's word")
+            .wait_for_value(&[Ann, Bob, Cleo], 7, "dan's value")
             .await?;
         let elapsed = millis(last.since(started));
         self.log(
             Dan,
-            format!("writes over one of ann's entries; it is durable, signed, and at ann, bob and cleo after {elapsed}"),
+            format!("overwrites one of ann's entries; ann, bob and cleo have it after {elapsed}"),
         );
         Ok(())
     }
 
     async fn catch_up(&mut self) -> Result {
-        self.phase("One was away");
+        self.phase("A bot catches up after a crash");
         self.harness.crash(Bob).await;
         self.put(Ann, 100..100 + MISSED_WRITES, "while bob was away")
             .await?;
@@ -162,17 +165,19 @@ impl Scenario {
         let bytes = self.sent_bytes(Ann).await? - sent_bytes;
         self.log(
             Bob,
-            format!("had no power while {MISSED_WRITES} entries changed; he goes on from his records, asks, and takes"),
+            format!(
+                "was offline while {MISSED_WRITES} entries changed, and restarts from stored state"
+            ),
         );
         self.log_continued(format!(
-            "what changed and no more: {:.1} kB from ann, handshake and all",
+            "downloads only the difference: {:.1} kB from ann, including the handshake",
             bytes as f64 / 1e3
         ));
         Ok(())
     }
 
     async fn partition_and_merge(&mut self) -> Result {
-        self.phase("Two halves that do not hear each other");
+        self.phase("The network is partitioned into ann + bob and cleo + dan, and heals");
         let ann = self.harness.id(Ann);
         self.harness
             .with_node(Cleo, move |node, now| node.disconnect(now, ann))
@@ -186,26 +191,21 @@ impl Scenario {
         self.harness
             .wait_for_state(SHORT_TIMEOUT, Ann, "has no link with cleo", is_partitioned)
             .await?;
-        // Some of them are the same keys.
-        self.put(
-            Ann,
-            1_000 % self.entries..(1_000 % self.entries) + PARTITION_WRITES.min(self.entries / 4),
-            "ann's half",
-        )
-        .await?;
-        self.put(
-            Dan,
-            1_000 % self.entries + 50
-                ..(1_000 % self.entries) + 50 + PARTITION_WRITES.min(self.entries / 4),
-            "dan's half",
-        )
-        .await?;
+        // The two ranges overlap, unless the store is very small.
+        let first = 1_000 % self.entries;
+        let count = PARTITION_WRITES.min(self.entries / 4);
+        self.put(Ann, first..first + count, "ann's half").await?;
+        self.put(Dan, first + 50..first + 50 + count, "dan's half")
+            .await?;
         self.log(
             "ann, dan",
-            "write on both sides, partly under the same keys",
+            format!("each write {count} entries during the partition, partly to the same keys"),
         );
         let (one, other) = (self.status(Ann).await?, self.status(Cleo).await?);
-        self.ensure(one.root != other.root, "the halves differ")?;
+        self.ensure(
+            one.root != other.root,
+            "the two partitions have different roots",
+        )?;
         let address = self.harness.address(Ann).to_owned();
         let started = self.harness.clock.now();
         self.harness
@@ -218,12 +218,12 @@ impl Scenario {
         self.log(
             "all 4",
             format!(
-                "have the same again after {}; under each key the newest word holds",
+                "converge {} after reconnecting; for each key, the last writer wins",
                 seconds(elapsed)
             ),
         );
         self.wait_synced(&[Ann, Bob, Cleo, Dan]).await?;
-        self.log("all 4", "have asked the others, and know it");
+        self.log("all 4", "have confirmed each other's Merkle roots");
         for bot in [Ann, Bob, Cleo, Dan] {
             let merged = self.harness.last_event(bot, |event| match event {
                 Event::Data(event) => match &**event {
@@ -236,7 +236,7 @@ impl Scenario {
                 let (new, replaced) = (report.added, report.replaced);
                 self.log(
                     bot,
-                    format!("is told what the merge did: {new} new entries, {replaced} that replaced older ones"),
+                    format!("reports the merge: {new} entries added, {replaced} replaced"),
                 );
             }
         }
@@ -244,7 +244,7 @@ impl Scenario {
     }
 
     async fn attack_ann(&mut self) -> Result {
-        self.phase("One lies");
+        self.phase("A Byzantine member attacks ann");
         let before = self.status(Ann).await?;
         let signed_entry = self.harness.with_node(Ann, |node, _| {
             let provenance =
@@ -252,17 +252,17 @@ impl Scenario {
                     .provenance(host::wall_clock(), NAMESPACE, None, &key(7))?;
             Some(provenance.entries.first()?.bytes().clone())
         });
-        let signed_entry = signed_entry.await?.ok_or("ann can show dan's word")?;
+        let signed_entry = signed_entry.await?.ok_or("ann does not have dan's entry")?;
         for (attack, action, expected_reason) in [
             (
                 Attack::FalseStatus,
-                "says that she has far more and newer data, and answers nonsense when ann asks",
+                "claims to have newer data, and responds to ann's sync request with garbage",
                 "bad message",
             ),
-            // Last, since a forger gets no link for a while.
+            // This attack comes last, because ann refuses links from a forger for a while.
             (
                 Attack::ForgedEntry(signed_entry),
-                "hands ann a word of dan's that he never said",
+                "sends ann a forged entry in dan's name",
                 "bad signature",
             ),
         ] {
@@ -271,7 +271,7 @@ impl Scenario {
             self.log(Eve, action);
             self.ensure(
                 matches!(reason, CloseReason::Disconnected | CloseReason::Peer { .. }),
-                "ann ends the link",
+                "ann closes the link",
             )?;
             let eve = self.harness.id(Eve);
             let probe = async || {
@@ -293,23 +293,23 @@ impl Scenario {
                 .await?;
             self.ensure(
                 reason_text.contains(expected_reason),
-                &format!("ann says `{expected_reason}`, not `{reason_text}`"),
+                &format!("the close reason `{reason_text}` contains `{expected_reason}`"),
             )?;
             self.log_continued(format!(
-                "ann checks, closes the link ({reason_text}), and nothing has changed"
+                "ann rejects it and closes the link ({reason_text})"
             ));
         }
         let after = self.status(Ann).await?;
-        self.ensure(before.root == after.root, "ann's data are as they were")
+        self.ensure(before.root == after.root, "ann's data is unchanged")
     }
 
     async fn finish(&mut self) -> Result {
-        self.phase("In the end");
+        self.phase("Final state");
         let first = self.wait_synced(&[Ann, Bob, Cleo, Dan]).await?;
         self.log(
             "all 4",
             format!(
-                "{} entries, one hash: {}",
+                "have {} entries and the same Merkle root: {}",
                 thousands(first.entries),
                 short(&first.root)
             ),
@@ -320,8 +320,9 @@ impl Scenario {
         Ok(())
     }
 
-    // ---- doing ----
+    // ---- actions ----
 
+    /// Starts or restarts `bot`, and has it dial `parent`.
     fn start(&mut self, bot: Character, parent: Option<Character>) -> Result {
         let quota = Quota::new(2_000_000, 1 << 30, u32::MAX);
         let namespaces =
@@ -346,6 +347,7 @@ impl Scenario {
             })
     }
 
+    /// Has `bot` write `text` to the keys with the given indices.
     async fn put(
         &self,
         bot: Character,
@@ -356,12 +358,12 @@ impl Scenario {
             for index in indices {
                 node.put(now, NAMESPACE, &key(index), text, None)?;
             }
-            Ok::<_, interbot::protocol::data::store::WriteError>(())
+            Ok::<_, interbot::data::WriteError>(())
         };
         Ok(self.harness.with_node(bot, puts).await??)
     }
 
-    /// A liar says one thing to a bot; how that ended.
+    /// Runs `attack` against the bot `to` with Eve's key, and returns why the link was closed.
     async fn run_attack(&self, to: Character, attack: Attack) -> Result<CloseReason> {
         let community = CommunityId::from_name(COMMUNITY_NAME);
         let config = HandshakeConfig::new(
@@ -389,14 +391,14 @@ impl Scenario {
         Ok(tokio::time::timeout(SHORT_TIMEOUT, session).await??)
     }
 
-    // ---- looking ----
+    // ---- observations ----
 
     async fn status(&self, bot: Character) -> Result<DataStatus> {
         Ok(self
             .harness
             .with_node(bot, |node, _| node.data_status())
             .await?
-            .ok_or("every bot here shares data")?)
+            .ok_or("the bot has no shared data")?)
     }
 
     async fn sent_bytes(&self, bot: Character) -> Result<u64> {
@@ -405,7 +407,7 @@ impl Scenario {
             .await
     }
 
-    /// Waits until a bot is synchronised, and shows how far it is.
+    /// Waits until `bot` is synchronised, and shows a progress bar if standard error is a terminal.
     async fn show_progress(&self, bot: Character) -> Result {
         let bar = ProgressBar::new(self.entries.into());
         if !std::io::stderr().is_terminal() {
@@ -425,7 +427,7 @@ impl Scenario {
             .harness
             .wait_until(
                 LONG_TIMEOUT,
-                &format!("{} has everything", bot.name()),
+                &format!("{} is synchronised", bot.name()),
                 probe,
             )
             .await;
@@ -433,7 +435,8 @@ impl Scenario {
         done
     }
 
-    /// Waits until all of them are synchronised and have the same.
+    /// Waits until all `bots` have the same root and report that they are synchronised. Returns
+    /// their status.
     async fn wait_synced(&self, bots: &[Character]) -> Result<DataStatus> {
         let probe = async || {
             let mut all = Vec::new();
@@ -449,11 +452,12 @@ impl Scenario {
             Ok(if is_same && is_done { all.pop() } else { None })
         };
         self.harness
-            .wait_until(LONG_TIMEOUT, "all have the same and know it", probe)
+            .wait_until(LONG_TIMEOUT, "all bots are synchronised", probe)
             .await
     }
 
-    /// Waits until all of them have the same, whether they know it or not; when that was.
+    /// Waits until all `bots` have the same root, even if they have not confirmed it yet. Returns
+    /// the time.
     async fn wait_equal_roots(&self, bots: &[Character]) -> Result<Instant> {
         let probe = async || {
             let mut roots = Vec::new();
@@ -464,11 +468,12 @@ impl Scenario {
             Ok((roots.len() == 1).then(|| self.harness.clock.now()))
         };
         self.harness
-            .wait_until(LONG_TIMEOUT, "all have the same", probe)
+            .wait_until(LONG_TIMEOUT, "all bots have the same root", probe)
             .await
     }
 
-    /// Waits until all of them read this under a key; when the last of them was told.
+    /// Waits until all `bots` have reported `text` as the value of key `index`. Returns the time of
+    /// the last report.
     async fn wait_for_value(
         &self,
         bots: &[Character],
@@ -493,38 +498,41 @@ impl Scenario {
             };
             let (at, ()) = self
                 .harness
-                .wait_until(SHORT_TIMEOUT, &format!("{} reads it", bot.name()), probe)
+                .wait_until(
+                    SHORT_TIMEOUT,
+                    &format!("{} has the new value", bot.name()),
+                    probe,
+                )
                 .await?;
             last = last.max(at);
         }
         Ok(last)
     }
 
+    /// Fails with `description` unless `condition` is true.
     fn ensure(&self, condition: bool, description: &str) -> Result {
         if condition {
             Ok(())
         } else {
-            Err(format!(
-                "{}: it does not hold that {description}",
-                self.harness.phase
-            )
-            .into())
+            Err(format!("{}: expected that {description}", self.harness.phase).into())
         }
     }
 
-    // ---- telling ----
+    // ---- output ----
 
+    /// Starts a new phase and prints its title.
     fn phase(&mut self, title: &'static str) {
         self.harness.phase = title;
         println!("\n{title}");
     }
 
+    /// Prints one line with the elapsed time, the acting bot and `description`.
     fn log(&self, bot: impl AsRef<str>, description: impl Display) {
         let since = self.harness.clock.now().since(Instant::ZERO).as_secs_f64();
         println!("{since:>6.1} s  {:<8}  {description}", bot.as_ref());
     }
 
-    /// Goes on with what was said last.
+    /// Prints a continuation of the previous line.
     fn log_continued(&self, description: impl Display) {
         println!("{:20}{description}", "");
     }
@@ -534,6 +542,7 @@ fn key(index: u32) -> String {
     format!("thing {index}")
 }
 
+/// Formats the first 8 bytes of `root` in hexadecimal.
 fn short(root: &Root) -> String {
     root.0[..8]
         .iter()
@@ -550,6 +559,7 @@ fn millis(elapsed: Duration) -> String {
     format!("{:.1} ms", elapsed.as_secs_f64() * 1000.0)
 }
 
+/// Formats `number` with commas as thousands separators.
 fn thousands(number: u64) -> String {
     let digits = number.to_string();
     let groups: Vec<&str> = digits

@@ -1,4 +1,4 @@
-//! Theirs: foca, SWIM with suspicion, where everybody knows everybody and judges who is down.
+//! Simulates foca, an implementation of SWIM with suspicion, as a baseline for failure detection.
 
 use std::convert::Infallible;
 use std::num::NonZeroU32;
@@ -17,7 +17,7 @@ use super::sim::{EventQueue, Latency, MS, Rng, SECOND};
 
 const NODES: usize = 100;
 
-/// A key, and how often its owner had to come back.
+/// A member's identity: a key, and an incarnation number that increases each time it rejoins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Id {
     key: [u8; 32],
@@ -34,11 +34,12 @@ impl Id {
         }
     }
 
+    /// Returns the node index that is encoded in the key.
     fn index(&self) -> usize {
         usize::try_from(u64::from_be_bytes(
-            *self.key.first_chunk().expect("8 of 32"),
+            *self.key.first_chunk().expect("a key has at least 8 bytes"),
         ))
-        .expect("a place")
+        .expect("a node index fits in usize")
     }
 }
 
@@ -61,7 +62,7 @@ impl Identity for Id {
     }
 }
 
-/// Nothing is broadcast here.
+/// A broadcast handler that ignores all items, because only failure detection is measured.
 struct NoBroadcasts;
 
 struct NoKey;
@@ -83,22 +84,24 @@ impl BroadcastHandler<Id> for NoBroadcasts {
 
 type FocaNode = Foca<Id, PostcardCodec, StdRng, NoBroadcasts>;
 
+/// A scheduled input for one node.
 enum Input {
     Message(Bytes),
     Timer(Timer<Id>),
     Rejoin,
 }
 
-/// What a hundred members said and thought of each other.
+/// The traffic and accuracy of foca's failure detector with 100 members.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SwimMeasurements {
-    /// Sent by a member in a minute in which nothing happened.
+    /// The bytes that each member sends per idle minute.
     pub(super) idle_bytes: f64,
-    /// Members declared down in 120 s who were not: with 15 % of all messages lost, and with four
-    /// members who stand still for 16 of every 17 s.
+    /// The number of false failure notifications in 120 s with 15% packet loss.
     pub(super) lossy: usize,
+    /// The number of false failure notifications in 120 s while four members pause for 16 s of
+    /// every 17 s.
     pub(super) paused: usize,
-    /// Seconds until a member knows that another one fell silent, the 99th of a hundred.
+    /// The 99th percentile of the time until a member detects a crash, in seconds.
     pub(super) detection_s: f64,
 }
 
@@ -108,16 +111,18 @@ struct Net {
     latency: Latency,
     rng: Rng,
     loss_percent: usize,
+    /// Nodes with an index below this number pause for 16 s of every 17 s.
     paused: usize,
-    /// So many of the first are gone.
+    /// Nodes with an index below this number have crashed.
     crashed: usize,
     bytes: u64,
-    /// When members were declared down.
+    /// The times of all `MemberDown` notifications.
     down: Vec<u64>,
 }
 
+/// Runs 100 members through an idle period, packet loss, pauses and five crashes.
 pub(super) fn measure(latency: Latency, seed: u64) -> SwimMeasurements {
-    let count = NonZeroU32::new(NODES as u32).expect("some");
+    let count = NonZeroU32::new(NODES as u32).expect("NODES is not zero");
     let config = if latency == Latency::Wan {
         Config::new_wan(count)
     } else {
@@ -147,7 +152,8 @@ pub(super) fn measure(latency: Latency, seed: u64) -> SwimMeasurements {
     for node_index in 1..NODES {
         let contact = Id::new(net.rng.below(node_index));
         net.with_node(node_index, |node, runtime| {
-            node.announce(contact, runtime).expect("it is sent")
+            node.announce(contact, runtime)
+                .expect("the announcement can be encoded")
         });
         net.run(20 * MS);
     }
@@ -184,6 +190,8 @@ pub(super) fn measure(latency: Latency, seed: u64) -> SwimMeasurements {
 }
 
 impl Net {
+    /// Calls `work` on a node, and then performs the sends, timers and notifications that it
+    /// produced.
     fn with_node(
         &mut self,
         node_index: usize,
@@ -211,6 +219,7 @@ impl Net {
         }
     }
 
+    /// Advances the simulation by `duration` microseconds.
     fn run(&mut self, duration: u64) {
         let until = self.queue.now + duration;
         while let Some((node_index, input)) = self.queue.pop(until) {
@@ -222,15 +231,17 @@ impl Net {
                 self.queue.after(16 * SECOND - phase, (node_index, input));
                 continue;
             }
-            // What it cannot read or no longer expects is its own business.
-            self.with_node(node_index, |node, runtime| match input {
-                Input::Message(bytes) => drop(node.handle_data(&bytes, runtime)),
-                Input::Timer(timer) => drop(node.handle_timer(timer, runtime)),
-                Input::Rejoin => {
-                    let _ = node.reuse_down_identity();
-                    let renewed = node.identity().renew().expect("always");
-                    drop(node.change_identity(renewed, runtime));
-                }
+            self.with_node(node_index, |node, runtime| {
+                // foca returns errors for stale messages and timers, which are expected here.
+                let _ = match input {
+                    Input::Message(bytes) => node.handle_data(&bytes, runtime),
+                    Input::Timer(timer) => node.handle_timer(timer, runtime),
+                    Input::Rejoin => {
+                        let _ = node.reuse_down_identity();
+                        let renewed = node.identity().renew().expect("`Id::renew` never fails");
+                        node.change_identity(renewed, runtime)
+                    }
+                };
             });
         }
     }

@@ -1,5 +1,5 @@
-//! Ours: whole nodes in a tree of four, with their links and keepalives, in the laboratory's
-//! network.
+//! Measures complete interbot nodes, including links and keepalives, as a 4-ary tree in
+//! [`interbot::sim`].
 
 use std::time::Duration;
 
@@ -12,32 +12,30 @@ use super::{PAYLOAD_BYTES, cpu_us, percentile};
 const NODES: usize = 1000;
 const BROADCASTS: usize = 100;
 
-/// CPU per node and broadcast, in microseconds.
+/// Returns the CPU time per node and broadcast, in microseconds.
 pub(super) fn measure(seed: u64) -> f64 {
     let mut net = build_tree(seed);
     net.disable_event_history();
     let mut delivered = 0;
     let start = cpu_us();
     for n in 0..BROADCASTS as u64 {
-        let from = usize::try_from(splitmix(seed << 32 | n) % NODES as u64).expect("a place");
+        let from = usize::try_from(splitmix(seed << 32 | n) % NODES as u64)
+            .expect("a node index fits in usize");
         net.publish(BotRef::from_index(from), &[7; PAYLOAD_BYTES])
-            .expect("nothing is busy");
+            .expect("there is no backpressure");
         net.run_for(Duration::from_secs(4));
         delivered += NODES as u64 - 1;
         let reached: u64 = net
             .bots()
             .map(|bot| net.node(bot).stats().broadcast.posts)
             .sum();
-        assert_eq!(
-            reached, delivered,
-            "every node is reached, or the times cannot be compared"
-        );
+        assert_eq!(reached, delivered, "a broadcast did not reach every node");
     }
     (cpu_us() - start) / (BROADCASTS * NODES) as f64
 }
 
-/// Seconds until both ends of a link that carries nothing any more have noticed, the 99th of a
-/// hundred.
+/// Silently blocks every link, and returns the 99th percentile of the seconds until an end closes
+/// it.
 pub(super) fn measure_failure_detection(seed: u64) -> f64 {
     let mut net = build_tree(seed);
     let mut cuts = Vec::new();
@@ -45,7 +43,7 @@ pub(super) fn measure_failure_detection(seed: u64) -> f64 {
         net.set_blocked(bot, parent, true);
         net.set_blocked(parent, bot, true);
         cuts.extend([(bot, parent, net.now()), (parent, bot, net.now())]);
-        // Keepalives are at all points of their round.
+        // Stagger the failures, so that they hit all phases of the keepalive interval.
         net.run_for(Duration::from_millis(37));
     }
     net.run_for(Duration::from_secs(300));
@@ -61,7 +59,7 @@ pub(super) fn measure_failure_detection(seed: u64) -> f64 {
     percentile(&mut cuts.iter().map(detection_time).collect::<Vec<_>>(), 99)
 }
 
-/// A bot and its parent.
+/// Returns the bot with the given index and its parent, or `None` for the root.
 fn edge_to_parent(index: usize) -> Option<(BotRef, BotRef)> {
     Some((
         BotRef::from_index(index),
@@ -69,6 +67,7 @@ fn edge_to_parent(index: usize) -> Option<(BotRef, BotRef)> {
     ))
 }
 
+/// Creates the nodes, links each to its parent, and lets the network settle for a minute.
 fn build_tree(seed: u64) -> Network {
     let mut net = Network::new(seed);
     net.enable_fast_mode();

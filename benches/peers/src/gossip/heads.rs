@@ -1,4 +1,5 @@
-//! HEADs of a thousand members in a tree: each speaks every five minutes, and everybody hears it.
+//! Measures the cost of HEAD gossip among 1,000 members in a tree, each of which publishes a HEAD
+//! every five minutes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,12 +14,14 @@ use interbot::{BotId, CommunityId, Instant, LinkId, Now, UnixMillis};
 use super::sim::{EventQueue, Latency, SECOND};
 
 const NODES: usize = 1_000;
+/// The number of children of each inner node of the tree.
 const CHILDREN: usize = 8;
-/// Lazy links of each node: to a spare parent and two others.
+/// The number of lazy links that each node dials, which stand for a standby parent and two others.
 const LAZY_LINKS: usize = 3;
+/// The wall-clock time at the start of the simulation, in Unix milliseconds.
 const START_MILLIS: u64 = 1_800_000_000_000;
 
-/// Counts signatures that are checked.
+/// An [`InsecureCrypto`] that counts signature verifications.
 #[derive(Debug, Default)]
 struct CountingCrypto(AtomicU64);
 
@@ -49,7 +52,7 @@ enum Event {
     },
 }
 
-/// What a HEAD costs each node, the digests' share included.
+/// The mean cost of one HEAD per receiving node. The bytes include anti-entropy digests.
 pub(super) struct Cost {
     pub(super) copies: f64,
     pub(super) verifications: f64,
@@ -58,9 +61,10 @@ pub(super) struct Cost {
 
 struct Net {
     heads: Vec<Heads>,
-    /// The two ends of each link.
+    /// The node indices at the two ends of each link, indexed by link id.
     links: Vec<[usize; 2]>,
     queue: EventQueue<Event>,
+    /// The time of each node's scheduled timeout, in microseconds.
     wakes: Vec<u64>,
     bytes: u64,
     copies: u64,
@@ -74,6 +78,7 @@ fn now(micros: u64) -> Now {
 }
 
 impl Net {
+    /// Performs a node's pending actions and schedules its next timeout.
     fn drain(&mut self, node: usize) {
         let at = self.queue.now;
         let mut out = BytesMut::new();
@@ -90,7 +95,8 @@ impl Net {
                         if let HeadMessage::Heads(heads) = &message {
                             self.copies += heads.len() as u64;
                         }
-                        let ends = self.links[usize::try_from(id.0).expect("a place")];
+                        let ends =
+                            self.links[usize::try_from(id.0).expect("a link id fits in usize")];
                         let to = if ends[0] == node { ends[1] } else { ends[0] };
                         self.queue.after(
                             Latency::Wan.between(node, to),
@@ -117,7 +123,7 @@ impl Net {
                 Event::Message { to, id, message } => {
                     self.heads[to]
                         .handle_message(at, id, message)
-                        .expect("nobody lies here");
+                        .expect("all nodes are honest");
                     self.drain(to);
                 }
                 Event::Wake { node } if self.wakes[node] == self.queue.now => {
@@ -141,6 +147,7 @@ impl Net {
     }
 }
 
+/// Builds the tree and measures 700 s of HEAD gossip in the steady state.
 pub(super) fn measure() -> Cost {
     let crypto = Arc::new(CountingCrypto::default());
     let members: BTreeSet<BotId> = (0..NODES)
@@ -183,7 +190,7 @@ pub(super) fn measure() -> Cost {
             net.link(index, (index * 7 + lazy * 331) % NODES, false);
         }
     }
-    // Those who started together speak together at first.
+    // Skip the start, when all nodes publish at the same time.
     net.run(700 * SECOND);
     let published = |net: &Net| {
         net.heads

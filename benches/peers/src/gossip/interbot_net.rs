@@ -1,4 +1,4 @@
-//! Ours: the machines that find neighbours and spread live messages, without links below them.
+//! Simulates interbot's [`Overlay`] and [`Plumtree`] state machines, without the link layer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,20 +21,21 @@ use super::sim::{
 };
 use crate::memory;
 
-/// What a handshake sends in both directions, without credentials.
+/// The bytes that a handshake without credentials sends, in both directions together.
 const HANDSHAKE_BYTES: u64 = 700;
-/// What a link sends in a minute in which nothing is said: six questions of 17 bytes, and their
-/// answers.
+/// The bytes that an idle link sends per minute: six keepalive pings and their responses, of 17
+/// bytes each.
 const KEEPALIVE_BYTES: u64 = 6 * 2 * 17;
-/// How long it takes to notice that a packet was lost.
+/// The delay that a lost packet adds, in microseconds.
 const RETRANSMISSION_DELAY: u64 = 200 * MS;
 
 enum EventKind {
+    /// An encoded POST.
     Post(Bytes),
     Plumtree(PlumtreeMessage),
-    /// Rare and big.
+    /// An overlay message, boxed because it is large and rare.
     Overlay(Box<OverlayMessage>),
-    /// The stream is ready and the handshake done, at both ends.
+    /// A dial has connected, and both ends have completed the handshake.
     Opened,
     Closed,
     DialFailed,
@@ -42,36 +43,39 @@ enum EventKind {
     OverlayTimeout,
 }
 
+/// A scheduled input for the node with index `to`.
 struct Event {
     to: u32,
-    /// For what is not about one link: who else it is about.
+    /// The link id, or the peer's index for `Opened` and `DialFailed`.
     id: u32,
     kind: EventKind,
 }
 
 struct Node {
     plumtree: Plumtree,
-    /// What came of each author. A bot puts it in order besides; here it counts how late it is.
+    /// The posts received from each author. Unlike a real node, the benchmark does not reorder
+    /// them.
     seen: BTreeMap<BotId, ReplayWindow>,
-    /// When the next ticks are due.
+    /// The times of the scheduled timeouts, in microseconds.
     plumtree_deadline: Option<u64>,
     overlay_deadline: Option<u64>,
     is_alive: bool,
-    /// Says nothing of live messages any more.
+    /// Whether the node neither forwards nor announces broadcasts.
     is_withholding: bool,
     overlay: Overlay,
 }
 
 struct Link {
-    /// Who dialled, and who was dialled.
+    /// The indices of the dialling and the accepting node.
     ends: [u32; 2],
     is_open: [bool; 2],
 }
 
+/// A simulated network of interbot nodes. A node's address is its index in decimal.
 pub(super) struct Net {
     nodes: Vec<Node>,
     ids: Vec<BotId>,
-    /// By link.
+    /// All links ever opened, indexed by link id.
     links: Vec<Link>,
     queue: EventQueue<Event>,
     latency: Latency,
@@ -80,17 +84,19 @@ pub(super) struct Net {
     counts_bytes: bool,
     impairment: Impairment,
     rng: Rng,
-    /// While packets are lost, by link and end: when the last thing sent arrives.
+    /// The latest arrival time for each link and sending end, which keeps streams in order under
+    /// packet loss.
     arrivals: BTreeMap<(u32, usize), u64>,
 }
 
-/// What goes wrong without anybody being gone.
+/// Network and process faults that a failure detector should not mistake for crashes.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Impairment {
-    /// Packets that are lost, so that what they carry and all behind it come later.
+    /// The percentage of packets that are lost. A loss delays the packet and all later ones on its
+    /// link.
     pub(super) loss_percent: usize,
-    /// The first of all nodes stand still for 16 s of every 17: too short for their links to be
-    /// cut.
+    /// The number of nodes that pause for 16 s of every 17 s, which is too short for their links to
+    /// time out.
     pub(super) paused: usize,
 }
 
@@ -142,27 +148,28 @@ impl Net {
         }
     }
 
-    /// What the machines of a node hold on the heap, and nothing of the simulator's; they are gone
-    /// then.
+    /// Drops all nodes, and returns the heap bytes that this frees per node. Heap tracking must be
+    /// on.
     pub(super) fn take_heap_per_node(&mut self) -> f64 {
         let (live, count) = (memory::live(), self.nodes.len() as f64);
         self.nodes = Vec::new();
         (live - memory::live()) / count
     }
 
-    /// Makes so many of a hundred traitors, who keep their links and pass on nothing, and tells who
-    /// is left.
+    /// Makes a random `percent` of the nodes withhold all broadcasts while keeping their links.
+    /// Returns the indices of the honest nodes.
     pub(super) fn start_withholding(&mut self, percent: usize) -> Vec<usize> {
         let mut nodes: Vec<usize> = (0..self.nodes.len()).collect();
         self.rng.shuffle(&mut nodes);
         let honest = nodes.split_off(nodes.len() * percent / 100);
-        nodes
-            .iter()
-            .for_each(|node| self.nodes[*node].is_withholding = true);
+        for node in nodes {
+            self.nodes[node].is_withholding = true;
+        }
         honest
     }
 
-    /// How often a member took another parent in this time.
+    /// Runs for `seconds` under `impairment`, and returns the number of parent changes, sampled
+    /// once per second.
     pub(super) fn parent_changes(&mut self, impairment: Impairment, seconds: u64) -> usize {
         self.impairment = impairment;
         let parents = |net: &Self| {
@@ -185,7 +192,7 @@ impl Net {
         parent_changes
     }
 
-    /// Which end of a link a node is, and the other one.
+    /// Returns which end of link `id` belongs to `node` (0 or 1), and the index of the peer.
     fn ends(&self, id: u32, node: usize) -> (usize, usize) {
         let [a, b] = self.links[id as usize].ends;
         if a as usize == node {
@@ -213,7 +220,7 @@ impl Net {
                 node.overlay.handle_timeout(now);
                 self.drain_overlay(index);
             }
-            // Something became due earlier.
+            // This timeout was superseded by an earlier one.
             EventKind::PlumtreeTimeout | EventKind::OverlayTimeout => {}
             EventKind::DialFailed => {
                 node.overlay.handle_dial_failed(now, self.ids[id as usize]);
@@ -235,13 +242,14 @@ impl Net {
         }
     }
 
+    /// Handles an encoded POST that node `index` received on link `id`.
     fn receive(&mut self, index: usize, id: u32, bytes: &Bytes) {
         let (end, from) = self.ends(id, index);
         if !self.links[id as usize].is_open[end] {
             return;
         }
         let (now, node) = (instant(self.queue.now), &mut self.nodes[index]);
-        let post = Post::decode(bytes).expect("a post");
+        let post = Post::decode(bytes).expect("the POST is well-formed");
         let id = LinkId(id.into());
         let message_id = MessageId::from_signature(post.signature());
         if node
@@ -250,7 +258,12 @@ impl Net {
             .or_default()
             .insert(post.id().seq)
         {
-            let number = u64::from_be_bytes(*post.body().first_chunk().expect("a number"));
+            let number = u64::from_be_bytes(
+                *post
+                    .body()
+                    .first_chunk()
+                    .expect("a post starts with its broadcast id"),
+            );
             if !node.is_withholding {
                 self.progress.deliver(self.queue.now, number, from, index);
             }
@@ -271,7 +284,8 @@ impl Net {
             .any(|peer| peer == self.ids[b])
     }
 
-    /// A dial came through: two bots keep one link.
+    /// Opens a link after a successful dial. The dial fails instead if the peer has crashed or the
+    /// nodes are already linked.
     fn open(&mut self, dialler: usize, dialled: usize) {
         if !self.nodes[dialled].is_alive
             || self.is_linked(dialler, dialled)
@@ -320,14 +334,14 @@ impl Net {
     }
 
     fn send(&mut self, from: usize, id: LinkId, kind: EventKind) {
-        let id = u32::try_from(id.0).expect("few links");
+        let id = u32::try_from(id.0).expect("a link id fits in u32");
         let (end, to) = self.ends(id, from);
         let mut at = self.queue.now + self.latency.between(from, to);
         if self.impairment.loss_percent > 0 {
             while self.rng.below(100) < self.impairment.loss_percent {
                 at += RETRANSMISSION_DELAY;
             }
-            // A stream keeps its order.
+            // A stream delivers in order, so a retransmission also delays later messages.
             let last = self.arrivals.entry((id, end)).or_default();
             *last = at.max(*last);
             at = *last;
@@ -351,6 +365,7 @@ impl Net {
         }
     }
 
+    /// Performs the pending Plumtree actions of a node, and schedules its next Plumtree timeout.
     fn drain_plumtree(&mut self, index: usize) {
         while let Some(action) = self.nodes[index].plumtree.poll() {
             match action {
@@ -424,7 +439,7 @@ impl Net {
     fn dial(&mut self, index: usize, peer: usize) {
         let (to, id) = (index as u32, peer as u32);
         if self.nodes[peer].is_alive {
-            // Two round trips: the stream's, and the handshake's.
+            // A dial takes two round trips: one for TCP and one for the handshake.
             let opened = 4 * self.latency.between(index, peer);
             self.queue.after(
                 opened,
@@ -446,14 +461,16 @@ impl Net {
         }
     }
 
+    /// Performs the pending overlay actions of a node, and schedules its next overlay timeout.
     fn drain_overlay(&mut self, index: usize) {
         while let Some(action) = self.nodes[index].overlay.poll() {
             match action {
                 OverlayAction::Dial { address, .. } => {
-                    self.dial(index, address.parse().expect("a place"))
+                    self.dial(index, address.parse().expect("an address is a node index"))
                 }
                 OverlayAction::DialSilent { rotation: rotation } => {
-                    // Everybody has everybody's card, and hears of whom it is connected with.
+                    // Stands in for HEAD gossip, through which a node knows every member's address
+                    // and notices the members that are outside its partition.
                     let peer = rotation % self.nodes.len();
                     if self.nodes[peer].overlay.root() != self.nodes[index].overlay.root() {
                         self.dial(index, peer);
@@ -461,7 +478,7 @@ impl Net {
                 }
                 OverlayAction::Close { link: id, .. } => {
                     self.send(index, id, EventKind::Closed);
-                    let id = u32::try_from(id.0).expect("few links");
+                    let id = u32::try_from(id.0).expect("a link id fits in u32");
                     self.queue.after(
                         0,
                         Event {
@@ -544,7 +561,7 @@ impl GossipNetwork for Net {
         self.progress.start(self.queue.now, id, from);
         let mut body = vec![7; PAYLOAD_BYTES];
         body[..8].copy_from_slice(&id.to_be_bytes());
-        // Its posts are numbered by the scenario.
+        // The scenario's broadcast id serves as the sequence number.
         let counter = PostCounter {
             incarnation: 1,
             next_seq: id,
@@ -589,7 +606,7 @@ impl GossipNetwork for Net {
         for id in 0..self.links.len() {
             let Link { ends, is_open } = &self.links[id];
             if ends.contains(&(node as u32)) && *is_open == [true; 2] {
-                let id = u32::try_from(id).expect("few links");
+                let id = u32::try_from(id).expect("a link id fits in u32");
                 let to = self.ends(id, node).1 as u32;
                 self.queue.after(
                     FAILURE_DETECTION_DELAY,
@@ -629,6 +646,8 @@ impl GossipNetwork for Net {
     }
 
     fn clear_replay_windows(&mut self) {
-        self.nodes.iter_mut().for_each(|node| node.seen.clear());
+        for node in &mut self.nodes {
+            node.seen.clear();
+        }
     }
 }

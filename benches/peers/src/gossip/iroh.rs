@@ -1,4 +1,4 @@
-//! Theirs: iroh-gossip's machine, HyParView and Plumtree in one.
+//! Simulates iroh-gossip's sans-IO state machine, which combines HyParView and Plumtree.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::sim::{
     DeliveryTracker, EventQueue, FAILURE_DETECTION_DELAY, GossipNetwork, Latency, Traffic,
 };
 
-/// As long as a key, so that bytes and memory are what they would be.
+/// A peer id. It has the size of a public key, so that traffic and memory are realistic.
 type Id = [u8; 32];
 
 fn id(node_index: usize) -> Id {
@@ -27,9 +27,13 @@ fn id(node_index: usize) -> Id {
 }
 
 fn index_of(id: &Id) -> usize {
-    usize::try_from(u64::from_be_bytes(*id.first_chunk().expect("8 of 32"))).expect("a place")
+    usize::try_from(u64::from_be_bytes(
+        *id.first_chunk().expect("an id has at least 8 bytes"),
+    ))
+    .expect("a node index fits in usize")
 }
 
+/// A scheduled input for one node.
 enum Input {
     Message(usize, Message<Id>),
     Timer(Timer<Id>),
@@ -42,6 +46,7 @@ struct Node {
     neighbours: Vec<usize>,
 }
 
+/// A simulated network of iroh-gossip nodes that share one topic.
 pub(super) struct Net {
     nodes: Vec<Node>,
     links: BTreeSet<(usize, usize)>,
@@ -58,7 +63,7 @@ impl Net {
     pub(super) fn new(nodes: usize, seed: u64, latency: Latency) -> Self {
         let mut config = Config::default();
         if latency == Latency::Wan {
-            // The defaults, 80 and 40 ms, are made for short round trips.
+            // The defaults of 80 ms and 40 ms are too short for WAN round trips.
             config.broadcast.graft_timeout_1 = Duration::from_millis(800);
             config.broadcast.graft_timeout_2 = Duration::from_millis(200);
         }
@@ -89,6 +94,7 @@ impl Net {
         }
     }
 
+    /// Passes an event to a node and performs the resulting actions.
     fn handle(&mut self, node_index: usize, event: InEvent<Id>) {
         let now = self.start + Duration::from_micros(self.queue.now);
         if !self.nodes[node_index].is_alive {
@@ -118,7 +124,12 @@ impl Net {
                     }
                 }
                 OutEvent::EmitEvent(_, Event::Received(message)) => {
-                    let number = u64::from_le_bytes(*message.content.first_chunk().expect("an id"));
+                    let number = u64::from_le_bytes(
+                        *message
+                            .content
+                            .first_chunk()
+                            .expect("a payload starts with its broadcast id"),
+                    );
                     self.progress.deliver(
                         self.queue.now,
                         number,
@@ -140,14 +151,13 @@ impl Net {
     }
 
     fn send(&mut self, from: usize, to: usize, message: Message<Id>) {
-        let is_payload = matches!(message.kind(), MessageKind::Data);
-        *(if is_payload {
-            &mut self.traffic.payloads
+        if matches!(message.kind(), MessageKind::Data) {
+            self.traffic.payloads += 1;
         } else {
-            &mut self.traffic.control_messages
-        }) += 1;
+            self.traffic.control_messages += 1;
+        }
         if self.counts_bytes {
-            self.traffic.bytes += message.size().expect("it can be encoded") as u64;
+            self.traffic.bytes += message.size().expect("the message can be encoded") as u64;
         }
         if self.nodes[to].is_alive {
             self.links.insert((from.min(to), from.max(to)));

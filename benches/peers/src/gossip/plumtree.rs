@@ -1,4 +1,4 @@
-//! Theirs: the crates `plumtree` and `hyparview`, joined as their papers do.
+//! Simulates the `plumtree` crate on top of the `hyparview` crate, as in the Plumtree paper.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,9 +18,11 @@ use super::sim::{
     DeliveryTracker, EventQueue, FAILURE_DETECTION_DELAY, GossipNetwork, Latency, SECOND, Traffic,
 };
 
-/// On a wire: a tag, the sender's id, a message's id, two counts.
+/// The assumed size of a message without its payload: a tag, the sender's id, a message id and two
+/// counters.
 const CONTROL_BYTES: u64 = 1 + 32 + 8 + 2;
 
+/// The id and payload types for the `plumtree` crate.
 struct PlumtreeTypes;
 
 impl System for PlumtreeTypes {
@@ -29,6 +31,7 @@ impl System for PlumtreeTypes {
     type MessagePayload = Arc<[u8]>;
 }
 
+/// A scheduled input for one node.
 enum Input {
     View(ViewMessage<u32>),
     Tree(TreeMessage<PlumtreeTypes>),
@@ -48,13 +51,16 @@ enum Timer {
 struct Node {
     view: View<u32, SmallRng>,
     tree: Tree<PlumtreeTypes>,
-    /// Until when its clock was told.
+    /// The time up to which the Plumtree clock has been advanced, in microseconds.
     clock: u64,
+    /// The time of the scheduled [`Timer::Expiry`], in microseconds.
     expiry_at: u64,
+    /// The delivery time and id of each cached message, oldest first.
     seen: VecDeque<(u64, u64)>,
     is_alive: bool,
 }
 
+/// A simulated network of nodes that each run HyParView and Plumtree.
 pub(super) struct Net {
     nodes: Vec<Node>,
     queue: EventQueue<(usize, Input)>,
@@ -67,7 +73,7 @@ impl Net {
     pub(super) fn new(nodes: usize, seed: u64, latency: Latency) -> Self {
         let ihave_timeout_ms = if latency == Latency::Wan { 800 } else { 80 };
         let node = |node_index: usize| {
-            // What HyParView's paper takes for 10,000 nodes.
+            // The parameters that the HyParView paper uses for 10,000 nodes.
             let view = ViewOptions {
                 max_active_view_size: 5,
                 max_passive_view_size: 30,
@@ -132,11 +138,11 @@ impl Net {
             _ => (CONTROL_BYTES, false),
         };
         self.traffic.bytes += bytes;
-        *(if is_payload {
-            &mut self.traffic.payloads
+        if is_payload {
+            self.traffic.payloads += 1;
         } else {
-            &mut self.traffic.control_messages
-        }) += 1;
+            self.traffic.control_messages += 1;
+        }
         let to_index = to as usize;
         if self.nodes[to_index].is_alive {
             self.queue
@@ -147,7 +153,7 @@ impl Net {
         }
     }
 
-    /// Carries out what a node asks for, until it is idle. What it delivers came from `from`.
+    /// Performs a node's actions until it is idle. Deliveries are attributed to the sender `from`.
     fn drain(&mut self, node_index: usize, from: usize) {
         let now = self.queue.now;
         loop {
@@ -206,7 +212,8 @@ impl Net {
         }
     }
 
-    /// Lets a timer do its work, and says when it is due again.
+    /// Handles an expired timer. Returns its period in microseconds, or `None` if it does not
+    /// repeat.
     fn run_timer(&mut self, node_index: usize, timer: Timer) -> Option<u64> {
         let (now, node) = (self.queue.now, &mut self.nodes[node_index]);
         match timer {
@@ -288,7 +295,7 @@ impl GossipNetwork for Net {
         &mut self.traffic
     }
 
-    /// They are counted always: it costs nothing here.
+    /// Does nothing: this network always counts bytes, because it does not encode messages.
     fn count_bytes(&mut self, _: bool) {}
 
     fn crash(&mut self, node: usize) {

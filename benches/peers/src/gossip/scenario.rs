@@ -1,11 +1,11 @@
-//! What every community goes through: it forms, one member speaks, then all, then it rests, then
-//! many fall silent.
+//! The scenario that every library runs: bootstrap, broadcasts from one sender, broadcasts from
+//! random senders, an idle period, and a mass failure.
 
 use super::sim::{GossipNetwork, Latency, MS, Rng, SECOND, Traffic};
 use super::{cpu_us, median};
 use crate::memory;
 
-/// One broadcast.
+/// The measurements of one broadcast. See [`SeriesStats`] for the fields.
 #[derive(Clone, Copy)]
 struct BroadcastStats {
     reached: f64,
@@ -15,17 +15,20 @@ struct BroadcastStats {
     cpu_us: f64,
 }
 
-/// Many broadcasts.
+/// The aggregated measurements of a series of broadcasts.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SeriesStats {
-    /// Share of the living that got a message, at least.
+    /// The smallest fraction of the live nodes that a broadcast reached.
     pub(super) reached: f64,
-    /// Copies for each node that needed one: Plumtree's RMR and one.
+    /// The mean number of payloads sent per receiver, which is the Plumtree paper's relative
+    /// message redundancy (RMR) plus one.
     pub(super) copies: f64,
-    /// To the last node: Plumtree's LDH.
+    /// The mean hop count of the longest delivery path, which is the paper's last delivery hop
+    /// (LDH).
     pub(super) hops: f64,
+    /// The median time until the last delivery, in milliseconds.
     pub(super) last_ms: f64,
-    /// For each node, with everything that is simulated.
+    /// The median CPU time per node and broadcast in microseconds, including the simulator's.
     pub(super) cpu_us: f64,
 }
 
@@ -47,35 +50,41 @@ impl SeriesStats {
     }
 }
 
-/// What was seen of one community.
+/// The measurements of one run of the scenario.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Measurements {
-    /// On the heap, for each node: when all have joined, and after all that was said.
+    /// The heap bytes per node after all nodes have joined.
     pub(super) heap_after_join: f64,
+    /// The heap bytes per node after all broadcasts and the idle period.
     pub(super) heap_after_traffic: f64,
-    /// The latter without what is kept of each member that spoke.
+    /// The value of `heap_after_traffic` without the per-author replay windows.
     pub(super) heap_without_windows: f64,
+    /// The number of connected components after all nodes have joined.
     pub(super) components: usize,
+    /// The mean number of neighbours per node after all nodes have joined.
     pub(super) degree: f64,
+    /// The broadcasts from a single sender.
     pub(super) single: SeriesStats,
+    /// The broadcasts from random senders.
     pub(super) random: SeriesStats,
-    /// Sent by each node in a minute in which nobody speaks.
+    /// The bytes that each node sends per minute without broadcasts.
     pub(super) idle_bytes: f64,
     pub(super) crash: CrashStats,
 }
 
-/// What became of a community of which many fell silent at once.
+/// The measurements after many nodes have crashed at the same time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CrashStats {
-    /// Share of the survivors that the first message reached within 4 s.
+    /// The fraction of the survivors that the first broadcast reached before the second was sent.
     pub(super) first_reached: f64,
-    /// Messages that did not reach all of them within 30 s.
+    /// The number of broadcasts that did not reach all survivors within 30 s.
     pub(super) lost: usize,
-    /// When all of them hung together again, for good.
+    /// The seconds until the survivors were permanently connected again, or infinity if they never
+    /// were.
     pub(super) reconnected_s: f64,
 }
 
-/// Its size, its lines, and its draws.
+/// The parameters of one run: network size, latency model and random seed.
 #[derive(Clone, Copy)]
 pub(super) struct Scenario {
     pub(super) nodes: usize,
@@ -84,7 +93,8 @@ pub(super) struct Scenario {
 }
 
 impl Scenario {
-    /// Everybody joins by one who came before.
+    /// Joins each node through a random earlier one, and lets the overlay settle for 180 s. Returns
+    /// the generator for the rest of the run.
     pub(super) fn bootstrap(&self, net: &mut impl GossipNetwork) -> Rng {
         let mut rng = Rng(self.seed ^ 0xabcd);
         for node in 0..self.nodes {
@@ -96,7 +106,8 @@ impl Scenario {
         rng
     }
 
-    /// All of it; in the end so many of a hundred fall silent.
+    /// Runs the whole scenario on the network that `make` creates. At the end, `percent` of the
+    /// nodes crash.
     pub(super) fn run<O: GossipNetwork>(
         &self,
         percent: usize,
@@ -113,7 +124,7 @@ impl Scenario {
         };
         (result.components, result.degree) = components(&net, self.nodes);
         let count = if self.nodes >= 10_000 { 40 } else { 100 };
-        // The tree forms.
+        // Warm up, so that Plumtree prunes the overlay to a spanning tree.
         self.broadcast_series(&mut net, 1, 30, || 0);
         result.single = self.broadcast_series(&mut net, 1_000, count, || 0);
         result.random = self.broadcast_series(&mut net, 2_000, count, || rng.below(self.nodes));
@@ -133,7 +144,7 @@ impl Scenario {
         result
     }
 
-    /// Many fall silent at once, while others go on speaking.
+    /// Crashes `percent` of the nodes at once, and then sends 60 broadcasts from random survivors.
     pub(super) fn crash<O: GossipNetwork>(
         &self,
         net: &mut O,
@@ -143,7 +154,9 @@ impl Scenario {
         let mut nodes: Vec<usize> = (0..self.nodes).collect();
         rng.shuffle(&mut nodes);
         let (crashed, alive) = nodes.split_at(self.nodes * percent / 100);
-        crashed.iter().for_each(|node| net.crash(*node));
+        for &node in crashed {
+            net.crash(node);
+        }
         let started = net.now();
         let (mut first_reached, mut reconnected_s) = (0.0, None);
         let ids = 10_000..10_060;
@@ -172,7 +185,7 @@ impl Scenario {
         }
     }
 
-    /// Between two messages.
+    /// Returns the time between two broadcasts, in microseconds.
     fn interval(&self) -> u64 {
         if self.latency == Latency::Lan {
             SECOND
@@ -181,6 +194,8 @@ impl Scenario {
         }
     }
 
+    /// Sets `reconnected_s` when the live nodes become connected, and clears it while they are
+    /// partitioned.
     fn update_reconnected(
         &self,
         net: &impl GossipNetwork,
@@ -194,6 +209,8 @@ impl Scenario {
         }
     }
 
+    /// Sends `count` broadcasts with consecutive ids starting at `id`, each from the node that
+    /// `from` returns.
     pub(super) fn broadcast_series<O: GossipNetwork>(
         &self,
         net: &mut O,
@@ -227,7 +244,7 @@ impl Scenario {
     }
 }
 
-/// In how many parts the living are, and how many neighbours each has.
+/// Returns the number of connected components among the live nodes, and their mean degree.
 pub(super) fn components(net: &impl GossipNetwork, nodes: usize) -> (usize, f64) {
     let alive: Vec<usize> = (0..nodes).filter(|node| net.is_alive(*node)).collect();
     let neighbours = |node: usize| {

@@ -1,24 +1,24 @@
-//! Virtual time, and what every simulated community can do.
+//! The discrete-event simulator that all gossip libraries run in. Times are in microseconds.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BinaryHeap};
 
 pub(super) const MS: u64 = 1_000;
 pub(super) const SECOND: u64 = 1_000_000;
-/// How long the end of a link goes unnoticed by the other one.
+/// The time until a node notices that a peer has crashed.
 pub(super) const FAILURE_DETECTION_DELAY: u64 = 2 * SECOND;
 
-/// How long messages take.
+/// A model of the one-way latency between two nodes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Latency {
-    /// Every link 1 ms.
+    /// Every link has a latency of 1 ms.
     Lan,
-    /// Every link its own time between 10 and 100 ms, the same in both directions.
+    /// Each pair of nodes has a fixed, symmetric latency between 10 and 100 ms.
     Wan,
 }
 
 impl Latency {
-    /// In microseconds.
+    /// Returns the one-way latency between nodes `a` and `b`, in microseconds.
     pub(super) fn between(self, a: usize, b: usize) -> u64 {
         let (low, high) = (a.min(b) as u64, a.max(b) as u64);
         match self {
@@ -28,6 +28,7 @@ impl Latency {
     }
 }
 
+/// Returns the output of the SplitMix64 generator for the state `x`.
 pub(crate) fn splitmix(x: u64) -> u64 {
     let mut z = x.wrapping_add(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -35,10 +36,11 @@ pub(crate) fn splitmix(x: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// Draws for the scenario: the same for everybody who goes through it.
+/// A SplitMix64 generator, so that every library sees the same random choices.
 pub(super) struct Rng(pub(super) u64);
 
 impl Rng {
+    /// Returns a random number in `0..n`.
     pub(super) fn below(&mut self, n: usize) -> usize {
         let value = splitmix(self.0);
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -52,7 +54,8 @@ impl Rng {
     }
 }
 
-/// What is due; the earliest first, then the oldest.
+/// An event and its due time. In a max-heap, the earliest event comes first, and ties are broken by
+/// insertion order.
 struct Scheduled<E> {
     at: u64,
     seq: u64,
@@ -79,7 +82,7 @@ impl<E> Ord for Scheduled<E> {
     }
 }
 
-/// Events in the order of their times, in microseconds.
+/// A queue of scheduled events, and the virtual clock that they advance.
 pub(super) struct EventQueue<E> {
     heap: BinaryHeap<Scheduled<E>>,
     seq: u64,
@@ -95,6 +98,7 @@ impl<E> EventQueue<E> {
         }
     }
 
+    /// Schedules `event` for the absolute time `at`.
     pub(super) fn at(&mut self, at: u64, event: E) {
         self.seq += 1;
         self.heap.push(Scheduled {
@@ -104,47 +108,53 @@ impl<E> EventQueue<E> {
         });
     }
 
+    /// Schedules `event` for `duration` microseconds from now.
     pub(super) fn after(&mut self, duration: u64, event: E) {
         self.at(self.now + duration, event);
     }
 
-    /// What it takes on the heap, the events' own contents not counted.
+    /// Returns the queue's heap size in bytes, excluding allocations that the events own.
     pub(super) fn bytes(&self) -> usize {
         self.heap.capacity() * size_of::<Scheduled<E>>()
     }
 
-    /// The next event not later than `end`; without one it is `end` then.
+    /// Removes the next event and advances the clock to it. If no event is due by `end`, advances
+    /// the clock to `end` and returns `None`.
     pub(super) fn pop(&mut self, end: u64) -> Option<E> {
-        let next = self
-            .heap
-            .peek()
-            .is_some_and(|next| next.at <= end)
-            .then(|| self.heap.pop())
-            .flatten();
-        self.now = next.as_ref().map_or(end, |next| next.at);
-        next.map(|next| next.event)
+        if self.heap.peek().is_none_or(|next| next.at > end) {
+            self.now = end;
+            return None;
+        }
+        let next = self.heap.pop()?;
+        self.now = next.at;
+        Some(next.event)
     }
 }
 
-/// What was sent since it was last set back.
+/// Counters of the messages sent since the last reset.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Traffic {
     pub(super) payloads: u64,
     pub(super) control_messages: u64,
-    /// Counted only while that is asked for: it costs time.
+    /// The bytes sent. Complete only while [`GossipNetwork::count_bytes`] is on, because encoding
+    /// costs CPU time.
     pub(super) bytes: u64,
 }
 
-/// Whom the current broadcast has reached.
+/// Tracks which nodes the broadcasts have reached.
 #[derive(Default)]
 pub(super) struct DeliveryTracker {
+    /// The id of the current broadcast.
     id: u64,
-    /// By node: the last broadcast that it got, and over how many hops.
+    /// For each node, the id and hop count of the latest broadcast that it received.
     nodes: Vec<(u64, u16)>,
+    /// The number of nodes that have the current broadcast, including its sender.
     pub(super) reached: usize,
+    /// The highest hop count of the current broadcast.
     pub(super) hops: u16,
+    /// The time of the current broadcast's latest delivery.
     pub(super) last: u64,
-    /// By broadcast: how many it reached, sooner or later, and when the last of them.
+    /// For each broadcast id, the number of nodes reached and the time of the latest delivery.
     pub(super) all: BTreeMap<u64, (usize, u64)>,
 }
 
@@ -156,12 +166,14 @@ impl DeliveryTracker {
         }
     }
 
+    /// Makes `id`, which node `from` sends, the current broadcast.
     pub(super) fn start(&mut self, now: u64, id: u64, from: usize) {
         (self.id, self.reached, self.hops, self.last) = (id, 1, 0, now);
         self.nodes[from] = (id, 0);
         self.all.insert(id, (1, now));
     }
 
+    /// Records that node `to` has received broadcast `id` from its neighbour `from`.
     pub(super) fn deliver(&mut self, now: u64, id: u64, from: usize, to: usize) {
         let (reached, last) = self.all.entry(id).or_default();
         (*reached, *last) = (*reached + 1, now);
@@ -176,26 +188,34 @@ impl DeliveryTracker {
     }
 }
 
-/// A simulated community that spreads messages.
+/// A simulated network of nodes that all run one gossip library. Nodes are identified by index.
 pub(super) trait GossipNetwork {
+    /// Returns the virtual time in microseconds.
     fn now(&self) -> u64;
+    /// Runs the simulation up to the time `until`.
     fn run(&mut self, until: u64);
-    /// A new node that knows one other; the first knows itself.
+    /// Joins `node` to the overlay through `contact`. The first node is its own contact.
     fn join(&mut self, node: usize, contact: usize);
+    /// Starts the broadcast `id` at node `from`.
     fn broadcast(&mut self, from: usize, id: u64);
+    /// Returns the deliveries so far.
     fn progress(&self) -> &DeliveryTracker;
+    /// Returns the traffic counters, which the caller may reset.
     fn traffic(&mut self) -> &mut Traffic;
+    /// Sets whether messages are encoded in order to count their bytes.
     fn count_bytes(&mut self, enabled: bool);
-    /// It is silent from now on; its neighbours notice after 2 s.
+    /// Crashes `node`. Its neighbours notice after [`FAILURE_DETECTION_DELAY`].
     fn crash(&mut self, node: usize);
+    /// Returns `true` unless `node` has crashed.
     fn is_alive(&self, node: usize) -> bool;
+    /// Returns the overlay neighbours of `node`.
     fn neighbours(&self, node: usize) -> Vec<usize>;
-    /// What links themselves send in a minute, where the machine has any.
+    /// Returns the keepalive bytes per minute of all links together, if the library has keepalives.
     fn keepalive_bytes(&self) -> u64 {
         0
     }
-    /// Heap that is the simulator's and not the machines'.
+    /// Returns the heap bytes that belong to the simulator instead of the library.
     fn simulator_bytes(&self) -> usize;
-    /// Gives back what it keeps of each member that spoke, so that the rest can be weighed.
+    /// Frees the per-author replay windows, so that the remaining heap can be measured.
     fn clear_replay_windows(&mut self) {}
 }

@@ -1,4 +1,5 @@
-//! The goals that were set for our machines, beside those of others.
+//! Runs the gossip scenarios, and reports the results next to their targets and to the other
+//! libraries.
 
 use interbot::protocol::overlay::Topology::{self, Hub, PeerToPeer};
 
@@ -9,9 +10,10 @@ use super::{foca, full_nodes, heads, iroh, median, plumtree, withholding};
 use crate::memory;
 use crate::report::Report;
 
+/// The bound of a metric that has no target.
 const NO_TARGET: f64 = f64::INFINITY;
 
-/// The medians of some communities.
+/// The measurements of one scenario, with one element per seed.
 struct Runs(Vec<Measurements>);
 
 impl Runs {
@@ -19,11 +21,13 @@ impl Runs {
         Self((1..=seeds).map(run).collect())
     }
 
+    /// Returns the median of `metric` over all seeds.
     fn median(&self, metric: impl Fn(&Measurements) -> f64) -> f64 {
         median(&mut self.0.iter().map(metric).collect::<Vec<_>>())
     }
 }
 
+/// Runs the full scenario with interbot, ending with a crash of 30% of the nodes.
 fn run_interbot(nodes: usize, latency: Latency, topology: Topology, seed: u64) -> Measurements {
     Scenario {
         nodes,
@@ -35,10 +39,11 @@ fn run_interbot(nodes: usize, latency: Latency, topology: Topology, seed: u64) -
     })
 }
 
-/// What a broadcast costs, all in turns: with less noise, and sooner over.
+/// Measures only the CPU time per node and broadcast. The libraries are interleaved to reduce
+/// noise.
 pub(crate) fn compare_cpu() -> Report {
     let mut report = Report::default();
-    let mut row = |target: &str, nodes, latency, seeds, metric: fn(&Measurements) -> f64| {
+    let mut row = |name: &str, nodes, latency, seeds, metric: fn(&Measurements) -> f64| {
         let mut samples = [const { Vec::new() }; 3];
         for seed in 1..=seeds {
             let scenario = Scenario {
@@ -57,18 +62,19 @@ pub(crate) fn compare_cpu() -> Report {
             ));
         }
         let [value, plumtree, iroh] = samples.each_mut().map(|all| median(all));
-        report.figure(format!("{target}_cpu_us"), value);
+        report.figure(format!("{name}_cpu_us"), value);
         for (peer, baseline) in [("plumtree", plumtree), ("iroh", iroh)] {
-            report.figure(format!("{target}_cpu_us_{peer}"), baseline);
-            report.ratio(format!("{target}_cpu_us_vs_{peer}"), value / baseline, None);
+            report.figure(format!("{name}_cpu_us_{peer}"), baseline);
+            report.ratio(format!("{name}_cpu_us_vs_{peer}"), value / baseline, None);
         }
     };
-    row("G8", 1_000, Wan, 5, |run| run.random.cpu_us);
-    row("G18", 10_000, Lan, 1, |run| run.single.cpu_us);
+    row("wan_1000", 1_000, Wan, 5, |run| run.random.cpu_us);
+    row("lan_10000", 10_000, Lan, 1, |run| run.single.cpu_us);
     report
 }
 
-/// `long`: 100 seeds where one exception would be too many, and ten thousand nodes of iroh's.
+/// Runs all gossip comparisons. With `long`, the mass failures use 100 seeds instead of 5, and
+/// iroh-gossip also runs with 10,000 nodes.
 pub(crate) fn compare(long: bool) -> Report {
     let mut report = Report::default();
     let hub = Runs::of(3, |seed| run_interbot(1_000, Wan, Hub, seed));
@@ -86,24 +92,23 @@ pub(crate) fn compare(long: bool) -> Report {
     });
 
     report.target(
-        "G1 copies for each node, hub",
+        "copies per node, hub",
         hub.median(|run| run.random.copies),
         1.02,
         NO_TARGET,
     );
     let head = heads::measure();
     for (target, value, limit) in [
-        ("G1_copies_of_a_head", head.copies, 1.02),
-        ("G5_checks_of_a_head", head.verifications, 1.02),
-        ("G6_bytes_of_a_head", head.bytes, 200.0),
+        ("copies_per_head", head.copies, 1.02),
+        ("verifications_per_head", head.verifications, 1.02),
+        ("bytes_per_head", head.bytes, 200.0),
     ] {
         report.figure(target, value);
         report.target(target.replace('_', " "), value, limit, NO_TARGET);
     }
-    let mut row = |target: &str, case: &str, limit: f64, metric: fn(&Measurements) -> f64| {
-        let name = format!("{target}_{case}");
+    let mut row = |name: &str, limit: f64, metric: fn(&Measurements) -> f64| {
         let value = p2p.median(metric);
-        report.figure(&name, value);
+        report.figure(name, value);
         for (peer, baseline) in [
             ("iroh", iroh.median(metric)),
             ("plumtree", plumtree.median(metric)),
@@ -113,36 +118,33 @@ pub(crate) fn compare(long: bool) -> Report {
                 report.ratio(format!("{name}_vs_{peer}"), value / baseline, None);
             }
         }
-        report.target(
-            format!("{target} {}", case.replace('_', " ")),
-            value,
-            limit,
-            NO_TARGET,
-        );
+        report.target(name.replace('_', " "), value, limit, NO_TARGET);
     };
-    row("G2", "copies_one_sender", 1.02, |run| run.single.copies);
-    row("G2", "copies_random_senders", 1.30, |run| run.random.copies);
-    row("G2", "missed_at_worst", 0.0, |run| {
+    row("copies_one_sender", 1.02, |run| run.single.copies);
+    row("copies_random_senders", 1.30, |run| run.random.copies);
+    row("worst_missed_fraction", 0.0, |run| {
         1.0 - run.single.reached.min(run.random.reached)
     });
-    row("G3", "ms_to_the_last", 700.0, |run| run.random.last_ms);
-    row("G7", "idle_bytes_a_minute", 1_500.0, |run| run.idle_bytes);
-    row("G8", "cpu_us", 2.5, |run| run.random.cpu_us);
-    row("G9", "heap_joined", 6_000.0, |run| run.heap_after_join);
-    row("G9", "heap_used", 16_000.0, |run| run.heap_without_windows);
-    row("G9", "heap_used_with_windows", NO_TARGET, |run| {
+    row("last_delivery_ms", 700.0, |run| run.random.last_ms);
+    row("idle_bytes_per_minute", 1_500.0, |run| run.idle_bytes);
+    row("cpu_us", 2.5, |run| run.random.cpu_us);
+    row("heap_after_join", 6_000.0, |run| run.heap_after_join);
+    row("heap_after_traffic", 16_000.0, |run| {
+        run.heap_without_windows
+    });
+    row("heap_with_replay_windows", NO_TARGET, |run| {
         run.heap_after_traffic
     });
-    row("G11", "crash_30_first_missed", 0.02, |run| {
+    row("crash_30_first_missed_fraction", 0.02, |run| {
         1.0 - run.crash.first_reached
     });
-    row("G11", "crash_30_lost", 0.0, |run| run.crash.lost as f64);
+    row("crash_30_lost_broadcasts", 0.0, |run| run.crash.lost as f64);
 
-    let full_nodes = median(&mut (1..=3).map(full_nodes::measure).collect::<Vec<_>>());
-    report.figure("sim_us_per_node_and_broadcast", full_nodes);
+    let full_node_us = median(&mut (1..=3).map(full_nodes::measure).collect::<Vec<_>>());
+    report.figure("sim_us_per_node_and_broadcast", full_node_us);
     report.ratio(
         "sim_vs_plumtree",
-        full_nodes / plumtree.median(|run| run.random.cpu_us),
+        full_node_us / plumtree.median(|run| run.random.cpu_us),
         Some(1.0),
     );
 
@@ -153,35 +155,35 @@ pub(crate) fn compare(long: bool) -> Report {
     report
 }
 
-/// Ten thousand nodes, 1 ms apart.
+/// Measures hop counts, memory and CPU time with 10,000 nodes and 1 ms of latency.
 fn compare_large(report: &mut Report, long: bool) {
     let large = run_interbot(10_000, Lan, PeerToPeer, 1);
-    report.figure("G4_hops_one_sender", large.single.hops);
-    report.figure("G4_hops_random_senders", large.random.hops);
-    report.figure("G18_cpu_s", large.single.cpu_us / 100.0);
+    report.figure("hops_10000_one_sender", large.single.hops);
+    report.figure("hops_10000_random_senders", large.random.hops);
+    report.figure("broadcast_10000_cpu_s", large.single.cpu_us / 100.0);
     report.target(
-        "G4 hops to the last of 10,000, one sender",
+        "last delivery hop with 10,000 nodes, one sender",
         large.single.hops,
         11.0,
         NO_TARGET,
     );
     report.target(
-        "G4 hops to the last of 10,000, random senders",
+        "last delivery hop with 10,000 nodes, random senders",
         large.random.hops,
         18.0,
         NO_TARGET,
     );
     let [small, big] = [1_000, 10_000].map(heap_joined);
-    report.figure("G10_heap_1000", small);
-    report.figure("G10_heap_10000", big);
+    report.figure("heap_1000", small);
+    report.figure("heap_10000", big);
     report.target(
-        "G10 heap of a node among 10,000 to that among 1,000",
+        "heap per node, 10,000 nodes / 1,000 nodes",
         big / small,
         1.1,
         NO_TARGET,
     );
     report.target(
-        "G18 CPU seconds for a broadcast to 10,000",
+        "CPU seconds per broadcast to 10,000 nodes",
         large.single.cpu_us / 100.0,
         0.06,
         NO_TARGET,
@@ -194,24 +196,24 @@ fn compare_large(report: &mut Report, long: bool) {
         };
         let baseline = scenario.run(30, || iroh::Net::new(10_000, 1, Lan));
         report.ratio(
-            "G4_one_sender_vs_iroh",
+            "hops_10000_one_sender_vs_iroh",
             large.single.hops / baseline.single.hops,
             None,
         );
         report.ratio(
-            "G4_random_senders_vs_iroh",
+            "hops_10000_random_senders_vs_iroh",
             large.random.hops / baseline.random.hops,
             None,
         );
         report.ratio(
-            "G18_vs_iroh",
+            "broadcast_10000_cpu_vs_iroh",
             large.single.cpu_us / baseline.single.cpu_us,
             None,
         );
     }
 }
 
-/// What a node that joined so many others holds, without anything of the simulator's.
+/// Returns the heap bytes per node after `nodes` nodes have joined, excluding the simulator's own.
 fn heap_joined(nodes: usize) -> f64 {
     memory::start();
     let mut net = interbot_net::Net::new(nodes, 1, Lan, PeerToPeer);
@@ -226,7 +228,7 @@ fn heap_joined(nodes: usize) -> f64 {
     bytes
 }
 
-/// The worst of many communities.
+/// Crashes 80% and 90% of 1,000 nodes, and reports the worst reconnection time over all seeds.
 fn compare_mass_failure(report: &mut Report, seeds: u64) {
     for (mode, topology) in [("hub", Hub), ("p2p", PeerToPeer)] {
         let mut partitioned = 0;
@@ -247,29 +249,23 @@ fn compare_mass_failure(report: &mut Report, seeds: u64) {
                     .max(reconnected_s[index]);
             }
         }
-        report.figure(
-            format!("G12_s_until_20_percent_hang_together_{mode}"),
-            reconnected_s[0],
-        );
-        report.figure(
-            format!("G12_s_until_10_percent_hang_together_{mode}"),
-            reconnected_s[1],
-        );
+        report.figure(format!("crash_80_reconnect_s_{mode}"), reconnected_s[0]);
+        report.figure(format!("crash_90_reconnect_s_{mode}"), reconnected_s[1]);
         report.target(
-            format!("G12 s until 20 % of 1,000 hang together, {mode}, worst"),
+            format!("seconds to reconnect after 80% crash, {mode}, worst"),
             reconnected_s[0],
             60.0,
             NO_TARGET,
         );
         report.target(
-            format!("G12 s until 10 % of 1,000 hang together, {mode}, worst"),
+            format!("seconds to reconnect after 90% crash, {mode}, worst"),
             reconnected_s[1],
             300.0,
             NO_TARGET,
         );
-        report.figure(format!("G13_islands_{mode}"), partitioned as f64);
+        report.figure(format!("partitioned_after_join_{mode}"), partitioned as f64);
         report.target(
-            format!("G13 communities in parts after joining, {mode}"),
+            format!("runs partitioned after joining, {mode}"),
             partitioned as f64,
             0.0,
             NO_TARGET,
@@ -277,8 +273,7 @@ fn compare_mass_failure(report: &mut Report, seeds: u64) {
     }
 }
 
-/// Members that all at once pass on nothing more: for each honest link four to them, and one for
-/// four honest ones.
+/// Measures delivery while 80% or 20% of the members withhold all broadcasts.
 fn measure_withholding(report: &mut Report) {
     for (mode, topology) in [("hub", Hub), ("p2p", PeerToPeer)] {
         for percent in [80, 20] {
@@ -291,17 +286,20 @@ fn measure_withholding(report: &mut Report) {
                 topology,
                 percent,
             );
-            report.figure(format!("G16_missed_{percent}_{mode}"), run.missed);
-            report.figure(format!("G16_slowest_s_{percent}_{mode}"), run.slowest_s);
-            let case = format!("{percent} % keep messages back, {mode}");
+            report.figure(format!("withholding_missed_{percent}_{mode}"), run.missed);
+            report.figure(
+                format!("withholding_slowest_s_{percent}_{mode}"),
+                run.slowest_s,
+            );
+            let case = format!("{percent}% withhold, {mode}");
             report.target(
-                format!("G16 s until none is late, {case}"),
+                format!("seconds until deliveries are on time, {case}"),
                 run.recovered_s,
                 120.0,
                 NO_TARGET,
             );
             report.target(
-                format!("G16 s that the slowest takes, {case}"),
+                format!("seconds for the slowest broadcast, {case}"),
                 run.slowest_s,
                 6.0,
                 NO_TARGET,
@@ -310,7 +308,8 @@ fn measure_withholding(report: &mut Report) {
     }
 }
 
-/// A hundred members of whom nobody is gone.
+/// Compares failure detection with foca: false positives under packet loss and pauses, idle
+/// traffic, and detection time.
 fn compare_impairments(report: &mut Report, idle_bytes: f64) {
     let baseline = foca::measure(Lan, 1);
     let mut net = interbot_net::Net::new(100, 1, Lan, Hub);
@@ -338,41 +337,38 @@ fn compare_impairments(report: &mut Report, idle_bytes: f64) {
         ("lossy", lossy, baseline.lossy),
         ("paused", paused, baseline.paused),
     ] {
-        report.figure(format!("G14_{case}"), value as f64);
-        report.figure(format!("G14_{case}_foca"), baseline as f64);
+        report.figure(format!("parent_changes_{case}"), value as f64);
+        report.figure(format!("false_positives_{case}_foca"), baseline as f64);
         report.target(
-            format!("G14 needless changes of parent, {case}"),
+            format!("unnecessary parent changes, {case}"),
             value as f64,
             50.0,
             NO_TARGET,
         );
     }
-    report.figure("G7_idle_bytes_a_minute_foca_lan", baseline.idle_bytes);
+    report.figure("idle_bytes_per_minute_foca_lan", baseline.idle_bytes);
     report.ratio(
-        "G15_idle_bytes_vs_foca_lan",
+        "idle_bytes_vs_foca_lan",
         idle_bytes / baseline.idle_bytes,
         Some(1.0 / 7.0),
     );
     let detection_s = full_nodes::measure_failure_detection(1);
-    report.figure("G15_s_until_a_dead_link_is_noticed", detection_s);
-    report.figure(
-        "G15_s_until_a_dead_member_is_noticed_foca_lan",
-        baseline.detection_s,
-    );
+    report.figure("link_failure_detection_s", detection_s);
+    report.figure("member_failure_detection_s_foca_lan", baseline.detection_s);
     report.target(
-        "G15 s until a dead link is noticed, 99 of 100",
+        "seconds to detect a link failure, p99",
         detection_s,
         35.0,
         NO_TARGET,
     );
     report.target(
-        "G15 idle bytes to those of foca for a lan",
+        "idle bytes / foca (LAN configuration)",
         idle_bytes / baseline.idle_bytes,
         1.0 / 7.0,
         NO_TARGET,
     );
     report.figure(
-        "G7_idle_bytes_a_minute_foca_wan",
+        "idle_bytes_per_minute_foca_wan",
         foca::measure(Wan, 1).idle_bytes,
     );
 }

@@ -1,5 +1,6 @@
-//! Members who behave for a while, and then all at once pass on nothing more: the covert flash of
-//! GossipSub's evaluation (Vyzovitis and others, 2020).
+//! Measures the covert flash attack, in which members behave correctly at first and then all stop
+//! forwarding at the same time (Vyzovitis et al., "GossipSub: Attack-Resilient Message Propagation
+//! in the Filecoin and ETH2.0 Networks", 2020).
 
 use interbot::protocol::overlay::Topology;
 
@@ -7,22 +8,25 @@ use super::interbot_net::Net;
 use super::scenario::Scenario;
 use super::sim::{GossipNetwork, SECOND};
 
-/// Messages of the honest after that, one a second.
+/// The number of broadcasts that honest members send during the attack, at one per second.
 const MESSAGES: u64 = 300;
-/// Later than this is late.
+/// A broadcast is late if it takes more than this many seconds to reach all honest members.
 const LATE_S: f64 = 6.0;
 
-/// What became of these messages, among the honest.
+/// Delivery statistics among the honest members during the attack.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WithholdingStats {
-    /// The share of those that should have got one and never did.
+    /// The fraction of the expected deliveries that never happened.
     pub(super) missed: f64,
-    /// The longest that one took to come to everybody; infinite when one never did.
+    /// The longest time in seconds that a broadcast took to reach all honest members, or infinity
+    /// if one never did.
     pub(super) slowest_s: f64,
-    /// From when on each came to everybody in time; infinite when the last one did not.
+    /// The seconds from the start of the attack until no further broadcast was late, or infinity if
+    /// the last one was late.
     pub(super) recovered_s: f64,
 }
 
+/// Runs the attack with `percent` of the members withholding broadcasts.
 pub(super) fn measure(scenario: Scenario, topology: Topology, percent: usize) -> WithholdingStats {
     let Scenario {
         nodes,

@@ -1,5 +1,5 @@
-//! What a post costs where nothing else is: the nodes alone, TLS alone, sockets alone, records
-//! alone.
+//! Measures the CPU time that a post costs in each component on its own: signatures, sans-IO nodes,
+//! TLS, sockets and storage.
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
@@ -21,12 +21,12 @@ use super::{BODY_LEN, RECEIVERS, TempDir, cpu_micros};
 use crate::timing::cpu_nanos;
 use crate::tls::{Tls, transfer};
 
-/// How often each part runs in a round.
+/// The number of measured iterations of each component per round.
 const ITERATIONS: usize = 60;
 
-/// CPU time of each part for one post, in microseconds.
+/// The CPU time per post of each component, summed over all bots, in microseconds.
 pub(super) struct ComponentCosts {
-    /// One signature, and as many checks as there are others.
+    /// The time to sign once and to verify once per receiver. It is included in `node`.
     pub(super) signatures: f64,
     pub(super) node: f64,
     pub(super) tls: f64,
@@ -34,10 +34,10 @@ pub(super) struct ComponentCosts {
     pub(super) storage: f64,
 }
 
-/// One post's worth of a part.
+/// A closure that performs one component's work for one post.
 type Work = Box<dyn FnMut() + Send>;
 
-/// All parts, ready to take turns with the whole.
+/// The workloads of all components.
 pub(super) struct Components {
     signatures: Work,
     star: Star,
@@ -71,15 +71,20 @@ impl Components {
     }
 }
 
-/// CPU time of this thread for one run, in microseconds.
+/// Returns the mean thread CPU time of `run`, in microseconds.
 fn thread_micros(mut run: impl FnMut()) -> f64 {
-    // Caches are warm for what counts.
-    (0..ITERATIONS / 4).for_each(|_| run());
+    // Warm up the caches.
+    for _ in 0..ITERATIONS / 4 {
+        run();
+    }
     let start = cpu_nanos();
-    (0..ITERATIONS).for_each(|_| run());
+    for _ in 0..ITERATIONS {
+        run();
+    }
     (cpu_nanos() - start) / ITERATIONS as f64 / 1e3
 }
 
+/// Returns a workload that signs a post and verifies it once per receiver.
 fn signatures() -> Work {
     let (identity, mut number) = (Identity::from_seed([1; 32]), 0_u64);
     let signer = identity.signer(&RustCrypto);
@@ -95,14 +100,14 @@ fn signatures() -> Work {
     })
 }
 
-/// The author's node, and the others' linked with it; what one sends, the other is handed.
+/// Sans-IO nodes in a star around the author (index 0), connected in memory.
 struct Star {
     nodes: Vec<Node>,
-    /// Where each link ends.
+    /// Maps each end of a link, as a node index and link id, to the other end.
     ends: HashMap<(usize, LinkId), (usize, LinkId)>,
     now: Instant,
     deliveries: usize,
-    /// Bytes of what was sent last.
+    /// The size of the latest frame sent, in bytes.
     frame_len: usize,
 }
 
@@ -113,7 +118,7 @@ impl Star {
             .collect();
         let facts = Namespaces::default()
             .declare("facts", MergePolicy::LastWriterWins, Quota::default())
-            .expect("a good name");
+            .expect("the namespace name is valid");
         let ids = identities.iter().map(Identity::id);
         let mut config = Config::new(
             CommunityId::from_name("star"),
@@ -122,7 +127,9 @@ impl Star {
         )
         .with_namespaces(facts);
         config.prefer_aes = true;
-        let config = config.with_info(&BotInfo::default()).expect("a short card");
+        let config = config
+            .with_info(&BotInfo::default())
+            .expect("the default bot info is valid");
         let now = Instant::from_millis(1);
         let start = |(index, identity): (usize, &Identity)| {
             Node::new(config.clone(), identity, [index as u8; 32], now)
@@ -138,9 +145,9 @@ impl Star {
         for receiver in 1..=RECEIVERS {
             star.nodes[receiver]
                 .dial(now, identities[0].id(), "the author")
-                .expect("a member");
+                .expect("the author is a member");
         }
-        // HEADs are exchanged, and what else there is to say at first.
+        // Let the handshakes, the HEAD exchange and the initial data sync finish.
         for _ in 0..100 {
             star.run_until_idle();
             star.now = star.now + Duration::from_millis(100);
@@ -149,13 +156,14 @@ impl Star {
         star
     }
 
+    /// Publishes one post and delivers it to all receivers.
     fn post(&mut self) {
-        // As fast as its budget allows for ever.
+        // Advance the clock enough to stay within the sustained rate limit.
         self.now = self.now + Duration::from_millis(3);
         self.deliveries = 0;
         self.nodes[0]
             .publish(self.now, &[b'p'; BODY_LEN])
-            .expect("it is within the budget");
+            .expect("the post is within the rate limit");
         self.run_until_idle();
         assert_eq!(self.deliveries, RECEIVERS);
     }
@@ -184,7 +192,7 @@ impl Star {
             Action::Dial { link, .. } => {
                 let remote_link = self.nodes[0]
                     .handle_accepted(now, ChannelBinding::None)
-                    .expect("it takes links");
+                    .expect("the author accepts the connection");
                 self.ends.extend([
                     ((local, link), (0, remote_link)),
                     ((0, remote_link), (local, link)),
@@ -195,19 +203,19 @@ impl Star {
                 let (receiver, remote_link) = self.ends[&(local, link)];
                 self.nodes[receiver]
                     .handle_bytes(now, remote_link, &bytes)
-                    .expect("it was drained");
+                    .expect("the output queue is not full");
                 self.nodes[local].handle_written(now, link, bytes.len());
                 self.frame_len = bytes.len();
             }
             Action::Persist { id, .. } => self.nodes[local].handle_persisted(now, id),
             Action::Notify(Event::Post { .. }) => self.deliveries += 1,
-            Action::CloseLink { .. } => panic!("all links stay open"),
+            Action::CloseLink { .. } => panic!("a link was closed unexpectedly"),
             _ => {}
         }
     }
 }
 
-/// Sealing, passing on and opening a frame for each of the others.
+/// Returns a workload that encrypts and decrypts one frame per receiver with TLS.
 fn tls(frame_len: usize) -> Work {
     let tls = Tls::with_certificates(ring::default_provider(), ring::kx_group::X25519);
     let (mut client, mut server) = tls.handshake();
@@ -217,17 +225,18 @@ fn tls(frame_len: usize) -> Work {
             client
                 .writer()
                 .write_all(&payload)
-                .expect("memory takes all bytes");
+                .expect("the frame fits in the TLS buffer");
             transfer(&mut client, &mut server, &mut wire);
             server
                 .reader()
                 .read_exact(&mut read)
-                .expect("all of it came");
+                .expect("the whole frame was transferred");
         }
     })
 }
 
-/// Writing a frame to each of the others, each of whom says that it has it.
+/// A workload that writes one frame to each receiver over loopback TCP, and waits until all have
+/// read it.
 struct Sockets {
     streams: Vec<TcpStream>,
     deliveries: mpsc::UnboundedReceiver<()>,
@@ -236,18 +245,21 @@ struct Sockets {
 
 impl Sockets {
     async fn new(frame_len: usize) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let listener = TcpListener::bind("127.0.0.1:0")
+            .await
+            .expect("failed to listen on loopback");
         let (sender, deliveries) = mpsc::unbounded_channel();
         let mut streams = Vec::new();
         for _ in 0..RECEIVERS {
-            let stream = TcpStream::connect(listener.local_addr().expect("it listens"))
-                .await
-                .expect("it listens");
+            let stream =
+                TcpStream::connect(listener.local_addr().expect("the listener has an address"))
+                    .await
+                    .expect("failed to connect");
             let (mut receiver, sender) = (
-                listener.accept().await.expect("somebody came").0,
+                listener.accept().await.expect("failed to accept").0,
                 sender.clone(),
             );
-            stream.set_nodelay(true).expect("a socket");
+            stream.set_nodelay(true).expect("failed to set TCP_NODELAY");
             streams.push(stream);
             tokio::spawn(async move {
                 let mut read = vec![0; frame_len];
@@ -263,6 +275,7 @@ impl Sockets {
         }
     }
 
+    /// Returns the mean process CPU time per post, in microseconds.
     async fn micros(&mut self) -> f64 {
         self.run(ITERATIONS / 4).await;
         let start = cpu_micros();
@@ -276,19 +289,24 @@ impl Sockets {
                 stream
                     .write_all(&self.payload)
                     .await
-                    .expect("somebody reads");
+                    .expect("failed to write a frame");
             }
             for _ in 0..RECEIVERS {
-                self.deliveries.recv().await.expect("all of it came");
+                self.deliveries
+                    .recv()
+                    .await
+                    .expect("a receiver task has stopped");
             }
         }
     }
 }
 
-/// The author's counter, and a mark at each of the others.
+/// Returns a workload with the storage writes of one post: the author's counter, and one delivery
+/// cursor per receiver.
 fn storage() -> Work {
-    let dir = TempDir::new("parts");
-    let mut file = RecordFile::open(&dir.path().join("records")).expect("a new file");
+    let dir = TempDir::new("components");
+    let mut file =
+        RecordFile::open(&dir.path().join("storage")).expect("failed to create the storage file");
     let mut number = 0_u64;
     Box::new(move || {
         let _keep_alive = &dir;
@@ -299,7 +317,7 @@ fn storage() -> Work {
                 key: b"posts/counter".to_vec().into(),
                 value: value.into(),
             };
-            file.put(&[item]).expect("there is room");
+            file.put(&[item]).expect("failed to write a storage item");
         }
     })
 }

@@ -1,4 +1,4 @@
-//! Eleven bots of one community on the ready host.
+//! The system under test: eleven bots of one community on the tokio host.
 
 use std::time::{Duration, Instant};
 
@@ -7,24 +7,25 @@ use tokio::sync::mpsc;
 
 use super::{BODY_LEN, Delivery, RECEIVERS, System, TIMEOUT, TempDir};
 
-/// Entries of 200 bytes that a bot takes in within a second, signed and durable.
+/// Returns how many 200-byte entries a bot signs and persists per second in a bulk import.
 pub(super) async fn put_many() -> f64 {
     const ENTRIES: u32 = 50_000;
     let dir = TempDir::new("many");
     let quota = Quota::new(ENTRIES, 1 << 30, ENTRIES);
     let open = Community::open(dir.path()).share_by("facts", MergePolicy::LastWriterWins, quota);
-    let bot = open.found().start().await.expect("a new folder");
+    let bot = open.found().start().await.expect("failed to start a bot");
     let start = Instant::now();
     let entries = (0..ENTRIES).map(|index| (format!("key{index}"), vec![b'v'; BODY_LEN]));
     let stored = bot
         .put_many("facts", entries, |_| {})
         .await
-        .expect("there is room");
+        .expect("the entries are within the quota");
     let seconds = start.elapsed().as_secs_f64();
-    bot.stop().await.expect("the records can be written");
+    bot.stop().await.expect("failed to stop a bot");
     stored as f64 / seconds
 }
 
+/// A running community of one author and its receivers.
 pub(super) struct Interbot {
     author: Community,
     receivers: Vec<Community>,
@@ -33,28 +34,39 @@ pub(super) struct Interbot {
 }
 
 impl Interbot {
+    /// Creates the community, admits the receivers, and waits until posts reach all of them.
     pub(super) async fn start() -> Self {
-        let dir = TempDir::new("records");
+        let dir = TempDir::new("storage");
         let open = |name: &str| {
             Community::open(dir.path().join(name))
                 .listen("127.0.0.1:0")
                 .share("facts")
         };
-        let author = open("author").found().start().await.expect("a new folder");
+        let author = open("author")
+            .found()
+            .start()
+            .await
+            .expect("failed to start a bot");
         let (sender, deliveries) = mpsc::unbounded_channel();
         let mut receivers = Vec::new();
         for index in 0..RECEIVERS {
-            let invitation = author.invite().await.expect("it listens").to_string();
+            let invitation = author
+                .invite()
+                .await
+                .expect("failed to create an invitation")
+                .to_string();
             let receiver = open(&index.to_string())
                 .join(invitation)
                 .start()
                 .await
-                .expect("a new folder");
+                .expect("failed to start a bot");
             let (bot, sender) = (receiver.clone(), sender.clone());
             tokio::spawn(async move {
                 while let Some(event) = bot.next().await {
                     match event {
-                        CommunityEvent::Post { .. } => drop(sender.send(Delivery::Post)),
+                        CommunityEvent::Post { .. } => {
+                            let _ = sender.send(Delivery::Post);
+                        }
                         CommunityEvent::Changed { namespace, key } if index == 0 => {
                             assert!(
                                 bot.get(&namespace, &key)
@@ -70,7 +82,10 @@ impl Interbot {
             receivers.push(receiver);
         }
         let echo = |_, number: u64| async move { Ok(number) };
-        receivers[0].offer("echo", echo).await.expect("a good name");
+        receivers[0]
+            .offer("echo", echo)
+            .await
+            .expect("the command name is valid");
         let mut interbot = Self {
             author,
             receivers,
@@ -81,7 +96,7 @@ impl Interbot {
         interbot
     }
 
-    /// Waits until posts reach all, for some time.
+    /// Waits until 20 consecutive posts have reached all receivers.
     async fn wait_until_connected(&mut self) {
         let (started, mut consecutive) = (Instant::now(), 0);
         while consecutive < 20 {
@@ -89,7 +104,7 @@ impl Interbot {
                 started.elapsed() < 2 * TIMEOUT,
                 "posts do not reach all bots"
             );
-            self.post(b"are you there?".to_vec()).await;
+            self.post(b"probe".to_vec()).await;
             tokio::time::sleep(Duration::from_millis(250)).await;
             let deliveries = std::iter::from_fn(|| self.deliveries.try_recv().ok()).count();
             consecutive = if deliveries == RECEIVERS {
@@ -102,28 +117,28 @@ impl Interbot {
 
     pub(super) async fn stop(self) {
         for bot in self.receivers.iter().chain([&self.author]) {
-            bot.stop().await.expect("the records can be written");
+            bot.stop().await.expect("failed to stop a bot");
         }
     }
 }
 
 impl System for Interbot {
     async fn post(&self, body: Vec<u8>) {
-        self.author.post(body).await.expect("it is short");
+        self.author.post(body).await.expect("failed to publish");
     }
 
     async fn put(&self, key: &str, value: Vec<u8>) {
         self.author
             .put("facts", key, value)
             .await
-            .expect("there is room");
+            .expect("failed to write a value");
     }
 
     async fn call(&self, number: u64) -> u64 {
         self.author
             .call_one(self.receivers[0].id(), "echo", &number)
             .await
-            .expect("it is offered")
+            .expect("the echo call failed")
     }
 
     fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery> {

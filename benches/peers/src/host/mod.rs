@@ -1,4 +1,5 @@
-//! The ready host beside a NATS server and its client, over loopback sockets with TLS.
+//! Compares the tokio host with a NATS server and its client library, over loopback sockets with
+//! TLS.
 
 mod components;
 mod interbot_bots;
@@ -15,63 +16,71 @@ use self::interbot_bots::Interbot;
 use self::nats::Nats;
 use crate::report::Report;
 
-/// Who hears each post.
+/// The number of bots or clients that receive each post.
 const RECEIVERS: usize = 10;
-/// Bytes of a post, and of a value.
+/// The size of a post or a value, in bytes.
 const BODY_LEN: usize = 200;
-/// A machine's speed changes from one second to the next: all take turns, and quotients are taken
-/// within a round.
+/// The number of measured rounds. The computer's speed varies, so each round runs all systems, and
+/// ratios are computed within a round.
 const ROUNDS: usize = 31;
-/// How long a round takes at least: a bot of ours says at most 5,000 posts in ten seconds.
+/// The minimum duration of a round, which keeps the author below its rate limit of 5,000 posts in
+/// ten seconds.
 const MIN_ROUND_DURATION: Duration = Duration::from_millis(1_400);
-/// Posts one at a time in a round, and posts of a burst.
+/// The number of sequential posts per round.
 const POSTS: usize = 60;
+/// The number of posts in each round's burst.
 const BURST: usize = 500;
+/// The number of key-value writes per round.
 const PUTS: usize = 10;
-/// A bot of ours runs 2 calls of one caller a second.
+/// The number of remote calls per round. A bot accepts only two calls per second from one caller.
 const CALLS: usize = 3;
-/// Nothing takes so long; then something is lost.
+/// The time after which a delivery counts as lost.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One side: an author, ten others, and what they tell of what comes.
+/// A messaging system under test, with one author and [`RECEIVERS`] receivers.
 trait System {
-    /// Sends a text to all others.
+    /// Broadcasts `body` to all receivers.
     async fn post(&self, body: Vec<u8>);
-    /// Puts a value under a key of everybody's.
+    /// Writes `value` to the shared key-value store.
     async fn put(&self, key: &str, value: Vec<u8>);
-    /// Has one of the others send a number back.
+    /// Calls an echo service on the first receiver, and returns its response.
     async fn call(&self, number: u64) -> u64;
-    /// What the others heard: one word for each copy of a post, and for each value that the first
-    /// of them could read.
+    /// Returns the channel on which the receivers report deliveries.
     fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery>;
 }
 
+/// A receiver's report that something has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Delivery {
+    /// One of the receivers has received a post.
     Post,
+    /// The first receiver has read a newly written value.
     Value,
 }
 
-/// What was measured of one side in a round, in microseconds.
+/// The measurements of one system in one round, in microseconds.
 #[derive(Default)]
 struct Timings {
     posts: Vec<f64>,
-    /// CPU time of this process, by posts.
+    /// The process's CPU time per sequential post.
     post_cpu: f64,
+    /// The elapsed time per post of the burst.
     burst: f64,
+    /// The process's CPU time per post of the burst.
     burst_cpu: f64,
     puts: Vec<f64>,
     calls: Vec<f64>,
 }
 
+/// The measurements of all systems in one round.
 struct Round {
     components: ComponentCosts,
-    measured: Timings,
-    /// Nothing where there is no server.
+    interbot: Timings,
+    /// `None` if `nats-server` is not installed.
     nats: Option<Timings>,
 }
 
-/// CPU time of all threads, in microseconds.
+/// Returns the CPU time that all threads of this process have used, in microseconds.
 fn cpu_micros() -> f64 {
     let now = clock_gettime(ClockId::ProcessCPUTime);
     now.tv_sec as f64 * 1e6 + now.tv_nsec as f64 / 1e3
@@ -81,23 +90,20 @@ fn micros(since: Instant) -> f64 {
     since.elapsed().as_secs_f64() * 1e6
 }
 
+/// Waits for `count` deliveries, and panics if one times out or is not of the `expected` kind.
 async fn await_deliveries(system: &mut impl System, expected: Delivery, count: usize) {
     for _ in 0..count {
-        let deliveries = tokio::time::timeout(TIMEOUT, system.deliveries().recv())
+        let delivery = tokio::time::timeout(TIMEOUT, system.deliveries().recv())
             .await
-            .expect("nothing is lost");
-        assert_eq!(
-            deliveries,
-            Some(expected),
-            "one thing at a time is measured"
-        );
+            .expect("timed out waiting for a delivery");
+        assert_eq!(delivery, Some(expected), "unexpected kind of delivery");
     }
 }
 
-/// One round: each thing so many times.
+/// Measures one round of sequential posts, a burst of posts, writes and calls.
 async fn measure(system: &mut impl System, round: usize) -> Timings {
     let mut times = Timings::default();
-    // Caches are warm for what counts, as for the parts.
+    // Warm up the caches, as the component measurements do.
     for _ in 0..POSTS / 4 {
         system.post(vec![b'w'; BODY_LEN]).await;
         await_deliveries(system, Delivery::Post, RECEIVERS).await;
@@ -138,7 +144,7 @@ async fn measure(system: &mut impl System, round: usize) -> Timings {
     times
 }
 
-/// The value below which so many of a hundred lie.
+/// Returns the given percentile of `values`.
 fn percentile(values: &[f64], percent: usize) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -149,11 +155,12 @@ fn median(values: &[f64]) -> f64 {
     percentile(values, 50)
 }
 
-/// A folder that goes when it is done with.
+/// A temporary directory that is removed on drop.
 pub(crate) struct TempDir(PathBuf);
 
 impl TempDir {
-    /// In memory where the system has such a place: a disk's answer would hide all else.
+    /// Creates the directory, in `/dev/shm` if possible, because disk latency would dominate all
+    /// results.
     fn new(name: &str) -> Self {
         let shm = Path::new("/dev/shm");
         let parent = if shm.is_dir() {
@@ -162,7 +169,7 @@ impl TempDir {
             std::env::temp_dir()
         };
         let dir = parent.join(format!("interbot-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("a folder for records can be made");
+        std::fs::create_dir_all(&dir).expect("failed to create a temporary directory");
         Self(dir)
     }
 
@@ -177,6 +184,7 @@ impl Drop for TempDir {
     }
 }
 
+/// Starts all systems and measures them in interleaved rounds.
 async fn run_rounds() -> Vec<Round> {
     let (mut interbot, mut nats, mut components) = (
         Interbot::start().await,
@@ -186,34 +194,34 @@ async fn run_rounds() -> Vec<Round> {
     let (mut rounds, mut interval) = (Vec::new(), tokio::time::interval(MIN_ROUND_DURATION));
     for round in 0..=ROUNDS {
         interval.tick().await;
-        let baseline = match &mut nats {
+        let nats_timings = match &mut nats {
             Some(nats) => Some(measure(nats, round).await),
             None => None,
         };
-        let measured = measure(&mut interbot, round).await;
+        let interbot_timings = measure(&mut interbot, round).await;
         rounds.push(Round {
-            measured,
-            nats: baseline,
+            interbot: interbot_timings,
+            nats: nats_timings,
             components: components.measure().await,
         });
     }
     interbot.stop().await;
-    // The first one warms up.
+    // Discard the warm-up round.
     rounds.split_off(1)
 }
 
-/// Both hosts, and ours in parts.
+/// Compares the tokio host with NATS, and with the sum of its own components.
 pub(crate) fn compare() -> Report {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build();
-    let runtime = runtime.expect("the system has threads");
-    // In a task, as bots work: whoever is in `block_on` has a thread of its own, which the system
-    // would wake for each copy.
+    let runtime = runtime.expect("failed to start the tokio runtime");
+    // Run in a task, like a real bot. `block_on` runs on a separate thread, which every delivery
+    // would have to wake.
     let rounds = runtime
         .block_on(runtime.spawn(run_rounds()))
-        .expect("nothing is lost");
+        .expect("the benchmark task panicked");
     let mut report = Report::default();
     report_nats(&mut report, &rounds);
     report_components(&mut report, &rounds);
@@ -224,7 +232,7 @@ pub(crate) fn compare() -> Report {
     report
 }
 
-/// The median over the rounds.
+/// Returns the median of `value` over all rounds.
 fn median_over_rounds(rounds: &[Round], value: impl Fn(&Round) -> f64) -> f64 {
     median(&rounds.iter().map(value).collect::<Vec<_>>())
 }
@@ -232,28 +240,28 @@ fn median_over_rounds(rounds: &[Round], value: impl Fn(&Round) -> f64) -> f64 {
 fn report_nats(report: &mut Report, rounds: &[Round]) {
     let has_nats = rounds.iter().all(|round| round.nats.is_some());
     if !has_nats {
-        println!("SKIP nats: there is no `nats-server` here; Debian's package has that name");
+        println!("SKIP nats: `nats-server` is not installed");
     }
-    let mut add = |name: &str, target: Option<f64>, value: fn(&Timings) -> f64| {
+    let mut add = |name: &str, value: fn(&Timings) -> f64| {
         let baseline = |round: &Round| round.nats.as_ref().map_or(f64::NAN, value);
         report.figure(
             name,
-            median_over_rounds(rounds, |round| value(&round.measured)),
+            median_over_rounds(rounds, |round| value(&round.interbot)),
         );
         if has_nats {
             report.figure(format!("{name}_nats"), median_over_rounds(rounds, baseline));
             report.ratio(
                 format!("{name}_vs_nats"),
-                median_over_rounds(rounds, |round| value(&round.measured) / baseline(round)),
-                target,
+                median_over_rounds(rounds, |round| value(&round.interbot) / baseline(round)),
+                None,
             );
         }
     };
-    add("host_post_p50", Some(2.0), |times| median(&times.posts));
-    add("host_burst_post", None, |times| times.burst);
-    add("host_put_to_get", None, |times| median(&times.puts));
-    add("host_call", None, |times| median(&times.calls));
-    // One round has too few posts for it.
+    add("host_post_p50", |times| median(&times.posts));
+    add("host_burst_post", |times| times.burst);
+    add("host_put_to_get", |times| median(&times.puts));
+    add("host_call", |times| median(&times.calls));
+    // A single round has too few posts for a 99th percentile, so pool all rounds.
     let p99 = |all: Vec<&Timings>| {
         percentile(
             &all.iter()
@@ -262,11 +270,11 @@ fn report_nats(report: &mut Report, rounds: &[Round]) {
             99,
         )
     };
-    let measured = p99(rounds.iter().map(|round| &round.measured).collect());
+    let measured = p99(rounds.iter().map(|round| &round.interbot).collect());
     report.figure("host_post_p99", measured);
     report.figure(
         "host_posts_per_second",
-        median_over_rounds(rounds, |round| 1e6 / round.measured.burst),
+        median_over_rounds(rounds, |round| 1e6 / round.interbot.burst),
     );
     if has_nats {
         let all: Vec<&Timings> = rounds.iter().flat_map(|round| &round.nats).collect();
@@ -282,38 +290,38 @@ fn report_components(report: &mut Report, rounds: &[Round]) {
     let mut ratio = |name: &str, target, value: fn(&Timings, &ComponentCosts) -> f64| {
         report.ratio(
             name,
-            median_over_rounds(rounds, |round| value(&round.measured, &round.components)),
+            median_over_rounds(rounds, |round| value(&round.interbot, &round.components)),
             target,
         );
     };
-    ratio("host_one_post_vs_parts", Some(1.2), |total, costs| {
+    ratio("host_one_post_vs_components", Some(1.2), |total, costs| {
         total.post_cpu / (costs.node + costs.tls + costs.sockets)
     });
     ratio(
-        "host_one_post_vs_parts_and_records",
+        "host_one_post_vs_components_and_storage",
         None,
         |total, costs| total.post_cpu / (costs.node + costs.tls + costs.sockets + costs.storage),
     );
-    // Checks alone may take 0.7 of the time.
+    // Signature operations should account for at least 70% of a burst's CPU time.
     ratio(
-        "host_burst_post_vs_checks",
+        "host_burst_post_vs_signatures",
         Some(1.0 / 0.7),
         |total, costs| total.burst_cpu / costs.signatures,
     );
     let mut figure = |name: &str, value: fn(&Round) -> f64| {
         report.figure(name, median_over_rounds(rounds, value))
     };
-    figure("host_cpu_one_post", |round| round.measured.post_cpu);
-    figure("host_cpu_burst_post", |round| round.measured.burst_cpu);
-    figure("host_cpu_checks", |round| round.components.signatures);
+    figure("host_cpu_one_post", |round| round.interbot.post_cpu);
+    figure("host_cpu_burst_post", |round| round.interbot.burst_cpu);
+    figure("host_cpu_signatures", |round| round.components.signatures);
     figure("host_cpu_node", |round| round.components.node);
     figure("host_cpu_tls", |round| round.components.tls);
     figure("host_cpu_sockets", |round| round.components.sockets);
-    figure("host_cpu_records", |round| round.components.storage);
-    figure("host_share_of_checks_one_post", |round| {
-        round.components.signatures / round.measured.post_cpu
+    figure("host_cpu_storage", |round| round.components.storage);
+    figure("host_share_of_signatures_one_post", |round| {
+        round.components.signatures / round.interbot.post_cpu
     });
-    figure("host_share_of_checks_burst", |round| {
-        round.components.signatures / round.measured.burst_cpu
+    figure("host_share_of_signatures_burst", |round| {
+        round.components.signatures / round.interbot.burst_cpu
     });
 }

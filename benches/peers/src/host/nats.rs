@@ -1,4 +1,4 @@
-//! Eleven clients of one NATS server.
+//! The NATS baseline: a server process, one publishing client and ten subscribing clients.
 
 use std::io::ErrorKind;
 use std::net::TcpListener;
@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 
 use super::{Delivery, RECEIVERS, System, TempDir};
 
+/// A running NATS server and its clients.
 pub(super) struct Nats {
     author: Client,
     facts: kv::Store,
@@ -21,7 +22,7 @@ pub(super) struct Nats {
     _dir: TempDir,
 }
 
-/// Ends with its last user.
+/// A `nats-server` process that is killed on drop.
 struct Server(Child);
 
 impl Drop for Server {
@@ -32,20 +33,22 @@ impl Drop for Server {
 }
 
 impl Nats {
-    /// Nothing where there is no server.
+    /// Starts the server and connects the clients. Returns `None` if `nats-server` is not
+    /// installed.
     pub(super) async fn start() -> Option<Self> {
-        // The client asks for one, and there are two here.
+        // The NATS client uses rustls's default provider, which is ambiguous with two compiled in.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let dir = TempDir::new("nats");
         let file = |name: &str| dir.path().join(name);
-        let certified =
-            rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a DNS name");
-        std::fs::write(file("cert.pem"), certified.cert.pem()).expect("the folder can be written");
+        let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()])
+            .expect("localhost is a valid DNS name");
+        std::fs::write(file("cert.pem"), certified.cert.pem())
+            .expect("failed to write to the temporary directory");
         std::fs::write(file("key.pem"), certified.signing_key.serialize_pem())
-            .expect("the folder can be written");
+            .expect("failed to write to the temporary directory");
         let port = TcpListener::bind("127.0.0.1:0")
             .and_then(|free| free.local_addr())
-            .expect("a free port")
+            .expect("failed to find a free port")
             .port();
         let settings = format!(
             "listen: \"127.0.0.1:{port}\"\ntls {{ cert_file: {cert:?}, key_file: {key:?} }}\njetstream {{ store_dir: {store:?} }}\n",
@@ -53,7 +56,8 @@ impl Nats {
             key = file("key.pem"),
             store = file("store"),
         );
-        std::fs::write(file("nats.conf"), settings).expect("the folder can be written");
+        std::fs::write(file("nats.conf"), settings)
+            .expect("failed to write to the temporary directory");
         let mut server = Command::new("nats-server");
         let started = server
             .arg("-c")
@@ -64,7 +68,7 @@ impl Nats {
         let server = match started {
             Ok(server) => Server(server),
             Err(error) if error.kind() == ErrorKind::NotFound => return None,
-            Err(error) => panic!("nats-server does not start: {error}"),
+            Err(error) => panic!("failed to start nats-server: {error}"),
         };
         let connect = async || {
             for _ in 0..100 {
@@ -76,10 +80,11 @@ impl Nats {
                     Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
                 }
             }
-            panic!("nats-server takes no connections");
+            panic!("failed to connect to nats-server");
         };
         let author = connect().await;
-        // `create_key_value` does not understand servers before 2.10, such as Debian's.
+        // Create the bucket's stream by hand: `create_key_value` needs server 2.10, and Debian's is
+        // older.
         let bucket = stream::Config {
             name: "KV_facts".into(),
             subjects: vec!["$KV.facts.>".into()],
@@ -94,29 +99,38 @@ impl Nats {
         jetstream
             .create_stream(bucket)
             .await
-            .expect("the server keeps values");
-        let facts = jetstream.get_key_value("facts").await.expect("it is there");
+            .expect("failed to create the key-value bucket");
+        let facts = jetstream
+            .get_key_value("facts")
+            .await
+            .expect("failed to open the key-value bucket");
         let (sender, deliveries) = mpsc::unbounded_channel();
         for index in 0..RECEIVERS {
             let (client, sender) = (connect().await, sender.clone());
-            let mut posts = client.subscribe("posts").await.expect("a good subject");
+            let mut posts = client
+                .subscribe("posts")
+                .await
+                .expect("failed to subscribe");
             if index == 0 {
-                let mut calls = client.subscribe("echo").await.expect("a good subject");
+                let mut calls = client.subscribe("echo").await.expect("failed to subscribe");
                 let responder = client.clone();
                 tokio::spawn(async move {
                     while let Some(call) = calls.next().await {
-                        let reply_to = call.reply.expect("a call has an address to answer to");
+                        let reply_to = call.reply.expect("a request has a reply subject");
                         responder
                             .publish(reply_to, call.payload)
                             .await
-                            .expect("the server runs");
+                            .expect("failed to publish a response");
                     }
                 });
                 let facts = jetstream::new(client.clone())
                     .get_key_value("facts")
                     .await
-                    .expect("it is there");
-                let mut changes = facts.watch_all().await.expect("it is there");
+                    .expect("failed to open the key-value bucket");
+                let mut changes = facts
+                    .watch_all()
+                    .await
+                    .expect("failed to watch the key-value bucket");
                 let sender = sender.clone();
                 tokio::spawn(async move {
                     while let Some(Ok(change)) = changes.next().await {
@@ -130,7 +144,10 @@ impl Nats {
                     }
                 });
             }
-            client.flush().await.expect("the server runs");
+            client
+                .flush()
+                .await
+                .expect("failed to flush the subscriptions");
             tokio::spawn(async move {
                 let _client = client;
                 while posts.next().await.is_some() {
@@ -153,14 +170,14 @@ impl System for Nats {
         self.author
             .publish("posts", body.into())
             .await
-            .expect("the server runs");
+            .expect("failed to publish");
     }
 
     async fn put(&self, key: &str, value: Vec<u8>) {
         self.facts
             .put(key, value.into())
             .await
-            .expect("there is room");
+            .expect("failed to write a value");
     }
 
     async fn call(&self, number: u64) -> u64 {
@@ -169,8 +186,12 @@ impl System for Nats {
             .author
             .request("echo", body.into())
             .await
-            .expect("somebody answers");
-        u64::from_be_bytes(response.payload[..].try_into().expect("a number"))
+            .expect("the echo request failed");
+        u64::from_be_bytes(
+            response.payload[..]
+                .try_into()
+                .expect("the response has 8 bytes"),
+        )
     }
 
     fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery> {

@@ -1,4 +1,5 @@
-//! What an attacker achieves with keys that she has chosen, and with forged answers.
+//! Measures two attacks on data sync: flooding one subtree with chosen keys, and corrupting
+//! responses.
 
 use std::hint::black_box;
 
@@ -11,20 +12,23 @@ use crate::report::Report;
 use crate::timing::cpu_nanos;
 
 const ENTRIES: usize = 100_000;
-/// Each of these takes 2^24 hashes to find, by somebody who knows the community's key.
+/// The number of attacker-chosen keys. Finding each takes 2^24 hashes and knowledge of the
+/// community's hash key.
 const HOSTILE: usize = 1000;
-/// Entries of honest members that are put in afterwards.
+/// The number of honest entries that are inserted after the flood.
 const HONEST: usize = 1000;
 
+/// The effects of the attacks on interbot.
 pub(crate) struct AttackResults {
-    /// By how much an honest entry and the new root take longer.
+    /// The time to insert an honest entry and rehash in a flooded tree, relative to a normal tree.
     pub(crate) slowdown: f64,
-    /// The longest answer when the hostile entries travel.
+    /// The size of the largest message in a session that transfers the hostile entries, in bytes.
     pub(crate) longest_message: usize,
-    /// How many single turned bits in answers were believed.
+    /// The number of single-bit corruptions that made the initiator accept a forged entry.
     pub(crate) accepted_forgeries: usize,
 }
 
+/// Runs the attacks on interbot, and the key flood also on merkle-search-tree.
 pub(crate) fn compare(report: &mut Report) -> AttackResults {
     let data = Dataset::flooded(ENTRIES, HOSTILE);
     let honest: Vec<TreeEntry> = (0..HONEST).map(|number| data.later(number)).collect();
@@ -34,9 +38,13 @@ pub(crate) fn compare(report: &mut Report) -> AttackResults {
         accepted_forgeries: accepted_forgeries(report),
     };
     report.figure("flood_insert_slowdown", attacks.slowdown);
-    report.figure("flood_longest_answer_bytes", attacks.longest_message as f64);
+    report.figure(
+        "flood_longest_message_bytes",
+        attacks.longest_message as f64,
+    );
 
-    // Fifteen of sixteen keys will do: 1.07 hashes for each.
+    // To flood one page of merkle-search-tree, any leaf-level key will do. That is 15 of 16 keys,
+    // or 1.07 hashes per key.
     let mut normal = tree::build_mst(&data.entries);
     let mut entries = data.entries.clone();
     entries.sort_unstable();
@@ -48,7 +56,7 @@ pub(crate) fn compare(report: &mut Report) -> AttackResults {
         "mst_flood_longest_page_bytes",
         mst::largest_page_bytes(&mut flooded) as f64,
     );
-    // Every sixteenth honest entry splits the page, so only the first ones meet it whole.
+    // One in 16 honest entries splits the flooded page, so measure only the first few insertions.
     let time = |tree: &mut mst::Tree| {
         let time = |entry| {
             let start = cpu_nanos();
@@ -108,6 +116,6 @@ fn accepted_forgeries(report: &mut Report) -> usize {
         .iter()
         .map(|(_, accepted_forgeries)| accepted_forgeries)
         .sum();
-    report.figure("sync_forged_bits_believed", accepted_forgeries as f64);
+    report.figure("sync_forged_bits_accepted", accepted_forgeries as f64);
     accepted_forgeries
 }

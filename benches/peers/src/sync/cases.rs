@@ -1,4 +1,5 @@
-//! Sessions of all kinds and sizes, each beside the peers'.
+//! Runs sync sessions for every kind and size of difference, with interbot and with the other
+//! libraries.
 
 use super::data::{DRAWS, Dataset, DifferenceKind};
 use super::interbot_session::{Hint, Interbot};
@@ -8,27 +9,31 @@ use super::rateless::{Bytes, Rateless};
 use super::{Reconciler, SyncCost, median};
 use crate::report::Report;
 
+/// The sizes of the differences, in entries.
 const SIZES: [usize; 5] = [0, 1, 10, 100, 1000];
 
-/// Draws of ours: it is quick, and how often it needs another trip shows only in many.
+/// The number of samples per case for interbot. An extra round trip is rare, so it shows only in
+/// many samples.
 const INTERBOT_DRAWS: usize = 25;
 const INTERBOT_QUICK_DRAWS: usize = 7;
 
-/// The sessions of one kind and size.
+/// The results for one kind and size of difference.
 pub(crate) struct Case {
     pub(crate) kind: DifferenceKind,
+    /// The number of entries in the data set.
     pub(crate) n: usize,
+    /// The number of entries that differ.
     pub(crate) d: usize,
     interbot: Vec<(Hint, Vec<SyncCost>)>,
-    /// The peers' in the first draws.
+    /// The costs of each other library, for the first few samples.
     peers: Vec<(&'static str, Vec<SyncCost>)>,
 }
 
-/// What all sessions with so many entries had in common.
+/// The results of all sessions on one data set.
 pub(crate) struct SessionStats {
     pub(crate) cases: Vec<Case>,
     pub(crate) longest_message: usize,
-    /// A session between equal sides that follows another one.
+    /// The CPU time of a session between equal replicas with warm caches, in nanoseconds.
     pub(crate) equal_nanos: f64,
 }
 
@@ -41,13 +46,14 @@ impl Case {
         self.interbot(hint).iter().map(quantity).fold(0.0, f64::max)
     }
 
-    /// The median over the draws of the quotient within each draw.
+    /// Returns the median, over the samples, of interbot's `quantity` divided by that of the
+    /// library `peer`.
     pub(crate) fn ratio(&self, hint: Hint, peer: &str, quantity: Quantity) -> f64 {
         let (_, baseline) = self
             .peers
             .iter()
             .find(|(name, _)| *name == peer)
-            .expect("the name of a peer");
+            .expect("unknown library name");
         median(
             self.interbot(hint)
                 .iter()
@@ -62,7 +68,7 @@ impl Case {
             .interbot
             .iter()
             .find(|(other, _)| *other == hint)
-            .expect("every way is measured");
+            .expect("every hint is measured");
         cost
     }
 
@@ -91,6 +97,7 @@ impl Case {
     }
 }
 
+/// A function that extracts one metric from the cost of a session.
 type Quantity = fn(&SyncCost) -> f64;
 
 const QUANTITIES: [(&str, Quantity); 4] = [
@@ -108,7 +115,7 @@ pub(crate) fn round_trips(cost: &SyncCost) -> f64 {
     cost.round_trips as f64
 }
 
-/// Microseconds.
+/// Returns the CPU time in microseconds.
 pub(crate) fn cpu(cost: &SyncCost) -> f64 {
     cost.cpu / 1e3
 }
@@ -117,6 +124,7 @@ fn signed_bytes(cost: &SyncCost) -> f64 {
     cost.signed_bytes as f64
 }
 
+/// Measures all cases on `data`, and adds their results to `report`.
 pub(crate) fn compare(report: &mut Report, data: &Dataset, quick: bool) -> SessionStats {
     let n = data.entries.len();
     let mut interbot = Interbot::new(data);

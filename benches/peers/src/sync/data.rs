@@ -1,4 +1,4 @@
-//! What the two sides hold, and in what they differ.
+//! Generates deterministic data sets, and differences between two replicas of them.
 
 use std::collections::HashSet;
 
@@ -9,42 +9,44 @@ use sha2::{Digest, Sha256};
 
 use crate::gossip::splitmix;
 
-/// A signed header: flags, author, version, expiry, the namespace `facts`, a key of 16 letters,
-/// length and hash of a value, and the signature.
+/// The size of a typical signed entry: flags, author, version, expiry, the namespace `facts`, a
+/// 16-byte key, the value's length and hash, and the signature.
 pub(crate) const SIGNED_ENTRY_LEN: usize = 1 + 32 + 8 + 8 + 6 + 17 + 36 + 64;
 
 const MEMBERS: u64 = 200;
 const FIRST_MILLIS: u64 = 1_700_000_000_000;
 const YEAR_MILLIS: u64 = 31_536_000_000;
-/// By how much an outdated version is older.
+/// The age of an outdated version relative to the current one.
 const OLDER_MILLIS: u64 = 100_000_000;
 
-/// Entries written one after the other in the course of a year.
+/// Entries whose versions are evenly spread over one year, oldest first.
 pub(crate) struct Dataset {
     pub(crate) entries: Vec<TreeEntry>,
+    /// The time between two consecutive entries.
     step_millis: u64,
-    /// Places that scattered differences are drawn from, so that what no difference touches can be
-    /// built once.
+    /// The pool of indices from which scattered differences are sampled. Structures over all other
+    /// entries can be built once.
     scattered: Vec<usize>,
 }
 
-/// In what the sides differ from all of the data: places of entries.
+/// How the two replicas deviate from the full data set, as indices into [`Dataset::entries`].
 pub(crate) struct Difference {
     pub(crate) initiator_lacks: Vec<usize>,
-    /// The asker has these in an older version.
+    /// The entries that the initiator has in an outdated version.
     pub(crate) initiator_outdated: Vec<usize>,
     pub(crate) responder_lacks: Vec<usize>,
 }
 
+/// The pattern in which two replicas differ.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DifferenceKind {
-    /// The asker lacks entries here and there.
+    /// The initiator lacks random entries.
     Missing,
-    /// The asker has older versions of entries here and there.
+    /// The initiator has outdated versions of random entries.
     Outdated,
-    /// The asker lacks what was written last.
+    /// The initiator lacks the most recent entries.
     Newest,
-    /// Half is missing at each side.
+    /// Each side lacks half of a random set of entries.
     Both,
 }
 
@@ -61,12 +63,12 @@ impl DifferenceKind {
     }
 }
 
-/// The largest difference.
+/// The size of the largest difference, in entries.
 pub(crate) const MAX_DIFFERENCE: usize = 1000;
-/// How many times as many places as the largest difference it is drawn from, so that two draws have
-/// little in common.
+/// The size of the sampling pool as a multiple of [`MAX_DIFFERENCE`], so that two samples overlap
+/// little.
 const POOL_FACTOR: usize = 10;
-/// The most draws of a case for which [`Data::untouched`] holds.
+/// The number of samples per case for which [`Dataset::untouched`] is valid.
 pub(crate) const DRAWS: usize = 5;
 
 impl Dataset {
@@ -82,32 +84,33 @@ impl Dataset {
         }
     }
 
-    /// Whether each entry is the same at both sides in every difference.
+    /// Returns, for each entry, whether it is outside all of the first [`DRAWS`] differences of
+    /// every case.
     pub(crate) fn untouched(&self) -> Vec<bool> {
         let n = self.entries.len();
         let mut untouched = vec![true; n];
         untouched[n.saturating_sub(DRAWS * MAX_DIFFERENCE)..].fill(false);
-        self.scattered
-            .iter()
-            .for_each(|index| untouched[*index] = false);
+        for &index in &self.scattered {
+            untouched[index] = false;
+        }
         untouched
     }
 
-    /// Data whose last `hostile` entries have keys that share their first 24 bits.
+    /// Generates `n` entries, of which the last `hostile` have keys with a common 24-bit prefix.
     pub(crate) fn flooded(n: usize, hostile: usize) -> Self {
         let mut data = Self::new(n);
-        data.entries[n - hostile..]
-            .iter_mut()
-            .for_each(|entry| entry.key.0[..3].fill(0xaa));
+        for entry in &mut data.entries[n - hostile..] {
+            entry.key.0[..3].fill(0xaa);
+        }
         data
     }
 
-    /// An entry in the version that was there before.
+    /// Returns the outdated version of the entry at `index`.
     pub(crate) fn older(&self, index: usize) -> TreeEntry {
         entry_of(&signed_entry(self.step_millis, index, true))
     }
 
-    /// An entry that was written after all of them.
+    /// Returns an additional entry that is newer than all entries of the data set.
     pub(crate) fn later(&self, number: usize) -> TreeEntry {
         entry_of(&signed_entry(
             self.step_millis,
@@ -116,7 +119,7 @@ impl Dataset {
         ))
     }
 
-    /// What its author signed, and the signature.
+    /// Returns the encoded signed entry that has the given version.
     pub(crate) fn signed_entry(&self, version: EntryVersion) -> Bytes {
         let older = version.counter() == 1;
         let millis = version.time().0 - FIRST_MILLIS + if older { OLDER_MILLIS } else { 0 };
@@ -127,7 +130,7 @@ impl Dataset {
         ))
     }
 
-    /// The difference number `draw` of its kind and size.
+    /// Returns sample number `draw` of a difference of `d` entries.
     pub(crate) fn draw(&self, kind: DifferenceKind, d: usize, draw: usize) -> Difference {
         let n = self.entries.len();
         let mut difference = Difference {
@@ -136,7 +139,8 @@ impl Dataset {
             responder_lacks: vec![],
         };
         if kind == DifferenceKind::Newest {
-            // Each draw ends at another time: what was written after it, neither side has.
+            // Each sample truncates the history at a different point. Neither side has the later
+            // entries.
             let end = n - (draw * d.min(n / 200)).min(n - d);
             difference.initiator_lacks = (end - d..n).collect();
             difference.responder_lacks = (end..n).collect();
@@ -163,35 +167,35 @@ impl Dataset {
 }
 
 impl Difference {
-    /// What the asker holds, in the order of the data.
+    /// Returns the initiator's entries, in the order of the data set.
     pub(crate) fn initiator(&self, data: &Dataset) -> Vec<TreeEntry> {
         let mut entries: Vec<Option<TreeEntry>> = data.entries.iter().copied().map(Some).collect();
-        self.initiator_outdated
-            .iter()
-            .for_each(|index| entries[*index] = Some(data.older(*index)));
-        self.initiator_lacks
-            .iter()
-            .for_each(|index| entries[*index] = None);
+        for &index in &self.initiator_outdated {
+            entries[index] = Some(data.older(index));
+        }
+        for &index in &self.initiator_lacks {
+            entries[index] = None;
+        }
         entries.into_iter().flatten().collect()
     }
 
-    /// What the holder holds, in the order of the data.
+    /// Returns the responder's entries, in the order of the data set.
     pub(crate) fn responder(&self, data: &Dataset) -> Vec<TreeEntry> {
         let mut entries: Vec<Option<TreeEntry>> = data.entries.iter().copied().map(Some).collect();
-        self.responder_lacks
-            .iter()
-            .for_each(|index| entries[*index] = None);
+        for &index in &self.responder_lacks {
+            entries[index] = None;
+        }
         entries.into_iter().flatten().collect()
     }
 
-    /// What the holder has to give.
+    /// Returns the indices of the entries that the initiator must download.
     pub(crate) fn to_fetch(&self) -> Vec<usize> {
         let mut indices = without(&self.initiator_lacks, &self.responder_lacks);
         indices.extend(&self.initiator_outdated);
         indices
     }
 
-    /// What the asker has to give.
+    /// Returns the indices of the entries that the initiator must upload.
     pub(crate) fn to_push(&self) -> Vec<usize> {
         without(&self.responder_lacks, &self.initiator_lacks)
     }
@@ -206,9 +210,13 @@ fn without(indices: &[usize], others: &[usize]) -> Vec<usize> {
         .collect()
 }
 
-/// The tree's entry of a header.
+/// Computes the tree entry of an encoded signed entry.
 pub(crate) fn entry_of(signed_entry: &[u8; SIGNED_ENTRY_LEN]) -> TreeEntry {
-    let version = u64::from_be_bytes(signed_entry[33..41].try_into().expect("eight bytes"));
+    let version = u64::from_be_bytes(
+        signed_entry[33..41]
+            .try_into()
+            .expect("the range has 8 bytes"),
+    );
     let mut key_material = [0; 32 + 6 + 17];
     key_material[..32].copy_from_slice(&signed_entry[1..33]);
     key_material[32..].copy_from_slice(&signed_entry[49..72]);
@@ -219,8 +227,8 @@ pub(crate) fn entry_of(signed_entry: &[u8; SIGNED_ENTRY_LEN]) -> TreeEntry {
     }
 }
 
-/// Bytes as a header has them; what would be random in one is drawn from the place, so that it need
-/// not be kept.
+/// Generates bytes with the layout of a signed entry. The author, value hash and signature are
+/// derived from `index`, so they need not be stored.
 fn signed_entry(step_millis: u64, index: usize, older: bool) -> [u8; SIGNED_ENTRY_LEN] {
     let index = index as u64;
     let mut signed_entry = [0; SIGNED_ENTRY_LEN];
@@ -247,6 +255,7 @@ fn fill(bytes: &mut [u8], seed: u64) {
     }
 }
 
+/// A SplitMix64 generator.
 struct Rng(u64);
 
 impl Rng {
@@ -255,7 +264,7 @@ impl Rng {
         splitmix(self.0)
     }
 
-    /// So many distinct numbers below a limit, in random order.
+    /// Returns `count` distinct numbers in `0..below`, in random order.
     fn choose(&mut self, below: usize, count: usize) -> Vec<usize> {
         let mut seen = HashSet::new();
         let mut chosen = Vec::with_capacity(count);

@@ -1,31 +1,31 @@
-//! interbot: its own questions and answers, from the first question until both trees have one root.
+//! Runs interbot's sync sessions in memory, from the first request until both trees have the same
+//! root.
 
 use bytes::Bytes;
-use interbot::protocol::data::sync::{
-    ReceivedEntry, SyncInitiator, SyncOutcome, SyncStore, respond,
+use interbot::merkle::{
+    ReceivedEntry, SyncInitiator, SyncOutcome, SyncStore, Tree, TreeEntry, respond,
 };
-use interbot::protocol::data::{Tree, TreeEntry};
 
 use super::data::{Dataset, Difference, entry_of};
 use super::{SyncCost, evict_caches, median};
 use crate::timing::cpu_nanos;
 
-/// More trips than any session needs.
+/// The number of round trips after which a session is considered stuck.
 const MAX_ROUND_TRIPS: usize = 1000;
 
-/// What the asker knows before it begins.
+/// What the initiator knows about the size of the difference when it starts a session.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hint {
-    /// Nothing.
+    /// The initiator has no estimate.
     Unknown,
-    /// About how many entries differ: as many as the last time.
+    /// The initiator expects the actual size, as if it had seen the same in its previous session.
     Expected,
 }
 
 impl Hint {
     pub(crate) const ALL: [Self; 2] = [Self::Unknown, Self::Expected];
 
-    /// What stands before the names of its rows.
+    /// Returns the infix for this hint in result names.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Unknown => "",
@@ -33,7 +33,7 @@ impl Hint {
         }
     }
 
-    /// How many entries it expects to differ.
+    /// Returns the expected number of differing entries to pass to [`SyncInitiator::start`].
     fn expected_differences(self, difference: &Difference) -> u32 {
         match self {
             Self::Unknown => 0,
@@ -42,11 +42,11 @@ impl Hint {
     }
 }
 
-/// A bot's store, as far as a session needs it.
+/// A minimal [`SyncStore`] that regenerates payloads from the data set.
 struct Store<'a> {
     data: &'a Dataset,
     tree: Tree,
-    /// Whether headers travel; else the 72 bytes of each entry.
+    /// Whether payloads are signed entries instead of 72-byte tree entries.
     signed: bool,
 }
 
@@ -88,17 +88,18 @@ impl SyncStore for Store<'_> {
     }
 }
 
-/// What a session sent.
+/// The traffic of one sync session.
 pub(crate) struct Session {
     pub(crate) bytes: usize,
     pub(crate) round_trips: usize,
     responses: Vec<Bytes>,
 }
 
+/// Two replicas of a data set, which are made to differ and then reconciled.
 pub(crate) struct Interbot<'a> {
     initiator: Store<'a>,
     responder: Store<'a>,
-    /// The longest question or answer of all.
+    /// The size of the largest request or response so far, in bytes.
     pub(crate) longest: usize,
 }
 
@@ -117,7 +118,8 @@ impl<'a> Interbot<'a> {
         }
     }
 
-    /// Makes both sides equal, again and again; fails unless they are in the end.
+    /// Reconciles `difference` and returns the cost, with the median CPU time of `repetitions`
+    /// runs. Panics unless the replicas converge.
     pub(crate) fn reconcile(
         &mut self,
         difference: &Difference,
@@ -146,7 +148,7 @@ impl<'a> Interbot<'a> {
         cost
     }
 
-    /// A single session, by one who knows nothing.
+    /// Reconciles `difference` in a single session without a hint.
     pub(crate) fn reconcile_once(&mut self, difference: &Difference) -> Session {
         self.apply_difference(difference);
         let session = self.session(0);
@@ -155,8 +157,9 @@ impl<'a> Interbot<'a> {
         session
     }
 
-    /// Turns each bit of the holder's answers in a session of its own; how many there are, and how
-    /// many made the asker take something that the holder does not have.
+    /// Replays a session once for each bit of its responses, with that bit flipped. Returns the
+    /// number of replays, and how many of them made the initiator accept an entry that the
+    /// responder does not have.
     pub(crate) fn forge(&mut self, difference: &Difference, hint: Hint) -> (usize, usize) {
         let expected_differences = hint.expected_differences(difference);
         self.apply_difference(difference);
@@ -165,7 +168,7 @@ impl<'a> Interbot<'a> {
         assert_eq!(
             accepted,
             difference.to_fetch().len(),
-            "the same answers give the same entries"
+            "replaying the unmodified responses did not yield all entries"
         );
         let bits = honest
             .iter()
@@ -190,7 +193,7 @@ impl<'a> Interbot<'a> {
         (forged, accepted_forgeries)
     }
 
-    /// What the asker takes when it gets these answers.
+    /// Starts a session, feeds it `responses`, and returns the entries that the initiator accepts.
     fn replay(
         &mut self,
         difference: &Difference,
@@ -202,7 +205,7 @@ impl<'a> Interbot<'a> {
         let (mut requests, mut accepted) = (Vec::new(), Vec::new());
         initiator.start(&mut self.initiator, expected_differences, &mut requests);
         for response in responses {
-            // A refused answer is none: the asker goes on with the next.
+            // Skip a rejected response and continue with the next one.
             let Ok(progress) =
                 initiator.handle_response(&mut self.initiator, response, &mut requests)
             else {
@@ -214,7 +217,7 @@ impl<'a> Interbot<'a> {
         accepted
     }
 
-    /// Nanoseconds of a session between equal sides that have one after the other.
+    /// Returns the CPU time of a session between equal replicas with warm caches, in nanoseconds.
     pub(crate) fn equal_nanos(&mut self) -> f64 {
         const SESSIONS: usize = 1000;
         let time = || {
@@ -227,7 +230,8 @@ impl<'a> Interbot<'a> {
         median(core::iter::repeat_with(time).take(9).collect())
     }
 
-    /// A round trip is a burst of questions and all that is sent in reply.
+    /// Runs one session to convergence. A batch of requests and all its responses count as one
+    /// round trip.
     fn session(&mut self, expected_differences: u32) -> Session {
         let mut initiator = SyncInitiator::default();
         let (mut requests, mut responses) = (Vec::new(), Vec::new());
@@ -242,13 +246,13 @@ impl<'a> Interbot<'a> {
             session.round_trips += 1;
             assert!(
                 session.round_trips < MAX_ROUND_TRIPS,
-                "a session comes to an end"
+                "the session does not terminate"
             );
             for request in requests.drain(..) {
                 session.bytes += request.len();
                 self.longest = self.longest.max(request.len());
                 let uploaded = respond(&mut self.responder, &request, &mut responses)
-                    .expect("an honest question");
+                    .expect("the request is well-formed");
                 self.responder.merge(&uploaded);
             }
             for response in responses.drain(..) {
@@ -256,7 +260,7 @@ impl<'a> Interbot<'a> {
                 self.longest = self.longest.max(response.len());
                 let progress = initiator
                     .handle_response(&mut self.initiator, &response, &mut requests)
-                    .expect("an honest answer");
+                    .expect("the response is well-formed");
                 self.initiator.merge(&progress.received);
                 outcome = outcome.or(progress.outcome);
                 session.responses.push(response);
@@ -265,12 +269,13 @@ impl<'a> Interbot<'a> {
         assert_eq!(
             outcome,
             Some(SyncOutcome::Converged),
-            "the asker knows that it has all"
+            "the session did not converge"
         );
         session
     }
 
-    /// Gives each side what it has before a session.
+    /// Removes and downgrades entries so that the replicas differ by `difference`, and rehashes
+    /// both trees.
     fn apply_difference(&mut self, difference: &Difference) {
         let data = self.initiator.data;
         for index in difference
@@ -290,22 +295,22 @@ impl<'a> Interbot<'a> {
         self.responder.tree.root();
     }
 
-    /// Fails unless both sides have all that one of them had.
+    /// Panics unless both replicas have every entry that either of them had, and equal roots.
     fn assert_converged(&mut self, difference: &Difference) {
         for index in difference.to_fetch().iter().chain(&difference.to_push()) {
             let entry = self.initiator.data.entries[*index];
             let sides = [&self.initiator, &self.responder].map(|side| side.tree.get(&entry.key));
-            assert_eq!(sides, [Some(entry); 2], "each side has what the other had");
+            assert_eq!(sides, [Some(entry); 2], "an entry was not transferred");
         }
         let (initiator, responder) = (&mut self.initiator.tree, &mut self.responder.tree);
         assert_eq!(
             (initiator.len(), initiator.root()),
             (responder.len(), responder.root()),
-            "the sides are equal"
+            "the replicas differ after the session"
         );
     }
 
-    /// Gives both sides all of the data.
+    /// Restores the full data set on both replicas.
     fn restore(&mut self, difference: &Difference) {
         for index in difference
             .initiator_lacks

@@ -1,4 +1,4 @@
-//! What it costs two bots to make their data equal.
+//! Compares interbot's Merkle tree and sync sessions with other set reconciliation libraries.
 
 mod attacks;
 mod cases;
@@ -18,23 +18,27 @@ use data::{Dataset, Difference};
 use crate::report::Report;
 use crate::timing::cpu_nanos;
 
-/// What one difference cost, both directions and both sides together.
+/// The cost of reconciling one difference, summed over both directions and both sides.
 #[derive(Clone, Copy, Default)]
 struct SyncCost {
+    /// The bytes sent if entries are transferred as 72-byte tree entries.
     bytes: usize,
-    /// The same where signed headers travel.
+    /// The bytes sent if entries are transferred as signed entries.
     signed_bytes: usize,
     round_trips: usize,
-    /// Nanoseconds.
+    /// The CPU time in nanoseconds.
     cpu: f64,
 }
 
-/// Something that finds out in what two sides differ.
+/// A set reconciliation library to compare with.
 trait Reconciler {
-    /// Makes both sides equal; fails unless it finds the whole difference.
+    /// Reconciles `difference` and returns the cost, with the median CPU time of `repetitions`
+    /// runs. Panics unless the whole difference is found.
     fn reconcile(&mut self, difference: &Difference, repetitions: usize) -> SyncCost;
 }
 
+/// Runs the tree, session and attack benchmarks. With `quick`, omits the largest data set and most
+/// samples.
 pub(crate) fn compare(quick: bool) -> Report {
     let mut report = Report::default();
     let (mut trees, mut sessions) = (Vec::new(), Vec::new());
@@ -48,7 +52,7 @@ pub(crate) fn compare(quick: bool) -> Report {
     report
 }
 
-/// The tree alone.
+/// Runs only the tree benchmarks. With `quick`, omits the largest data set.
 pub(crate) fn compare_trees(quick: bool) -> Report {
     let mut report = Report::default();
     let trees: Vec<_> = data(quick)
@@ -67,6 +71,7 @@ fn data(quick: bool) -> impl Iterator<Item = Dataset> {
     sizes.iter().map(|n| Dataset::new(*n))
 }
 
+/// Returns the median CPU time of `run` with cold caches, in nanoseconds.
 fn median_time(repetitions: usize, mut run: impl FnMut()) -> f64 {
     let time = || {
         evict_caches();
@@ -77,7 +82,7 @@ fn median_time(repetitions: usize, mut run: impl FnMut()) -> f64 {
     median(std::iter::repeat_with(time).take(repetitions).collect())
 }
 
-/// Fills the core's own caches with something else: between two sessions a bot does other things.
+/// Evicts the core's caches by reading 16 MiB, because a real bot does other work between sessions.
 fn evict_caches() {
     static OTHER: LazyLock<Vec<u64>> = LazyLock::new(|| (0..2 << 20).collect());
     black_box(OTHER.iter().step_by(8).sum::<u64>());

@@ -1,4 +1,5 @@
-//! merkle-search-tree: pages are fetched by their hashes, as its paper describes.
+//! Reconciliation with the merkle-search-tree crate. Pages are fetched by hash, as described in
+//! Auvolat and Taïani, "Merkle Search Trees" (2019).
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,21 +13,22 @@ use super::{Reconciler, SyncCost, median_time};
 type Key = [u8; 32];
 type Hash = [u8; 16];
 
-/// What the tree hashes beside the key.
+/// The version and hash of an entry, which the tree stores as the value of its key.
 #[derive(Hash, Clone, Copy)]
 pub(crate) struct Value(u64, [u8; 32]);
 
-/// With the crate's default hash, SipHash-2-4-128.
+/// A Merkle search tree with the crate's default hash function, SipHash-2-4-128.
 pub(crate) type Tree = MerkleSearchTree<Key, Value>;
 
 pub(crate) fn insert(tree: &mut Tree, entry: &TreeEntry) {
     tree.upsert(entry.key.0, &Value(entry.version.0, entry.hash.0));
 }
 
+/// A [`Reconciler`] based on Merkle search trees.
 pub(crate) struct Mst<'a> {
     data: &'a Dataset,
     untouched: Vec<bool>,
-    /// What both sides have in every difference.
+    /// A tree of the entries that no difference affects.
     common: Tree,
     values: HashMap<Key, TreeEntry>,
 }
@@ -56,6 +58,7 @@ impl<'a> Mst<'a> {
         }
     }
 
+    /// Returns the pages of a replica that has the common entries and `entries`.
     fn side(&self, entries: &[TreeEntry]) -> Vec<ExportedPage> {
         let mut tree = self.common.clone();
         for entry in entries {
@@ -64,7 +67,8 @@ impl<'a> Mst<'a> {
         export(&mut tree)
     }
 
-    /// What a side has of the entries that differences touch.
+    /// Returns the entries outside `common` that a replica has, given the indices that it lacks or
+    /// has outdated.
     fn touched(&self, lacks: &[usize], older: &[usize]) -> Vec<TreeEntry> {
         let (lacks, older): (HashSet<_>, HashSet<_>) =
             (lacks.iter().collect(), older.iter().collect());
@@ -103,7 +107,11 @@ impl Reconciler for Mst<'_> {
             (bytes, round_trips, found) =
                 descend(&responder, &by_hash, &self.values, &known, &lacking);
         });
-        assert_eq!(found, lacking.len(), "the asker finds all that it lacks");
+        assert_eq!(
+            found,
+            lacking.len(),
+            "the initiator did not find all missing entries"
+        );
         let push = difference.to_push().len();
         SyncCost {
             bytes: bytes + push * TreeEntry::LEN,
@@ -114,8 +122,8 @@ impl Reconciler for Mst<'_> {
     }
 }
 
-/// One level for each round trip, all pages of a level in one message; entries travel inside the
-/// pages.
+/// Fetches the responder's unknown pages, one tree level per round trip, with the entries inline.
+/// Returns the bytes sent, the round trips, and the number of missing entries found.
 fn descend(
     responder: &[ExportedPage],
     by_hash: &HashMap<Hash, usize>,
@@ -123,15 +131,15 @@ fn descend(
     known: &HashSet<Hash>,
     lacking: &HashSet<Key>,
 ) -> (usize, usize, usize) {
-    // The root's hash, both ways.
+    // The two sides first exchange their root hashes.
     let (mut bytes, mut round_trips) = (32, 1);
     let mut found = HashSet::new();
-    let mut wanted: Vec<Hash> = responder
-        .first()
-        .map(|root| root.hash)
-        .into_iter()
-        .collect();
-    wanted.retain(|hash| !known.contains(hash));
+    let mut wanted = Vec::new();
+    if let Some(root) = responder.first()
+        && !known.contains(&root.hash)
+    {
+        wanted.push(root.hash);
+    }
     while !wanted.is_empty() {
         round_trips += 1;
         bytes += 16 * wanted.len();
@@ -152,12 +160,16 @@ fn descend(
     (bytes, round_trips, found.len())
 }
 
+/// Appends an optional child pointer to `response`: a presence byte, and the child's hash.
 fn encode_link(response: &mut Vec<u8>, page: Option<usize>, responder: &[ExportedPage]) {
     response.push(u8::from(page.is_some()));
-    response.extend(page.iter().flat_map(|page| responder[*page].hash));
+    if let Some(page) = page {
+        response.extend(responder[page].hash);
+    }
 }
 
-/// Takes the entries that the asker lacks, and returns the hashes of pages that it does not know.
+/// Decodes the pages in `response`, adds the missing keys among them to `found`, and returns the
+/// hashes of unknown child pages.
 fn decode_response(
     mut response: &[u8],
     known: &HashSet<Hash>,
@@ -174,13 +186,15 @@ fn decode_response(
         let entries = usize::from(u16::from_be_bytes([high, low]));
         for index in 0..=entries {
             if index < entries {
-                let key: Key = take(TreeEntry::LEN)[..32].try_into().expect("a key");
+                let key: Key = take(TreeEntry::LEN)[..32]
+                    .try_into()
+                    .expect("a key has 32 bytes");
                 if lacking.contains(&key) {
                     found.insert(key);
                 }
             }
             if take(1) == [1] {
-                let hash: Hash = take(16).try_into().expect("a hash");
+                let hash: Hash = take(16).try_into().expect("a page hash has 16 bytes");
                 if !known.contains(&hash) {
                     wanted.push(hash);
                 }
@@ -190,7 +204,7 @@ fn decode_response(
     wanted
 }
 
-/// A page with its links, which are private in the crate.
+/// A copy of a page with the indices of its children, which the crate does not expose.
 struct ExportedPage {
     hash: Hash,
     level: u8,
@@ -198,7 +212,8 @@ struct ExportedPage {
     high: Option<usize>,
 }
 
-/// The keys at the lowest level, where fifteen of sixteen are: alone they make a single page.
+/// Returns the keys at level 0, which are 15 of every 16. A tree of only these keys is a single
+/// page.
 pub(crate) fn leaf_keys(tree: &mut Tree) -> Vec<Key> {
     let pages = export(tree).into_iter().filter(|page| page.level == 0);
     pages
@@ -207,7 +222,7 @@ pub(crate) fn leaf_keys(tree: &mut Tree) -> Vec<Key> {
         .collect()
 }
 
-/// Bytes of the largest page when its entries travel in it.
+/// Returns the size in bytes of the largest page with its entries inline.
 pub(crate) fn largest_page_bytes(tree: &mut Tree) -> usize {
     export(tree)
         .iter()
@@ -216,6 +231,7 @@ pub(crate) fn largest_page_bytes(tree: &mut Tree) -> usize {
         .unwrap_or(0)
 }
 
+/// Returns all pages of `tree`, starting with the root.
 fn export(tree: &mut Tree) -> Vec<ExportedPage> {
     tree.root_hash();
     let mut export = PageExporter::default();
@@ -223,19 +239,23 @@ fn export(tree: &mut Tree) -> Vec<ExportedPage> {
     export.pages
 }
 
-/// Rebuilds the links from the order of the visits.
+/// A visitor that reconstructs the child pointers from the order of an in-order traversal.
 #[derive(Default)]
 struct PageExporter {
     pages: Vec<ExportedPage>,
+    /// The indices of the pages on the path from the root to the current position.
     open: Vec<usize>,
-    /// For each node whose visit has begun: how many pages there were, and how many were open.
+    /// For each node being visited, the lengths of `pages` and `open` when its visit started.
     node_stack: Vec<(usize, usize)>,
 }
 
 impl<'a> Visitor<'a, 16, Key> for PageExporter {
     fn visit_page(&mut self, page: &'a Page<16, Key>, high: bool) -> bool {
         let index = self.pages.len();
-        let hash = *page.hash().expect("the root was asked for").as_bytes();
+        let hash = *page
+            .hash()
+            .expect("`root_hash` has hashed all pages")
+            .as_bytes();
         self.pages.push(ExportedPage {
             hash,
             level: page.level(),
@@ -243,7 +263,7 @@ impl<'a> Visitor<'a, 16, Key> for PageExporter {
             high: None,
         });
         if high {
-            let parent = self.open.pop().expect("a high page hangs below another");
+            let parent = self.open.pop().expect("a high page has a parent");
             self.pages[parent].high = Some(index);
         }
         self.open.push(index);
@@ -256,9 +276,12 @@ impl<'a> Visitor<'a, 16, Key> for PageExporter {
     }
 
     fn visit_node(&mut self, node: &'a Node<16, Key>) -> bool {
-        let (first, depth) = self.node_stack.pop().expect("its visit has begun");
+        let (first, depth) = self
+            .node_stack
+            .pop()
+            .expect("`pre_visit_node` was called first");
         self.open.truncate(depth);
-        let page = *self.open.last().expect("a node lies in a page");
+        let page = *self.open.last().expect("every node belongs to a page");
         let child = (self.pages.len() > first).then_some(first);
         self.pages[page].entries.push((*node.key(), child));
         true

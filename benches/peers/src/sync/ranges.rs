@@ -1,4 +1,5 @@
-//! negentropy: fingerprints of ranges, then the entries by their ids.
+//! Range-based set reconciliation with the negentropy crate, followed by a fetch of the entries by
+//! id.
 
 use interbot::protocol::data::TreeEntry;
 use negentropy::{Id, Negentropy, NegentropyStorageVector};
@@ -6,6 +7,7 @@ use negentropy::{Id, Negentropy, NegentropyStorageVector};
 use super::data::{Dataset, Difference, SIGNED_ENTRY_LEN};
 use super::{Reconciler, SyncCost, median_time};
 
+/// A [`Reconciler`] based on negentropy.
 pub(crate) struct Ranges<'a> {
     data: &'a Dataset,
 }
@@ -25,31 +27,37 @@ impl Reconciler for Ranges<'_> {
             (bytes, round_trips) = (0, 0);
             have.clear();
             need.clear();
-            let mut initiator = Negentropy::borrowed(&initiator, 0).expect("no limit of frames");
-            let mut responder = Negentropy::borrowed(&responder, 0).expect("no limit of frames");
-            let mut message = Some(initiator.initiate().expect("a new session"));
+            let mut initiator =
+                Negentropy::borrowed(&initiator, 0).expect("0 is a valid frame size limit");
+            let mut responder =
+                Negentropy::borrowed(&responder, 0).expect("0 is a valid frame size limit");
+            let mut message = Some(
+                initiator
+                    .initiate()
+                    .expect("the session has not been started"),
+            );
             while let Some(request) = message {
                 round_trips += 1;
                 let response = responder
                     .reconcile(&request)
-                    .expect("what the other has written");
+                    .expect("the message is well-formed");
                 bytes += request.len() + response.len();
                 message = initiator
                     .reconcile_with_ids(&response, &mut have, &mut need)
-                    .expect("what the other has written");
+                    .expect("the message is well-formed");
             }
         });
         have.sort_unstable();
         have.dedup();
         need.sort_unstable();
         need.dedup();
-        // An outdated entry has an id of its own, which the asker believes to be missing at the
-        // holder.
+        // An outdated entry has its own id, which the initiator reports as missing at the
+        // responder.
         let (fetch, push) = (difference.to_fetch().len(), difference.to_push().len());
         assert_eq!(
             (need.len(), have.len()),
             (fetch, push + difference.initiator_outdated.len()),
-            "the whole difference is found"
+            "negentropy did not find the whole difference"
         );
         SyncCost {
             bytes: bytes + fetch * (32 + TreeEntry::LEN) + push * TreeEntry::LEN,
@@ -63,12 +71,12 @@ impl Reconciler for Ranges<'_> {
 fn storage(entries: &[TreeEntry]) -> NegentropyStorageVector {
     let mut storage = NegentropyStorageVector::with_capacity(entries.len());
     for entry in entries {
-        // Its times are seconds, and short on the wire because of that.
+        // Negentropy is designed for timestamps in seconds, which also encode more compactly.
         let seconds = entry.version.time().0 / 1000;
         storage
             .insert(seconds, Id::from_byte_array(entry.hash.0))
-            .expect("not sealed yet");
+            .expect("the storage is not sealed yet");
     }
-    storage.seal().expect("not sealed yet");
+    storage.seal().expect("the storage is not sealed yet");
     storage
 }

@@ -1,4 +1,5 @@
-//! riblt: a rateless sketch of ids, or of whole entries.
+//! Reconciliation with the riblt crate's rateless invertible Bloom lookup tables, over either ids
+//! or whole entries.
 
 use interbot::protocol::data::TreeEntry;
 use riblt::{CodedSymbol, RandomMapping, RatelessIBLT, Symbol, UnmanagedRatelessIBLT};
@@ -6,14 +7,16 @@ use riblt::{CodedSymbol, RandomMapping, RatelessIBLT, Symbol, UnmanagedRatelessI
 use super::data::{Dataset, Difference, MAX_DIFFERENCE, SIGNED_ENTRY_LEN};
 use super::{Reconciler, SyncCost, median_time};
 
-/// Enough for the largest difference: two ids for each outdated entry, 1.4 symbols for each id.
+/// The number of coded symbols per sketch. The largest difference needs two items per outdated
+/// entry, and about 1.4 symbols per item.
 const SYMBOLS: usize = 4 * MAX_DIFFERENCE;
 
-/// What is put into the sketch.
+/// The representation of an entry in a sketch.
 pub(crate) trait Item: Symbol {
     fn from_entry(entry: &TreeEntry) -> Self;
 }
 
+/// A fixed-size sketch item: a 32-byte entry hash, or a whole 72-byte tree entry.
 #[derive(Clone, Debug)]
 pub(crate) struct Bytes<const LEN: usize>([u8; LEN]);
 
@@ -25,7 +28,7 @@ impl<const LEN: usize> Symbol for Bytes<LEN> {
     }
 
     fn decode_from_bytes(bytes: &Vec<u8>) -> Self {
-        Self(bytes[..].try_into().expect("as long as it was"))
+        Self(bytes[..].try_into().expect("a symbol has a fixed length"))
     }
 }
 
@@ -41,10 +44,11 @@ impl Item for Bytes<{ TreeEntry::LEN }> {
     }
 }
 
+/// A [`Reconciler`] based on rateless sketches of `T`.
 pub(crate) struct Rateless<'a, T: Item> {
     data: &'a Dataset,
-    /// The sketch of all entries; it is linear, so a side's is made of it and the sketch of its
-    /// changes.
+    /// The sketch of the full data set. Sketches are linear, so each replica's is derived from this
+    /// one.
     all: Vec<CodedSymbol<T>>,
 }
 
@@ -56,6 +60,8 @@ impl<'a, T: Item> Rateless<'a, T> {
         }
     }
 
+    /// Returns the sketch of a replica that has the full data set without `removed` and with
+    /// `added`.
     fn side(&self, removed: &[T], added: &[T]) -> Vec<CodedSymbol<T>> {
         let (removed, added) = (sketch(removed.to_vec()), sketch(added.to_vec()));
         let changes = removed.iter().zip(&added);
@@ -109,12 +115,12 @@ impl<T: Item> Reconciler for Rateless<'_, T> {
             let found = left.peel_all_symbols().len();
             assert!(
                 left.is_empty() && found == differing.len(),
-                "the whole difference is found"
+                "riblt did not find the whole difference"
             );
         });
 
-        // A sum, its hash of 8 bytes, and a count as a variable-length number; before them the
-        // question, and a root's hash.
+        // Each symbol is a sum, an 8-byte checksum and a varint count. A 4-byte request and a
+        // 32-byte root hash precede them.
         let sketch: usize = responder[..symbols]
             .iter()
             .map(|symbol| T::BYTE_ARRAY_LENGTH + 8 + varint_len(symbol.count))
@@ -146,8 +152,8 @@ fn sketch<T: Item>(items: Vec<T>) -> Vec<CodedSymbol<T>> {
     sketch.coded_symbols
 }
 
-/// The fewest symbols that decode to these items: the crate's decoder is too slow to be asked for
-/// each length.
+/// Returns the smallest number of coded symbols that decodes to `items`. Peeling is simulated,
+/// because the crate's decoder is too slow for a search.
 fn min_symbols<T: Item>(items: &[T]) -> usize {
     let indices: Vec<Vec<usize>> = items
         .iter()
@@ -158,7 +164,7 @@ fn min_symbols<T: Item>(items: &[T]) -> usize {
         })
         .collect();
     let decodes = |symbols: usize| {
-        // The number of items in each symbol, and the exclusive or of which they are.
+        // For each symbol, the number of its items and the XOR of their indices.
         let mut cells = vec![(0_usize, 0_usize); symbols];
         let within = |item: usize| {
             indices[item]
@@ -167,7 +173,9 @@ fn min_symbols<T: Item>(items: &[T]) -> usize {
                 .take_while(move |cell| *cell < symbols)
         };
         for item in 0..items.len() {
-            within(item).for_each(|cell| cells[cell] = (cells[cell].0 + 1, cells[cell].1 ^ item));
+            for cell in within(item) {
+                cells[cell] = (cells[cell].0 + 1, cells[cell].1 ^ item);
+            }
         }
         let mut pure_cells: Vec<usize> = (0..symbols).filter(|cell| cells[*cell].0 == 1).collect();
         let mut left = items.len();
@@ -177,13 +185,15 @@ fn min_symbols<T: Item>(items: &[T]) -> usize {
                 left -= 1;
                 for cell in within(item) {
                     cells[cell] = (cells[cell].0 - 1, cells[cell].1 ^ item);
-                    pure_cells.extend((cells[cell].0 == 1).then_some(cell));
+                    if cells[cell].0 == 1 {
+                        pure_cells.push(cell);
+                    }
                 }
             }
         }
         left == 0
     };
-    // One that decodes still does when it is longer.
+    // A sketch that decodes still decodes with more symbols, so binary search applies.
     let (mut low, mut high) = (items.len().max(1), SYMBOLS);
     while low < high {
         let middle = usize::midpoint(low, high);
@@ -196,6 +206,7 @@ fn min_symbols<T: Item>(items: &[T]) -> usize {
     low
 }
 
+/// Returns the length of `count` as a zigzag-encoded varint.
 fn varint_len(count: i64) -> usize {
     let zigzag = (count << 1 ^ count >> 63).cast_unsigned();
     (64 - zigzag.leading_zeros() as usize).div_ceil(7).max(1)

@@ -1,4 +1,4 @@
-//! What the sessions and the tree were to reach.
+//! The performance targets of the Merkle tree and of sync sessions.
 
 use interbot::protocol::data::TreeEntry;
 use interbot::protocol::data::sync::MAX_SYNC_MESSAGE_LEN;
@@ -10,36 +10,37 @@ use super::interbot_session::Hint;
 use super::tree::TreeStats;
 use crate::report::Report;
 
-/// A value without that bar.
+/// The bound of a metric that has no target.
 const NO_TARGET: f64 = f64::INFINITY;
 
-/// Of the tree itself.
+/// Adds the targets for the tree to `report`. `trees` has one element per data set, smallest first.
 pub(crate) fn add_tree_targets(report: &mut Report, trees: &[TreeStats]) {
     for (trees, (limit, stretch)) in trees.iter().zip([(1.5, 1.15), (1.1, 0.95), (0.6, 0.45)]) {
         let description = format!(
-            "an entry and the new root, {} entries, to merkle-search-tree",
+            "insert and rehash, {} entries, vs merkle-search-tree",
             trees.n
         );
         report.target(description, trees.insert, limit, stretch);
     }
-    let trees = trees.last().expect("there is a size");
-    report.target("building, to merkle-search-tree", trees.build, 0.65, 0.50);
+    let trees = trees.last().expect("at least one data set was measured");
+    report.target("build time, vs merkle-search-tree", trees.build, 0.65, 0.50);
     report.target(
-        "memory, to merkle-search-tree",
+        "memory, vs merkle-search-tree",
         trees.memory,
         0.85,
         NO_TARGET,
     );
-    report.target("bytes of memory for each entry", trees.live, 115.0, 100.0);
+    report.target("bytes of memory per entry", trees.live, 115.0, 100.0);
     report.target(
-        "the most while building, to what stays",
+        "peak memory while building, vs final memory",
         trees.peak / trees.live,
         1.9,
         NO_TARGET,
     );
 }
 
-/// Of sessions. Those without a size speak of the largest one.
+/// Adds the targets for sync sessions to `report`. Unless stated otherwise, they apply to the
+/// largest data set.
 pub(crate) fn add_session_targets(
     report: &mut Report,
     sessions: &[SessionStats],
@@ -48,7 +49,7 @@ pub(crate) fn add_session_targets(
     let mut target = |description: &str, value, limit, stretch| {
         report.target(description, value, limit, stretch)
     };
-    let largest = sessions.last().expect("there is a size");
+    let largest = sessions.last().expect("at least one data set was measured");
     let case = |kind, d| {
         largest
             .cases
@@ -61,7 +62,7 @@ pub(crate) fn add_session_targets(
         |kind, d| case(kind, d).median(Hint::Unknown, bytes) / (d * TreeEntry::LEN) as f64;
 
     target(
-        "bytes, equal, to negentropy",
+        "bytes, equal, vs negentropy",
         ratio(DifferenceKind::Missing, 0, "negentropy"),
         0.25,
         NO_TARGET,
@@ -73,13 +74,13 @@ pub(crate) fn add_session_targets(
         64.0,
     );
     target(
-        "bytes, 1 missing, to negentropy",
+        "bytes, 1 missing, vs negentropy",
         ratio(DifferenceKind::Missing, 1, "negentropy"),
         0.20,
         0.10,
     );
     target(
-        "bytes, 1 missing, to merkle-search-tree",
+        "bytes, 1 missing, vs merkle-search-tree",
         ratio(DifferenceKind::Missing, 1, "mst"),
         0.05,
         NO_TARGET,
@@ -91,67 +92,67 @@ pub(crate) fn add_session_targets(
         250.0,
     );
     target(
-        "bytes, 10 missing, to negentropy",
+        "bytes, 10 missing, vs negentropy",
         ratio(DifferenceKind::Missing, 10, "negentropy"),
         0.06,
         NO_TARGET,
     );
     target(
-        "bytes, 10 missing, to merkle-search-tree",
+        "bytes, 10 missing, vs merkle-search-tree",
         ratio(DifferenceKind::Missing, 10, "mst"),
         0.015,
         NO_TARGET,
     );
     target(
-        "bytes, 10 missing, to the entries' own",
+        "bytes, 10 missing, vs the entries' size",
         payloads(DifferenceKind::Missing, 10),
         NO_TARGET,
         1.4,
     );
     target(
-        "bytes, 1000 missing, to negentropy",
+        "bytes, 1000 missing, vs negentropy",
         ratio(DifferenceKind::Missing, 1000, "negentropy"),
         0.07,
         NO_TARGET,
     );
     target(
-        "bytes, 1000 missing, to merkle-search-tree",
+        "bytes, 1000 missing, vs merkle-search-tree",
         ratio(DifferenceKind::Missing, 1000, "mst"),
         0.025,
         NO_TARGET,
     );
     target(
-        "bytes, 1000 missing, to the entries' own",
+        "bytes, 1000 missing, vs the entries' size",
         payloads(DifferenceKind::Missing, 1000),
         1.35,
         1.25,
     );
     target(
-        "bytes, 1000 missing, to riblt with entries",
+        "bytes, 1000 missing, vs riblt with entries",
         ratio(DifferenceKind::Missing, 1000, "riblt"),
         0.85,
         0.75,
     );
     target(
-        "bytes, 1000 missing, to riblt with ids",
+        "bytes, 1000 missing, vs riblt with ids",
         ratio(DifferenceKind::Missing, 1000, "riblt_ids"),
         0.60,
         0.55,
     );
     target(
-        "bytes, 1000 updated, to negentropy",
+        "bytes, 1000 outdated, vs negentropy",
         ratio(DifferenceKind::Outdated, 1000, "negentropy"),
         0.04,
         0.030,
     );
     target(
-        "bytes, 1000 updated, to the entries' own",
+        "bytes, 1000 outdated, vs the entries' size",
         payloads(DifferenceKind::Outdated, 1000),
         1.32,
         NO_TARGET,
     );
     target(
-        "bytes, 1000 newest, to negentropy",
+        "bytes, 1000 newest, vs negentropy",
         ratio(DifferenceKind::Newest, 1000, "negentropy"),
         0.70,
         NO_TARGET,
@@ -180,7 +181,7 @@ pub(crate) fn add_session_targets(
         DifferenceKind::Outdated,
         DifferenceKind::Newest,
     ];
-    for (hint, expected) in [(Hint::Unknown, ""), (Hint::Expected, " as expected")] {
+    for (hint, expected) in [(Hint::Unknown, ""), (Hint::Expected, " with hint")] {
         let (median, worst) = max_round_trips(hint, &fetching, &[0, 1, 10]);
         target(
             &format!("round trips, up to 10 to fetch{expected}, median"),
@@ -207,10 +208,10 @@ pub(crate) fn add_session_targets(
             3.0,
             2.0,
         );
-        // What the holder lacks is sent in a burst of its own, which counts as a trip.
+        // Uploading the entries that the responder lacks takes a round trip of its own.
         let (_, worst) = max_round_trips(hint, &[DifferenceKind::Both], &[1, 10, 100, 1000]);
         target(
-            &format!("round trips, up to 1000 at both sides{expected}, worst"),
+            &format!("round trips, up to 1000 on both sides{expected}, worst"),
             worst,
             3.0,
             2.0,
@@ -221,14 +222,14 @@ pub(crate) fn add_session_targets(
         .map(|sessions| sessions.longest_message)
         .fold(attacks.longest_message, usize::max);
     target(
-        "longest answer",
+        "longest message in bytes",
         longest as f64,
         MAX_SYNC_MESSAGE_LEN as f64,
         NO_TARGET,
     );
 
     let time = |d| case(DifferenceKind::Missing, d).ratio(Hint::Unknown, "negentropy", cpu);
-    target("CPU time, 1 missing, to negentropy", time(1), 0.02, 0.005);
+    target("CPU time, 1 missing, vs negentropy", time(1), 0.02, 0.005);
     target(
         "CPU time, 1000 missing, to negentropy",
         time(1000),
@@ -237,20 +238,20 @@ pub(crate) fn add_session_targets(
     );
     let equal = largest.equal_nanos / sessions[0].equal_nanos;
     target(
-        "CPU time, equal, the largest size to the smallest",
+        "CPU time, equal, largest vs smallest data set",
         equal,
         2.0,
         1.0,
     );
 
     target(
-        "forged bits that are believed",
+        "bit flips that yield an accepted forgery",
         attacks.accepted_forgeries as f64,
         0.0,
         0.0,
     );
     target(
-        "an honest entry beside hostile ones, to one without",
+        "insert and rehash, flooded vs normal tree",
         attacks.slowdown,
         1.1,
         1.0,

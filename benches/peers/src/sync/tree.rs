@@ -1,5 +1,5 @@
-//! The tree itself beside merkle-search-tree with its own hash: building, one more entry and the
-//! new root, memory.
+//! Compares interbot's Merkle tree with merkle-search-tree: build time, time to insert and rehash,
+//! and memory.
 
 use std::hint::black_box;
 
@@ -11,24 +11,25 @@ use crate::memory;
 use crate::report::Report;
 use crate::timing::cpu_nanos;
 
-/// Entries that are put in one after the other, each with a new root, between two looks at the
-/// clock.
+/// The number of insertions, each followed by a rehash, that are timed together.
 const BATCH: usize = 20;
-/// Most batches in a round; together they add a tenth at most.
+/// The maximum number of batches per round. A round also grows the tree by at most 10%.
 const BATCHES: usize = 100;
 
-/// Ours / theirs, and what goals speak of besides.
+/// The results for a tree of `n` entries. `build`, `insert` and `memory` are ratios of interbot to
+/// merkle-search-tree.
 pub(crate) struct TreeStats {
     pub(crate) n: usize,
     pub(crate) build: f64,
     pub(crate) insert: f64,
     pub(crate) memory: f64,
-    /// Bytes for each entry.
+    /// The heap bytes per entry of the finished tree.
     pub(crate) live: f64,
-    /// The most that was held while it was built, for each entry.
+    /// The peak heap bytes per entry while the tree is built.
     pub(crate) peak: f64,
 }
 
+/// Measures both trees on `data`, and adds the results to `report`.
 pub(crate) fn compare(report: &mut Report, data: &Dataset, quick: bool) -> TreeStats {
     let n = data.entries.len();
     let rounds = if quick || n > 100_000 { 3 } else { 9 };
@@ -59,7 +60,7 @@ pub(crate) fn compare(report: &mut Report, data: &Dataset, quick: bool) -> TreeS
     };
     let size = format!("n{}", n.ilog10());
     report.ratio(format!("tree_build_{size}_vs_mst"), stats.build, None);
-    // Entries do not come in the order of their keys; whoever has them all can sort them first.
+    // merkle-search-tree builds faster from sorted keys, so also compare with sorting first.
     report.ratio(
         format!("tree_build_{size}_vs_mst_sorted"),
         median_ratio(&sorted_builds),
@@ -107,20 +108,22 @@ pub(crate) fn build(entries: Vec<TreeEntry>) -> Tree {
 
 pub(crate) fn build_mst(entries: &[TreeEntry]) -> mst::Tree {
     let mut tree = mst::Tree::default();
-    entries
-        .iter()
-        .for_each(|entry| mst::insert(&mut tree, entry));
+    for entry in entries {
+        mst::insert(&mut tree, entry);
+    }
     tree.root_hash();
     tree
 }
 
+/// Calls `make`, and returns its result and its CPU time in nanoseconds.
 fn timed<T>(make: impl FnOnce() -> T) -> (T, f64) {
     let start = cpu_nanos();
     let value = make();
     (value, cpu_nanos() - start)
 }
 
-/// Nanoseconds of one entry and the new root, ours and theirs in turns.
+/// Times interleaved batches of insertions. Returns, per batch, the nanoseconds per insertion and
+/// rehash for interbot and for merkle-search-tree.
 fn insert(
     mut interbot: Tree,
     mut baseline: mst::Tree,
