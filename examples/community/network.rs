@@ -245,11 +245,7 @@ fn on_event(received: &mut Received, node: &mut Node, now: Instant, event: Event
                 // The invocation has only just started, so it cannot have expired.
                 let _ = node.respond(now, &invocation.id, HandlerResult::Done(result.into()));
             }
-            CommandEvent::Status {
-                from,
-                status: status,
-                ..
-            } if status.is_final() => {
+            CommandEvent::Status { from, status, .. } if status.is_final() => {
                 received.responses.insert(from, status);
             }
             _ => {}

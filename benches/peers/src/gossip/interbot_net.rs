@@ -389,7 +389,7 @@ impl Net {
                 }
                 PlumtreeAction::BacklogAnnounced {
                     link: id,
-                    has_missing: has_missing,
+                    has_missing,
                 } => {
                     self.nodes[index].overlay.handle_backlog_announced(
                         instant(self.queue.now),
@@ -403,10 +403,7 @@ impl Net {
                         .handle_sole_source(instant(self.queue.now), id);
                     self.drain_overlay(index);
                 }
-                PlumtreeAction::Withholding {
-                    link: id,
-                    offences: offences,
-                } => {
+                PlumtreeAction::Withholding { link: id, offences } => {
                     self.nodes[index].overlay.handle_withholding(
                         instant(self.queue.now),
                         id,
@@ -468,7 +465,7 @@ impl Net {
                 OverlayAction::Dial { address, .. } => {
                     self.dial(index, address.parse().expect("an address is a node index"))
                 }
-                OverlayAction::DialSilent { rotation: rotation } => {
+                OverlayAction::DialSilent { rotation } => {
                     // Stands in for HEAD gossip, through which a node knows every member's address
                     // and notices the members that are outside its partition.
                     let peer = rotation % self.nodes.len();

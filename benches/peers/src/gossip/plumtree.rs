@@ -221,10 +221,10 @@ impl Net {
             Timer::Fill => node.view.fill_active_view(),
             Timer::Sync => node.view.sync_active_view(),
             Timer::Forget => {
-                while let Some((_, id)) = node
-                    .seen
-                    .pop_front_if(|(time, _)| *time + 30 * SECOND < now)
+                while let Some(&(time, id)) = node.seen.front()
+                    && time + 30 * SECOND < now
                 {
+                    node.seen.pop_front();
                     node.tree.forget_message(&id);
                 }
             }
