@@ -20,11 +20,11 @@ use super::events::{ClusterAction, ClusterError};
 use super::links::LinkPurpose;
 use super::message::ClusterMessage;
 
-/// Maximum number of other controllers that are remembered as candidates to dial.
+/// Maximum number of other clusters' controllers that are remembered as candidates to dial.
 const MAX_KNOWN_CONTROLLERS: usize = 64;
 
-/// Rate limit for what a member sends via its controller. The controller allows a burst that is
-/// larger by ten, because messages can bunch up in transit.
+/// Rate limit for messages that a member sends via its cluster's controller. The controller allows
+/// a burst of ten more messages, because they can bunch up in transit.
 pub(super) const MEMBER_SEND_RATE: Rate = Rate {
     per_second: 1,
     burst: 20,
@@ -49,8 +49,8 @@ impl Cluster {
         self.send_controllers(link);
     }
 
-    /// Sends the linked controllers to the backup, so that it can reach them without the relay
-    /// after a failover (G-20).
+    /// Sends the addresses of other clusters' controllers to this cluster's backup controller, so
+    /// that it can reach them without the relay after a failover (G-20).
     pub(super) fn send_controllers_to_backup(&mut self) {
         let backup = self.directory().and_then(|directory| directory.backup);
         let link = backup.and_then(|backup| self.link_with(&backup, LinkPurpose::Member));
@@ -59,7 +59,7 @@ impl Cluster {
         }
     }
 
-    /// Handles CONTROLLERS by remembering the listed controllers of other clusters.
+    /// Handles a CONTROLLERS message by remembering the listed controllers of other clusters.
     pub(super) fn handle_controllers(&mut self, controllers: Vec<ClusterMember>) {
         for controller in controllers {
             let is_own_member = self.membership.as_ref().is_some_and(|membership| {
@@ -74,7 +74,7 @@ impl Cluster {
         }
     }
 
-    /// Sends a message into the network via this bot's controller.
+    /// Sends a message to the wider network via the controller of this bot's cluster.
     pub(super) fn send_via_controller(
         &mut self,
         message: &ClusterMessage,
@@ -102,7 +102,7 @@ impl Cluster {
         }
     }
 
-    /// Broadcasts a message to all controllers.
+    /// Broadcasts a message to the controllers of all clusters.
     pub(super) fn broadcast(&mut self, message: &ClusterMessage) {
         let bytes = message.encode();
         self.plumtree
@@ -139,8 +139,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Handles a network-wide message in this cluster. Returns `true` if it reached its only
-    /// recipient.
+    /// Delivers a network-wide broadcast within this cluster. Returns `true` if the message was
+    /// addressed to a single bot and reached it.
     fn deliver_locally(&mut self, message: &ClusterMessage) -> bool {
         match message {
             ClusterMessage::Sealed { to, sealed } if *to == self.own_id => {

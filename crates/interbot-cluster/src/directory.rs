@@ -29,13 +29,13 @@ impl core::fmt::Debug for ClusterId {
     }
 }
 
-/// The version of a directory. Versions are ordered by term and then by index, like Raft log
-/// positions.
+/// The version of a directory (a cluster's signed member list). Versions are ordered by term and
+/// then by index, like Raft log positions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DirectoryVersion {
-    /// The term of the controller that signed the directory.
+    /// The election term of the controller that signed this version of the member list.
     pub term: Term,
-    /// The sequence number within the term, starting at 0.
+    /// The sequence number of the member list within its election term, starting at 0.
     pub index: u32,
 }
 
@@ -57,7 +57,7 @@ impl DirectoryVersion {
     }
 }
 
-/// A member's entry in the directory.
+/// The key, address and name of one member in a cluster's directory (its member list).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterMember {
     /// The member's public key.
@@ -147,19 +147,19 @@ pub(super) fn read_address(r: &mut FixedReader<'_>) -> Result<SocketAddr, Decode
 pub struct Directory {
     /// The cluster's id.
     pub cluster: ClusterId,
-    /// The version of this directory.
+    /// The version of this member list: an election term and a sequence number.
     pub version: DirectoryVersion,
-    /// The controller, which signs this directory.
+    /// The cluster's elected controller, which signs this member list.
     pub controller: BotId,
-    /// The member that campaigns first if the controller fails. `None` if the controller is the
-    /// only member.
+    /// The backup: the member that stands for election first if the controller fails. `None` if the
+    /// controller is the only member.
     pub backup: Option<BotId>,
     /// All members in the order of admission, at most [`MAX_CLUSTER_SIZE`].
     pub members: Vec<ClusterMember>,
 }
 
 impl Directory {
-    /// Returns the entry for `key`, or `None` if it is not a member.
+    /// Returns the cluster member with the public key `key`, or `None` if there is none.
     #[must_use]
     pub fn get(&self, key: &BotId) -> Option<&ClusterMember> {
         self.members.iter().find(|member| member.key == *key)
@@ -177,7 +177,8 @@ impl Directory {
         self.controller == *key || self.backup == Some(*key)
     }
 
-    /// Returns a member's rank in the campaign order: 0 for the backup, and then by id (G-14).
+    /// Returns a member's rank in the order in which members stand for election: 0 for the backup
+    /// controller, and then by id (G-14).
     pub(super) fn rank(&self, key: &BotId) -> u32 {
         if self.backup == Some(*key) {
             return 0;
@@ -231,12 +232,13 @@ impl Directory {
 /// A voter's id and its signature, which any member can verify.
 pub(super) type SignedVote = (BotId, [u8; 64]);
 
-/// A directory with its encoding and its proof, as it is sent and stored.
+/// A cluster's member list with its encoding, the controller's signature and the votes that elected
+/// the controller, as it is sent and stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SignedDirectory {
     pub(super) directory: Directory,
     pub(super) bytes: Bytes,
-    /// The controller's signature over `bytes`.
+    /// The controller's signature over the encoded member list in `bytes`.
     pub(super) signature: [u8; 64],
     /// The votes that elected the controller. Empty in the first term of a cluster.
     pub(super) votes: Vec<SignedVote>,
@@ -274,7 +276,7 @@ impl SignedDirectory {
         }
     }
 
-    /// Decodes a signed directory without verifying any signature.
+    /// Decodes a signed member list without verifying any signature.
     pub(super) fn read(
         bytes: &[u8],
         signature: [u8; 64],
@@ -305,8 +307,8 @@ impl SignedDirectory {
             .collect()
     }
 
-    /// Returns the first 8 bytes of the directory's SHA-256. Members compare it to detect
-    /// equivocation.
+    /// Returns the first 8 bytes of the SHA-256 hash of the member list. Members compare this
+    /// digest to detect an equivocating controller.
     pub(super) fn digest(&self) -> [u8; 8] {
         sha256(&[&self.bytes])
             .first_chunk()

@@ -16,19 +16,20 @@ use interbot::{BotId, Instant};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term(pub u64);
 
-/// Maximum number of terms by which a candidate may be ahead, so that it cannot exhaust the term
-/// space.
+/// Maximum number of election terms by which a candidate may be ahead of a voter, so that it cannot
+/// exhaust the term numbers.
 const MAX_TERM_GAP: u64 = 1 << 20;
-/// Maximum number of terms by which a STALE_TERM may be ahead. It is far below [`MAX_TERM_GAP`], so
-/// that the other members still accept the resulting campaign.
+/// Maximum number of election terms by which a peer's STALE_TERM message may advance this bot. It
+/// is far below [`MAX_TERM_GAP`], so that the other members still accept this bot's next candidacy.
 const MAX_REPORTED_TERM_GAP: u64 = 1 << 10;
 
-/// The durations that govern a controller's lease.
+/// The durations that govern the leader lease of a cluster's controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Lease {
-    /// How long the lease lasts, from the start of a round that a majority acknowledged.
+    /// How long the leader lease lasts, from the start of a renewal round that a majority
+    /// acknowledged.
     pub duration: Duration,
-    /// How long a member that acknowledged a round refuses to vote for another candidate.
+    /// How long a member that acknowledged a lease renewal refuses to vote for another candidate.
     ///
     /// It must be at least `duration` plus twice the drift between two clocks in that time.
     /// Otherwise two leases can overlap.
@@ -36,8 +37,8 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Creates a lease whose grant lasts 31/30 of `duration`, which tolerates a clock drift of 1.6
-    /// %.
+    /// Creates the timing of a leader lease. Members withhold their votes for 31/30 of `duration`,
+    /// which tolerates a clock drift of 1.6%.
     #[must_use]
     pub fn new(duration: Duration) -> Self {
         Self {
@@ -47,17 +48,18 @@ impl Lease {
     }
 }
 
-/// The reason why a member refuses its vote.
+/// The reason why a member refuses to vote for a candidate in a controller election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoteRefusal {
-    /// The member's lease grant to another bot has not expired. The candidate should retry.
+    /// The voter has granted the leader lease to another bot, and that grant has not expired. The
+    /// candidate should retry.
     LeaseGranted,
-    /// The member is in this term, and has either voted for another candidate or cannot accept the
-    /// requested term. The candidate should campaign in the term after this one.
+    /// The voter is in the given election term, and has either voted for another candidate or
+    /// cannot accept the requested term. The candidate should campaign in the following term.
     StaleTerm(Term),
 }
 
-/// A member's role in the current term, with the state that only this role needs.
+/// A member's role in the current election term, with the state that only this role needs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum ElectionRole {
     Member,
@@ -78,17 +80,17 @@ pub struct Election {
     own_id: BotId,
     lease: Lease,
     term: Term,
-    /// The candidate that this bot voted for in `term`.
+    /// The candidate that this bot voted for in the current election term.
     vote: Option<BotId>,
-    /// The holder and the expiry of this bot's lease grant. The holder is `None` after a restart,
-    /// when it is unknown.
+    /// The bot to which this bot last granted the leader lease, and when that grant expires. The
+    /// holder is `None` after a restart, when it is unknown.
     granted: (Option<BotId>, Instant),
     role: ElectionRole,
 }
 
 impl Election {
-    /// Restores the state from its durable part: the term, the vote, and whether this bot was
-    /// elected in that term.
+    /// Restores the election state from its durable part: the term, the vote, and whether this bot
+    /// was elected in that term.
     ///
     /// Lease grants are not persisted, so the bot refuses to vote for the duration of one grant
     /// (G-15).
@@ -169,15 +171,17 @@ impl Election {
         Ok(())
     }
 
-    /// Returns when a member of this rank may campaign. The backup has rank 0 and may campaign as
-    /// soon as its grant expires. Each further rank adds a sixth of the lease.
+    /// Returns when a member of this rank may stand for election. The backup controller (rank 0)
+    /// may do so as soon as its lease grant expires. Each further rank waits another sixth of the
+    /// lease duration.
     #[must_use]
     pub fn campaign_at(&self, rank: u32) -> Instant {
         self.granted.1 + self.campaign_stagger() * rank
     }
 
-    /// Becomes a candidate and returns the new term, or returns `None` if a grant to another bot is
-    /// outstanding. The term and the vote must be durable before votes are requested.
+    /// Becomes a candidate and returns the new election term, or returns `None` if a lease grant to
+    /// another bot has not expired. The term and the vote must be durable before votes are
+    /// requested.
     pub fn campaign(&mut self, now: Instant) -> Option<Term> {
         if self.granted.0 != Some(self.own_id) && now < self.granted.1 {
             return None;
@@ -213,8 +217,8 @@ impl Election {
         is_elected
     }
 
-    /// Advances to a term that a peer reported. Returns `false` and changes nothing if it is
-    /// implausibly far ahead.
+    /// Advances to an election term that a peer reported. Returns `false` and changes nothing if
+    /// the term is implausibly far ahead.
     pub fn observe_term(&mut self, term: Term) -> bool {
         let is_plausible = term.0.saturating_sub(self.term.0) <= MAX_REPORTED_TERM_GAP;
         if is_plausible && term > self.term {
@@ -223,8 +227,8 @@ impl Election {
         is_plausible
     }
 
-    /// Starts a lease round and returns its number, or returns `None` if this bot is not the
-    /// controller.
+    /// Starts a lease renewal round and returns its number, or returns `None` if this bot is not
+    /// the controller.
     pub fn start_round(&mut self, now: Instant, members: &[BotId]) -> Option<u32> {
         let ElectionRole::Controller {
             round,
@@ -247,7 +251,8 @@ impl Election {
         Some(round)
     }
 
-    /// Counts a member's lease grant. A majority for the current round extends the lease.
+    /// Counts a member's acknowledgement of a lease renewal. A majority for the current renewal
+    /// round extends the leader lease.
     pub fn handle_ack(&mut self, from: BotId, acked_round: u32, members: &[BotId]) {
         if let ElectionRole::Controller {
             round,
@@ -265,8 +270,8 @@ impl Election {
         }
     }
 
-    /// Gives up the lease and the current round, because the monotonic clock may have stopped
-    /// (G-13).
+    /// Gives up the leader lease and any renewal in progress, because the monotonic clock may have
+    /// stopped (G-13).
     pub fn invalidate_lease(&mut self) {
         if let ElectionRole::Controller {
             round,
@@ -282,8 +287,8 @@ impl Election {
         }
     }
 
-    /// Returns when the next round is due, or `None` if this bot is not the controller. Rounds
-    /// start every third of the lease.
+    /// Returns when the next lease renewal is due, or `None` if this bot is not the controller.
+    /// Renewals are a third of the lease duration apart.
     #[must_use]
     pub fn next_round_at(&self) -> Option<Instant> {
         match &self.role {
@@ -312,7 +317,8 @@ impl Election {
         self.has_lease(now + self.lease.duration / 5)
     }
 
-    /// Returns the durations of the lease and of a grant.
+    /// Returns how long the leader lease lasts, and how long a member that granted it withholds its
+    /// vote.
     #[must_use]
     pub const fn lease(&self) -> Lease {
         self.lease
@@ -324,7 +330,7 @@ impl Election {
         matches!(self.role, ElectionRole::Controller { .. })
     }
 
-    /// Returns `true` if this bot is campaigning.
+    /// Returns `true` if this bot is a candidate in a controller election.
     #[must_use]
     pub const fn is_candidate(&self) -> bool {
         matches!(self.role, ElectionRole::Candidate { .. })
@@ -336,15 +342,16 @@ impl Election {
         (self.term, self.vote)
     }
 
-    /// Returns the delay between the campaigns of consecutive ranks: a sixth of the lease.
+    /// Returns the delay between successive members standing for election after a controller fails:
+    /// a sixth of the lease duration.
     fn campaign_stagger(&self) -> Duration {
         self.lease.duration / 6
     }
 }
 
 impl ElectionRole {
-    /// Returns the role of a new controller, which has no lease until a majority acknowledges a
-    /// round.
+    /// Returns the role state of a newly elected controller, which has no lease until a majority
+    /// acknowledges its first renewal request.
     const fn elected(now: Instant) -> Self {
         Self::Controller {
             round: 0,

@@ -15,7 +15,8 @@ use interbot::{BotId, CommunityId, LinkId};
 pub struct ClusterConfig {
     /// The network's id, which all its bots share. It is bound into every handshake and signature.
     pub network: CommunityId,
-    /// The relay's key and address, or `None` if this bot is the relay.
+    /// The key and address of the relay, which refers new bots to clusters, or `None` if this bot
+    /// is the relay.
     pub relay: Option<(BotId, SocketAddr)>,
     /// The bot's display name. Only the first [`MAX_NAME_LEN`](super::MAX_NAME_LEN) ASCII letters
     /// and digits are used.
@@ -30,7 +31,8 @@ pub struct ClusterConfig {
     ///
     /// If the controller fails, the backup takes over after at most about 31/30 of this duration.
     pub lease: Duration,
-    /// Whether to enforce the rules on source addresses. Defaults to `true`.
+    /// Whether to check peers' source IP addresses and enforce per-address limits. Defaults to
+    /// `true`.
     ///
     /// If enabled, an applicant must connect from the address that the relay observed, and a
     /// cluster admits at most four members per source prefix. Disable it if bots reach the relay
@@ -108,7 +110,8 @@ pub enum ClusterAction {
     /// Store `value` under `key`, or delete the item if `value` is empty. Call
     /// [`handle_persisted`](super::Cluster::handle_persisted) once the write is durable.
     Persist {
-        /// The id of this write. Ids increase.
+        /// The id with which the host acknowledges this storage write. Ids increase with each
+        /// write.
         write: u64,
         /// The storage key.
         key: Bytes,
@@ -119,7 +122,8 @@ pub enum ClusterAction {
     Notify(ClusterEvent),
 }
 
-/// A change in membership, a lookup result or a friend event, for the application.
+/// An event for the application: a change in cluster membership, the result of a public key lookup,
+/// or a call or text from another bot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClusterEvent {
@@ -137,39 +141,42 @@ pub enum ClusterEvent {
     /// This controller is proved to be Byzantine by its own signatures (G-17). The members stop
     /// renewing its lease, and its successor removes it.
     ControllerMisbehaved(BotId),
-    /// This bot was removed from its cluster, or had no controller for ten lease durations. It asks
-    /// the relay for another cluster automatically.
+    /// This bot was removed from its cluster, or had no controller for ten lease durations. It
+    /// automatically asks the relay to refer it to another cluster.
     LeftCluster,
-    /// The result of [`look_up_key`](super::Cluster::look_up_key).
+    /// A public key lookup that was started with [`look_up_key`](super::Cluster::look_up_key) has
+    /// finished.
     KeyLookupFinished {
-        /// The handle that was looked up.
+        /// The bot handle that was looked up, such as `ann#70tm60gc`.
         handle: String,
-        /// The key that a majority of the subject's cluster confirmed. `None` if there was no
-        /// majority, or if two clusters confirmed different keys.
+        /// The public key that a majority of the looked-up bot's cluster confirmed. `None` if there
+        /// was no majority, or if two clusters confirmed different keys.
         key: Option<BotId>,
-        /// The number of ballots for the leading key, and the size of the cluster.
+        /// The number of ballots for the public key that got the most, and the size of the cluster
+        /// that voted.
         votes: (usize, usize),
     },
-    /// A bot that is not a friend sent a call or a text, which was ignored. Once its key is
-    /// verified, [`add_friend`](super::Cluster::add_friend) lets it call.
+    /// A bot that is not on the friend list sent a call (a connection request) or a text, which was
+    /// ignored. Once its key is verified, [`add_friend`](super::Cluster::add_friend) lets it call.
     UnknownSender(BotId),
     /// A session with a friend is established, so [`send_text`](super::Cluster::send_text) can be
     /// used.
     FriendConnected {
-        /// The friend's key.
+        /// The public key of the friend that connected.
         friend: BotId,
         /// `true` if there is a direct link, and `false` if texts are routed through the
         /// controllers.
         is_direct: bool,
     },
-    /// A friend sent a text.
+    /// A bot on the friend list sent a text message.
     Text {
-        /// The sender's key.
+        /// The public key of the friend that sent the text.
         friend: BotId,
         /// The bytes that the friend sent.
         text: Bytes,
     },
-    /// A call got no response within a minute, or a session ended.
+    /// A call (a connection request) to this friend got no response within a minute, or the session
+    /// with it ended.
     ///
     /// If this bot lost its stored state after its clock ran ahead, the friend ignores its calls as
     /// replays. One call in the other direction repairs that (G-30).
@@ -187,7 +194,7 @@ pub enum ClusterError {
     /// This bot is not in a cluster, or has no link to its controller. Retry later.
     #[error("no link to the cluster controller")]
     NoController,
-    /// The handle does not have the form `ann#70tm60gc`.
+    /// The bot handle is not a name followed by `#` and an id prefix, as in `ann#70tm60gc`.
     #[error("invalid bot handle: expected a name, `#`, and 8 characters of the bot id")]
     InvalidHandle,
     /// Only one key lookup can run at a time. Wait for [`ClusterEvent::KeyLookupFinished`].
@@ -201,8 +208,8 @@ pub enum ClusterError {
     /// [`ClusterEvent::FriendConnected`].
     #[error("no session with this friend")]
     NotConnected,
-    /// A member may send one call, lookup or routed text per second via its controller, in bursts
-    /// of 20. Retry after a second.
+    /// The rate limit is exceeded: a member may send one call, key lookup or routed text per second
+    /// via its controller, in bursts of 20. Retry after a second.
     #[error("rate limit exceeded for messages sent via the cluster controller")]
     RateLimited,
     /// The text exceeds [`MAX_TEXT_LEN`](super::MAX_TEXT_LEN) bytes. Split it.

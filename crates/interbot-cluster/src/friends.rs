@@ -1,4 +1,5 @@
-//! Sessions between friends (G-21 to G-23, G-30).
+//! Text sessions between friends, which are bots that have added each other's public keys (G-21 to
+//! G-23, G-30).
 //!
 //! The caller sends its address and a one-time password through the controllers, signed and then
 //! encrypted to the callee. The callee dials that address and presents the password. If the dial
@@ -23,61 +24,66 @@ use super::links::LinkPurpose;
 use super::message::{ClusterMessage, MAX_TEXT_LEN};
 use super::{Cluster, FRIEND_KEY_PREFIX, Timer};
 
-/// How long a caller waits for the friend to connect.
+/// How long a bot waits for a friend to connect after sending it a call (a connection request).
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a session that is routed through the controllers may stay idle.
+/// How long a session between friends may stay idle if it is routed through the cluster
+/// controllers.
 const ROUTED_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
-/// Number of wrong passwords from a friend that invalidate the call.
+/// Number of wrong one-time passwords from a friend after which the pending call (connection
+/// request) is invalid.
 const MAX_PASSWORD_FAILURES: u8 = 3;
-/// Added to the outgoing call number after a restart, to skip numbers that were sent but lost in a
-/// crash or a rollback of storage (G-30).
+/// Added to the sequence number of outgoing calls after a restart, to skip numbers that were used
+/// but forgotten in a crash or a rollback of storage (G-30).
 const RESTART_NUMBER_GAP: u64 = 1 << 16;
 
-/// A one-time token that the friend presents in its handshake.
+/// A one-time token that a called friend presents in its handshake to be allowed to connect.
 type Password = [u8; 16];
 
 /// How the texts of a session with a friend are transported.
 #[derive(Debug, PartialEq)]
 enum SessionState {
-    /// Waiting for a link in either direction.
+    /// The session has no link yet, and waits for a dial by either friend to succeed.
     Waiting,
-    /// Texts use this direct link.
+    /// The session's text messages travel over this direct link to the friend.
     Direct(LinkId),
-    /// Texts go through the controllers. `sent` is the last outgoing sequence number, and
-    /// `accepted` is the replay window for incoming ones.
+    /// The session's text messages are routed through the cluster controllers. `sent` is the last
+    /// outgoing sequence number, and `accepted` is the replay window for incoming ones.
     Routed { sent: u32, accepted: ReplayWindow },
 }
 
 /// A pending or established session with a friend.
 pub(super) struct FriendSession {
-    /// The password that the friend must present. Each call has a new one.
+    /// The one-time password that the friend must present when it connects. Each call has a new
+    /// one.
     pub(super) password: Password,
     /// The number of wrong passwords that the friend has presented for this call.
     pub(super) failures: u8,
     /// The password that this bot presents to the friend.
     peer_password: Option<Password>,
-    /// Whether `peer_password` came in a callback to this call. Otherwise it may belong to a
-    /// delayed call and be stale.
+    /// Whether the friend's password came in a reply to this bot's current call. Otherwise it may
+    /// come from an older, delayed call and be stale.
     is_callback_received: bool,
     state: SessionState,
 }
 
 impl FriendSession {
-    /// Returns `true` if the friend may connect with the password now.
+    /// Returns `true` if the session currently accepts an inbound connection from the friend with
+    /// its one-time password.
     pub(super) fn accepts_connection(&self) -> bool {
         self.state == SessionState::Waiting && self.failures < MAX_PASSWORD_FAILURES
     }
 }
 
-/// The numbers of the latest calls sent to and accepted from a friend. They increase strictly,
-/// which prevents replay (G-30).
+/// The sequence numbers of the latest calls (connection requests) sent to and accepted from a
+/// friend. They increase strictly, which prevents replay (G-30).
 #[derive(Clone, Copy, Default)]
 pub(super) struct CallNumbers {
     sent: u64,
     accepted: u64,
 }
 
-/// The payload of a SEALED message, without the sender's id and signature.
+/// The plaintext of an end-to-end encrypted (SEALED) message between friends, without the sender's
+/// id and signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum FriendMessage {
     /// Asks the recipient to dial `address` and present `password`.
@@ -91,7 +97,8 @@ pub(super) enum FriendMessage {
         accepted: u64,
         reply_to: Option<Password>,
     },
-    /// A routed text, with the recipient's password and a sequence number that starts at 1.
+    /// A text message routed through the cluster controllers, with the recipient's session password
+    /// and a sequence number that starts at 1.
     Text {
         password: Password,
         number: u32,
@@ -191,7 +198,8 @@ impl Cluster {
         }
     }
 
-    /// Calls a friend anywhere in the network. Does nothing if a direct link is already open.
+    /// Asks a friend anywhere in the network to open a text session. Does nothing if a direct link
+    /// is already open.
     ///
     /// The result is reported as [`ClusterEvent::FriendConnected`] or
     /// [`ClusterEvent::FriendUnreachable`].
@@ -264,7 +272,8 @@ impl Cluster {
             .expect("a secret has 32 bytes")
     }
 
-    /// Persists a friend's call numbers, or deletes its item if it is no longer a friend.
+    /// Persists the anti-replay counters for a friend's calls, or deletes its storage item if it is
+    /// no longer a friend.
     fn persist_friend(&mut self, friend: &BotId) {
         let key = storage::item_key(FRIEND_KEY_PREFIX, friend.as_bytes());
         let value = self
@@ -282,7 +291,8 @@ impl Cluster {
         self.persist(key, value.unwrap_or_default());
     }
 
-    /// Restores a friend from the body of its storage item.
+    /// Restores one entry of the friend list, with its anti-replay counters, from the body of its
+    /// storage item.
     pub(super) fn restore_friend(&mut self, body: &[u8]) -> Result<(), DecodeError> {
         let mut r = FixedReader::new(body);
         let (friend, sent, accepted) =
@@ -297,8 +307,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a session that waits for a link. `peer_password` is `Some` if the friend called, and
-    /// `None` if this bot did.
+    /// Starts a session with a friend, which has no link yet. `peer_password` is `Some` if the
+    /// friend initiated the session, and `None` if this bot did.
     fn start_session(
         &mut self,
         friend: BotId,
@@ -319,7 +329,8 @@ impl Cluster {
         );
     }
 
-    /// Sends a call or a callback.
+    /// Sends a friend a call, which asks it to dial this bot, or a callback in reply to the
+    /// friend's call.
     ///
     /// The call number increases even if the wall clock goes back. It is also at least the wall
     /// clock, so that it exceeds earlier numbers after state loss (G-30).
@@ -443,7 +454,7 @@ impl Cluster {
         true
     }
 
-    /// Handles a call or callback by dialling the friend.
+    /// Handles a friend's connection request (a call or callback) by dialling the friend.
     fn handle_call(
         &mut self,
         from: BotId,
@@ -555,8 +566,8 @@ impl Cluster {
         }
     }
 
-    /// Handles a text that was routed through the controllers. The first one is empty, and signals
-    /// the fallback to routing.
+    /// Handles a friend's text message that was routed through the controllers. The first such
+    /// message is empty, and signals the fallback from a direct link to routing.
     fn handle_routed_text(&mut self, from: BotId, password: Password, number: u32, text: Bytes) {
         let Some(session) = self
             .sessions
@@ -602,7 +613,7 @@ impl Cluster {
         }
     }
 
-    /// Ends the session and emits [`ClusterEvent::FriendUnreachable`].
+    /// Ends the session with a friend and emits [`ClusterEvent::FriendUnreachable`].
     pub(super) fn lose_session(&mut self, friend: BotId) {
         self.end_session(&friend);
         self.notify(ClusterEvent::FriendUnreachable(friend));

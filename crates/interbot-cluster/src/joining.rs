@@ -20,21 +20,22 @@ use super::links::{LinkPurpose, MAX_PER_PREFIX};
 use super::message::{Applicant, ClusterMessage, MAX_ENTRY_POINTS};
 use super::{Cluster, Timer};
 
-/// How long a member expects an applicant (G-8).
+/// How long a member waits for an announced applicant to connect (G-8).
 const EXPECT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum number of applicants that a member expects at a time.
+/// Maximum number of announced applicants that a member waits for at a time.
 const MAX_EXPECTED: usize = 64;
 
-/// The progress of a bot that is not in a cluster.
+/// How far a bot has got in joining a cluster.
 pub(super) enum JoinState {
     /// The bot is not trying to join.
     Idle,
-    /// The bot is dialling the relay, waiting for its referral, or waiting to redial.
+    /// The bot is dialling the relay, waiting for the relay to refer it to a cluster, or waiting to
+    /// redial.
     ContactingRelay,
     /// The relay reported that no cluster has capacity.
     NoCapacity,
-    /// The bot is dialling the entry points of `controller`'s cluster. `entry_points` holds those
-    /// not tried yet.
+    /// The bot is dialling the members through which it may enter `controller`'s cluster.
+    /// `entry_points` holds those not tried yet.
     Entering {
         controller: BotId,
         entry_points: Vec<ClusterMember>,
@@ -102,8 +103,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Handles the relay's REFERRAL, which lists the entry points. An empty list means that no
-    /// cluster has capacity.
+    /// Handles the relay's REFERRAL message, which lists the cluster members to dial in order to
+    /// join. An empty list means that no cluster has capacity.
     pub(super) fn handle_referral(
         &mut self,
         link: LinkId,
@@ -129,7 +130,8 @@ impl Cluster {
         }
     }
 
-    /// Dials the next entry point, or starts over at the relay if none is left.
+    /// Dials the next cluster member that the relay named as an entry point, or asks the relay
+    /// again if none is left.
     pub(super) fn dial_next_entry_point(&mut self) {
         let JoinState::Entering {
             controller,
@@ -154,7 +156,8 @@ impl Cluster {
         }
     }
 
-    /// Returns this bot's arrival signature for `controller`'s cluster.
+    /// Returns the signature with which this bot, as an applicant, proves that it connected to
+    /// `controller`'s cluster.
     pub(super) fn sign_arrival(&self, controller: &BotId) -> [u8; 64] {
         self.sign(
             "arrival",
@@ -162,8 +165,9 @@ impl Cluster {
         )
     }
 
-    /// Enters the cluster if the directory lists this bot and is signed by the controller from the
-    /// referral. An entry point therefore cannot substitute its own directory (G-6).
+    /// Joins the cluster if the received member list includes this bot and is signed by the
+    /// controller that the relay named. The member that forwards the list therefore cannot
+    /// substitute its own (G-6).
     pub(super) fn handle_first_directory(
         &mut self,
         link: LinkId,
@@ -199,7 +203,8 @@ impl Cluster {
         self.enter_cluster(signed_directory, false);
     }
 
-    /// Handles the relay's AVAILABILITY request, and responds with a REFERRAL (G-5).
+    /// Handles the relay's query whether this cluster has room for an applicant (AVAILABILITY), and
+    /// responds with a REFERRAL (G-5).
     pub(super) fn handle_availability(&mut self, link: LinkId, applicant: Applicant) {
         let now = self.now.instant;
         let max = self.config.max_members.min(MAX_CLUSTER_SIZE);
@@ -258,7 +263,8 @@ impl Cluster {
         );
     }
 
-    /// Expects an applicant for [`EXPECT_TIMEOUT`]. Evicts the oldest one if there are too many.
+    /// Allows an applicant to connect within [`EXPECT_TIMEOUT`]. Evicts the oldest expected
+    /// applicant if there are too many.
     pub(super) fn expect_applicant(&mut self, applicant: Applicant) {
         let Some(membership) = &mut self.membership else {
             return;
@@ -283,7 +289,7 @@ impl Cluster {
         );
     }
 
-    /// Stops expecting an applicant.
+    /// Removes an applicant from those that are allowed to connect in order to join the cluster.
     pub(super) fn forget_applicant(&mut self, key: &BotId) {
         self.timers.set(Timer::Applicant(*key), None);
         if let Some(membership) = &mut self.membership {
@@ -308,8 +314,8 @@ impl Cluster {
         }
     }
 
-    /// Returns `true` if `applicant` is expected and `signature` is its arrival signature for
-    /// `controller`. The nonce invalidates signatures from earlier attempts (G-7).
+    /// Returns `true` if `applicant` was announced and `signature` proves that it connected to
+    /// `controller`'s cluster. A nonce invalidates signatures from earlier join attempts (G-7).
     pub(super) fn verify_arrival(
         &self,
         applicant: &BotId,
@@ -331,7 +337,8 @@ impl Cluster {
         )
     }
 
-    /// Handles an inbound link that carries an arrival signature.
+    /// Handles an inbound link from an applicant, which presents its signed proof of arrival at
+    /// this cluster.
     ///
     /// The arrival of an applicant goes to the controller. A member that lost its stored state is
     /// sent the directory.
@@ -359,8 +366,8 @@ impl Cluster {
         }
     }
 
-    /// Queues an arrived applicant for the next directory, or rejects it if the cluster has filled
-    /// up meanwhile (G-27).
+    /// Queues an applicant that has connected for inclusion in the next member list, or rejects it
+    /// if the cluster has filled up meanwhile (G-27).
     pub(super) fn handle_arrival(&mut self, applicant: BotId, signature: [u8; 64]) {
         if !self.verify_arrival(&applicant, &self.own_id, &signature) {
             debug!(%applicant, "dropping arrival that is unexpected or has an invalid signature");

@@ -1,4 +1,4 @@
-//! Key lookup by majority vote (G-24 to G-26).
+//! Lookup of a bot's public key by a majority vote of its cluster (G-24 to G-26).
 //!
 //! A bot that knows only the handle of another bot broadcasts a lookup. Each member of the
 //! subject's cluster verifies the subject's key independently, and sends a ballot directly to the
@@ -21,16 +21,16 @@ use super::links::LinkPurpose;
 use super::message::{ClusterMessage, KeyLookup};
 use super::{Cluster, Timer};
 
-/// How long the requester collects ballots. It always waits this long: the cluster size is
-/// self-reported, so an early decision would trust the first Byzantine voter that claims a tiny
-/// cluster.
+/// How long the requester of a public key lookup collects ballots. It always waits this long: the
+/// cluster size is self-reported, so an early decision would trust the first Byzantine voter that
+/// claims a tiny cluster.
 const LOOKUP_DURATION: Duration = Duration::from_secs(10);
-/// Maximum number of ballots per lookup.
+/// Maximum number of ballots that the requester collects in one public key lookup.
 pub(super) const MAX_BALLOTS: usize = 256;
-/// Maximum number of lookups in which a member votes at the same time.
+/// Maximum number of public key lookups in which a member votes at the same time.
 const MAX_POLLS: usize = 16;
 
-/// One member's confirmation of a key.
+/// One member's vote in a key lookup, confirming the public key of the bot that is being looked up.
 struct Ballot {
     voter: BotId,
     cluster: ClusterId,
@@ -38,16 +38,16 @@ struct Ballot {
     key: BotId,
 }
 
-/// The key lookup that this bot has started.
+/// The state of a public key lookup that this bot has started, with the ballots received so far.
 pub(super) struct PendingLookup {
     pub(super) password: [u8; 16],
     handle: String,
-    /// One ballot per source prefix, which limits Sybil attacks. Honest members behind one NAT also
-    /// share one ballot.
+    /// The ballots received, at most one per source IP prefix to limit Sybil attacks. Honest
+    /// members behind one NAT also share one ballot.
     ballots: BTreeMap<IpAddr, Ballot>,
 }
 
-/// Another bot's lookup for which this bot has yet to send its ballot.
+/// Another bot's public key lookup in which this bot has yet to send its vote.
 pub(super) struct OpenPoll {
     address: SocketAddr,
     password: [u8; 16],
@@ -55,11 +55,11 @@ pub(super) struct OpenPoll {
     subject: BotId,
 }
 
-/// The result of the ballots from one cluster.
+/// The tally of the ballots that one cluster's members sent in a public key lookup.
 struct ClusterTally {
-    /// The key with the most ballots.
+    /// The public key that the most ballots confirmed.
     key: BotId,
-    /// The number of ballots for `key`.
+    /// The number of ballots that confirmed the winning public key.
     votes: usize,
     /// The cluster size that most voters reported. A tie goes to the larger size.
     size: usize,
@@ -153,7 +153,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Tallies the ballots and emits the result.
+    /// Ends this bot's public key lookup: tallies the ballots and emits the result.
     pub(super) fn finish_lookup(&mut self) {
         if let Some(pending) = self.lookup.take() {
             let (key, votes) = pending.tally();
@@ -165,8 +165,8 @@ impl Cluster {
         }
     }
 
-    /// Records a ballot if its key matches the handle and the voter has not voted yet, and closes
-    /// the link.
+    /// Records a key lookup ballot if its public key matches the requested bot handle and the voter
+    /// has not voted yet, and closes the voter's link.
     pub(super) fn handle_ballot(
         &mut self,
         link: LinkId,
@@ -203,7 +203,8 @@ impl Cluster {
         self.close(link, CloseCode::GoingAway);
     }
 
-    /// Sends POLL to all members if the subject of `lookup` is in this cluster.
+    /// Asks all members to vote on a key lookup (POLL) if the bot being looked up is in this
+    /// cluster.
     pub(super) fn start_poll(&mut self, lookup: &KeyLookup) {
         if self.find_by_handle(&lookup.handle).is_none() {
             return;
@@ -220,7 +221,7 @@ impl Cluster {
             .find(|member| member.handle() == handle)
     }
 
-    /// Returns `true` if the requester's signature is valid.
+    /// Returns `true` if the requester's signature on a key lookup request is valid.
     pub(super) fn verify_lookup(&self, lookup: &KeyLookup) -> bool {
         self.verify(
             &lookup.requester,
@@ -230,7 +231,8 @@ impl Cluster {
         )
     }
 
-    /// Handles a POLL from the controller, or one that a member forwards as proof.
+    /// Handles a request to vote on a key lookup (POLL), sent by the controller or forwarded by a
+    /// member as proof that the controller tampered with it.
     ///
     /// The requester signs the address for the ballots. A controller that alters it is convicted by
     /// its own signature on the POLL (G-17).
@@ -249,8 +251,8 @@ impl Cluster {
         }
     }
 
-    /// Verifies the subject's key by a handshake, unless a link to the subject is already open
-    /// (G-25).
+    /// Takes part in a key lookup: verifies the public key of the looked-up member by a handshake,
+    /// unless a link to it is already open (G-25).
     fn join_poll(&mut self, lookup: &KeyLookup) {
         let Some(member) = self.find_by_handle(&lookup.handle) else {
             return;
@@ -282,7 +284,8 @@ impl Cluster {
         }
     }
 
-    /// Dials the requesters of all polls about `key`, which this bot has verified.
+    /// Dials every bot that is looking up `key`, which this bot has verified, in order to deliver
+    /// this bot's ballot.
     pub(super) fn dial_requesters(&mut self, key: BotId) {
         let requesters = self.polls.iter().filter(|(_, poll)| poll.subject == key);
         let requesters: Vec<_> = requesters
@@ -293,7 +296,7 @@ impl Cluster {
         }
     }
 
-    /// Sends the ballot on a new link to a requester.
+    /// Sends this bot's ballot on a newly opened link to the requester of a key lookup.
     pub(super) fn send_ballot(&mut self, link: LinkId, requester: BotId) {
         let (Some(OpenPoll { subject, .. }), Some(membership)) =
             (self.polls.remove(&requester), &self.membership)

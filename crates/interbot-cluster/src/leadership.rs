@@ -19,7 +19,8 @@ impl Cluster {
             .is_some_and(|membership| membership.election.is_controller())
     }
 
-    /// Sets the timer for the next lease round, vote request or campaign, depending on the role.
+    /// Sets the timer for the next lease renewal, vote request or candidacy, depending on this
+    /// bot's election role.
     pub(super) fn schedule_election_timer(&mut self) {
         let deadline = self.membership.as_ref().and_then(|membership| {
             let (election, directory) = (&membership.election, &membership.signed.directory);
@@ -38,7 +39,8 @@ impl Cluster {
         self.timers.set(Timer::Election, deadline);
     }
 
-    /// Starts a lease round, repeats the vote requests, or campaigns, depending on the role.
+    /// Renews the lease as controller, repeats the vote requests as candidate, or otherwise stands
+    /// for election.
     pub(super) fn handle_election_timer(&mut self) {
         let now = self.now.instant;
         let Some(membership) = &mut self.membership else {
@@ -61,7 +63,8 @@ impl Cluster {
         }
     }
 
-    /// Resets the leaderless timer if this bot holds a lease.
+    /// Restarts the timeout after which this bot would leave a leaderless cluster, if it holds the
+    /// leader lease itself.
     fn refresh_if_lease_held(&mut self) {
         if self
             .membership
@@ -72,7 +75,7 @@ impl Cluster {
         }
     }
 
-    /// Handles RENEW, a controller's request for a lease grant.
+    /// Handles a RENEW message, in which the controller asks this member to renew its leader lease.
     pub(super) fn handle_renew(
         &mut self,
         link: LinkId,
@@ -102,7 +105,8 @@ impl Cluster {
         }
     }
 
-    /// Sends ACK to the controller, with a lease grant if a round is pending.
+    /// Sends an ACK to the controller, which also grants the leader lease if a renewal request is
+    /// pending.
     ///
     /// Waits until a directory of the controller's term is durable, so that a crash cannot lose
     /// both the grant and the term.
@@ -127,8 +131,8 @@ impl Cluster {
         self.send_to_member(&controller, &ack);
     }
 
-    /// Handles ACK, which reports a member's stored directory and grants the lease if `round` is
-    /// not 0.
+    /// Handles a member's ACK, which reports the version of its stored member list, and grants the
+    /// leader lease if the renewal number `round` is not 0.
     pub(super) fn handle_ack(
         &mut self,
         link: LinkId,
@@ -163,7 +167,8 @@ impl Cluster {
         self.refresh_if_lease_held();
     }
 
-    /// Becomes a candidate in the next term, unless a lease grant is outstanding.
+    /// Becomes a candidate in the next election term, unless this bot's lease grant to another bot
+    /// has not expired.
     fn campaign(&mut self) {
         let now = self.now.instant;
         let Some(membership) = &mut self.membership else {
@@ -198,7 +203,8 @@ impl Cluster {
         }
     }
 
-    /// Sends the initial message on a new link to a member, if any is due.
+    /// Sends the first message on a new link to a cluster member: a vote request, a list of
+    /// controllers or an ACK, depending on the roles of the two bots.
     pub(super) fn handle_member_link_up(&mut self, link: LinkId, peer: BotId) {
         let Some(membership) = &self.membership else {
             return;
@@ -254,7 +260,7 @@ impl Cluster {
         }
     }
 
-    /// Signs and sends a vote that has become durable.
+    /// Signs and sends this bot's election vote, once the vote has been persisted.
     pub(super) fn send_vote(&mut self, link: LinkId, term: Term, candidate: &BotId) {
         let Some(membership) = &self.membership else {
             return;
@@ -266,8 +272,8 @@ impl Cluster {
         self.send(link, &ClusterMessage::Vote { term, signature });
     }
 
-    /// Handles VOTE. With a majority, this bot becomes the controller and publishes a directory
-    /// that carries the votes.
+    /// Handles an election vote. With a majority, this bot becomes the controller and publishes a
+    /// member list that carries the votes as proof.
     pub(super) fn handle_vote(&mut self, peer: BotId, term: Term, signature: [u8; 64]) {
         let (now, own_id) = (self.now.instant, self.own_id);
         let Some(membership) = &self.membership else {
@@ -314,7 +320,8 @@ impl Cluster {
         self.publish_directory(next, votes);
     }
 
-    /// Handles STALE_TERM: a controller or candidate campaigns again in a term after `term`.
+    /// Handles a STALE_TERM message, which reports that a member has reached the election term
+    /// `term`: a controller or candidate campaigns again in a later term.
     pub(super) fn handle_stale_term(&mut self, term: Term) {
         let now = self.now.instant;
         let Some(membership) = &mut self.membership else {

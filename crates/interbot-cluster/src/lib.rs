@@ -91,7 +91,7 @@ pub use election::{Election, Lease, Term, VoteRefusal};
 pub use events::{ClusterAction, ClusterConfig, ClusterError, ClusterEvent, Incoming, MAX_FRIENDS};
 pub use message::MAX_TEXT_LEN;
 
-/// The storage key for the term, the vote and the signed directory.
+/// The storage key for the election term, this bot's vote and the cluster's signed member list.
 const MEMBERSHIP_KEY: &[u8] = b"cluster/membership";
 /// Prefix of the storage keys for friends. Each friend has its own item, because every call updates
 /// it.
@@ -104,7 +104,8 @@ const UNKNOWN_SENDER_RATE: Rate = Rate {
 /// If the wall clock advances this much further than the monotonic clock between two inputs, the
 /// computer was suspended or its clock was set (G-13).
 const SUSPEND_THRESHOLD_MS: u64 = 1_000;
-/// Maximum number of times that one input runs the expired timers, which may set new ones.
+/// Maximum number of passes over the expired timers per input, because a timer handler may set new
+/// timers.
 const MAX_TIMER_PASSES: usize = 8;
 
 /// The kinds of timer that the state machine sets.
@@ -116,15 +117,16 @@ enum Timer {
     Redial(BotId),
     /// An expected applicant has not arrived in time (G-8).
     Applicant(BotId),
-    /// The relay stops waiting for the controllers' responses about this applicant (G-4).
+    /// The relay stops waiting for the controllers to report whether their clusters have room for
+    /// this applicant (G-4).
     PendingJoin(BotId),
     /// A call to this friend times out, or a routed session has been idle for too long.
     Session(BotId),
-    /// This bot gives up on sending its ballot to this requester.
+    /// This bot gives up on delivering its ballot to this requester of a key lookup.
     Poll(BotId),
     /// This bot's key lookup stops collecting ballots (G-26).
     Lookup,
-    /// The next lease round or election step is due. See [`Cluster::schedule_election_timer`].
+    /// The next lease renewal or election step is due. See [`Cluster::schedule_election_timer`].
     Election,
     /// This bot has had no controller for ten lease durations (G-16).
     Leaderless,
@@ -157,12 +159,13 @@ pub struct Cluster {
     /// This bot's address as the relay or the controller observed it.
     address: Option<SocketAddr>,
     join_state: joining::JoinState,
-    /// The nonce of the latest JOIN.
+    /// The nonce of this bot's latest request to join a cluster.
     join_nonce: [u8; 16],
     membership: Option<Box<membership::ClusterMembership>>,
     /// Relay only: arrival time and source address of recent applicants (G-4).
     recent_applicants: Vec<(Instant, IpAddr)>,
-    /// Relay only: applicants for which the controllers are being queried.
+    /// Relay only: applicants for which the relay is asking the controllers whether their clusters
+    /// have room.
     pending_joins: BTreeMap<BotId, relay::PendingJoin>,
     /// Controllers of other clusters that this bot can dial.
     known_controllers: BTreeMap<BotId, ClusterMember>,
@@ -316,7 +319,8 @@ impl Cluster {
             .min()
     }
 
-    /// Returns the directory of this bot's cluster, or `None` if the bot is not in a cluster.
+    /// Returns the directory (member list) of this bot's cluster, or `None` if the bot is not in a
+    /// cluster.
     #[must_use]
     pub fn directory(&self) -> Option<&Directory> {
         self.membership
@@ -395,7 +399,7 @@ impl Cluster {
         )
     }
 
-    /// Queues a write for the host, and returns its id.
+    /// Queues a storage write for the host to perform, and returns the write's id.
     fn persist(&mut self, key: impl Into<Bytes>, value: Bytes) -> u64 {
         self.last_write += 1;
         let (write, key) = (self.last_write, key.into());
@@ -556,7 +560,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Runs expired timers, and then brings the directory, the links and Plumtree up to date.
+    /// Runs expired timers, and then brings the cluster's member list, the links and the Plumtree
+    /// broadcast up to date.
     fn drive(&mut self) {
         for _ in 0..MAX_TIMER_PASSES {
             while let Some(timer) = { self.timers.due(self.now.instant).next() } {

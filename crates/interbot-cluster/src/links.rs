@@ -22,13 +22,15 @@ use super::key_lookup::MAX_BALLOTS;
 use super::message::ClusterMessage;
 use super::{Cluster, Timer};
 
-/// The timeout of a dial, and the lifetime of a link that serves a single exchange.
+/// The timeout of a dial, and the maximum lifetime of a link that is opened for a single request or
+/// message.
 const SHORT_LINK_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum redial backoff. It is short, so that a restarted relay soon knows its clusters again.
+/// Maximum redial backoff. It is short, so that controllers soon reconnect to a restarted relay.
 const MAX_REDIAL_DELAY: Duration = Duration::from_secs(60);
 /// Number of outbound links to other controllers that a controller maintains.
 const TARGET_CONTROLLER_LINKS: usize = 3;
-/// Maximum number of controller links up to which a controller accepts inbound ones.
+/// Number of links to other clusters' controllers at which a controller refuses further inbound
+/// ones.
 const MAX_CONTROLLER_LINKS: usize = 16;
 /// Maximum number of controllers linked to a relay, which is enough for two million bots.
 const MAX_CLUSTERS: usize = 65_536;
@@ -36,7 +38,8 @@ const MAX_CLUSTERS: usize = 65_536;
 const MAX_APPLICANTS: usize = 512;
 /// Maximum number of applicants per source prefix that a relay accepts per [`SHORT_LINK_TIMEOUT`].
 const MAX_APPLICANTS_PER_PREFIX: usize = 8;
-/// Maximum number of members, of inbound controller links, and of voter links per source prefix.
+/// Limit per source IP prefix, applied separately to a cluster's members, to inbound links from
+/// other controllers, and to links from key lookup voters.
 pub(super) const MAX_PER_PREFIX: usize = 4;
 /// Maximum number of controllers per source prefix that a relay accepts.
 const MAX_CLUSTERS_PER_PREFIX: usize = 16;
@@ -54,21 +57,24 @@ const FORWARDED_RECEIVE_RATE: Rate = Rate {
 /// The purpose of a link, from the local end's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LinkPurpose {
-    /// Both ends are members of one cluster. Normally one of them is the controller or the backup.
+    /// The link connects two members of one cluster. Normally one of them is the controller or its
+    /// backup.
     Member,
     /// The peer is another cluster's controller. This bot is a controller or the relay.
     Controller,
-    /// The peer is the relay.
+    /// The peer is the relay, which refers new bots to clusters.
     Relay,
-    /// This bot is the relay, and the peer is an applicant.
+    /// This bot is the relay, and the peer asks to be referred to a cluster.
     JoinRequest,
-    /// This bot is an applicant, and the peer is its entry point.
+    /// This bot wants to join a cluster, and the peer is the member through which it enters.
     EntryPoint,
-    /// This bot is an entry point, and the peer is an applicant that waits for the directory.
+    /// The peer is joining this bot's cluster through this bot, and waits for the member list that
+    /// admits it.
     Applicant,
-    /// This bot verifies the peer's key for a poll by completing a handshake (G-25).
+    /// This bot completes a handshake only to verify the peer's public key, before voting in a key
+    /// lookup (G-25).
     Probe,
-    /// The peer is a friend, and the link carries texts (G-21).
+    /// The peer is on the friend list, and the link carries text messages (G-21).
     Friend,
     /// This bot delivers a ballot to the requester of a key lookup.
     Ballot,
@@ -189,7 +195,8 @@ impl Cluster {
         }
     }
 
-    /// Authorises an applicant at the relay (G-4).
+    /// Decides whether the relay accepts a connection from a bot that wants to join a cluster
+    /// (G-4).
     ///
     /// The limits count recent arrivals and not open links, so a few addresses cannot crowd out
     /// other applicants by reconnecting quickly.
@@ -211,7 +218,7 @@ impl Cluster {
         Ok((LinkPurpose::JoinRequest, 0))
     }
 
-    /// Authorises a member or an expected applicant.
+    /// Decides whether to accept an inbound link from a cluster member or an announced applicant.
     fn authorize_cluster_link(
         &self,
         Incoming {
@@ -240,7 +247,8 @@ impl Cluster {
         }
     }
 
-    /// Authorises a friend that was called, or a voter in this bot's key lookup.
+    /// Authorises an inbound link by its one-time password, which identifies a called friend or a
+    /// voter in this bot's key lookup.
     fn authorize_by_password(
         &mut self,
         Incoming {
@@ -356,7 +364,7 @@ impl Cluster {
         }
     }
 
-    /// Marks a link as open, and starts the exchange that its purpose calls for.
+    /// Marks a link as open, and sends the first messages for that kind of link.
     fn open_link(&mut self, link: LinkId, round_trip: Duration) {
         let Some(link_state) = self.links.get_mut(&link) else {
             return;
@@ -490,7 +498,8 @@ impl Cluster {
             .map(|(link, _)| *link)
     }
 
-    /// Returns all open links with this purpose, and their peers.
+    /// Returns all open links of the given kind (such as member or controller links), and their
+    /// peers.
     pub(super) fn links_of(&self, purpose: LinkPurpose) -> Vec<(LinkId, BotId)> {
         let open = self
             .links

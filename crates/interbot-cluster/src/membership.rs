@@ -1,4 +1,5 @@
-//! This bot's membership in a cluster, and the replication of the directory (G-10, G-11, G-17).
+//! This bot's membership in a cluster, and the replication of the directory, which is the cluster's
+//! signed member list (G-10, G-11, G-17).
 //!
 //! As in Raft's single-server membership changes, consecutive directories differ by at most one
 //! member, and the controller signs a new one only after a majority has stored the previous one.
@@ -28,7 +29,7 @@ use super::{AfterPersist, Cluster, MEMBERSHIP_KEY, Timer};
 /// Number of lease durations without an ACK after which a member is removed (G-16).
 const REMOVAL_LEASES: u32 = 5;
 
-/// The version and digest of a directory.
+/// The version and truncated hash that identify one signed member list of a cluster.
 pub(super) type DirectoryStamp = (DirectoryVersion, [u8; 8]);
 
 impl SignedDirectory {
@@ -41,16 +42,17 @@ impl SignedDirectory {
 pub(super) struct ClusterMembership {
     pub(super) signed: SignedDirectory,
     pub(super) election: Election,
-    /// The version and digest of the latest durable directory.
+    /// The version and digest of the latest member list that this bot has persisted.
     pub(super) stored: DirectoryStamp,
-    /// The lease round that this bot has yet to acknowledge.
+    /// The number of the controller's lease renewal request that this bot has yet to acknowledge.
     pub(super) pending_round: Option<u32>,
-    /// The applicants that the controller has announced.
+    /// The bots that the controller has announced as about to join this cluster.
     pub(super) expected: BTreeMap<BotId, Applicant>,
-    /// Applicants that have arrived but are not in the directory yet, with their arrival
-    /// signatures.
+    /// Applicants that have connected but are not in the member list yet, with their signed proofs
+    /// of arrival.
     pub(super) arrivals: BTreeMap<BotId, [u8; 64]>,
-    /// For each member, the time of its latest ACK and the directory version that it has stored.
+    /// For each member, the time of its latest ACK and the version of the member list that it has
+    /// stored.
     pub(super) last_seen: BTreeMap<BotId, (Instant, DirectoryVersion)>,
     /// The signed votes for this bot in its current campaign.
     pub(super) votes: BTreeMap<BotId, [u8; 64]>,
@@ -90,7 +92,8 @@ impl ClusterMembership {
             .is_some_and(|(seen_at, _)| now.since(*seen_at) < self.election.lease().grant)
     }
 
-    /// Returns `true` if a majority has stored exactly the current directory.
+    /// Returns `true` if a majority of the cluster has stored exactly the current version of the
+    /// member list.
     ///
     /// The next directory must wait for this (G-10): the majorities of two member lists intersect
     /// if the lists differ by one member, but may be disjoint otherwise. It also makes a controller
@@ -105,7 +108,8 @@ impl ClusterMembership {
         is_majority(&replicas.collect(), &self.signed.directory.keys())
     }
 
-    /// Returns the next directory, or `None` if no change is due or allowed.
+    /// Returns the next version of the cluster's member list, or `None` if no change is due or
+    /// allowed.
     ///
     /// A directory removes one member, adds one, or updates the address of `moved`, in this order
     /// of priority. It may also appoint another backup.
@@ -193,8 +197,8 @@ impl Cluster {
         self.notify(ClusterEvent::LeftCluster);
     }
 
-    /// Notes that the cluster has a working controller, so this bot stays for ten more lease
-    /// durations (G-16).
+    /// Restarts the timeout of ten lease durations after which this bot leaves a cluster that has
+    /// no working controller (G-16).
     pub(super) fn reset_leaderless_timer(&mut self) {
         self.timers.set(
             Timer::Leaderless,
@@ -202,7 +206,8 @@ impl Cluster {
         );
     }
 
-    /// Persists the term, the vote and the directory. `next_step` runs once they are durable.
+    /// Persists the election term, this bot's vote and the member list. `next_step` runs once they
+    /// are durable.
     pub(super) fn persist_membership(&mut self, next_step: AfterPersist) {
         let Some(membership) = &self.membership else {
             return;
@@ -218,8 +223,8 @@ impl Cluster {
         self.after_persist.push_back((write, next_step));
     }
 
-    /// Restores the membership from the body of its storage item. Returns `None` if that is
-    /// malformed.
+    /// Restores the election term, the vote and the member list from the body of their storage
+    /// item. Returns `None` if the body is malformed.
     pub(super) fn restore_membership(&mut self, body: &Bytes) -> Option<()> {
         let (term, rest) = body.split_first_chunk()?;
         let (vote, signed_directory) = rest.split_first_chunk::<32>()?;
@@ -248,7 +253,8 @@ impl Cluster {
         Some(())
     }
 
-    /// Publishes the next directory if this bot is the controller and a change is due.
+    /// Publishes the next version of the member list if this bot is the controller and a change is
+    /// due.
     pub(super) fn update_directory(&mut self) {
         let (now, moved) = (self.now.instant, self.moved_member());
         let Some(membership) = self
@@ -278,8 +284,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the updated entry of a member that has connected from a new address, if there is
-    /// one. A private address never replaces a public one (G-29).
+    /// Returns the updated member list entry of a member that has connected from a new address, if
+    /// any has. A private IP address never replaces a public one (G-29).
     fn moved_member(&self) -> Option<ClusterMember> {
         if !self.config.checks_addresses {
             return None;
@@ -306,14 +312,15 @@ impl Cluster {
             })
     }
 
-    /// Signs and adopts a directory. It is sent once it is durable.
+    /// Signs and adopts a new member list, which is sent to the members once it is durable.
     pub(super) fn publish_directory(&mut self, next: Directory, votes: Vec<SignedVote>) {
         let signed_directory =
             SignedDirectory::new(next, votes, |bytes| self.sign("directory", bytes));
         self.adopt_directory(signed_directory);
     }
 
-    /// Replaces the current directory with a newer one, persists it, and emits the changes.
+    /// Replaces the cluster's member list with a newer one, persists it, and emits events for the
+    /// changes.
     fn adopt_directory(&mut self, signed_directory: SignedDirectory) {
         let now = self.now.instant;
         let keys = signed_directory.directory.keys();
@@ -347,7 +354,7 @@ impl Cluster {
         }
     }
 
-    /// Returns `true` if the directory is signed by the controller that it names.
+    /// Returns `true` if the member list is signed by the controller that it names.
     fn verify_directory(&self, signed_directory: &SignedDirectory) -> bool {
         self.verify(
             &signed_directory.directory.controller,
@@ -357,8 +364,8 @@ impl Cluster {
         )
     }
 
-    /// Returns `true` if the directory carries valid votes from a majority of the members that this
-    /// bot knows.
+    /// Returns `true` if the signed member list carries valid election votes for its controller
+    /// from a majority of the members that this bot knows.
     fn verify_election(&self, signed_directory: &SignedDirectory) -> bool {
         let Directory {
             cluster,
@@ -377,7 +384,8 @@ impl Cluster {
         is_majority(&votes.map(|vote| vote.0).collect(), &members)
     }
 
-    /// Handles DIRECTORY, and adopts it if it is newer and its controller was elected (G-11).
+    /// Handles a received member list (DIRECTORY), and adopts it if it is newer and its controller
+    /// was elected (G-11).
     pub(super) fn handle_directory(
         &mut self,
         link: LinkId,
@@ -418,7 +426,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends the messages that were waiting for a directory to become durable.
+    /// Sends the messages that were waiting for a new member list to become durable.
     ///
     /// The controller sends the directory to its members, an entry point sends it to admitted
     /// applicants, and a member sends ACK.
@@ -470,8 +478,8 @@ impl Cluster {
         }
     }
 
-    /// Sends the current directory if it is durable. Otherwise a crash could make an honest
-    /// controller sign a second directory with the same version (G-10).
+    /// Sends the current member list only if it is durable. Otherwise a crash could make an honest
+    /// controller sign a second list with the same version (G-10).
     pub(super) fn send_directory(&mut self, link: LinkId) {
         let Some(membership) = self
             .membership
@@ -484,7 +492,8 @@ impl Cluster {
         self.send(link, &signed_directory);
     }
 
-    /// Builds an ACK for the stored directory. A `round` of 0 grants no lease.
+    /// Builds an ACK that reports the stored member list and answers the lease renewal request
+    /// `round`. A `round` of 0 grants no lease.
     pub(super) fn ack(&self, round: u32) -> ClusterMessage {
         let (version, digest) = self
             .membership
@@ -497,7 +506,8 @@ impl Cluster {
         }
     }
 
-    /// Handles EQUIVOCATION, and convicts the controller if the proof is valid.
+    /// Handles a claim that the controller signed two different member lists with one version
+    /// (EQUIVOCATION), and treats the controller as Byzantine if the proof is valid.
     pub(super) fn handle_equivocation(&mut self, directories: Box<[SignedDirectory; 2]>) {
         let Some(controller) = self.directory().map(|directory| directory.controller) else {
             return;

@@ -23,22 +23,24 @@ use super::election::Term;
 
 /// Maximum length of a text between friends, in bytes.
 pub const MAX_TEXT_LEN: usize = 4096;
-/// Maximum number of entry points in a REFERRAL.
+/// Maximum number of cluster members that a REFERRAL message lists for an applicant to dial.
 pub(super) const MAX_ENTRY_POINTS: usize = 3;
 /// Maximum number of controllers in a CONTROLLERS message.
 pub(super) const MAX_LISTED_CONTROLLERS: usize = 8;
-/// Maximum length of a sealed box: its overhead, the sender's id, the kind, the password, the
-/// sequence number, a text and the signature.
+/// Maximum length in bytes of an end-to-end encrypted message between friends: the encryption
+/// overhead, the sender's id, the kind, the password, the sequence number, a text and the
+/// signature.
 const MAX_SEALED_LEN: usize = SEALED_BOX_OVERHEAD + 32 + 1 + 16 + 4 + MAX_TEXT_LEN + 64;
 
-/// A signed request for the key that belongs to a handle (G-24).
+/// A signed request for the public key that belongs to a bot handle, such as `ann#70tm60gc` (G-24).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KeyLookup {
     pub(super) requester: BotId,
     pub(super) address: SocketAddr,
-    /// The password that voters present when they deliver their ballots.
+    /// The one-time password that voters present when they connect to the requester to deliver
+    /// their ballots.
     pub(super) password: [u8; 16],
-    /// The handle to look up.
+    /// The handle of the bot whose public key is requested, such as `ann#70tm60gc`.
     pub(super) handle: String,
     /// The requester's signature over the other fields.
     pub(super) signature: [u8; 64],
@@ -56,7 +58,7 @@ impl KeyLookup {
         .concat()
     }
 
-    /// Creates an unsigned lookup. Returns `None` if `handle` is malformed.
+    /// Creates an unsigned key lookup request. Returns `None` if `handle` is malformed.
     pub(super) fn new(
         requester: BotId,
         address: SocketAddr,
@@ -95,8 +97,8 @@ impl KeyLookup {
         })
     }
 
-    /// Returns the bytes that a controller signs when it sends this lookup to its members in a
-    /// POLL.
+    /// Returns the bytes that a controller signs when it forwards this key lookup to its members in
+    /// a POLL message.
     pub(super) fn poll_bytes(&self) -> Vec<u8> {
         [&self.to_bytes()[..], &self.signature].concat()
     }
@@ -106,14 +108,16 @@ impl KeyLookup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Applicant {
     pub(super) member: ClusterMember,
-    /// Fresh for every attempt, so that earlier arrival signatures cannot be replayed.
+    /// A nonce that is fresh for every join attempt, so that the applicant's signatures from
+    /// earlier attempts cannot be replayed.
     pub(super) nonce: [u8; 16],
 }
 
 /// A message of the cluster protocol. Section 4 of the specification lists them all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ClusterMessage {
-    /// Applicant to relay: requests a referral. `port` is the applicant's listening port.
+    /// Applicant to relay: asks to be referred to a cluster. `port` is the applicant's listening
+    /// port.
     Join {
         port: u16,
         name: String,
@@ -121,8 +125,8 @@ pub(super) enum ClusterMessage {
     },
     /// Relay to all controllers: asks if the cluster has capacity for this applicant.
     Availability(Applicant),
-    /// Controller to relay, and relay to applicant: lists the entry points to `controller`'s
-    /// cluster. An empty list means that there is no capacity.
+    /// Controller to relay, and relay to applicant: lists the members that the applicant can dial
+    /// to join `controller`'s cluster. An empty list means that there is no capacity.
     Referral {
         applicant: ClusterMember,
         controller: BotId,
@@ -130,47 +134,52 @@ pub(super) enum ClusterMessage {
     },
     /// Controller to members: announces an applicant and its source address.
     Expect(Applicant),
-    /// With a signature, entry point to controller and on to all controllers: the applicant arrived
-    /// at `controller`'s cluster. Without one, controller to members: stop expecting the applicant.
+    /// Reports the outcome of a join. With the applicant's signature, it tells all controllers that
+    /// the applicant connected to `controller`'s cluster. Without one, it tells a cluster's members
+    /// to stop expecting the applicant.
     JoinStatus {
         applicant: BotId,
         controller: BotId,
         signature: Option<[u8; 64]>,
     },
-    /// Between members, and to an admitted applicant: the signed directory.
+    /// Between members, and to an admitted applicant: the cluster's signed member list.
     Directory(Box<SignedDirectory>),
-    /// Controller to members: requests a lease grant for this round.
+    /// Controller to members: asks them to renew its leader lease. Each request has a new round
+    /// number.
     Renew {
         version: DirectoryVersion,
         round: u32,
     },
-    /// Between members: reports the stored directory, and grants the lease if `round` is not 0.
+    /// Between members: reports the version of the sender's stored member list, and grants the
+    /// leader lease if the renewal number `round` is not 0.
     Ack {
         version: DirectoryVersion,
         digest: [u8; 8],
         round: u32,
     },
-    /// Candidate to members: requests a vote. `version` is that of the candidate's stored
-    /// directory.
+    /// Candidate to members: requests an election vote. `version` is the version of the candidate's
+    /// stored member list.
     RequestVote {
         term: Term,
         version: DirectoryVersion,
     },
     /// Member to candidate: a signed vote.
     Vote { term: Term, signature: [u8; 64] },
-    /// Member to candidate or controller: the sender has already reached `term`.
+    /// Member to candidate or controller: the recipient's election term is stale, because the
+    /// sender has already reached `term`.
     StaleTerm { term: Term },
     /// Lists the keys and addresses of other clusters' controllers.
     Controllers(Vec<ClusterMember>),
     /// An end-to-end encrypted message for one bot anywhere in the network.
     Sealed { to: BotId, sealed: Bytes },
-    /// To all controllers: requests the key that belongs to a handle.
+    /// To all controllers: requests the public key that belongs to a bot handle.
     Lookup(KeyLookup),
-    /// Controller to members: asks them to vote on a lookup, with the controller's signature. If
-    /// the requester's signature is invalid, members forward the message as proof against the
-    /// controller.
+    /// Controller to members: asks them to vote on a public key lookup, with the controller's
+    /// signature. If the requester's signature is invalid, members forward the message as proof
+    /// against the controller.
     Poll(KeyLookup, [u8; 64]),
-    /// Member to requester: confirms `key`, and reports the size of the voter's cluster.
+    /// Member to the requester of a key lookup: confirms the public key `key`, and reports the size
+    /// of the voter's cluster.
     Ballot {
         cluster: ClusterId,
         members: u8,
@@ -178,7 +187,8 @@ pub(super) enum ClusterMessage {
     },
     /// A text on a direct link between friends.
     Text(Bytes),
-    /// Between members: two different directories that the controller signed for one version.
+    /// Between members: proof that the controller signed two different member lists with the same
+    /// version.
     Equivocation(Box<[SignedDirectory; 2]>),
 }
 

@@ -18,22 +18,25 @@ use super::links::LinkPurpose;
 use super::message::{Applicant, ClusterMessage, MAX_LISTED_CONTROLLERS};
 use super::{Cluster, Timer};
 
-/// How long the relay waits for the controllers to respond to AVAILABILITY.
+/// How long the relay waits for the controllers to report whether their clusters have room for an
+/// applicant.
 const AVAILABILITY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An applicant for which the relay is querying the controllers.
+/// A join request for which the relay is asking the controllers whether their clusters have room.
 pub(super) struct PendingJoin {
     link: LinkId,
     applicant: ClusterMember,
-    /// Links to the controllers that have not responded yet.
+    /// Links to the controllers that have not yet reported whether their clusters have room.
     awaited: BTreeSet<LinkId>,
-    /// A uniformly random one of the `referrals` positive responses so far (reservoir sampling).
+    /// The controller and entry points of one cluster, chosen uniformly at random among those that
+    /// have offered room so far (reservoir sampling).
     chosen: Option<(BotId, Vec<ClusterMember>)>,
     referrals: u64,
 }
 
 impl Cluster {
-    /// Handles JOIN by sending AVAILABILITY to all linked controllers.
+    /// Handles an applicant's JOIN request by asking all linked controllers whether their clusters
+    /// have room (AVAILABILITY).
     pub(super) fn handle_join(&mut self, link: LinkId, port: u16, name: String, nonce: [u8; 16]) {
         let Some(link_state) = self
             .links
@@ -77,7 +80,8 @@ impl Cluster {
         self.finish_join(key, false);
     }
 
-    /// Handles a controller's response to AVAILABILITY.
+    /// Handles a controller's response to the relay's query whether its cluster has room for an
+    /// applicant.
     pub(super) fn handle_controller_referral(
         &mut self,
         from: LinkId,
@@ -103,8 +107,8 @@ impl Cluster {
         self.finish_join(key, false);
     }
 
-    /// Sends the applicant its REFERRAL if all controllers have responded or the query has timed
-    /// out.
+    /// Tells the applicant which cluster to join (REFERRAL), if all controllers have responded or
+    /// the query has timed out.
     pub(super) fn finish_join(&mut self, key: BotId, timed_out: bool) {
         if !self
             .pending_joins
@@ -135,7 +139,8 @@ impl Cluster {
         self.close(link, CloseCode::GoingAway);
     }
 
-    /// Sends a random sample of the other linked controllers on the link `to`.
+    /// Sends the keys and addresses of a random sample of the other linked controllers on the link
+    /// `to`.
     pub(super) fn send_controllers(&mut self, to: LinkId) {
         let mut known: Vec<_> = self
             .links

@@ -18,7 +18,7 @@ use super::election::Term;
 use super::friends::FriendMessage;
 use super::message::{Applicant, ClusterMessage, KeyLookup};
 
-/// Returns the id of the key whose seed is 32 times the byte `number`.
+/// Returns the bot id of the test key whose 32-byte seed repeats the byte `number`.
 fn key(number: u8) -> BotId {
     Identity::from_seed([number; 32]).id()
 }

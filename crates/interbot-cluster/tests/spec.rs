@@ -13,7 +13,8 @@ const CLUSTER_CDDL: &str = include_str!("../cluster.cddl");
 /// The wire protocol's schema, which defines the rules that `cluster.cddl` builds on.
 const WIRE_CDDL: &str = include_str!("../../../src/manual/interbot.cddl");
 
-/// The malformed vectors that CDDL cannot reject, because the defect is inside a byte string.
+/// The malformed test vectors that the CDDL schema cannot reject, because the defect is inside a
+/// byte string.
 const NOT_EXPRESSIBLE_IN_CDDL: [&str; 3] = [
     "AVAILABILITY with a space in the name",
     "DIRECTORY with a duplicate member",
@@ -37,7 +38,8 @@ impl Schema {
             .map_err(|error| error.to_string())
     }
 
-    /// Validates an encoded message, which must also be in its canonical encoding.
+    /// Validates an encoded message against the CDDL schema, and checks that its CBOR encoding is
+    /// canonical.
     fn validate_bytes(&self, bytes: &[u8]) -> Result<(), String> {
         let message: Value = ciborium::from_reader(bytes).map_err(|error| error.to_string())?;
         let mut canonical = Vec::new();
@@ -49,7 +51,7 @@ impl Schema {
     }
 }
 
-/// Returns the names and the bytes of one list in `cluster.json`.
+/// Returns the name and the bytes of each test vector in the given list of `cluster.json`.
 fn vectors(list: &str) -> Vec<(String, Vec<u8>)> {
     let file = committed("cluster.json");
     let read = |vector: &serde_json::Value| {

@@ -29,11 +29,11 @@ use crate::{byzantine, namespaces};
 /// A closure that the scenario runs on a bot's state machine.
 type Command = Box<dyn FnOnce(&mut Cluster, Now) + Send>;
 
-/// Maximum number of peers whose challenges are cached. It is bounded because an attacker can
-/// generate any number of keys.
+/// Maximum number of peers whose handshake challenges are cached. The cache is bounded because an
+/// attacker can generate any number of keys.
 const MAX_KEYS: usize = 4_096;
 
-/// The write timeout, and how long a stream may linger after its link has closed.
+/// The TCP write timeout, and how long a TCP stream may linger after its link has closed.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Identifies a TCP stream.
@@ -54,7 +54,7 @@ enum Input {
 pub(crate) struct Snapshot {
     pub(crate) events: Vec<ClusterEvent>,
     pub(crate) directory: Option<Directory>,
-    /// Whether the bot is a controller that holds a lease.
+    /// Whether the bot is its cluster's controller and holds the leader lease.
     pub(crate) can_act: bool,
 }
 
@@ -62,7 +62,8 @@ pub(crate) struct Snapshot {
 pub(crate) struct Bot {
     pub(crate) id: BotId,
     pub(crate) address: SocketAddr,
-    /// Whether the bot tampers with the polls that it sends. See [`crate::byzantine`].
+    /// Whether the bot tampers with the key lookups that it forwards to its cluster's members. See
+    /// [`crate::byzantine`].
     pub(crate) is_byzantine: Arc<AtomicBool>,
     inputs: UnboundedSender<Input>,
     snapshot: Arc<Mutex<Snapshot>>,
@@ -161,15 +162,17 @@ fn random() -> [u8; 32] {
     bytes
 }
 
-/// The transport state of a link id.
+/// The state of the TCP connection behind a link id.
 #[derive(Clone)]
 enum LinkRoute {
-    /// The expected peer, and the credentials to present.
+    /// A dial is in progress. Holds the expected peer, and the credentials to present in the
+    /// handshake.
     Dialling(BotId, Bytes),
     Open(StreamId),
 }
 
-/// A link and its stream. An inbound link has no id until the state machine has authorised it.
+/// An encrypted link and the TCP stream that carries it. An inbound link has no id until the state
+/// machine has authorised it.
 struct Connection {
     link: Link,
     link_id: Option<LinkId>,
@@ -347,7 +350,7 @@ impl Host {
         }
     }
 
-    /// Registers a stream, and spawns its reader and writer tasks.
+    /// Registers a TCP stream, and spawns its reader and writer tasks.
     fn connect(
         &mut self,
         stream: TcpStream,
@@ -505,7 +508,8 @@ impl Host {
         }
     }
 
-    /// Performs all pending actions of the state machine, and updates the snapshot.
+    /// Performs all pending actions of the state machine, and updates the state snapshot that the
+    /// scenario observes.
     fn drain_actions(&mut self) {
         while let Some(action) = self.cluster.poll() {
             let now = self.now();

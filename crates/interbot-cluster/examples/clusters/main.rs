@@ -129,7 +129,8 @@ impl Scenario {
             .handle()
     }
 
-    /// Runs a key lookup, and returns the key and the ballot counts.
+    /// Looks up a bot's public key by a vote of its cluster, and returns the key and the ballot
+    /// counts.
     async fn look_up(
         &self,
         requester: usize,
@@ -162,7 +163,7 @@ impl Scenario {
         Ok(result(self).expect("the lookup has finished"))
     }
 
-    /// Lets a bot join. Returns `false` if no cluster has capacity.
+    /// Makes a bot join a cluster. Returns `false` if all clusters are full.
     async fn join(&self, bot: usize) -> Fallible<bool> {
         self.bots[bot].execute(|cluster, now| cluster.join(now));
         let refused = |scenario: &Self| scenario.has_event(bot, &ClusterEvent::NoCapacity);

@@ -33,7 +33,7 @@ fn run(program: &str, arguments: &[&str], input: &str) -> Result<(), Box<dyn Err
 }
 
 impl Namespaces {
-    /// Creates `count` namespaces and the bridge between them.
+    /// Creates `count` Linux network namespaces and the bridge between them.
     pub(crate) fn new(count: usize) -> Result<Self, Box<dyn Error>> {
         let namespaces = Self {
             name: format!("cluster{}", std::process::id()),
@@ -77,7 +77,7 @@ impl Namespaces {
         format!("{}-{number}", self.name)
     }
 
-    /// Returns the IP address of a namespace.
+    /// Returns the IP address of the network namespace with this number.
     pub(crate) fn ip(number: usize) -> IpAddr {
         IpAddr::V4(Ipv4Addr::new(
             10,
@@ -87,7 +87,7 @@ impl Namespaces {
         ))
     }
 
-    /// Returns the path to pass to [`enter`].
+    /// Returns the file path of a network namespace, to pass to [`enter`].
     pub(crate) fn namespace_path(&self, number: usize) -> String {
         format!("/run/netns/{}", self.namespace(number))
     }
@@ -105,7 +105,7 @@ impl Namespaces {
         )
     }
 
-    /// Reverts [`isolate`](Self::isolate).
+    /// Restores traffic to and from a network namespace after [`isolate`](Self::isolate).
     pub(crate) fn reconnect(&self, number: usize) -> Result<(), Box<dyn Error>> {
         run(
             "ip",

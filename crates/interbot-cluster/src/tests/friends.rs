@@ -1,4 +1,4 @@
-//! Calls between friends, and key lookups.
+//! Tests of session setup (calls) between friends, and of public key lookups.
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -68,7 +68,7 @@ fn is_connected(net: &ClusterNetwork, bot: usize, friend: usize, is_direct: bool
         })
 }
 
-/// Returns the password that `bot` currently expects from `friend`.
+/// Returns the one-time password that `friend` must currently present to connect to `bot`.
 fn password(net: &ClusterNetwork, bot: usize, friend: usize) -> [u8; 16] {
     net.cluster(bot).sessions[&net.id(friend)].password
 }
@@ -150,7 +150,8 @@ fn call_from_non_friend_is_reported_and_not_answered() {
     );
 }
 
-/// Seals `text` to a bot and delivers it. Returns `true` if the bot emitted an event or dialled.
+/// Encrypts `text` to a bot's public key and delivers it. Returns `true` if the bot emitted an
+/// event or dialled.
 fn reacts_to(net: &mut ClusterNetwork, to: usize, text: &[u8]) -> bool {
     let state = |net: &ClusterNetwork| {
         (
@@ -340,7 +341,7 @@ fn texts_are_routed_if_no_direct_link_is_possible() {
     send_text(&mut net, ann, bob, b"x");
 }
 
-/// Starts a call, and returns its sealed box instead of sending it.
+/// Makes a bot call a friend, and returns the encrypted call message instead of sending it.
 fn intercept_call(net: &mut ClusterNetwork, from: usize, to: usize) -> Bytes {
     let (friend, now) = (net.id(to), net.clock(from));
     let cluster = net.cluster_mut(from);
@@ -355,7 +356,7 @@ fn intercept_call(net: &mut ClusterNetwork, from: usize, to: usize) -> Bytes {
     sealed
 }
 
-/// Delivers an intercepted call.
+/// Delivers an encrypted call message that the test intercepted earlier to the bot `to`.
 fn deliver(net: &mut ClusterNetwork, to: usize, call: &Bytes) {
     net.with(to, |cluster, now| {
         cluster.handle_timeout(now);
@@ -760,7 +761,7 @@ fn key_lookup_rejects_invalid_handle() {
     }
 }
 
-/// Counts the copies of a call in a network of 20 clusters.
+/// Counts the copies of one broadcast call message that are delivered in a network of 20 clusters.
 #[test]
 fn call_reaches_each_controller_once() {
     let mut net = ClusterNetwork::new(30 * SECOND);

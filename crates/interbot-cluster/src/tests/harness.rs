@@ -19,7 +19,7 @@ use interbot_testkit::network::{Input, Link, LinkConfig, Payload, Simulation, Te
 use crate::membership::ClusterMembership;
 use crate::{Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Incoming};
 
-/// The index of the relay. All other bots follow it.
+/// The index of the relay among the simulated bots. All other bots have higher indices.
 pub(super) const RELAY: usize = 0;
 const PORT: u16 = 7700;
 /// The IPv4 address of bot 0. Each further bot starts with the next address.
@@ -30,7 +30,7 @@ const DISK_LATENCY: Duration = Duration::from_millis(5);
 /// How long a dial to an unreachable address takes to fail.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What one bot sends to another.
+/// What one simulated bot sends to another: a handshake or a protocol message.
 pub(super) enum Frame {
     /// The third message of a handshake, in which the dialler proves its key.
     Handshake(Handshake),
@@ -42,7 +42,8 @@ impl Payload for Frame {}
 
 /// A dial in progress.
 pub(super) struct Handshake {
-    /// The dialler's incarnation, to which `link_id` belongs.
+    /// The incarnation (start count) of the dialling bot. `link_id` is valid only in that
+    /// incarnation.
     incarnation: u64,
     link_id: LinkId,
     expected_peer: BotId,
@@ -69,11 +70,11 @@ pub(super) struct ClusterBot {
     /// The state machine, or `None` while the bot is down.
     pub(super) cluster: Option<Cluster>,
     pub(super) events: Vec<ClusterEvent>,
-    /// The protocol violations by peers that the bot has detected.
+    /// The protocol violations that the simulated bot has detected in its peers.
     pub(super) faults: Vec<PeerError>,
-    /// The network's link for each link id of the state machine.
+    /// Maps each link id of the state machine to its link in the simulated network.
     links: BTreeMap<LinkId, Link>,
-    /// The inverse of `links`.
+    /// Maps each link of the simulated network to the state machine's link id.
     link_ids: BTreeMap<Link, LinkId>,
 }
 
@@ -102,14 +103,14 @@ pub(super) struct ClusterNetwork {
     lease: Duration,
     /// The cluster size limit of the bots that are added from now on.
     pub(super) max_members: usize,
-    /// The count and the total size of the delivered messages, by message number.
+    /// The count and the total size in bytes of the delivered messages, by message type number.
     pub(super) traffic: BTreeMap<u8, (usize, usize)>,
-    /// Whether to check for overlapping leases after every input. It is slow with thousands of
-    /// bots.
+    /// Whether to check after every input that no cluster has two lease holders. The check is slow
+    /// with thousands of bots.
     pub(super) is_checked: bool,
 }
 
-/// Returns the message number, which is the first item of a message's CBOR array.
+/// Returns the type number of an encoded message, which is the first element of its CBOR array.
 pub(super) fn message_number(bytes: &[u8]) -> u8 {
     if bytes[1] == 0x18 { bytes[2] } else { bytes[1] }
 }
@@ -198,7 +199,8 @@ impl ClusterNetwork {
         result
     }
 
-    /// Presents a handshake to `bot` from a peer outside the simulation, and returns the verdict.
+    /// Presents a handshake to `bot` from a peer outside the simulation, and returns whether the
+    /// bot accepts or refuses it.
     pub(super) fn connect_as(
         &mut self,
         bot: usize,
@@ -249,12 +251,13 @@ impl ClusterNetwork {
         self.bots[bot].cluster.as_ref()?.membership.as_deref()
     }
 
-    /// Returns a bot's directory, or `None` if it is down or not in a cluster.
+    /// Returns a bot's copy of its cluster's member list, or `None` if it is down or not in a
+    /// cluster.
     pub(super) fn directory(&self, bot: usize) -> Option<&Directory> {
         self.bots[bot].cluster.as_ref()?.directory()
     }
 
-    /// Returns the controller according to the directory of `bot`.
+    /// Returns the index of the cluster's controller according to the member list of `bot`.
     pub(super) fn controller(&self, bot: usize) -> usize {
         self.index_of(
             &self
@@ -264,7 +267,7 @@ impl ClusterNetwork {
         )
     }
 
-    /// Returns the backup according to the directory of `bot`.
+    /// Returns the index of the cluster's backup controller according to the member list of `bot`.
     pub(super) fn backup(&self, bot: usize) -> usize {
         let backup = self.directory(bot).and_then(|directory| directory.backup);
         self.index_of(&backup.expect("the cluster has a backup"))

@@ -1,4 +1,4 @@
-//! Floods, forged directories, and Byzantine relays and controllers.
+//! Tests with floods, forged member lists, and Byzantine relays and controllers.
 
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -28,7 +28,8 @@ fn outsider(number: u32) -> (BotId, IpAddr) {
     )
 }
 
-/// Encodes the relay's AVAILABILITY request for an applicant.
+/// Encodes the relay's AVAILABILITY request, which asks a controller whether its cluster has room
+/// for an applicant.
 fn availability(key: BotId, ip: IpAddr) -> bytes::Bytes {
     let entry = ClusterMember {
         key,

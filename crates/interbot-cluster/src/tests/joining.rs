@@ -1,4 +1,4 @@
-//! Network structure and joining.
+//! Tests of how bots join clusters, and of the resulting links and member lists.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -39,7 +39,8 @@ fn is_expected(net: &ClusterNetwork, index: usize, applicant: usize) -> bool {
     membership.is_some_and(|membership| membership.expected.contains_key(&net.id(applicant)))
 }
 
-/// Runs a new applicant until it dials its first entry point, and returns both.
+/// Runs a new applicant until it dials a cluster member in order to join, and returns the indices
+/// of the applicant and that member.
 fn start_joining(net: &mut ClusterNetwork) -> (usize, usize) {
     let applicant = net.add();
     net.join(applicant);
@@ -56,7 +57,8 @@ fn start_joining(net: &mut ClusterNetwork) -> (usize, usize) {
     (applicant, net.index_of(&entry_point))
 }
 
-/// Returns the arrival signature that an applicant presents to an entry point.
+/// Returns the signed proof of arrival that an applicant presents to the member through which it
+/// joins.
 fn arrival(net: &mut ClusterNetwork, applicant: usize, entry_point: usize) -> [u8; 64] {
     let controller = net.id(net.controller(entry_point));
     net.with(applicant, |cluster, _| cluster.sign_arrival(&controller))

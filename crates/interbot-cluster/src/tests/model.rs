@@ -15,20 +15,22 @@ use crate::{Election, Lease, Term};
 
 /// The lease duration, in ticks.
 const LEASE: u64 = 3;
-/// The number of lease rounds that the first controller starts.
+/// The number of lease renewals that the initial controller starts in the model.
 const ROUNDS: u8 = 2;
-/// Indices of the first controller, its backup, and a member that only votes.
+/// Indices of the model's three members: the initial controller, its backup, and a member that only
+/// votes.
 const FIRST: usize = 0;
 const BACKUP: usize = 1;
 const WITNESS: usize = 2;
 
-/// A safeguard that is removed, to verify that the model detects its absence.
+/// A bug that is injected into the election model, to verify that the model checker detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InjectedFault {
     None,
-    /// The backup counts its own vote as a majority.
+    /// Injected bug: the backup controller counts its own vote as a majority.
     NoMajority,
-    /// A restarted member votes without waiting for its grant to expire.
+    /// Injected bug: a restarted member votes without waiting for its earlier lease grant to
+    /// expire.
     ForgottenGrant,
 }
 
@@ -36,7 +38,7 @@ struct LeaseModel {
     lease: Lease,
     /// Maximum difference between two clocks, in ticks.
     max_skew: u64,
-    /// The tick at which the clocks stop.
+    /// The last clock tick that the model checker explores.
     end: u64,
     crashes: u8,
     fault: InjectedFault,
@@ -48,7 +50,8 @@ struct LeaseState {
     clocks: [u64; 3],
     members: [Election; 3],
     rounds: u8,
-    /// The RENEW in transit to each member. `acks` holds the responses in transit.
+    /// For each member, the number of the lease renewal request in transit to it, if any. `acks`
+    /// holds the responses in transit.
     renewals: [Option<u32>; 3],
     acks: [Option<u32>; 3],
     crashes: u8,
@@ -60,7 +63,8 @@ enum LeaseStep {
     StartRound,
     DeliverRenewal(usize),
     DeliverAck(usize),
-    /// The backup campaigns. `Vote` and `Confirm` deliver a member's vote and lease grant to it.
+    /// The backup controller stands for election. The steps `Vote` and `Confirm` deliver a member's
+    /// vote and lease grant to it.
     Campaign,
     Vote(usize),
     Confirm(usize),

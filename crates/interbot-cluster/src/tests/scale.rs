@@ -80,7 +80,8 @@ fn count(net: &ClusterNetwork, kind: u8) -> usize {
     net.traffic.get(&kind).map_or(0, |(count, _)| *count)
 }
 
-/// Returns the round trips that a join takes, and the copies of a call per controller.
+/// Measures how many round trips joining a cluster takes, and how many copies of one broadcast call
+/// message are sent per controller.
 fn measure(bots: usize, is_populated: bool) -> (f64, f64) {
     let mut net = large_network(bots, is_populated);
     let clusters = bots.div_ceil(CLUSTER_SIZE);
