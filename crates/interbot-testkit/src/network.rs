@@ -89,12 +89,13 @@ pub type Interceptor<M> = Box<dyn FnMut(&mut Rng, M) -> Vec<M>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Link(pub u64);
 
-/// The properties of a link, which apply to each direction separately.
+/// The latency, bandwidth and other properties of a simulated link, which apply to each direction
+/// separately.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkConfig {
     /// One-way propagation delay.
     pub latency: Duration,
-    /// Bytes per second, or `None` for no limit.
+    /// The link's bandwidth in bytes per second, or `None` for no limit.
     pub bandwidth: Option<u64>,
     /// Bytes in flight at which [`TestNetwork::is_writable`] becomes `false`, or `None` for no
     /// limit.
@@ -104,7 +105,8 @@ pub struct LinkConfig {
 }
 
 impl LinkConfig {
-    /// Returns a configuration without limits, in which a crash is noticed immediately.
+    /// Returns a link configuration with the given latency, unlimited bandwidth and send window,
+    /// and immediate crash detection.
     pub const fn new(latency: Duration) -> Self {
         Self {
             latency,
@@ -115,15 +117,16 @@ impl LinkConfig {
     }
 }
 
-/// Counters for the whole network.
+/// Message, byte and event counters for the whole simulated network.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Messages and datagrams that were sent, after interception and including lost ones.
+    /// Number of messages and datagrams sent, including lost ones. Counted after a test's
+    /// interceptor has dropped or added messages.
     pub messages: usize,
-    /// The total size of those messages.
+    /// Total size in bytes of all messages and datagrams sent.
     pub bytes: usize,
-    /// Events that were scheduled, other than timeouts: arrivals, disk writes, closed links and
-    /// custom events.
+    /// Number of simulation events scheduled, other than timeouts: arrivals, disk writes, closed
+    /// links and custom events.
     pub events: usize,
 }
 
@@ -136,7 +139,7 @@ pub struct Packet<M> {
     pub to: usize,
     /// The link that carries the message, or `None` for a datagram.
     pub link: Option<Link>,
-    /// The content.
+    /// The message that the packet carries.
     pub message: M,
 }
 
@@ -145,7 +148,8 @@ type Slot = (Duration, u64);
 
 enum Scheduled<M, E> {
     Arrival(Packet<M>),
-    /// An input for one incarnation of a node. A crash removes it from the queue.
+    /// An input for the currently running instance of a node. A crash of that node removes it from
+    /// the event queue.
     Local(usize, Input<M, E>),
 }
 
@@ -153,9 +157,10 @@ struct NodeState<M> {
     is_up: bool,
     incarnation: u64,
     timeout: Option<Slot>,
-    /// The end of the latest suspension.
+    /// The virtual time at which the node's latest suspension (as of a sleeping laptop) ends.
     resumes_at: Duration,
-    /// The total length of all suspensions, by which the monotonic clock lags.
+    /// The total time that the node has been suspended, by which its monotonic clock lags virtual
+    /// time.
     suspended_for: Duration,
     clock_offset_ms: i64,
     disk: Disk,
@@ -166,12 +171,13 @@ struct LinkEnd {
     node: usize,
     is_open: bool,
     bytes_in_flight: usize,
-    /// When the last message that this end sent will have been serialised onto the link.
+    /// The time at which this end of the link finishes transmitting its last message, given the
+    /// bandwidth.
     busy_until: Duration,
 }
 
 struct LinkState {
-    /// The dialling end, then the accepting end.
+    /// The two ends of the link: first the one that dialled, then the one that accepted.
     ends: [LinkEnd; 2],
     config: LinkConfig,
 }
@@ -195,7 +201,7 @@ pub struct TestNetwork<M, E = ()> {
     /// How long a disk takes to make a write durable. If `None`, which is the default, writes stay
     /// pending until [`Simulation::sync_disk`] is called.
     pub disk_latency: Option<Duration>,
-    /// Traffic counters.
+    /// Counters of the messages, bytes and events in the simulated network.
     pub stats: Stats,
     seed: u64,
     now: Duration,
@@ -250,7 +256,7 @@ impl<M: Payload, E> TestNetwork<M, E> {
         self.nodes[node].is_up
     }
 
-    /// Returns how often `node` has been started.
+    /// Returns the number of times that `node` has been started.
     pub fn incarnation(&self, node: usize) -> u64 {
         self.nodes[node].incarnation
     }
@@ -275,7 +281,7 @@ impl<M: Payload, E> TestNetwork<M, E> {
         correct.saturating_add_signed(self.nodes[node].clock_offset_ms)
     }
 
-    /// Returns how many milliseconds the wall clock of `node` is ahead.
+    /// Returns how many milliseconds the wall clock of `node` is ahead of a correct clock.
     pub fn clock_offset_ms(&self, node: usize) -> i64 {
         self.nodes[node].clock_offset_ms
     }
@@ -437,7 +443,8 @@ impl<M: Payload, E> TestNetwork<M, E> {
         self.nodes[node].interceptor = Some(interceptor);
     }
 
-    /// Returns `true` if `node` has an interceptor.
+    /// Returns `true` if a test has installed an interceptor that rewrites the messages that `node`
+    /// sends.
     pub fn has_interceptor(&self, node: usize) -> bool {
         self.nodes[node].interceptor.is_some()
     }
@@ -452,7 +459,8 @@ impl<M: Payload, E> TestNetwork<M, E> {
         self.blocked.contains(&(a, b))
     }
 
-    /// Lets the nodes in `left` reach those in `right` again. Broken links stay closed.
+    /// Removes the network partition between the nodes in `left` and those in `right`. Broken links
+    /// stay closed.
     pub fn heal(&mut self, left: &[usize], right: &[usize]) {
         for &a in left {
             for &b in right {
@@ -510,7 +518,8 @@ impl<M: Payload, E> TestNetwork<M, E> {
             .collect()
     }
 
-    /// Applies interception, counting and loss to a message that `node` sends.
+    /// Passes a message that `node` sends through its interceptor, if any, updates the traffic
+    /// counters, and applies random loss.
     fn transmit(&mut self, node: usize, message: M) -> Vec<M> {
         let mut messages = match &mut self.nodes[node].interceptor {
             Some(interceptor) => interceptor(&mut self.rng, message),

@@ -7,14 +7,15 @@ use std::hint::black_box;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The number of samples per case. It is odd, so that the median is one of the samples.
+/// The number of timing samples per benchmark case. It is odd, so that the median is one of the
+/// samples.
 const ROUNDS: usize = 201;
 
 /// The target CPU time of one sample in nanoseconds: much longer than the clock's resolution, and
 /// shorter than a typical burst of load from other processes.
 const SAMPLE_NANOS: f64 = 3e6;
 
-/// The number of stack depths that the rounds cycle through. Stack alignment differs between
+/// The number of stack depths that the benchmark cycles through. Stack alignment differs between
 /// processes and changes the cost of a signature verification by about 4%. With at least 64 bytes
 /// per frame, these depths cover a memory page.
 const STACK_DEPTHS: usize = 67;
@@ -38,7 +39,7 @@ impl std::fmt::Debug for Case<'_> {
 }
 
 impl<'a> Case<'a> {
-    /// Creates a case that times `run`.
+    /// Creates a benchmark case that times the closure `run`.
     pub fn new(name: &'static str, run: impl FnMut() + 'a) -> Self {
         Self {
             name,
@@ -60,7 +61,8 @@ impl<'a> Case<'a> {
         nanos / iterations as f64
     }
 
-    /// Returns how many iterations take about [`SAMPLE_NANOS`].
+    /// Returns how many iterations of this benchmark case fill one timing sample of about
+    /// [`SAMPLE_NANOS`].
     fn iterations_per_sample(&mut self) -> u64 {
         let mut iterations = 1;
         loop {
@@ -112,12 +114,13 @@ pub fn take_turns(mut cases: Vec<Case<'_>>) -> Rounds {
 }
 
 impl Rounds {
-    /// Returns the median time of the case `name`, in microseconds.
+    /// Returns the median time of the benchmark case `name`, in microseconds.
     pub fn micros(&self, name: &str) -> f64 {
         median(self.samples(name).to_vec()) / 1e3
     }
 
-    /// Returns the median, over all rounds, of the ratio between the times of two cases.
+    /// Returns the ratio between the times of two benchmark cases, as the median over all
+    /// measurement rounds.
     pub fn ratio(&self, numerator: &str, denominator: &str) -> f64 {
         median(
             self.samples(numerator)

@@ -22,7 +22,8 @@ pub fn unhex(text: &str) -> Vec<u8> {
         .collect()
 }
 
-/// Returns a copy of `bytes` with `byte` at `index`. Panics if that byte is already there.
+/// Returns a copy of `bytes` with the byte at `index` replaced by `byte`. Panics if this changes
+/// nothing.
 pub fn changed(bytes: &[u8], index: usize, byte: u8) -> Vec<u8> {
     assert_ne!(bytes[index], byte, "replacement equals the original byte");
     with(bytes, index, &[byte])

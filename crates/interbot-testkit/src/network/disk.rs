@@ -7,7 +7,7 @@ use bytes::Bytes;
 /// The disk of one node. Its durable items survive a crash, and its pending writes may not.
 #[derive(Debug, Default)]
 pub struct Disk {
-    /// The durable items.
+    /// The key-value pairs that are durable and survive a crash.
     pub items: BTreeMap<Bytes, Bytes>,
     pending: VecDeque<PendingWrite>,
 }
@@ -35,7 +35,7 @@ impl Disk {
     }
 
     /// Makes all pending writes durable without notifying the node, and returns the id of the last
-    /// one.
+    /// write.
     pub fn sync(&mut self) -> Option<u64> {
         let last = self.pending.back()?.write;
         self.complete_writes(last);
@@ -55,8 +55,8 @@ impl Disk {
         }
     }
 
-    /// Applies the pending writes for whose position `survives` returns `true`, and discards the
-    /// others.
+    /// Simulates a crash: a pending write becomes durable if `survives` returns `true` for its
+    /// position in the write queue, and is discarded otherwise.
     pub(super) fn crash(&mut self, survives: impl Fn(usize) -> bool) {
         for (position, pending) in std::mem::take(&mut self.pending).into_iter().enumerate() {
             if survives(position) {

@@ -29,34 +29,33 @@ pub enum Input<M, E = ()> {
     },
     /// A message arrived on a link.
     Message {
-        /// The link.
+        /// The link on which the message arrived.
         link: Link,
-        /// The content.
+        /// The message that arrived.
         message: M,
     },
-    /// A message has left a link that has a [send window](LinkConfig::window), and the window has
-    /// room.
+    /// A message was delivered, so the link's [send window](LinkConfig::window) has room for more.
     Writable {
-        /// The link.
+        /// The link whose send window has room.
         link: Link,
     },
     /// A datagram arrived.
     Datagram {
-        /// The sender.
+        /// The node that sent the datagram.
         from: usize,
-        /// The content.
+        /// The payload of the received datagram.
         message: M,
     },
     /// A datagram from this node was not delivered, because its destination is down or partitioned.
     Undeliverable {
-        /// The destination.
+        /// The node that the datagram could not reach.
         to: usize,
-        /// The content.
+        /// The payload of the undelivered datagram.
         message: M,
     },
     /// A write and all earlier writes are durable.
     Persisted {
-        /// The id that was passed to [`TestNetwork::persist`].
+        /// The id of the disk write, as passed to [`TestNetwork::persist`].
         write: u64,
     },
     /// An event that was passed to [`TestNetwork::schedule`] is due.
@@ -73,7 +72,7 @@ pub trait Simulation {
     /// The custom events that nodes schedule, or `()`.
     type Event;
 
-    /// Returns the network.
+    /// Returns the simulated network on which the state machines run.
     fn network(&mut self) -> &mut TestNetwork<Self::Message, Self::Event>;
 
     /// Passes `input` to the state machine of `node`. Except for [`Input::Crash`], the node is up.
@@ -94,7 +93,8 @@ pub trait Simulation {
         }
     }
 
-    /// Passes `input` to `node` immediately, and then [flushes](Self::flush) the node.
+    /// Passes `input` to `node` immediately, and then [executes](Self::flush) the node's resulting
+    /// actions.
     fn dispatch(&mut self, node: usize, input: Input<Self::Message, Self::Event>) {
         self.handle(node, input);
         self.flush(node);

@@ -8,14 +8,15 @@ const fn ms(millis: u64) -> Duration {
 
 const LINK: LinkConfig = LinkConfig::new(ms(10));
 
-/// An input with the time in milliseconds and the node that received it.
+/// One logged input: the virtual time in milliseconds, the node that received it, and the input.
 type Logged = (u128, usize, Input<Bytes, u8>);
 
 struct Recorder {
     net: TestNetwork<Bytes, u8>,
     log: Vec<Logged>,
     deadlines: [Option<Duration>; 3],
-    /// If `true`, a timeout does not clear the node's deadline.
+    /// If `true`, the test node keeps its expired deadline after a timeout, which provokes a
+    /// livelock.
     ignores_timeouts: bool,
 }
 
@@ -67,7 +68,8 @@ impl Recorder {
         self.flush(node);
     }
 
-    /// Runs for a second, and takes the log.
+    /// Runs for one second of virtual time, and returns and clears the log of inputs that the nodes
+    /// received.
     fn finish(&mut self) -> Vec<Logged> {
         self.run_for(ms(1_000));
         std::mem::take(&mut self.log)
