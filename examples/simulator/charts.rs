@@ -1,4 +1,5 @@
-//! Extracts the data for the link map and the delivery plot from a simulated network.
+//! Extracts the data for two charts from a simulated network: link lifetimes and post delivery
+//! latencies.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,8 @@ use interbot::{Event, Instant, PostId};
 
 use crate::svg::{self, LinkSpan, Outage, Series};
 
-/// Maximum number of points in the delivery plot, which exceeds its horizontal resolution.
+/// Maximum number of points in the plot of delivery latencies. More would exceed its horizontal
+/// resolution.
 const MAX_POINTS: usize = 1000;
 
 /// Renders the links and outages in the log of `net` as an SVG image.
@@ -54,7 +56,8 @@ pub(crate) fn delivery_latency(net: &Network, title: &str) -> String {
     svg::convergence(title, &[Series { name, points }])
 }
 
-/// Merges the observations of both endpoints of each link, keeping the later close.
+/// Merges the lifetimes that the two endpoints of each link logged into one interval, which ends at
+/// the later closing time.
 ///
 /// Two observations belong to the same link if they start in the same or in consecutive seconds.
 fn merge_endpoints(lifetimes: &[LinkLifetime]) -> Vec<LinkSpan> {

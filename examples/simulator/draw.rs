@@ -1,4 +1,5 @@
-//! The `draw` command, which renders a failure or a recording as diagrams.
+//! The `draw` command, which renders a saved failing simulation run or a bot's recorded inputs as
+//! diagrams.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -45,8 +46,9 @@ pub(crate) fn draw(args: &DrawArgs) -> Outcome {
     Ok(true)
 }
 
-/// Writes the link map and the delivery plot of a failure, and returns its timeline from shortly
-/// before the first step to shortly after the violation.
+/// Writes the link lifetime and delivery latency charts of a failing simulation run, and returns
+/// its timeline from shortly before the first scheduled step to shortly after the invariant
+/// violation.
 fn failure(file: &Path, out: &Path) -> Result<Timeline, Box<dyn std::error::Error>> {
     let failure_file = FailureFile::read(file)?;
     let report = failure_file.run()?;

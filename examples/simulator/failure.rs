@@ -1,4 +1,4 @@
-//! Saves and loads failing runs.
+//! Saves failing simulation runs to files, and loads them again.
 
 use std::path::Path;
 
@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::json::parse;
 
-/// The content of `failure.json`.
+/// The content of `failure.json`, from which a failing simulation run can be reproduced.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FailureFile {
     /// Identifies the file type and its schema version.
     interbot_failure: u32,
     pub(crate) seed: u64,
-    /// The message of the first violation.
+    /// The description of the first invariant violation in the failing run.
     pub(crate) message: String,
     pub(crate) schedule: Schedule,
     pub(crate) scenario: Scenario,
@@ -57,7 +57,7 @@ impl FailureFile {
         Ok(failure_file)
     }
 
-    /// Reruns the failure with logging and recording enabled.
+    /// Repeats the failing simulation run with logging and input recording enabled.
     pub(crate) fn run(&self) -> Result<RunReport, Box<dyn std::error::Error>> {
         std::panic::set_hook(Box::new(|_| {}));
         Ok(self

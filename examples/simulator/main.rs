@@ -37,9 +37,9 @@ enum Command {
     Run(RunArgs),
     /// Run random scenarios until one fails or the time is up.
     Soak(SoakArgs),
-    /// Replay a saved failure or a recording.
+    /// Replay a saved failing run, or the recorded inputs of one bot.
     Replay(ReplayArgs),
-    /// Draw a saved failure or a recording as a sequence diagram.
+    /// Draw a saved failing run, or the recording of one bot, as a sequence diagram.
     Draw(DrawArgs),
     /// Measure the CPU time and memory that simulated bots use.
     Speed {
@@ -66,13 +66,14 @@ struct RunArgs {
     /// Make the last founder a Byzantine member that attacks data replication.
     #[arg(long, requires = "year")]
     byzantine: bool,
-    /// The seed to run.
+    /// Random seed of the simulation run.
     #[arg(long, default_value_t = 1, conflicts_with = "seeds")]
     seed: u64,
     /// An inclusive range of seeds, such as `1..1000`.
     #[arg(long, value_name = "A..B", value_parser = seeds)]
     seeds: Option<(u64, u64)>,
-    /// Directory in which to save a failure, with its shrunk schedule and recordings.
+    /// Directory in which to save a failing run, with its minimised fault schedule and the bots'
+    /// recordings.
     #[arg(long, value_name = "DIR")]
     record: Option<PathBuf>,
     /// Print one JSON object per seed.
@@ -84,13 +85,13 @@ struct RunArgs {
 struct ReplayArgs {
     /// A `failure.json` file, or the recording of one bot.
     file: PathBuf,
-    /// Stop a recording at this time on the bot's clock.
+    /// Stop replaying a recording at this time on the bot's clock.
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     until: Option<f64>,
     /// Print each input of a recording and its outputs.
     #[arg(long)]
     steps: bool,
-    /// Wait for Enter after each step.
+    /// Wait for Enter after each replayed input.
     #[arg(long, requires = "steps")]
     pause: bool,
 }
@@ -99,8 +100,8 @@ struct ReplayArgs {
 struct DrawArgs {
     /// A `failure.json` file, or the recording of one bot.
     file: PathBuf,
-    /// Output file: Mermaid if it ends in `.mmd`, otherwise HTML. For a failure, a link map and a
-    /// delivery plot are written next to it.
+    /// Output file: Mermaid if it ends in `.mmd`, otherwise HTML. For a failing run, charts of link
+    /// lifetimes and delivery latencies are written next to it.
     #[arg(short, long, value_name = "OUT.html")]
     out: PathBuf,
     /// Start the diagram at this time.
@@ -119,10 +120,10 @@ struct SoakArgs {
     /// Run this scenario with successive seeds instead of random scenarios.
     #[arg(long)]
     scenario: Option<PathBuf>,
-    /// The first seed. Random by default.
+    /// Random seed of the first run. Chosen at random by default.
     #[arg(long)]
     seed: Option<u64>,
-    /// Directory in which to save a failure.
+    /// Directory in which to save a failing run.
     #[arg(long, value_name = "DIR", default_value = "sim-failures")]
     record: PathBuf,
 }

@@ -1,4 +1,5 @@
-//! The `replay` command, which reruns a failure or a recording.
+//! The `replay` command, which repeats a saved failing simulation run or replays a bot's recorded
+//! inputs.
 
 use std::path::Path;
 
@@ -23,7 +24,7 @@ pub(crate) fn replay(args: &ReplayArgs) -> Outcome {
     recording(args)
 }
 
-/// Reruns a failure, and returns `true` if it reproduces the same violation.
+/// Repeats a saved failing run, and returns `true` if it reproduces the same invariant violation.
 fn failure(file: &Path) -> Outcome {
     let failure_file = FailureFile::read(file)?;
     let run = failure_file.run()?;
@@ -45,14 +46,14 @@ fn failure(file: &Path) -> Outcome {
     Ok(same)
 }
 
-/// Reads a recording, which may be truncated.
+/// Reads a bot's recording of inputs and outputs from `file`, which may be truncated.
 pub(crate) fn read(file: &Path) -> Result<Recording, String> {
     let bytes = std::fs::read(file)
         .map_err(|error| format!("failed to read {}: {error}", file.display()))?;
     Recording::read(&bytes).map_err(|error| format!("{}: {error}", file.display()))
 }
 
-/// Replays a recording, and returns `true` if it does not diverge.
+/// Replays a bot's recorded inputs, and returns `true` if the outputs match the recorded ones.
 fn recording(args: &ReplayArgs) -> Outcome {
     let mut replay = Replay::new(read(&args.file)?);
     let until = args

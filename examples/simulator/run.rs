@@ -1,4 +1,5 @@
-//! The `run` and `soak` commands, which search seeds for failures.
+//! The `run` and `soak` commands, which simulate scenarios with many random seeds to find invariant
+//! violations.
 
 use std::io::IsTerminal;
 use std::path::Path;
@@ -157,7 +158,8 @@ pub(crate) fn run(args: &RunArgs) -> Outcome {
     }
 }
 
-/// Shrinks and prints a failure, and saves it if `record` is given.
+/// Minimises and prints the schedule of a failing run, and saves the run if the directory `record`
+/// is given.
 fn report_failure(
     scenario: &Scenario,
     seed: u64,

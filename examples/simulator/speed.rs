@@ -1,4 +1,4 @@
-//! The `speed` command, which measures the cost of simulated bots.
+//! The `speed` command, which measures the CPU time and memory that simulated bots use.
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ fn cpu_time() -> Duration {
     )
 }
 
-/// Builds a linked tree of `bots` bots that have published nothing.
+/// Builds a simulated network of `bots` bots that are connected in a tree and have published
+/// nothing.
 fn idle_tree(bots: usize) -> Network {
     let mut net = Network::new(1);
     net.enable_fast_mode();

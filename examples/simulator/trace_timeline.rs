@@ -1,4 +1,4 @@
-//! Builds a timeline from the trace of a single bot.
+//! Builds a sequence diagram timeline from the trace events of a single bot.
 
 use std::collections::BTreeMap;
 

@@ -63,7 +63,8 @@ pub trait App: Any + Send {
     }
 }
 
-/// Creates an application, given its previous instance if that instance's disk survived.
+/// A function that creates a simulated bot's application. After a restart it receives the previous
+/// instance, unless the bot's disk was lost.
 pub(super) type AppFactory = Arc<dyn Fn(Option<&dyn App>) -> Box<dyn App> + Send + Sync>;
 
 pub(super) fn app_factory<A: App>(
@@ -75,10 +76,11 @@ pub(super) fn app_factory<A: App>(
     })
 }
 
-/// The application of one bot, and its replies so far.
+/// The application that runs on one simulated bot, and the replies that it has sent to users so
+/// far.
 pub(super) struct AppSlot {
     factory: AppFactory,
-    /// The current instance, or the last one while the bot is down.
+    /// The running application instance, or the most recent one while the bot is down.
     app: Box<dyn App>,
     has_disk: bool,
     /// Whether [`App::handle_durable`] is due once no writes are pending.
@@ -173,7 +175,8 @@ impl Network {
         reply
     }
 
-    /// Returns the application's replies from all incarnations of `bot`, with their true times.
+    /// Returns the replies that the application of `bot` has sent to users, across all restarts,
+    /// with their simulation times.
     #[must_use]
     pub fn replies(&self, bot: BotRef) -> &[(Instant, String)] {
         self.hosts[bot.0]
@@ -196,7 +199,8 @@ impl Network {
         app.unwrap_or_else(|| panic!("bot {} has no application of the requested type", bot.0))
     }
 
-    /// Runs one application callback and stores its reply. The caller must then drain the node.
+    /// Runs one application callback and stores its reply. The caller must then execute the node's
+    /// pending actions.
     pub(super) fn with_app(
         &mut self,
         bot: usize,
@@ -214,7 +218,8 @@ impl Network {
         Some(reply)
     }
 
-    /// Calls [`App::handle_durable`] if it is due, and returns `true` if it was called.
+    /// Calls [`App::handle_durable`] if the application is waiting for writes that are now all
+    /// durable, and returns `true` if it was called.
     pub(super) fn notify_app_durable(&mut self, bot: usize) -> bool {
         let host = &self.hosts[bot];
         let is_due = host
@@ -254,7 +259,8 @@ mod tests {
     use super::*;
     use crate::identity::BotId;
 
-    /// Counts its starts (persistent), and its timer ticks and peers (volatile).
+    /// A test application that counts its starts (persisted), and its timer ticks and peers (lost
+    /// in a crash).
     #[derive(Default)]
     struct TickingApp {
         starts: u32,

@@ -4,14 +4,15 @@ use core::time::Duration;
 
 use crate::time::Instant;
 
-/// Maps true time to a host's local time. The default clock is exact.
+/// Maps the simulation's true time to the reading of a simulated host's clock, which may drift or
+/// jump. The default clock is exact.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SimClock {
-    /// True time of the last jump or change of drift.
+    /// The simulation time at which the clock last jumped or changed its drift.
     base_true: Instant,
-    /// Local time at `base_true`.
+    /// The clock's own reading when it last jumped or changed its drift.
     base_local: Instant,
-    /// Rate error in parts per million. Positive values run fast.
+    /// The clock's drift in parts per million. A positive value makes it run fast.
     drift_ppm: i32,
 }
 

@@ -23,7 +23,8 @@ use crate::time::UnixMillis;
 /// Time allowed to load a blob from disk or from a neighbour.
 const BLOB_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A key in one of the two namespaces of a [`WriteWorkload`](super::WriteWorkload).
+/// A key that a simulated [`WriteWorkload`](super::WriteWorkload) writes to, in either the
+/// per-author or the shared namespace of the replicated store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DataKey {
@@ -54,16 +55,17 @@ pub(super) fn namespaces() -> Namespaces {
         .expect("namespace names are valid and distinct")
 }
 
-/// A key, with its author if the namespace is per-author.
+/// Identifies one value in the replicated store: the index of its author if the namespace is
+/// per-author, and its key.
 type ModelSlot = (Option<usize>, DataKey);
 
-/// An index into `DataModel::writes`.
+/// Identifies a write of the simulation by its index in `DataModel::writes`.
 type WriteId = usize;
 
 struct ModelWrite {
     author: usize,
     slot: ModelSlot,
-    /// The value, or `None` for a delete.
+    /// The written value, or `None` for a delete.
     value: Option<Value>,
     version: EntryVersion,
     /// The writes that causally precede this one, and which it therefore replaces.
@@ -78,7 +80,8 @@ struct DiskModel {
     last_own_write: BTreeMap<DataKey, WriteId>,
 }
 
-/// All writes of a run, and the disks that store them.
+/// The reference model of the replicated store: all writes of a simulation run, and which bots'
+/// disks store them.
 #[derive(Default)]
 pub(super) struct DataModel {
     writes: Vec<ModelWrite>,
@@ -144,8 +147,8 @@ impl DataModel {
             .insert(key, id);
     }
 
-    /// Returns the version of the bot's own entry for `key`, or `None` if the write crashed the
-    /// bot.
+    /// Returns the version of the entry that the bot itself wrote under `key`, or `None` if the bot
+    /// crashed during the write.
     fn own_version(&self, net: &Network, bot: usize, key: DataKey) -> Option<EntryVersion> {
         if !net.is_up(BotRef(bot)) {
             return None;
@@ -158,7 +161,8 @@ impl DataModel {
         Some(provenance.entries.first()?.version())
     }
 
-    /// Records the writes that `bot` stores. Skipped while it has writes that a crash could lose.
+    /// Updates the reference model with the writes that `bot` has stored. Does nothing while the
+    /// bot has pending writes that a crash could lose.
     pub(super) fn observe(&mut self, net: &mut Network, bot: usize) {
         if !net.is_up(BotRef(bot)) || !net.hosts[bot].cold.pending_writes.is_empty() {
             return;
@@ -234,20 +238,22 @@ impl DataModel {
         }
     }
 
-    /// Mirrors a backup of the bot's disk.
+    /// Records in the reference model which writes a backup of the bot's disk contains.
     pub(super) fn back_up_disk(&mut self, net: &mut Network, bot: usize) {
         self.observe(net, bot);
         self.backups
             .insert(bot, self.disks.get(&bot).cloned().unwrap_or_default());
     }
 
-    /// Resets the model of a disk to its backup, or to empty.
+    /// Resets the reference model's set of writes on a bot's disk to those in its backup, or to
+    /// none.
     pub(super) fn replace_disk(&mut self, bot: usize, has_backup: bool) {
         let backup = self.backups.get(&bot).filter(|_| has_backup).cloned();
         self.disks.insert(bot, backup.unwrap_or_default());
     }
 
-    /// Checks for lost and resurrected values after the network has settled.
+    /// Checks, once the simulated network has converged, that no durable write was lost and no
+    /// deleted or overwritten value reappeared.
     pub(super) fn check_final_state(&mut self, net: &mut Network) {
         let honest: Vec<usize> = net
             .bots()
@@ -318,7 +324,8 @@ impl DataModel {
         }
     }
 
-    /// Makes `bots` load the blobs of the given writes, and returns the loads that succeeded.
+    /// Makes `bots` fetch the large values (blobs) of the given writes, and returns the bot and
+    /// value hash of each fetch that succeeded.
     fn load_blobs<'a>(
         &self,
         net: &mut Network,
@@ -367,7 +374,7 @@ impl DataModel {
             .map(Value::hash)
     }
 
-    /// Returns the write that `bot` currently reads in a slot.
+    /// Returns the write whose value `bot` currently reads under the given author and key, if any.
     fn read(
         &self,
         net: &Network,

@@ -51,7 +51,7 @@ impl Default for DatagramConfig {
 /// A delivered datagram.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Datagram {
-    /// Arrival time.
+    /// The virtual time at which the datagram arrives.
     pub at: Instant,
     /// Send sequence number, which orders simultaneous arrivals. Duplicates share it.
     seq: u64,
@@ -59,7 +59,7 @@ pub struct Datagram {
     pub from: usize,
     /// Address of the receiver.
     pub to: usize,
-    /// The payload.
+    /// The datagram's payload.
     pub bytes: Bytes,
 }
 

@@ -88,7 +88,8 @@ impl Network {
         }
     }
 
-    /// Completes the oldest pending write, and applies a crash that waits for it.
+    /// Completes a simulated host's oldest pending disk write, and crashes the host if a fault was
+    /// set to trigger at that write.
     pub(super) fn finish_write(&mut self, bot: usize) {
         let (_, id, item) = self.hosts[bot].cold.pending_writes.remove(0);
         let len = item.value.len();
@@ -173,7 +174,7 @@ impl Network {
         self.drain(bot);
     }
 
-    /// Retries delivery on the streams that match `filter`.
+    /// Retries the delivery of buffered bytes on the simulated connections that match `filter`.
     pub(super) fn wake_streams(&mut self, filter: impl Fn(&Stream) -> bool) {
         for stream in 0..self.streams.len() {
             if self.streams[stream].as_ref().is_some_and(&filter) {
@@ -197,7 +198,8 @@ impl Network {
         }
     }
 
-    /// Returns `true` if bytes written by `side` can be delivered to the other end now.
+    /// Returns `true` if bytes written by the end `side` of a simulated connection can be delivered
+    /// to the other end now.
     fn can_deliver(&self, stream: &Stream, side: usize) -> bool {
         let (from, to) = (stream.ends[side], stream.ends[1 - side]);
         let host = &self.hosts[to.bot];
@@ -207,7 +209,8 @@ impl Network {
         to.alive && reads && self.is_reachable(from.bot, to.bot)
     }
 
-    /// Delivers the segments from `side` that have arrived, followed by EOF if it is due.
+    /// Passes the bytes from the end `side` of a simulated connection that have arrived to the
+    /// other end, followed by EOF if it is due.
     fn deliver(&mut self, index: usize, side: usize) {
         let now = self.now;
         while let Some(stream) = self.streams[index]
@@ -313,7 +316,8 @@ impl Network {
         }
     }
 
-    /// Moves writes into a pipe and reports the accepted bytes to the writer.
+    /// Moves queued writes into one direction of a simulated connection, and reports the number of
+    /// accepted bytes to the writer.
     ///
     /// Returns the writer's index if the caller must drain it.
     fn pump(&mut self, index: usize, side: usize, written: Option<Bytes>) -> Option<usize> {

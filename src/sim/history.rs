@@ -1,4 +1,4 @@
-//! Turns the log of a network into a timeline or a Mermaid diagram.
+//! Turns the event log of a simulated network into a timeline or a Mermaid sequence diagram.
 
 use alloc::format;
 use alloc::string::{String, ToString};

@@ -18,17 +18,18 @@ use crate::time::{Instant, UnixMillis};
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum FaultPoint {
-    /// Immediately. Writes that are not yet durable are lost.
+    /// The crash happens immediately. Writes that are not yet durable are lost.
     Now,
-    /// When the node next requests a write. That write does not reach the disk.
+    /// The crash happens when the node next requests a write. That write does not reach the disk.
     BeforePersist,
-    /// When the next write has become durable, but before the node is notified.
+    /// The crash happens when the next write has become durable, but before the node is notified.
     AfterPersist,
-    /// During the next write, leaving a truncated value on disk.
+    /// The crash happens during the next write, leaving a truncated value on disk.
     TornWrite,
 }
 
-/// The result of [`Network::restart`](super::Network::restart).
+/// Whether a simulated bot recovered its stored state in
+/// [`Network::restart`](super::Network::restart).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RestartOutcome {
@@ -38,19 +39,23 @@ pub enum RestartOutcome {
     StateDiscarded(crate::node::RestoreError),
 }
 
-/// The state of a host that every delivery touches. The rest is boxed for cache locality.
+/// The state of a simulated host that every message delivery accesses. The rest is boxed for cache
+/// locality.
 pub(super) struct SimHost {
     /// The running node or adversary, or `None` while the host is down.
     pub(super) actor: Option<Actor>,
-    /// The application on top of the node.
+    /// The application logic that runs on top of the simulated node, if any.
     pub(super) app: Option<Box<AppSlot>>,
     pub(super) clock: SimClock,
-    /// The next deadline of the node or application, in true time.
+    /// The next deadline of the node or application, in simulation time rather than on the host's
+    /// clock.
     pub(super) wake_at: Option<Instant>,
-    /// The time of the timer event in the queue, which may be earlier than `wake_at`.
+    /// The time of this host's timer event in the simulator's queue, which may be earlier than the
+    /// deadline `wake_at`.
     pub(super) timer_at: Option<Instant>,
     pub(super) streams: StreamTable,
-    /// Peers whose streams the host does not read.
+    /// The peers from whose connections the simulated host has stopped reading, as an injected
+    /// fault.
     pub(super) reads_paused_from: BTreeSet<usize>,
     /// Whether the host is suspended.
     pub(super) paused: bool,
@@ -66,7 +71,7 @@ pub(super) struct HostColdState {
     /// Durable storage items by key.
     pub(super) disk: BTreeMap<Vec<u8>, StorageItem>,
     pub(super) backup: BTreeMap<Vec<u8>, StorageItem>,
-    /// No write completes before this instant.
+    /// The simulated disk is full until this instant, so no write completes earlier.
     pub(super) disk_full_until: Instant,
     /// Whether a torn write has destroyed a stored value since the last restart.
     pub(super) has_torn_write: bool,
@@ -79,15 +84,17 @@ pub(super) struct HostColdState {
     pub(super) events: Vec<(Instant, Event)>,
     pub(super) paused_until: Instant,
     pub(super) crash_at: Option<FaultPoint>,
-    /// The true time that corresponds to `config.wall_clock`.
+    /// The simulation time at which a correct wall clock read `config.wall_clock`.
     pub(super) wall_clock_base: Instant,
     /// Error of the wall clock in milliseconds.
     pub(super) clock_offset_ms: i64,
-    /// One recording per incarnation, if recording is enabled.
+    /// If recording is enabled, one log of the node's inputs and outputs for each run between
+    /// restarts.
     pub(super) recordings: Vec<super::recordings::RecordingBuffer>,
-    /// Offsets into `events` at which an incarnation started.
+    /// For each start of the bot, the index in its event history `events` at which that run begins.
     pub(super) incarnation_starts: Vec<usize>,
-    /// Offsets into `events` at which stored state was lost or rolled back.
+    /// The indices in the bot's event history `events` at which its stored state was lost or rolled
+    /// back.
     pub(super) storage_epoch_starts: Vec<usize>,
 }
 
@@ -146,7 +153,8 @@ impl SimHost {
         self.cold.crash_at = None;
     }
 
-    /// Stores the first `len` bytes of an item's value. An empty value deletes the item.
+    /// Writes the first `len` bytes of a storage item's value to the simulated disk. An empty value
+    /// deletes the item.
     pub(super) fn store(&mut self, mut item: StorageItem, len: usize) {
         if item.value.is_empty() {
             self.cold.disk.remove(&item.key[..]);
@@ -177,7 +185,8 @@ impl SimHost {
     }
 }
 
-/// Maps each link of a host to its stream index and side. Sorted by link.
+/// Maps each link id of a simulated host to the index of its connection and the host's side of it.
+/// Sorted by link id.
 #[derive(Default)]
 pub(super) struct StreamTable(Vec<(LinkId, usize, usize)>);
 

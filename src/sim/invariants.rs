@@ -33,7 +33,7 @@ pub enum Invariant {
     /// Each link opens and closes at most once, two bots have at most one open link, and a link
     /// that stays open loses no post of an honest author.
     LinkConsistency,
-    /// No link delivers more posts than its rate limit allows.
+    /// No link delivers more posts than its message rate limit allows.
     RateLimited,
     /// After the faults end, all static links are restored and a new post from each bot is
     /// delivered.
@@ -44,9 +44,11 @@ pub enum Invariant {
     /// No post of an honest bot is rejected, and every post is delivered if both its author and the
     /// receiver were up for the whole run.
     CompleteDelivery,
-    /// With the overlay, every bot has the latest HEAD of every running honest bot at the end.
+    /// With the overlay enabled, every bot ends the run with the latest HEAD (signed status report)
+    /// of every running honest bot.
     HeadsConverge,
-    /// With the overlay, all bots agree on the root at the end, and parent links form no cycle.
+    /// With the overlay enabled, all bots agree on the root of the spanning tree at the end of the
+    /// run, and parent links form no cycle.
     SingleRoot,
     /// No bot has more than 14 open links at the end.
     BoundedDegree,
@@ -59,10 +61,12 @@ pub enum Invariant {
     /// All honest bots have the same Merkle root at the end. Requires
     /// [`writes`](super::Scenario::writes) or [`namespaces`](super::Scenario::namespaces).
     DataConverges,
-    /// Every removal was wanted by the owners and has a proof, no honest bot equivocates, and every
-    /// invited bot is a member at the end. Requires [`voting`](super::Scenario::voting).
+    /// Every removal of a member was requested by the simulated owners and has a proof, no honest
+    /// bot equivocates, and every invited bot ends up a member. Requires
+    /// [`voting`](super::Scenario::voting).
     MembershipIsVoted,
-    /// The ledger does not fork, lost keys are removed, and a final proposal is decided. Requires
+    /// The membership ledger does not fork, members that lost their keys are removed, and a
+    /// proposal made at the end of the run is decided. Requires
     /// [`voting`](super::Scenario::voting).
     LedgerProgress,
     /// No node or application panics or livelocks. This is checked even if it is not listed.
@@ -90,24 +94,27 @@ pub struct Violation {
     pub invariant: Invariant,
     /// Index of the bot, or 0 if the violation is not specific to one bot.
     pub bot: usize,
-    /// The true time at which the violation was observed.
+    /// The simulation time at which the invariant violation was observed.
     pub at: Instant,
     /// A description of the violation.
     pub message: String,
 }
 
-/// The posts that the runner published at honest bots.
+/// The posts that honest bots published during a simulation run, against which deliveries are
+/// checked.
 #[derive(Debug, Default)]
 pub(super) struct PublishHistory {
-    /// The bodies published under each id. A crash before persisting lets an id be reused.
+    /// The post bodies published under each post id. There can be several, because a crash before
+    /// persisting lets an id be reused.
     pub(super) posts: BTreeMap<PostId, Vec<Bytes>>,
-    /// The position of each body in the global publication order.
+    /// The position of each post body in the order in which all posts were published.
     pub(super) order: BTreeMap<Bytes, usize>,
-    /// The post that each bot published after settling, to test recovery.
+    /// The probe post that each bot published after all faults had ended, to test recovery.
     pub(super) probes: BTreeMap<usize, PostId>,
-    /// Posts that a running honest bot rejected: time, bot and error.
+    /// Posts that a running honest bot refused to publish, as time, bot index and error.
     pub(super) rejected: Vec<(Instant, usize, String)>,
-    /// Honest bots that rejected their probe.
+    /// Honest bots that refused to publish the probe post that tests recovery at the end of the
+    /// run.
     pub(super) rejected_probes: BTreeSet<usize>,
 }
 
@@ -284,13 +291,14 @@ fn check_link_events(net: &Network, bot: BotRef) -> Finding {
     })
 }
 
-/// Posts sent this close to the end need not arrive. A 1 MiB queue drains slowly on a slow path.
+/// Posts sent within this time of the end of a run need not arrive, because a 1 MiB send queue
+/// drains slowly on a slow network path.
 const MAX_TRANSIT_TIME: Duration = Duration::from_secs(55);
 /// Maximum time from receiving a post to delivering it, spent on reordering and persisting.
 const MAX_DELIVERY_DELAY: Duration = Duration::from_secs(10);
 
-/// Looks for an honest author's post that `bot` had while a link to an honest peer was open, but
-/// that the peer never delivered although the link stayed open.
+/// Checks that open links lose no posts: finds an honest author's post that `bot` had while linked
+/// to an honest peer, but that the peer never delivered although the link stayed open.
 fn check_links_lose_no_posts(
     net: &Network,
     bot: BotRef,
@@ -371,7 +379,7 @@ fn may_have_skipped(net: &Network, peer_index: usize, id: PostId, deadline: Inst
         })
 }
 
-/// Returns the peers that `bot` is linked with at the end, and when each link opened.
+/// Returns the peers that `bot` is linked with at the end of the run, and when each link opened.
 fn open_since(net: &Network, bot: BotRef) -> BTreeMap<BotId, Instant> {
     let mut open: BTreeMap<BotId, Instant> = BTreeMap::new();
     for (at, event) in net.incarnations(bot).last().unwrap_or(&[]) {
@@ -390,7 +398,8 @@ fn open_since(net: &Network, bot: BotRef) -> BTreeMap<BotId, Instant> {
     open
 }
 
-/// Checks that no link delivered more posts than its rate, its burst and four bursts of debt.
+/// Checks that no link delivered more posts than its token bucket allows: the refill over the
+/// link's lifetime, one burst, and an overdraft of four bursts.
 fn check_rate_limit(net: &Network, bot: BotRef) -> Finding {
     let rate = net.hosts[bot.0].cold.config.limits.link_message_rate;
     net.incarnations(bot).find_map(|incarnation| {
@@ -495,7 +504,8 @@ fn check_complete_delivery(net: &Network, bot: BotRef, published: &PublishHistor
     ))
 }
 
-/// Maximum time for a HEAD to reach all bots. Anti-entropy runs at least every 72 s (H-15).
+/// Maximum time in seconds for a member's HEAD (signed status report) to reach all bots.
+/// Anti-entropy runs at least every 72 s (H-15).
 const HEAD_PROPAGATION_SECS: u64 = 90;
 /// Maximum number of links of a bot in a scenario's overlay (N-3, N-5).
 ///
@@ -561,7 +571,8 @@ fn check_bounded_degree(net: &Network, bot: BotRef) -> Finding {
     })
 }
 
-/// Labels each bot with the lowest index that it can reach through honest bots.
+/// Computes the connected components of the honest bots, labelling each bot with the lowest bot
+/// index in its component.
 ///
 /// With the overlay, all bots are required to be connected, so all get label 0.
 fn connected_components(net: &Network, honest: &[BotRef]) -> Vec<usize> {

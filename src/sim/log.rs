@@ -1,4 +1,4 @@
-//! The log of a run, from which timelines are built.
+//! The event log of a simulation run, from which sequence diagrams are built.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -66,7 +66,7 @@ impl Log {
         }
     }
 
-    /// Closes all links of a bot that went down.
+    /// Marks all links of a bot that went down as closed in the log.
     pub(super) fn close_all_links(&mut self, at: Instant, bot: usize) {
         let links: Vec<LinkId> = self
             .open
@@ -80,7 +80,8 @@ impl Log {
     }
 }
 
-/// Summarises the frames in `bytes`, for example as `ACK + RECORD` or `RECORD × 3`.
+/// Returns a diagram label that lists the types of the link-layer frames in `bytes`, such as
+/// `ACK + RECORD` or `RECORD × 3`.
 ///
 /// `bytes` must start at a frame boundary.
 pub(super) fn frame_label(mut bytes: &[u8]) -> String {

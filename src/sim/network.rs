@@ -25,7 +25,8 @@ use crate::node::{Config, Event, LinkId, Node, PublishError, StorageItem};
 use crate::protocol::broadcast::{Post, PostId};
 use crate::time::{Instant, UnixMillis};
 
-/// The RNG label, community name and software name of simulated runs.
+/// The string that simulated runs use to derive their random number generator, and as community
+/// name and software name.
 ///
 /// Changing it changes the outcome of every seed.
 pub(super) const SIM_LABEL: &str = "lab";
@@ -48,7 +49,7 @@ impl BotRef {
     }
 }
 
-/// An entry of the event queue.
+/// An event in the simulator's discrete-event queue.
 ///
 /// The derived order breaks ties between simultaneous events, so a run does not depend on the order
 /// in which they were scheduled. Indices are `u32` to keep the queue compact.
@@ -103,7 +104,7 @@ pub struct Network {
     pub(super) app_factory: Option<AppFactory>,
     pub(super) hosts: Vec<SimHost>,
     pub(super) index_by_id: BTreeMap<BotId, usize>,
-    /// Open streams. Vacant slots are listed in `free_streams` and reused.
+    /// The open simulated connections. Vacant indices are listed in `free_streams` and reused.
     pub(super) streams: Vec<Option<Stream>>,
     pub(super) free_streams: Vec<usize>,
     pub(super) queue: BinaryHeap<Reverse<(Instant, SimEvent)>>,
@@ -112,7 +113,7 @@ pub struct Network {
     disk_latency: Latency,
     /// The partition number of each bot. Only bots with the same number can communicate.
     partitions: Vec<usize>,
-    /// Blocked directions, as `(from, to)`.
+    /// The pairs of bot indices `(from, to)` for which traffic is blocked in that direction.
     blocked: BTreeSet<(usize, usize)>,
     pub(super) split_reads: bool,
     pub(super) store_events: bool,
@@ -167,17 +168,19 @@ impl Network {
         self.crypto = Arc::new(crypto);
     }
 
-    /// Sets the path used by new streams, unless [`set_path`](Self::set_path) overrides it.
+    /// Sets the latency and bandwidth of new connections, unless [`set_path`](Self::set_path)
+    /// overrides them.
     pub fn set_default_path(&mut self, path: PathConfig) {
         self.default_path = path;
     }
 
-    /// Sets the path from `from` to `to` for new streams. The reverse direction is unaffected.
+    /// Sets the latency and bandwidth from `from` to `to` for new connections. The reverse
+    /// direction is unaffected.
     pub fn set_path(&mut self, from: BotRef, to: BotRef, path: PathConfig) {
         self.paths.insert((from.0, to.0), path);
     }
 
-    /// Sets a fixed latency for the default path and for all open streams.
+    /// Sets a fixed latency for all open connections, and as the default for new ones.
     pub fn set_latency(&mut self, latency: Duration) {
         self.set_latency_distribution(PathConfig::fixed(latency).latency);
     }
@@ -221,8 +224,8 @@ impl Network {
         self.recording_enabled = true;
     }
 
-    /// Returns one recording per incarnation of `bot`, for use with
-    /// [`Replay`](super::replay::Replay).
+    /// Returns the recorded inputs and outputs of `bot`, one recording per run between restarts,
+    /// for use with [`Replay`](super::replay::Replay).
     ///
     /// The recording of the current incarnation may be incomplete until the bot stops or crashes.
     #[must_use]
@@ -437,7 +440,8 @@ impl Network {
         }
     }
 
-    /// Removes all partitions and blocks, and delivers the bytes that they delayed.
+    /// Removes all network partitions and one-way traffic blocks, and delivers the bytes that they
+    /// delayed.
     pub fn heal(&mut self) {
         self.partitions.fill(0);
         self.blocked.clear();
@@ -671,13 +675,14 @@ impl Network {
         self.run_until(self.now + duration);
     }
 
-    /// Returns the true virtual time, which the clock of a host may deviate from.
+    /// Returns the simulation's true virtual time, from which the clock of a simulated host may
+    /// deviate.
     #[must_use]
     pub const fn now(&self) -> Instant {
         self.now
     }
 
-    /// Returns the events that `bot` emitted in all its incarnations, with their true times.
+    /// Returns the events that `bot` emitted across all its restarts, with their simulation times.
     #[must_use]
     pub fn events(&self, bot: BotRef) -> &[(Instant, Event)] {
         &self.hosts[bot.0].cold.events
@@ -694,7 +699,7 @@ impl Network {
         }
     }
 
-    /// Returns the events of `bot`, with one slice per incarnation.
+    /// Returns the events that `bot` emitted, split at each restart.
     pub(super) fn incarnations(&self, bot: BotRef) -> impl Iterator<Item = &[(Instant, Event)]> {
         let cold = &self.hosts[bot.0].cold;
         split_at_offsets(&cold.events, &cold.incarnation_starts)
@@ -734,7 +739,8 @@ impl Network {
         }
     }
 
-    /// Returns the SHA-256 hash of all actions so far, or zeros in fast mode.
+    /// Returns the SHA-256 hash of all actions that the nodes have emitted, for checking
+    /// determinism, or zeros if fast mode has disabled hashing.
     ///
     /// Equal hashes show that two runs were identical.
     #[cfg(feature = "internals")]
@@ -783,7 +789,7 @@ impl Network {
             .unwrap_or(self.default_path)
     }
 
-    /// Returns `true` if no partition or block stops traffic from `from` to `to`.
+    /// Returns `true` if no network partition or one-way block stops traffic from `from` to `to`.
     pub(super) fn is_reachable(&self, from: usize, to: usize) -> bool {
         self.partitions[from] == self.partitions[to]
             && (self.blocked.is_empty() || !self.blocked.contains(&(from, to)))

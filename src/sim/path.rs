@@ -109,7 +109,7 @@ impl PathConfig {
         Self::new(Latency::Fixed { ms })
     }
 
-    /// Returns how long it takes to put `bytes` bytes on the path.
+    /// Returns how long it takes to transmit `bytes` bytes at the network path's bandwidth.
     pub(super) fn transmission_time(&self, bytes: usize) -> Duration {
         let nanos =
             |rate: u32| (bytes as u64).saturating_mul(1_000_000_000) / u64::from(rate.max(1));

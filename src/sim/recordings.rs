@@ -1,4 +1,4 @@
-//! In-memory recordings of simulated bots.
+//! In-memory recordings of the inputs and outputs of simulated bots, for later replay.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -8,7 +8,8 @@ use std::sync::{Mutex, PoisonError};
 use crate::node::Monitor;
 use crate::recording::Recorder;
 
-/// A shared buffer that receives the recording of one incarnation.
+/// A shared buffer that receives the recorded inputs and outputs of one run of a bot between
+/// restarts.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecordingBuffer(Arc<Mutex<Vec<u8>>>);
 

@@ -53,7 +53,7 @@ pub struct Replay {
     start: Box<RecordedStart>,
     player: Recorder,
     events: mpsc::Receiver<TraceEvent>,
-    /// `None` until the first step starts the node.
+    /// The node that receives the recorded inputs, or `None` until the first replay step starts it.
     node: Option<Node>,
     entries: Peekable<alloc::vec::IntoIter<RecordingEntry>>,
     is_started: bool,
@@ -71,15 +71,17 @@ pub struct ReplayStep {
     pub number: u64,
     /// The time of the input on the host's monotonic clock.
     pub at: Instant,
-    /// A description of the input.
+    /// A human-readable description of the replayed input.
     pub input: String,
-    /// The return value of the input and the outputs polled after it, up to the first difference.
+    /// The value that the node returned for the input and the outputs polled afterwards, up to the
+    /// first difference from the recording.
     pub outputs: Vec<String>,
     /// The trace events that the input caused.
     pub events: Vec<TraceEvent>,
-    /// Whether the recording ends in the middle of this step.
+    /// Whether the recording was cut off in the middle of this input's outputs.
     pub is_truncated: bool,
-    /// The first difference, if it occurred in this step. No further step follows.
+    /// The first difference between the replay and the recording, if it occurred in this step. No
+    /// further step follows.
     pub divergence: Option<Divergence>,
 }
 
@@ -107,9 +109,9 @@ pub struct Divergence {
     pub at: Instant,
     /// The number of the input, counted from 1, or 0 for the start of the node.
     pub input: u64,
-    /// The recorded behaviour.
+    /// A description of what the node did according to the recording.
     pub expected: String,
-    /// The behaviour of the replayed node.
+    /// A description of what the node did instead during the replay.
     pub actual: String,
     /// The most recent inputs, ending with the one that diverged.
     pub recent_inputs: Vec<String>,
@@ -134,14 +136,14 @@ impl fmt::Display for Divergence {
 #[must_use = "the replay may have diverged"]
 #[non_exhaustive]
 pub enum ReplayOutcome {
-    /// The node behaved as recorded.
+    /// The replayed node produced exactly the recorded outputs.
     Identical {
-        /// Number of inputs replayed, excluding the start.
+        /// Number of inputs replayed, not counting the start of the node.
         inputs: u64,
-        /// Number of return values and outputs compared.
+        /// Number of return values and outputs that were compared with the recording.
         outputs: u64,
     },
-    /// The node behaved differently.
+    /// The replayed node's behaviour differed from the recording.
     Diverged(Box<Divergence>),
 }
 
@@ -165,16 +167,16 @@ enum LineKind {
     Output,
 }
 
-/// The recorded entries between two inputs.
+/// The part of a recording between one input and the next: the node's response to that input.
 #[derive(Default)]
 struct RecordedStep {
     crypto_results: Vec<CryptoResponse>,
-    /// The return value of the input, and the outputs.
+    /// The recorded return value and outputs of one input, each as a line of text with its kind.
     lines: Vec<(LineKind, String)>,
 }
 
 impl Replay {
-    /// Prepares a replay. The first step starts the node.
+    /// Prepares to replay `recording`. The node is not started until the first step.
     #[must_use]
     pub fn new(recording: Recording) -> Self {
         Self::with_config(recording, |_| {})
@@ -271,7 +273,8 @@ impl Replay {
         }
     }
 
-    /// Returns the time of the next input, or `None` at the end or after a divergence.
+    /// Returns the time of the next recorded input, or `None` if the recording has ended or the
+    /// replay has diverged from it.
     #[must_use]
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn next_at(&mut self) -> Option<Instant> {
@@ -358,7 +361,8 @@ impl Replay {
         }
     }
 
-    /// Consumes the entries up to the next input.
+    /// Reads the recording up to the next input, and returns the recorded response to the current
+    /// one.
     fn next_segment(&mut self) -> RecordedStep {
         let mut segment = RecordedStep::default();
         while let Some(entry) = self

@@ -31,15 +31,17 @@ use crate::protocol::overlay::{OverlayConfig, Topology};
 use crate::time::Instant;
 use crate::util::token_bucket::Rate;
 
-/// Hosts resume at random times within this period before an activity window.
+/// Suspended simulated hosts resume at random times within this period before the next burst of
+/// scheduled activity.
 const RESUME_SPREAD: Duration = Duration::from_secs(120);
-/// Length of the warm-up phase in a static topology.
+/// Time that simulated bots get to connect before the first scheduled step, in a static topology.
 const WARM_UP: Duration = Duration::from_secs(20);
-/// Length of the warm-up phase with the overlay, whose bots must discover and persist addresses.
+/// Time that simulated bots get to connect before the first scheduled step if they use the overlay,
+/// and so must discover and persist addresses.
 const OVERLAY_WARM_UP: Duration = Duration::from_secs(120);
-/// Interval at which the simulated owners vote and invite.
+/// Interval at which the simulated bot owners vote on membership proposals and issue invitations.
 const OWNER_INTERVAL: Duration = Duration::from_secs(60);
-/// Time allowed for the probe posts to reach all bots.
+/// Time allowed for the posts that test recovery at the end of a run to reach all bots.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of running a [`Scenario`].
@@ -48,15 +50,15 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct RunReport {
     /// The network in its final state.
     pub net: Network,
-    /// The end of the warm-up phase, to which step times are relative.
+    /// The end of the warm-up phase, from which the times of the scheduled steps are measured.
     pub started: Instant,
     /// The violated invariants. Empty if the run passed.
     pub violations: Vec<Violation>,
-    /// Counters of the run.
+    /// Counts of the posts, deliveries, links and shutdowns in the simulation run.
     pub stats: RunStats,
 }
 
-/// Counters of one run.
+/// Counts of the posts, deliveries, links and shutdowns in one simulation run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RunStats {
@@ -73,7 +75,7 @@ pub struct RunStats {
 }
 
 impl Scenario {
-    /// Runs the scenario with the schedule generated from `seed`.
+    /// Runs the scenario with the workload and faults generated from the random `seed`.
     ///
     /// # Errors
     ///
@@ -260,7 +262,8 @@ impl<'a> Runner<'a> {
         runner
     }
 
-    /// Lets the bots connect before the first step.
+    /// Runs the simulation's warm-up phase, in which the bots connect before the first scheduled
+    /// step.
     fn warm_up(&mut self) {
         for bot in 0..self.scenario.bots {
             self.configure_peers(bot, true);
@@ -339,7 +342,8 @@ impl<'a> Runner<'a> {
         self.run_until(start + Duration::from_secs(self.scenario.seconds));
     }
 
-    /// Advances to `end`. With activity windows, suspends all hosts if `end` is far away.
+    /// Advances the simulation to `end`. If the scenario confines activity to short windows,
+    /// suspends all hosts during a long idle gap.
     fn run_until(&mut self, end: Instant) {
         if let Some(activity_windows) = self.scenario.activity_windows {
             let pause_at = self.net.now() + Duration::from_secs(activity_windows.seconds);
@@ -359,7 +363,8 @@ impl<'a> Runner<'a> {
         self.run_with_owners_until(end);
     }
 
-    /// Advances to `end`, letting the owners act periodically if the scenario uses voting.
+    /// Advances the simulation to `end`, letting the simulated owners vote and invite periodically
+    /// if the scenario uses membership voting.
     fn run_with_owners_until(&mut self, end: Instant) {
         while self.voting_model.is_some() && self.net.now() < end {
             self.net.run_until(end.min(self.net.now() + OWNER_INTERVAL));
@@ -609,7 +614,8 @@ impl<'a> Runner<'a> {
             .is_some_and(|model| model.is_pending_applicant(bot))
     }
 
-    /// Lifts all faults, waits, makes every honest bot publish a probe, and checks the models.
+    /// Ends a run: lifts all faults, waits for convergence, makes every honest bot publish a probe
+    /// post, and checks the reference models of data and membership.
     fn settle(&mut self) {
         self.net.heal();
         for bot in 0..self.scenario.bots {
@@ -668,7 +674,8 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Checks the event history, and adds the selected violations that the models found.
+    /// Checks the invariants against the event history, and adds the violations of enabled
+    /// invariants that the data and membership reference models found.
     fn collect_violations(&mut self) -> Vec<Violation> {
         let selected = &self.scenario.invariants;
         let mut violations = check_invariants(&self.net, selected, &self.published, &self.dials);

@@ -26,11 +26,12 @@ pub enum SimTopology {
         /// Number of children per bot, from 1 to 32.
         children: usize,
     },
-    /// Every bot dials bot 0. Limited to 33 bots.
+    /// A star topology in which every bot dials bot 0. Limited to 33 bots.
     Star,
-    /// Every bot dials its predecessor.
+    /// A line topology in which every bot dials the bot with the previous index.
     Chain,
-    /// A chain in which bot 0 also dials the last bot.
+    /// A ring topology in which every bot dials the bot with the previous index, and bot 0 dials
+    /// the last bot.
     Ring,
     /// The overlay in hub mode. Each bot starts with the address of one peer, and the bots form a
     /// spanning tree themselves.
@@ -88,7 +89,8 @@ impl PostWorkload {
 pub struct WriteWorkload {
     /// Total number of writes. On average, one in three is a delete.
     pub count: u32,
-    /// Number of keys per author in the per-author namespace, and in total in the shared one.
+    /// Number of distinct keys that the workload writes: per bot in the per-author namespace, and
+    /// in total in the shared namespace.
     pub keys: u32,
     /// Maximum size of a value in bytes.
     pub bytes: usize,
@@ -107,7 +109,7 @@ impl WriteWorkload {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ChatWorkload {
-    /// Total number of messages.
+    /// Total number of user messages in one run.
     pub count: u32,
     /// The texts from which each message is chosen at random.
     pub texts: Vec<String>,
@@ -147,7 +149,7 @@ impl AdversarySpec {
 pub(super) enum InjectedBug {
     /// Hosts acknowledge a write before it is durable.
     AckBeforeDurable,
-    /// The third step of the schedule panics.
+    /// Injected bug: the simulator panics at the third step of the schedule.
     Panic,
 }
 
@@ -178,8 +180,8 @@ pub struct Scenario {
     /// Time for a write to become durable, in milliseconds. Defaults to 1.
     #[serde(default = "default_disk_ms")]
     pub disk_ms: u64,
-    /// Length in seconds of the period in which random steps start. Follow-up steps, such as the
-    /// restart after a crash, may come later.
+    /// Length in seconds of the period in which random workload and faults start. Follow-up steps,
+    /// such as the restart after a crash, may come later.
     pub seconds: u64,
     /// Length in seconds of the fault-free period before the invariants are checked. Defaults to
     /// 900.
@@ -191,7 +193,8 @@ pub struct Scenario {
     /// Messages per second that a bot accepts on each link, or `None` for the node's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link_message_rate: Option<u32>,
-    /// Random writes to two built-in namespaces. Cannot be combined with `namespaces`.
+    /// A workload of random puts and deletes in two built-in namespaces of the replicated store.
+    /// Cannot be combined with `namespaces`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes: Option<WriteWorkload>,
     /// The namespaces that all bots replicate, for use by an [`App`](super::App).
@@ -204,13 +207,15 @@ pub struct Scenario {
     /// static.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voting: Option<VotingConfig>,
-    /// Confines random steps to short windows. If `None`, they can happen at any time.
+    /// Confines the random workload and faults to short time windows. If `None`, they can happen at
+    /// any time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub activity_windows: Option<ActivityWindows>,
     /// Faults to inject at random times.
     #[serde(default)]
     pub faults: Faults,
-    /// Fixed steps that are part of every run.
+    /// Operations and faults at fixed times, which every run applies in addition to the random
+    /// ones.
     #[serde(default)]
     pub schedule: Schedule,
     /// The Byzantine bots.

@@ -1,4 +1,5 @@
-//! Schedules of workload and faults, their random generation, and shrinking.
+//! Schedules of simulated workload and faults: their random generation, and the minimisation of
+//! failing ones.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -51,16 +52,16 @@ pub enum ScheduleStep {
         /// The indices of the bots in each partition.
         partitions: Vec<Vec<usize>>,
     },
-    /// Blocks traffic in one direction between two bots.
+    /// Blocks network traffic in one direction between two bots.
     Block {
-        /// Index of the sender.
+        /// Index of the bot whose outgoing traffic is blocked.
         from: usize,
-        /// Index of the receiver.
+        /// Index of the bot that no longer receives the blocked traffic.
         to: usize,
     },
-    /// Removes all partitions and blocks.
+    /// Removes all network partitions and one-way traffic blocks.
     Heal,
-    /// Suspends a host.
+    /// Suspends a bot's simulated host for a while, like a sleeping laptop.
     Pause {
         /// Index of the bot that the step applies to.
         bot: usize,
@@ -78,10 +79,10 @@ pub enum ScheduleStep {
     SetDrift {
         /// Index of the bot that the step applies to.
         bot: usize,
-        /// Rate error in parts per million. Positive values run fast.
+        /// The clock's drift in parts per million. A positive value makes it run fast.
         ppm: i32,
     },
-    /// Sets the latency of all paths.
+    /// Sets the network latency between all bots.
     SetLatency {
         /// The new latency distribution.
         latency: Latency,
@@ -91,7 +92,8 @@ pub enum ScheduleStep {
         /// Time for a write to become durable, in milliseconds.
         ms: u64,
     },
-    /// Crashes a bot permanently. With voting, this is skipped if it would cost the quorum.
+    /// Crashes a bot permanently. With membership voting, this is skipped if the remaining voters
+    /// would not form a quorum.
     Kill {
         /// Index of the bot that the step applies to.
         bot: usize,
@@ -110,24 +112,25 @@ pub enum ScheduleStep {
     SetClockOffset {
         /// Index of the bot that the step applies to.
         bot: usize,
-        /// Offset from true time in milliseconds. 0 corrects the clock.
+        /// Offset of the wall clock from the correct time in milliseconds. 0 corrects the clock.
         ms: i64,
     },
-    /// Writes a unique value. Skipped unless the scenario has `writes` and the bot is a running
-    /// member.
+    /// Makes a bot write a unique value to the replicated store. Skipped unless the scenario has a
+    /// `writes` workload and the bot is a running member.
     Put {
         /// Index of the bot that the step applies to.
         bot: usize,
-        /// The key to modify.
+        /// The key to write in the replicated store.
         key: DataKey,
         /// Size of the value in bytes. Values over 32 bytes are replicated as blobs.
         bytes: usize,
     },
-    /// Deletes a value, if it exists. Skipped under the same conditions as [`Put`](Self::Put).
+    /// Makes a bot delete a value from the replicated store, if it exists. Skipped under the same
+    /// conditions as [`Put`](Self::Put).
     Delete {
         /// Index of the bot that the step applies to.
         bot: usize,
-        /// The key to modify.
+        /// The key to delete from the replicated store.
         key: DataKey,
     },
     /// Sends a user message to a bot's [`App`](super::App). Skipped if the bot is down or paused.
@@ -153,7 +156,7 @@ pub enum ScheduleStep {
     ReplaceDisk {
         /// Index of the bot that the step applies to.
         bot: usize,
-        /// If `true`, the new disk is empty.
+        /// If `true`, the backup is lost too, so the replacement disk is empty.
         backup_lost: bool,
     },
     /// Restarts a bot at a new address. Dials to its previous address fail.
@@ -161,8 +164,8 @@ pub enum ScheduleStep {
         /// Index of the bot that the step applies to.
         bot: usize,
     },
-    /// Makes the other owners propose and vote for a member's removal. Requires voting, and is
-    /// skipped if it would cost the quorum.
+    /// Makes the owners of the other bots propose and vote for a member's removal. Requires
+    /// membership voting, and is skipped if the remaining voters would not form a quorum.
     Remove {
         /// Index of the bot that the step applies to.
         bot: usize,
@@ -213,7 +216,7 @@ impl ScheduleStep {
 pub struct TimedStep {
     /// Milliseconds after the end of the warm-up phase.
     pub at_ms: u64,
-    /// The step to apply.
+    /// The operation or fault to apply to the simulated network.
     #[serde(rename = "do")]
     pub step: ScheduleStep,
 }
@@ -227,11 +230,13 @@ pub struct Faults {
     pub crashes: u32,
     /// Number of splits of the network into two partitions, for up to a minute.
     pub partitions: u32,
-    /// Number of blocks of one direction between two bots, for up to a minute.
+    /// Number of times that traffic between two bots is blocked in one direction, for up to a
+    /// minute.
     pub blocks: u32,
     /// Number of suspensions of a host, for up to two minutes.
     pub pauses: u32,
-    /// Number of steps of a monotonic clock, by up to an hour forwards or five minutes backwards.
+    /// Number of times that a host's monotonic clock jumps, by up to an hour forwards or five
+    /// minutes backwards.
     ///
     /// A node's timers stall until a clock that stepped back has caught up, so allow enough
     /// settling time.
@@ -245,7 +250,7 @@ pub struct Faults {
     /// Number of asymmetric partitions in which a random half of the bots receives nothing from the
     /// rest, for up to a minute.
     pub one_way_partitions: u32,
-    /// Number of resets of a random 15 % of all streams.
+    /// Number of times that a random 15% of all open connections are reset.
     pub link_breaks: u32,
     /// Number of permanent wall-clock offsets of up to ±11 hours, so any two hosts differ by less
     /// than a day.
@@ -254,7 +259,7 @@ pub struct Faults {
     pub temporary_clock_offsets: u32,
     /// Number of shutdowns of a bot for one to five weeks.
     pub long_outages: u32,
-    /// Number of full disks, for up to an hour.
+    /// Number of times that a bot's disk is full, for up to an hour.
     pub full_disks: u32,
     /// Number of disk failures followed by a restore from a backup of random age.
     pub backup_restores: u32,
@@ -264,10 +269,11 @@ pub struct Faults {
     pub address_changes: u32,
 }
 
-/// The distribution of the times of random steps.
+/// The distribution from which the times of a scenario's random operations and faults are drawn.
 pub(super) struct StepTimes {
     duration_ms: u64,
-    /// Sorted start times of the activity windows. Empty if steps can happen at any time.
+    /// Sorted start times of the windows to which random operations and faults are confined. Empty
+    /// if they can happen at any time.
     window_starts: Vec<u64>,
     window_ms: u64,
 }
@@ -314,21 +320,22 @@ impl StepTimes {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ActivityWindows {
-    /// Number of windows, placed at random.
+    /// Number of activity windows, which are placed at random times in the run.
     pub count: u32,
-    /// Length of a window in seconds. Hosts are suspended this long after the last step.
+    /// Length of an activity window in seconds. Hosts are suspended this long after the last
+    /// scheduled operation or fault.
     pub seconds: u64,
 }
 
 impl ActivityWindows {
-    /// Creates `count` windows of `seconds` seconds each.
+    /// Creates a configuration of `count` activity windows of `seconds` seconds each.
     #[must_use]
     pub const fn new(count: u32, seconds: u64) -> Self {
         Self { count, seconds }
     }
 }
 
-/// The steps of one run in chronological order.
+/// The operations and faults of one simulation run, in chronological order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Schedule {
@@ -525,7 +532,8 @@ impl Schedule {
         }
     }
 
-    /// Appends invitations of `applicants`, and key losses and removals of `honest` founders.
+    /// Appends random membership changes to the schedule: invitations of `applicants`, and key
+    /// losses and removals among the `honest` founding members.
     pub(super) fn add_membership_changes(
         &mut self,
         voting: &VotingConfig,

@@ -1,4 +1,5 @@
-//! Searches seeds for a run in which an application fails, and shrinks that run.
+//! Tries random seeds until an application fails in a simulation run, and minimises that run's
+//! schedule.
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -12,7 +13,7 @@ use super::runner::catch_panic;
 use super::scenario::Scenario;
 use super::schedule::{Schedule, ScheduleStep};
 
-/// Maximum number of runs spent on shrinking one schedule.
+/// Maximum number of simulation runs spent on minimising one failing schedule.
 pub(super) const MAX_SHRINK_RUNS: usize = 300;
 
 /// A failing run found by [`Scenario::test_app`], with its shrunk schedule.
@@ -28,7 +29,7 @@ pub struct Counterexample {
     pub failure: String,
     /// The shortest schedule found that still fails.
     pub schedule: Schedule,
-    /// Number of steps before shrinking.
+    /// Number of steps in the failing schedule before it was minimised.
     pub original_steps: usize,
 }
 
@@ -52,7 +53,7 @@ impl fmt::Display for Counterexample {
     }
 }
 
-/// Matches `Display`, because a test that returns an error prints it with `Debug`.
+/// Formats like `Display`, because a test that returns an error prints it with `Debug`.
 impl fmt::Debug for Counterexample {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -147,7 +148,7 @@ mod tests {
     use crate::sim::ChatWorkload;
     use crate::time::{Instant, UnixMillis};
 
-    /// Acknowledges a write before it is durable.
+    /// A deliberately buggy test application that acknowledges a write before it is durable.
     struct EarlyAckApp;
 
     impl App for EarlyAckApp {
@@ -213,7 +214,8 @@ mod tests {
         );
     }
 
-    /// Panics on the third message in one incarnation.
+    /// A deliberately buggy test application that panics on the third user message since its last
+    /// start.
     struct PanickingApp(u32);
 
     impl App for PanickingApp {

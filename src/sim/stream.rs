@@ -10,16 +10,16 @@ use crate::crypto::Random;
 use crate::node::LinkId;
 use crate::time::Instant;
 
-/// The bytes of one write, in flight.
+/// The bytes of one write to a simulated connection, while they are in flight.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) arrives_at: Instant,
     pub(super) bytes: Bytes,
-    /// Index of this segment's log entry, if logging is enabled.
+    /// Index of the simulator's log entry for these bytes, if logging is enabled.
     pub(super) log_index: Option<usize>,
 }
 
-/// One direction of a stream.
+/// One direction of a simulated byte stream.
 ///
 /// A pipe rarely holds more than one segment, so the first is stored inline and the queues are
 /// allocated on demand.
@@ -29,7 +29,7 @@ pub(super) struct Pipe {
     first: Option<Segment>,
     queues: Option<Box<Queues>>,
     in_flight_bytes: usize,
-    /// When the path finishes transmitting the accepted bytes.
+    /// When the bandwidth-limited network path finishes transmitting the bytes accepted so far.
     free_at: Instant,
     /// Whether the writer has closed its end. The reader sees EOF after the remaining bytes.
     pub(super) closing: bool,
@@ -38,9 +38,10 @@ pub(super) struct Pipe {
 
 #[derive(Debug, Default)]
 struct Queues {
-    /// Segments in flight after the first.
+    /// The writes in flight in this direction of the connection, except the oldest, which is stored
+    /// separately.
     in_flight: VecDeque<Segment>,
-    /// Writes that wait for capacity.
+    /// Writes that wait for space in the simulated socket buffer.
     backlog: VecDeque<Bytes>,
 }
 
@@ -63,7 +64,8 @@ impl Pipe {
             .is_some_and(|queues| !queues.backlog.is_empty())
     }
 
-    /// Queues `written`, accepts writes while there is capacity, and returns the bytes accepted.
+    /// Queues `written`, puts queued writes in flight while the simulated socket buffer has space,
+    /// and returns the number of bytes accepted.
     ///
     /// `log` is called with the arrival time and content of each accepted write, and returns the
     /// index of its log entry, if any.
@@ -95,7 +97,7 @@ impl Pipe {
         self.in_flight_bytes - before
     }
 
-    /// Removes and returns the next segment if it has arrived by `now`.
+    /// Removes and returns the oldest write in flight if it has arrived by `now`.
     pub(super) fn pop_arrived(&mut self, now: Instant) -> Option<Segment> {
         let segment = self.first.take_if(|segment| segment.arrives_at <= now)?;
         if let Some(queues) = &mut self.queues {
@@ -108,7 +110,7 @@ impl Pipe {
         Some(segment)
     }
 
-    /// Returns the segments in flight.
+    /// Returns the writes that are in flight in this direction of the simulated connection.
     pub(super) fn in_flight(&self) -> impl Iterator<Item = &Segment> {
         self.first
             .iter()
@@ -169,7 +171,7 @@ impl Pipe {
 pub(super) struct StreamEnd {
     pub(super) bot: usize,
     pub(super) link: LinkId,
-    /// Whether the bot still has this end open.
+    /// Whether the bot still has this end of the simulated connection open.
     pub(super) alive: bool,
     /// Whether the node has paused reading with `Action::PauseReading`.
     pub(super) paused: bool,

@@ -29,9 +29,9 @@ const MAX_LATENCY_MS: u64 = 600_000;
 #[error("invalid `{key}` ({value}): {reason}")]
 #[non_exhaustive]
 pub struct ScenarioError {
-    /// Path of the field in the serialised form, such as `faults.crashes`.
+    /// Path of the invalid field in the serialised scenario, such as `faults.crashes`.
     pub key: String,
-    /// The invalid value.
+    /// The rejected value of the scenario field, as text.
     pub value: String,
     /// The constraint that the value violates.
     pub reason: String,
@@ -102,7 +102,7 @@ impl Scenario {
         Ok(())
     }
 
-    /// Rejects selections of invariants that would pass vacuously.
+    /// Rejects a scenario whose selected invariants would pass vacuously.
     fn validate_invariants(&self) -> Result<(), ScenarioError> {
         if self.invariants.is_empty() {
             return invalid("invariants", "empty", "at least one invariant is required");

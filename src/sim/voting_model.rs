@@ -58,7 +58,7 @@ impl VotingConfig {
         }
     }
 
-    /// Returns the genesis, signed by all founders.
+    /// Returns the genesis block of the membership ledger, signed by all founding members.
     pub(super) fn genesis(&self, founders: &[Identity], crypto: &dyn CryptoProvider) -> Genesis {
         let params = Founding {
             rules: Rules::preset(Preset::Village)
@@ -75,20 +75,22 @@ impl VotingConfig {
     }
 }
 
-/// The shared intentions of all owners, and the removals that they observed.
+/// The admissions and removals that the simulated bot owners want to vote for, and the removals
+/// that they have observed.
 #[derive(Default)]
 pub(super) struct VotingModel {
     /// Applicants that have not been invited yet.
     applicants: BTreeSet<usize>,
-    /// Bots that the owners currently want to remove.
+    /// Bots that the simulated owners currently want to vote out of the community.
     to_remove: BTreeSet<usize>,
-    /// Bots that the owners wanted to remove at any time.
+    /// Bots that the simulated owners wanted to vote out at any time during the run.
     ever_to_remove: BTreeSet<usize>,
     /// Bots that should join, with the time of their latest invitation.
     joining: BTreeMap<usize, Option<Instant>>,
-    /// The highest block that was checked for removals.
+    /// The height up to which the membership ledger's blocks have been checked for member removals.
     checked_height: u64,
-    /// Removals, as proposal and subject, for which no member has produced a proof yet.
+    /// Member removals for which no member has produced a proof yet, each as the proposal id and
+    /// the removed bot.
     unproven_removals: Vec<(StatementId, BotId)>,
     pub(super) violations: Vec<Violation>,
 }
@@ -103,7 +105,8 @@ pub(super) fn is_member(net: &Network, bot: BotRef) -> bool {
     net.is_up(bot) && (net.hosts[bot.0].cold.config.ledger.is_none() || is_known())
 }
 
-/// Returns `true` if [`is_member`] holds and the longest ledger of any running bot agrees.
+/// Returns `true` if `bot` is a member according to both its own ledger ([`is_member`]) and the
+/// longest ledger of any running bot.
 ///
 /// The writes of a bot that has not yet learned of its removal are not expected to survive.
 pub(super) fn is_current_member(net: &Network, bot: BotRef) -> bool {
@@ -208,7 +211,8 @@ impl VotingModel {
         }
     }
 
-    /// Casts votes on open proposals, proposes pending removals, and checks new blocks.
+    /// Acts for the simulated owners: votes on open proposals, proposes pending member removals,
+    /// and checks new blocks of the membership ledger.
     pub(super) fn run_owners(&mut self, net: &mut Network) {
         let members = active_members(net);
         for bot in &members {
@@ -357,7 +361,8 @@ impl VotingModel {
         Some(Box::new(invitation))
     }
 
-    /// Proposes a rule change that all owners approve, to test liveness. Returns the new rules.
+    /// Proposes a change of the voting rules that all simulated owners approve, to test the
+    /// ledger's liveness. Returns the new rules.
     pub(super) fn propose_final_amendment(&self, net: &mut Network) -> Option<Rules> {
         active_members(net).into_iter().find_map(|bot| {
             let rules = net.node(bot).ledger()?.state().rules().clone();
@@ -372,7 +377,8 @@ impl VotingModel {
         })
     }
 
-    /// Checks the final membership, and that all bots have adopted `rules`.
+    /// Checks the membership at the end of a run, and that all bots have adopted the amended voting
+    /// rules `rules`.
     pub(super) fn check_final_state(
         &mut self,
         net: &Network,

@@ -1,4 +1,4 @@
-//! A linear time axis with ticks at round times.
+//! A linear time axis for charts, with ticks at round values.
 
 use interbot::Instant;
 
@@ -42,7 +42,7 @@ impl Axis {
         self.left + self.width * (nanos as f64 / (self.to - self.from) as f64)
     }
 
-    /// Returns at most about `max` ticks with their labels.
+    /// Returns up to roughly `max` ticks for the time axis, with their labels.
     pub(super) fn ticks(&self, max: u64) -> Vec<(Instant, String)> {
         let step = steps()
             .find(|step| (self.to - self.from) / step < max.max(1))

@@ -6,14 +6,15 @@ use interbot::Instant;
 
 use super::text::Rect;
 
-/// The horizontal geometry, with one column per lane.
+/// The horizontal geometry of a sequence diagram, with one column per bot.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Page {
     pub(super) column: f64,
     pub(super) left: f64,
     pub(super) width: f64,
     pub(super) font: f64,
-    /// Whether lane names are rotated because the columns are too narrow for them.
+    /// Whether the bot names above the diagram are rotated because the columns are too narrow for
+    /// them.
     pub(super) slanted: bool,
 }
 
@@ -72,7 +73,8 @@ impl Area {
 #[derive(Debug)]
 pub(super) struct Arrow {
     pub(super) item: usize,
-    /// Index of the target within a fan-out, or of the frame within a run.
+    /// Which of a diagram item's arrows this is: the index of the recipient in a multicast, or of
+    /// the frame in a group of periodic frames.
     pub(super) head: usize,
     pub(super) from: (f64, f64),
     pub(super) to: (f64, f64),
@@ -84,7 +86,8 @@ pub(super) struct LabelBox {
     pub(super) head: usize,
     pub(super) text: String,
     pub(super) area: Area,
-    /// Whether the label is to the left of its lane and aligned to it.
+    /// Whether the arrow's label is drawn to the left of the sender's lifeline, and right-aligned
+    /// to it.
     pub(super) right_aligned: bool,
 }
 
@@ -102,18 +105,21 @@ pub(super) struct Tick {
     pub(super) text: String,
 }
 
-/// A period that is drawn at a fixed height regardless of its length.
+/// A period that the sequence diagram collapses into a band of fixed height, regardless of its
+/// duration.
 #[derive(Debug)]
 pub(super) struct Fold {
     pub(super) top: f64,
     pub(super) bottom: f64,
     pub(super) length: Duration,
-    /// Whether the period contains repeated frames. Otherwise it is idle.
+    /// Whether the collapsed period contains periodic frames, such as keepalives. Otherwise it is
+    /// idle.
     pub(super) run: bool,
 }
 
 impl Fold {
-    /// Returns a rectangle that extends past both edges of an image of the given width.
+    /// Returns the rectangle of a collapsed period's band, which extends past both edges of an
+    /// image of the given width.
     pub(super) const fn area(&self, width: f64) -> Rect {
         Rect(-5.0, self.top, width + 10.0, self.bottom - self.top)
     }

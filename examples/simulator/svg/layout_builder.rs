@@ -1,4 +1,4 @@
-//! Computes the layout of a scene in one chronological pass.
+//! Computes the layout of a sequence diagram in one chronological pass.
 //!
 //! The `y` coordinate never decreases. Each step first advances in proportion to the elapsed time,
 //! and then moves further down until its text overlaps no earlier text.
@@ -12,23 +12,26 @@ use interbot::sim::timeline::scene::{FanOut, Scene, SceneItem};
 use super::layout::{Area, Arrow, Fold, LabelBox, Layout, Note, OutageBar, Page, Tick};
 use super::text;
 
-/// Vertical distance in pixels that represents the typical transit time.
+/// Vertical distance in pixels that represents the typical transit time of a message in the
+/// sequence diagram.
 const TRANSIT: f64 = 30.0;
-/// Maximum vertical distance between consecutive instants.
+/// Maximum vertical distance in pixels between consecutive points in time in the sequence diagram.
 const MAX_GAP: f64 = 84.0;
-/// Minimum vertical distance between distinct instants.
+/// Minimum vertical distance in pixels between distinct points in time in the sequence diagram.
 const MIN_GAP: f64 = 4.0;
-/// Minimum vertical drop of an arrow with a non-zero transit time.
+/// Minimum vertical distance in pixels between the ends of a message arrow with a non-zero transit
+/// time.
 const MIN_DROP: f64 = 10.0;
-/// Vertical drop of an arrow that does not arrive.
+/// Vertical distance in pixels between the ends of the arrow for a message that does not arrive.
 const LOST_DROP: f64 = 16.0;
-/// Height of the band that marks an idle period.
+/// Height in pixels of the band that marks an idle period in the sequence diagram.
 const BREAK: f64 = 16.0;
 const LINE: f64 = 14.0;
 const NOTE_LINES: usize = 4;
 const TICK_ROOM: f64 = 14.0;
 
-/// A layout step: time, `false` for the arrival of an earlier frame, item index and target index.
+/// One step of laying out a sequence diagram: its time, `false` if it is the arrival of a frame
+/// sent earlier, the index of the diagram item, and the index of the recipient.
 ///
 /// The tuple order is the processing order.
 type Step = (Instant, bool, usize, Option<usize>);
@@ -88,7 +91,8 @@ struct LayoutBuilder {
     texts: Vec<Area>,
     arrow_heads: Vec<Area>,
     tails: Vec<f64>,
-    /// Tick candidates. Those of events (`true`) take precedence over those of arrivals.
+    /// Candidate ticks for the time axis, as `y` coordinate, time and priority. Ticks at events
+    /// (`true`) take precedence over ticks at frame arrivals.
     ticks: Vec<(f64, Instant, bool)>,
 }
 
@@ -142,8 +146,8 @@ impl LayoutBuilder {
         self.arrow_heads.retain(|area| area.bottom > horizon);
     }
 
-    /// Returns how far `areas` must move down to clear all text, and all arrowheads if `text` is
-    /// set.
+    /// Returns how many pixels `areas` must move down to overlap no text in the diagram and, if
+    /// `text` is set, no arrowhead.
     fn clearance(&self, areas: &[Area], text: bool) -> f64 {
         let mut shift = 0.0;
         loop {
@@ -398,7 +402,7 @@ impl LayoutBuilder {
         self.out.notes.push(Note { item, lines, area });
     }
 
-    /// Lays out a bot going down or coming up.
+    /// Lays out the crash, stop or restart of a bot in the sequence diagram.
     fn state_change(&mut self, item: usize, lane: usize, at: Instant, up: bool) {
         let x = self.out.page.x(lane);
         let open = self
@@ -467,7 +471,8 @@ impl LayoutBuilder {
     }
 }
 
-/// Returns the label of a frame. In narrow columns the size appears only in the tooltip.
+/// Returns the label of a message arrow. In narrow columns the message size appears only in the
+/// tooltip.
 fn frame_caption(label: &str, bytes: usize, narrow: bool) -> String {
     match (label.trim(), narrow) {
         ("", _) => text::byte_size(bytes),
@@ -476,7 +481,8 @@ fn frame_caption(label: &str, bytes: usize, narrow: bool) -> String {
     }
 }
 
-/// Selects as many axis ticks as fit, preferring events to arrivals.
+/// Selects as many ticks as fit on the time axis, preferring the times of events to those of frame
+/// arrivals.
 fn ticks(wanted: &[(f64, Instant, bool)]) -> Vec<Tick> {
     let mut chosen: Vec<(f64, Instant)> = Vec::new();
     for (y, at, _) in wanted.iter().filter(|(_, _, event)| *event) {

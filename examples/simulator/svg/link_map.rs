@@ -13,12 +13,12 @@ use super::text::{
     shorten, width,
 };
 
-/// The lifetime of a link.
+/// The period during which a link between two bots was open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LinkSpan {
-    /// Lane index of one endpoint.
+    /// Index of the bot at one end of the link.
     pub(crate) a: usize,
-    /// Lane index of the other endpoint.
+    /// Index of the bot at the other end of the link.
     pub(crate) b: usize,
     /// When the link opened.
     pub(crate) from: Instant,
@@ -31,7 +31,7 @@ pub(crate) struct LinkSpan {
 /// A period in which a bot was down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Outage {
-    /// Lane index of the bot.
+    /// Index of the bot that was down.
     pub(crate) lane: usize,
     /// When the bot went down.
     pub(crate) from: Instant,
@@ -45,13 +45,13 @@ const BAR: f64 = 8.0;
 const TRACK: f64 = 14.0;
 const FONT: f64 = 11.0;
 const NAME_ROOM: f64 = 105.0;
-/// Maximum number of link rows.
+/// Maximum number of rows in the link lifetime chart, which has one row per pair of bots.
 const MAX_ROWS: usize = 1_000;
-/// Charts taller than this repeat the time labels at the top.
+/// Chart height in pixels above which the time labels are repeated at the top.
 const TALL: f64 = 300.0;
 const LEGEND: &str =
     "bar: link open · cross: closed, with reason · wedge: still open · shaded: endpoint down";
-/// Maximum number of link bars, and of outage bars.
+/// Maximum number of bars in the link lifetime chart, applied separately to links and to outages.
 const MAX_BARS: usize = 5_000;
 
 const COLOURS: [Colour; 4] = [
@@ -61,7 +61,8 @@ const COLOURS: [Colour; 4] = [
     (".band", "fill", "#f6f7f9", "#1b1f24"),
 ];
 
-/// The bars of one pair of bots. Overlapping bars go on separate tracks.
+/// One row of the link lifetime chart, with a bar for each link between one pair of bots. Bars that
+/// overlap in time are stacked.
 #[derive(Default)]
 struct LinkRow<'a> {
     tracks: Vec<Vec<&'a LinkSpan>>,
@@ -305,7 +306,7 @@ fn outage_rect(
     );
 }
 
-/// Draws non-overlapping bars with their end markers.
+/// Draws one line of non-overlapping link lifetime bars, with their end markers.
 fn draw_track(
     out: &mut String,
     lanes: &[String],

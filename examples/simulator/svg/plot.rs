@@ -13,7 +13,8 @@ use super::text::{self, Anchor, Point, Px, escape_xml, width};
 pub(crate) struct Series {
     /// The label at the end of the curve.
     pub(crate) name: String,
-    /// The steps of the curve. Fractions are clamped to the range 0 to 1, and NaNs are skipped.
+    /// The points of the step curve, as time and fraction. Fractions are clamped to the range 0 to
+    /// 1, and NaNs are skipped.
     pub(crate) points: Vec<(Instant, f64)>,
 }
 
@@ -23,9 +24,9 @@ const PLOT_WIDTH: f64 = 640.0;
 const PLOT_HEIGHT: f64 = 300.0;
 const NAME_LINE: f64 = 17.0;
 const NAME_ROOM: f64 = 190.0;
-/// Maximum number of curves.
+/// Maximum number of curves in one plot.
 const MAX_SERIES: usize = 40;
-/// Maximum number of steps per curve, which exceeds the horizontal resolution.
+/// Maximum number of points per step curve. More would exceed the plot's horizontal resolution.
 const MAX_STEPS: usize = 2_000;
 
 /// The colour-blind-safe Okabe–Ito palette, adjusted for contrast on light and dark backgrounds.

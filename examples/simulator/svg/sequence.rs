@@ -36,7 +36,8 @@ const COLOURS: [Colour; 17] = [
     (".wrong .sign", "stroke", "#c0271d", "#ff7b72"),
 ];
 
-/// Theme-independent SVG styles. The halo keeps a label readable where a line crosses it.
+/// Theme-independent SVG styles. A halo (an outline in the background colour) keeps a label
+/// readable where a line crosses it.
 const SVG_CSS: &str = "\
 svg{display:block}
 .halo{paint-order:stroke;stroke-width:3.5px;stroke-linejoin:round}
@@ -113,7 +114,7 @@ pub(crate) fn html(timeline: &Timeline) -> String {
     out
 }
 
-/// Returns the CSS that gives each halo the colour of its background.
+/// Returns the CSS that gives the outline around each text label the colour of its background.
 fn halo() -> String {
     css(
         "svg",
@@ -378,7 +379,7 @@ fn lane_names(timeline: &Timeline, page: &Page) -> (String, f64) {
     (out, height)
 }
 
-/// Draws the diagram back to front: folds, lanes, boxes, arrows and text.
+/// Draws the sequence diagram back to front: collapsed periods, lifelines, boxes, arrows and text.
 fn drawing(out: &mut String, timeline: &Timeline, scene: &Scene<'_>, layout: &Layout) {
     let page = &layout.page;
     for fold in &layout.folds {

@@ -42,7 +42,8 @@ pub(super) fn class(severity: Severity) -> &'static str {
     }
 }
 
-/// Returns a tick, dash or cross, so that severities differ without colour.
+/// Returns an SVG tick, dash or cross for a note's severity, so that severities can be
+/// distinguished without colour.
 pub(super) fn severity_icon(severity: Severity, x: f64, y: f64) -> String {
     let (x, y, path) = match severity {
         Severity::Success => (x - 4.0, y, "l3 3.5l5.5 -7"),
@@ -129,7 +130,8 @@ pub(super) fn frame(out: &mut String, timeline: &Timeline, scene: &Scene<'_>, pl
     );
 }
 
-/// Returns a line that ends in an arrowhead, a cross or a ring.
+/// Returns the SVG line for one message in a sequence diagram, which ends in an arrowhead, a cross
+/// or a ring.
 pub(super) fn arrow(from: (f64, f64), to: (f64, f64), end: LineEnd, retransmit: bool) -> String {
     let hook = from.0 == to.0;
     // A frame to the sender's own lane is drawn as a loop.
@@ -217,7 +219,7 @@ pub(super) fn frame_label(
     );
 }
 
-/// Returns the full description of an item for its tooltip.
+/// Returns the tooltip text that fully describes one element of the sequence diagram.
 fn item_tooltip(timeline: &Timeline, item: &SceneItem<'_>, head: Option<usize>) -> String {
     let name = |lane: usize| {
         timeline

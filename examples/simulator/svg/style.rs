@@ -6,7 +6,8 @@
 /// A CSS selector and property, with the values for the light and the dark theme.
 pub(super) type Colour = (&'static str, &'static str, &'static str, &'static str);
 
-/// Fonts that are no wider than `text::width` assumes.
+/// The CSS font list, limited to fonts whose characters are no wider than the estimate in
+/// `text::width`.
 const FONT: &str = "Helvetica,Arial,\"Liberation Sans\",\"DejaVu Sans\",sans-serif";
 
 pub(super) const SHARED: [Colour; 10] = [
@@ -22,7 +23,8 @@ pub(super) const SHARED: [Colour; 10] = [
     (".line", "stroke", "#1f5fa8", "#6cb0f5"),
 ];
 
-/// Returns the CSS rules of `tables`, restricted to descendants of `scope`.
+/// Returns the CSS rules for the light and dark theme colours in `tables`, restricted to
+/// descendants of the selector `scope`.
 pub(super) fn css(scope: &str, tables: &[&[Colour]]) -> String {
     let rules = |dark: bool| {
         let mut out = String::new();

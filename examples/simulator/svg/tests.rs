@@ -173,7 +173,8 @@ fn extreme_instants_render() {
     }
 }
 
-/// Generates an event at `at` milliseconds. Frames may also go to a lane that does not exist.
+/// Generates a random timeline event at `at` milliseconds. A generated frame may be addressed to a
+/// bot that does not exist.
 fn any_event_kind(at: u64, lanes: usize) -> impl Strategy<Value = EventKind> {
     let delivery = prop_oneof![
         4 => (0..40_u64).prop_map(move |later| Delivery::Arrived(ms(at + later))),
@@ -221,7 +222,8 @@ fn any_timeline() -> impl Strategy<Value = Timeline> {
     })
 }
 
-/// Asserts that no text overlaps other text or an idle fold, and that time runs downwards.
+/// Asserts that no text in the diagram overlaps other text or a collapsed idle period, and that
+/// time runs downwards.
 fn assert_valid_layout(layout: &Layout) {
     let labels = layout.labels.iter().map(|label| label.area);
     let texts: Vec<Area> = labels

@@ -70,7 +70,8 @@ pub(super) fn instant(at: Instant) -> String {
     }
 }
 
-/// Returns labels for ascending instants. A label that would repeat shows an offset instead.
+/// Returns axis labels for ascending instants. A label that would equal the previous one shows a
+/// time offset instead.
 pub(super) fn tick_labels(instants: &[Instant]) -> Vec<String> {
     let mut base: Option<(String, Instant)> = None;
     let name = |at: &Instant| {
@@ -114,7 +115,7 @@ impl fmt::Display for Point {
     }
 }
 
-/// A position, displayed as `x` and `y` attributes.
+/// A position, formatted as the SVG attributes `x` and `y`.
 pub(super) struct Anchor(pub(super) f64, pub(super) f64);
 
 impl fmt::Display for Anchor {
@@ -123,7 +124,7 @@ impl fmt::Display for Anchor {
     }
 }
 
-/// The left, top, width and height of a rectangle, displayed as attributes.
+/// The left, top, width and height of a rectangle, formatted as SVG attributes.
 pub(super) struct Rect(
     pub(super) f64,
     pub(super) f64,

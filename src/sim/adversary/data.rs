@@ -17,10 +17,11 @@ use crate::sim::random_index;
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::MessageKind;
 
-/// Maximum number of received entries kept for replay.
+/// Maximum number of received key-value entries that the adversary keeps for replay attacks.
 const MAX_STORED_ENTRIES: usize = 4_096;
 
-/// The replica of an adversary. It follows the protocol except where its attack deviates.
+/// A Byzantine member's replica of the key-value store. It follows the protocol except where its
+/// attack deviates.
 pub(super) struct DataAdversary {
     attack: Attack,
     id: BotId,
@@ -28,9 +29,10 @@ pub(super) struct DataAdversary {
     wall: UnixMillis,
     started: Instant,
     disk: BTreeMap<Bytes, Bytes>,
-    /// Received entry messages, including superseded ones.
+    /// The encoded key-value entries that the adversary has received and can replay, including
+    /// superseded ones.
     received: Vec<Bytes>,
-    /// The root that each neighbour last announced.
+    /// The Merkle root that each neighbour last announced.
     neighbour_roots: BTreeMap<LinkId, RootSummary>,
     rng: Random,
 }
@@ -98,7 +100,8 @@ impl DataAdversary {
         self.drive_replica(now, |replica, now| replica.handle_link_down(now, id))
     }
 
-    /// Handles a data message and returns the responses, or `None` for any other message.
+    /// Handles a data replication message and returns the responses, or returns `None` for any
+    /// other message.
     pub(super) fn handle_message(
         &mut self,
         now: Instant,
@@ -123,7 +126,8 @@ impl DataAdversary {
         }))
     }
 
-    /// Returns a random received entry, even if it has since been overwritten or deleted.
+    /// Picks a random received key-value entry to replay, even if it has since been overwritten or
+    /// deleted.
     pub(super) fn replay_entry(&mut self) -> Option<Bytes> {
         let index = random_index(&mut self.rng, self.received.len());
         self.received.get(index).cloned()

@@ -1,4 +1,5 @@
-//! Attacks on HEAD gossip, Plumtree and the overlay.
+//! Simulated attacks on the gossip of HEADs (signed member status reports), on Plumtree broadcast
+//! and on the overlay.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -20,16 +21,19 @@ use crate::sim::random_index;
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::MessageKind;
 
-/// Maximum number of received HEADs kept for forging, including outdated ones.
+/// Maximum number of received HEADs (signed member status reports) that the adversary keeps as
+/// material for forgeries, including outdated ones.
 const MAX_STORED_HEADS: usize = 256;
-/// Time without a newer heartbeat after which the adversary accepts any root.
+/// Time without a newer heartbeat after which the adversary accepts any bot as the root of the
+/// overlay's spanning tree.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(200);
 const DAY_MS: i64 = 24 * 3_600_000;
 
 /// Encoded messages and the links to send them on.
 pub(super) type AdversaryOutput = Vec<(LinkId, Bytes)>;
 
-/// The gossip side of an adversary. It follows the protocol except where its attack deviates.
+/// The part of a Byzantine member that handles gossip and overlay messages. It follows the protocol
+/// except where its attack deviates.
 pub(super) struct GossipAdversary {
     attack: Attack,
     id: BotId,
@@ -40,11 +44,13 @@ pub(super) struct GossipAdversary {
     rng: Random,
     /// The address that the adversary advertises.
     address: Option<String>,
-    /// The latest heartbeat of the root that it claims as its parent, and when it was received.
+    /// The latest heartbeat of the spanning tree's root, which the adversary claims as its parent,
+    /// and when the heartbeat was received.
     heartbeat: Option<(RootHeartbeat, Instant)>,
     /// Open links, with `true` for those that the adversary dialled.
     links: BTreeMap<LinkId, bool>,
-    /// Plumtree state, present only for a selective forwarder in an overlay.
+    /// The Plumtree broadcast state. Present only if the adversary forwards posts selectively and
+    /// takes part in the overlay.
     plumtree: Option<Plumtree>,
 }
 
@@ -185,7 +191,8 @@ impl GossipAdversary {
         }))
     }
 
-    /// Returns a message that presents a random received HEAD as fresh. One in eight is altered.
+    /// Returns a message that replays a random received HEAD (a member's signed status) as if it
+    /// were fresh. One in eight is also altered.
     pub(super) fn forge(&mut self) -> Option<Bytes> {
         let index = random_index(&mut self.rng, self.received.len());
         let mut head = *self.received.get(index)?;
@@ -224,12 +231,14 @@ impl GossipAdversary {
         }))
     }
 
-    /// Returns `true` if the adversary tries to become a parent in order to withhold messages.
+    /// Returns `true` if the adversary tries to attract children in the overlay's spanning tree, in
+    /// order to withhold messages from them.
     const fn attracts_children(&self) -> bool {
         self.plumtree.is_some()
     }
 
-    /// Returns a POSITION that claims the root as parent and the maximum number of free slots.
+    /// Returns a POSITION message in which the adversary claims to be a child of the spanning
+    /// tree's root, with room for the maximum number of children.
     fn position_message(&self) -> Option<Bytes> {
         let (heartbeat, _) = self.heartbeat?;
         let path = [heartbeat.root, self.id]
@@ -326,7 +335,8 @@ impl GossipAdversary {
         messages
     }
 
-    /// Removes the HEADs of the authors whose posts the attack withholds.
+    /// Filters a gossip message, removing the HEADs (signed status reports) of the authors that the
+    /// adversary censors.
     fn censor(&self, message: HeadMessage) -> Option<HeadMessage> {
         let HeadMessage::Heads(mut relayed) = message else {
             return Some(message);

@@ -55,19 +55,19 @@ pub enum Attack {
     Replayer,
     /// The adversary sends one byte per second.
     SlowLoris,
-    /// The adversary withholds the posts and HEADs of some authors. With the overlay, it also
-    /// advertises itself as the best possible parent.
+    /// The adversary does not forward the posts and HEADs (signed status reports) of some authors.
+    /// In an overlay, it also advertises itself as the best parent in the spanning tree.
     SelectiveForwarder {
         /// Withholds the messages of about one in this many authors. 1 withholds all.
         drops_one_in: u32,
     },
-    /// The adversary resends other members' HEADs as fresh, and alters some, which invalidates
-    /// their signatures.
+    /// The adversary replays other members' HEADs (signed status reports) as fresh, and alters
+    /// some, which invalidates their signatures.
     HeadForger,
-    /// The adversary replays superseded data entries, withholds others, and claims to have each
-    /// neighbour's root.
+    /// The adversary replays superseded key-value entries, withholds others, and claims to have the
+    /// same Merkle root as each neighbour.
     DataReplayer,
-    /// The adversary signs its HEADs with a wrong wall clock.
+    /// The adversary signs its HEADs (status reports) with timestamps from a wrong wall clock.
     ClockOffset {
         /// Offset of the wall clock in days.
         days: i32,
@@ -75,7 +75,7 @@ pub enum Attack {
     /// The adversary uses the key of another bot, like a clone of its host that was started a
     /// minute later.
     DuplicateIdentity {
-        /// Index of the honest bot whose key is used.
+        /// Index of the honest bot whose key the adversary uses.
         of: usize,
     },
     /// The adversary keeps dialling each peer many times in parallel, with a new non-member key for
@@ -87,7 +87,8 @@ pub enum Attack {
 }
 
 impl Attack {
-    /// Returns the period of the attack's own activity, or `None` if it only reacts.
+    /// Returns the interval at which the adversary acts on its own initiative, or `None` if it only
+    /// reacts to messages.
     fn interval(self) -> Option<Duration> {
         match self {
             Self::Flooder { .. } | Self::Replayer => Some(Duration::from_millis(100)),
@@ -142,7 +143,8 @@ pub struct Adversary {
     attack: Attack,
     config: Config,
     handshake_config: Arc<HandshakeConfig>,
-    /// Two sequencers with the same key and counter, for signing conflicting posts.
+    /// Two post signers with the same key and sequence counter, with which the adversary signs
+    /// conflicting posts under one id.
     sequencers: [PostSequencer; 2],
     cursors: DeliveryCursors,
     received: VecDeque<Post>,
@@ -232,7 +234,8 @@ impl Adversary {
         self.links.iter().filter_map(open)
     }
 
-    /// Signs the next post. If `twin` is `true`, uses a second sequencer that issues the same ids.
+    /// Signs the adversary's next post. If `twin` is `true`, uses a second signer that issues the
+    /// same post ids, in order to equivocate.
     pub fn sign(&mut self, body: &[u8], twin: bool) -> Post {
         self.sequencers[usize::from(twin)].publish(body)
     }
@@ -251,7 +254,8 @@ impl Adversary {
         sent
     }
 
-    /// Encrypts and sends an arbitrary record, whose first byte is its kind.
+    /// Encrypts and sends an arbitrary link-layer record, whose first plaintext byte is the record
+    /// type.
     ///
     /// Returns `false` if the link is not open.
     pub fn send_record(&mut self, now: Instant, link: LinkId, plaintext: &[u8]) -> bool {
@@ -451,7 +455,8 @@ impl Adversary {
         }
     }
 
-    /// Converts host time to the time that the adversary's links see.
+    /// Converts host time to the time that the adversary passes to its links, which the fast-clock
+    /// attack speeds up.
     fn local_time(&self, now: Instant) -> Instant {
         if self.attack != Attack::FastClock {
             return now;
@@ -459,7 +464,8 @@ impl Adversary {
         self.started + now.since(self.started).saturating_mul(1000)
     }
 
-    /// Converts a link's deadline back to host time, rounding up.
+    /// Converts a link's deadline from the adversary's possibly accelerated clock back to host
+    /// time, rounding up.
     fn true_time(&self, local: Instant) -> Instant {
         if self.attack != Attack::FastClock {
             return local;
@@ -686,7 +692,7 @@ impl fmt::Debug for Adversary {
     }
 }
 
-/// The state machine that runs on a host.
+/// The state machine that runs on a simulated host: an honest node or an adversary.
 pub(super) enum Actor {
     Node(Box<crate::node::Node>),
     Adversary(Box<Adversary>),

@@ -87,7 +87,8 @@ pub(super) fn sample_timeline() -> Timeline {
     timeline_of(&["ann", "bob", "cid"], events)
 }
 
-/// Returns a timeline whose title, lane names, labels and notes all contain [`HOSTILE_TEXT`].
+/// Returns a timeline for escaping tests, whose title, lane names, labels and notes all contain
+/// [`HOSTILE_TEXT`].
 pub(super) fn hostile_timeline() -> Timeline {
     let events = vec![
         arrives(0, 0, 1, HOSTILE_TEXT),

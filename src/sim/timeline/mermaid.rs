@@ -10,7 +10,8 @@ use super::scene::{FanOut, Scene, SceneItem};
 use super::text::{byte_size, count, one_line, rounded_duration, shorten, wrap};
 use super::{Delivery, Severity, Timeline};
 
-/// Mermaid's default limit of 50,000 UTF-16 code units, minus room for the final note.
+/// Maximum length of a diagram's source: Mermaid's default limit of 50,000 UTF-16 code units, minus
+/// room for the final note.
 const MAX_CHARS: usize = 49_500;
 
 /// Maximum number of characters in one label or line.
@@ -83,7 +84,7 @@ fn utf16_len(text: &str) -> usize {
     text.chars().map(char::len_utf16).sum()
 }
 
-/// Returns the time at which an item ends, from which the next idle period is measured.
+/// Returns the time at which a diagram element ends, from which the next idle period is measured.
 fn end_time(item: &SceneItem<'_>) -> crate::time::Instant {
     match item {
         SceneItem::Run { to, .. } => *to,
@@ -101,7 +102,7 @@ fn end_time(item: &SceneItem<'_>) -> crate::time::Instant {
     }
 }
 
-/// Returns the number of timeline events that an item represents.
+/// Returns the number of timeline events that one diagram element represents.
 fn event_count(item: &SceneItem<'_>) -> usize {
     match item {
         SceneItem::FanOut(fan) => fan.targets.len(),

@@ -44,7 +44,7 @@ use crate::time::Instant;
 pub struct Timeline {
     /// The title of the diagram, which may be empty.
     pub title: String,
-    /// The name of each lane.
+    /// The name of each lane (a bot's column in the sequence diagram).
     pub lanes: Vec<String>,
     /// The events in chronological order. Simultaneous events are in causal order.
     pub events: Vec<TimelineEvent>,
@@ -55,9 +55,10 @@ pub struct Timeline {
 pub struct TimelineEvent {
     /// The time of the event. For a frame, the time at which it was sent.
     pub at: Instant,
-    /// An index into [`Timeline::lanes`]. Events with an invalid lane are counted but not drawn.
+    /// The bot at which the event happened, as an index into [`Timeline::lanes`]. Events with an
+    /// invalid index are counted but not drawn.
     pub lane: usize,
-    /// The kind of event.
+    /// What happened at the bot: a sent frame, a note, a shutdown or a restart.
     pub kind: EventKind,
 }
 
@@ -65,11 +66,11 @@ pub struct TimelineEvent {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EventKind {
-    /// The bot sent bytes to another lane.
+    /// The bot sent a frame of bytes to another bot.
     Frame {
-        /// The receiving lane.
+        /// Index of the receiving bot's lane in the diagram.
         to: usize,
-        /// A description of the content, such as `CONNECT`.
+        /// A description of the frame's content, such as `CONNECT`.
         label: String,
         /// Size of the frame in bytes.
         bytes: usize,
@@ -78,7 +79,7 @@ pub enum EventKind {
         /// Whether the frame is a retransmission.
         retransmit: bool,
     },
-    /// An annotation on the lane.
+    /// A text note on a bot's lane in the sequence diagram.
     Note {
         /// The text of the note, which a diagram may truncate.
         text: String,
@@ -102,22 +103,22 @@ pub enum Delivery {
     InFlight,
 }
 
-/// The severity of a note.
+/// The severity of a note in a sequence diagram.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Severity {
-    /// A success, such as a link that opened.
+    /// The note reports a success, such as a link that opened.
     Success,
-    /// Neutral information.
+    /// The note gives neutral information.
     #[default]
     Info,
-    /// A fault or failure.
+    /// The note reports a fault or failure.
     Error,
 }
 
 /// The lifetime of a link as one of its endpoints observed it.
 #[derive(Clone, Debug)]
 pub struct LinkLifetime {
-    /// Index of the observing bot.
+    /// Index of the bot that observed the link opening and closing.
     pub bot: usize,
     /// Index of the bot at the other end.
     pub peer: usize,
@@ -180,7 +181,8 @@ impl Timeline {
         }
     }
 
-    /// Returns a timeline of the given lanes, in the given order, with the frames between them.
+    /// Returns a timeline that shows only the given lanes (bots), in the given order, with the
+    /// frames between them.
     ///
     /// Invalid and repeated lane indices are ignored.
     #[must_use]

@@ -9,19 +9,20 @@ use core::time::Duration;
 use super::{Delivery, EventKind, Severity, Timeline, TimelineEvent};
 use crate::time::Instant;
 
-/// Maximum number of arrows. A diagram of this size is dozens of screens long.
+/// Maximum number of message arrows in a sequence diagram. A diagram of this size is dozens of
+/// screens long.
 pub const MAX_FRAMES: usize = 2_000;
-/// Maximum number of events other than frames.
+/// Maximum number of notes, shutdowns and restarts in a sequence diagram.
 pub const MAX_OTHER_EVENTS: usize = 2_000;
 /// Minimum number of identical, widely spaced frames that are folded into one arrow.
 const MIN_RUN_LENGTH: usize = 4;
 
-/// Identical frames that one bot sent to several lanes at the same instant.
+/// Identical frames that one bot sent to several bots at the same instant, drawn with one label.
 #[derive(Debug)]
 pub struct FanOut<'a> {
-    /// The departure time.
+    /// The time at which the frames were sent.
     pub at: Instant,
-    /// The sender's lane.
+    /// Index of the sending bot's lane in the diagram.
     pub lane: usize,
     /// A description of the frame.
     pub label: &'a str,
@@ -29,16 +30,16 @@ pub struct FanOut<'a> {
     pub bytes: usize,
     /// Whether the frames are retransmissions.
     pub retransmit: bool,
-    /// The receiving lane and the outcome of each frame.
+    /// For each frame, the receiving bot's lane, and whether and when the frame arrived.
     pub targets: Vec<(usize, Delivery)>,
 }
 
-/// A frame that was sent periodically from one lane to another.
+/// A frame, such as a keepalive, that one bot sent periodically to another.
 #[derive(Debug)]
 pub struct RepeatedFrame<'a> {
-    /// The sender's lane.
+    /// Index of the sending bot's lane in the diagram.
     pub lane: usize,
-    /// The receiver's lane.
+    /// Index of the receiving bot's lane in the diagram.
     pub to: usize,
     /// A description of the frame.
     pub label: &'a str,
@@ -57,13 +58,13 @@ pub struct RepeatedFrame<'a> {
 pub enum SceneItem<'a> {
     /// One frame, or several identical ones that were sent together.
     FanOut(FanOut<'a>),
-    /// A period that contains only periodic frames.
+    /// A period that contains only periodic frames, such as keepalives, and is drawn collapsed.
     Run {
         from: Instant,
         to: Instant,
         frames: Vec<RepeatedFrame<'a>>,
     },
-    /// An annotation on a lane.
+    /// A text note on a bot's lane in the sequence diagram.
     Note {
         at: Instant,
         lane: usize,
@@ -77,7 +78,7 @@ pub enum SceneItem<'a> {
 }
 
 impl SceneItem<'_> {
-    /// Returns the time at which this item starts.
+    /// Returns the time at which this diagram element starts.
     #[must_use]
     pub fn at(&self) -> Instant {
         match self {
@@ -90,11 +91,11 @@ impl SceneItem<'_> {
 /// The items to draw for a [`Timeline`], and statistics that also cover omitted events.
 #[derive(Debug)]
 pub struct Scene<'a> {
-    /// The items in chronological order.
+    /// The elements to draw in the sequence diagram, in chronological order.
     pub items: Vec<SceneItem<'a>>,
     /// The median transit time of a frame, which sets the time scale of the diagram.
     pub typical_transit: Duration,
-    /// Total number of frames.
+    /// Total number of frames sent in the timeline, including those that are not drawn.
     pub frames: usize,
     /// Total size of all frames in bytes.
     pub bytes: u128,
@@ -104,21 +105,23 @@ pub struct Scene<'a> {
     pub retransmitted: usize,
     /// Number of frames omitted because of [`MAX_FRAMES`].
     pub frames_omitted: usize,
-    /// The departure time of the first omitted frame.
+    /// The send time of the first frame that was left out of the diagram because of its size limit.
     pub first_omitted_at: Option<Instant>,
     /// Number of events omitted because of [`MAX_OTHER_EVENTS`].
     pub others_omitted: usize,
-    /// Number of events that refer to a lane that does not exist.
+    /// Number of timeline events that are not drawn because they refer to a lane (bot) that does
+    /// not exist.
     pub invalid_lane_events: usize,
     /// The first and last instant of the timeline, or `None` if it has no valid events.
     pub range: Option<(Instant, Instant)>,
 }
 
-/// Idle periods longer than this many typical transit times are folded.
+/// The diagram collapses idle periods that are longer than this multiple of the median frame
+/// transit time.
 const IDLE_TRANSITS: u32 = 6;
 
 impl<'a> Scene<'a> {
-    /// Builds the scene for `timeline`.
+    /// Converts the events of `timeline` into the elements of a sequence diagram.
     #[must_use]
     pub fn new(timeline: &'a Timeline) -> Self {
         let lanes = timeline.lanes.len();
@@ -148,7 +151,7 @@ impl<'a> Scene<'a> {
         scene
     }
 
-    /// Returns the duration above which an idle period is folded.
+    /// Returns the duration above which the diagram collapses an idle period.
     #[must_use]
     pub fn idle_threshold(&self) -> Duration {
         self.typical_transit.saturating_mul(IDLE_TRANSITS)
@@ -251,7 +254,8 @@ impl<'a> Scene<'a> {
 }
 
 impl FanOut<'_> {
-    /// Returns `true` if `other` is the same frame, sent at the same time to an additional lane.
+    /// Returns `true` if `other` is the same frame, sent at the same time to an additional bot, so
+    /// that both can share a label.
     fn can_merge(&self, other: &FanOut<'_>) -> bool {
         let to = other.targets.first().map(|(to, _)| *to);
         (self.at, self.lane, self.label, self.bytes, self.retransmit)
@@ -289,8 +293,8 @@ fn typical_transit(events: &[&TimelineEvent]) -> Duration {
 
 type FrameKey<'a> = (usize, usize, &'a str, usize);
 
-/// Returns the key by which a frame is grouped, or `None` unless it is a delivered first
-/// transmission.
+/// Returns the sender, receiver, label and size by which repeated frames are grouped, or `None`
+/// unless the event is a frame that arrived and is not a retransmission.
 fn frame_key<'a>(event: &&'a TimelineEvent) -> Option<FrameKey<'a>> {
     match &event.kind {
         EventKind::Frame {
@@ -323,7 +327,7 @@ fn group_repeated<'a>(events: &[&'a TimelineEvent]) -> Vec<RepeatedFrame<'a>> {
     all
 }
 
-/// Returns the index ranges that consist only of periodic frames, such as keepalives.
+/// Returns the index ranges of `events` that consist only of periodic frames, such as keepalives.
 ///
 /// Splits the events at each non-periodic one and examines the pieces again, because a frame may be
 /// too rare within a piece to count as periodic.
