@@ -93,7 +93,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn true_time_never_precedes_local_deadline(
+        fn timer_on_drifting_clock_never_fires_before_its_local_deadline(
             ppm in -900_000i32..900_000, now in 0u64..1 << 50, ahead in 0u64..1 << 50,
         ) {
             let mut clock = SimClock::default();

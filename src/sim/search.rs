@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn ack_before_durable_yields_minimal_counterexample() {
+    fn app_that_acks_before_write_is_durable_yields_minimal_counterexample() {
         let counterexample = chat_scenario().test_app(
             1..=100,
             |_| EarlyAckApp,

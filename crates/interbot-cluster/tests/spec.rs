@@ -87,7 +87,7 @@ fn valid_vectors_match_cddl_and_cover_all_messages() {
 }
 
 #[test]
-fn altered_vectors_violate_cddl() {
+fn altered_test_vectors_violate_cddl_schema() {
     let schema = Schema::new();
     for (name, bytes) in vectors("messages") {
         let items = items(&bytes);

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn citations_come_from_last_table_column() {
+    fn cited_test_names_are_read_from_last_markdown_table_column() {
         let page = "`not_in_table`\n| `not_last_column` | `a_b_c`, `link::d_e_f`, `too_short` |";
         assert_eq!(cited_tests(page), ["a_b_c", "d_e_f"]);
     }

@@ -126,7 +126,7 @@ fn empty_input_renders_placeholder() {
 }
 
 #[test]
-fn extreme_instants_render() {
+fn timeline_with_extreme_timestamps_renders() {
     for instants in [
         [Instant::ZERO; 3],
         [END; 3],
@@ -250,7 +250,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
     #[test]
-    fn layout_has_no_overlaps_and_monotonic_time(timeline in any_timeline()) {
+    fn diagram_layout_has_no_overlaps_and_monotonic_time(timeline in any_timeline()) {
         assert_well_formed(&html(&timeline));
         prop_assert_eq!(html(&timeline), html(&timeline.clone()));
         laid_out(&timeline, |_, layout| assert_valid_layout(layout));
@@ -258,7 +258,7 @@ proptest! {
 }
 
 #[test]
-fn idle_keepalives_are_folded() {
+fn diagram_collapses_repeated_keepalives() {
     let page = html(&sample_timeline());
     assert_eq!(page.matches("RECORD, 24 B × 12</text>").count(), 2);
     assert!(page.contains("12 times RECORD, 24 bytes each\nbob → cid\nbetween 60s and 280.3s"));
@@ -293,7 +293,7 @@ fn idle_keepalives_are_folded() {
 }
 
 #[test]
-fn fan_out_frames_share_label() {
+fn frames_sent_to_several_bots_share_one_diagram_label() {
     let hub = timeline_of(
         &["hub", "a", "b", "c"],
         (1..4).map(|to| arrives(0, 0, to, "RECORD")).collect(),
@@ -312,7 +312,7 @@ fn fan_out_frames_share_label() {
 }
 
 #[test]
-fn omitted_items_are_counted() {
+fn diagram_reports_number_of_omitted_events() {
     let count = MAX_FRAMES as u64 + 25;
     let mut many = timeline_of(
         &["ann", "bob"],
@@ -354,7 +354,7 @@ fn omitted_items_are_counted() {
 }
 
 #[test]
-fn idle_period_is_folded_with_duration() {
+fn diagram_collapses_idle_period_and_shows_its_duration() {
     let timeline = timeline_of(
         &["ann", "bob"],
         vec![arrives(0, 0, 1, "a"), arrives(20_010, 1, 0, "b")],
@@ -368,7 +368,7 @@ fn idle_period_is_folded_with_duration() {
 }
 
 #[test]
-fn up_event_without_down_implies_initial_outage() {
+fn restart_without_earlier_crash_is_drawn_as_initial_outage() {
     let timeline = timeline_of(
         &["ann", "bob"],
         vec![
@@ -388,7 +388,7 @@ fn up_event_without_down_implies_initial_outage() {
 }
 
 #[test]
-fn curve_caption_shows_completion_time_or_progress() {
+fn plot_curve_caption_shows_completion_time_or_percentage_reached() {
     let done = Series {
         name: "done".into(),
         points: vec![(ms(0), 0.0), (ms(40), 1.0), (ms(50), 1.0)],
@@ -404,7 +404,7 @@ fn curve_caption_shows_completion_time_or_progress() {
 }
 
 #[test]
-fn link_map_shows_one_row_per_pair_with_close_reason() {
+fn link_chart_shows_one_row_per_bot_pair_with_close_reason() {
     let lanes: Vec<String> = ["ann", "bob", "cid"].map(String::from).into();
     let link = |a, b, from, to: Option<u64>, end: &str| LinkSpan {
         a,

@@ -35,7 +35,7 @@ fn hostile_text_is_escaped_in_mermaid() {
 }
 
 #[test]
-fn between_preserves_in_flight_frames_and_outages() {
+fn cropping_timeline_preserves_in_flight_frames_and_outages() {
     let part = sample_timeline().between(ms(95), ms(60_005));
     let expected = vec![
         event_at(95, 0, EventKind::Down),
@@ -50,7 +50,7 @@ fn between_preserves_in_flight_frames_and_outages() {
 }
 
 #[test]
-fn select_lanes_keeps_frames_between_selected_lanes() {
+fn filtering_timeline_by_bot_keeps_frames_between_selected_bots() {
     let part = sample_timeline().select_lanes(&[1, 0, 1, 7]);
     assert_eq!(part.lanes, ["bob", "ann"]);
     assert_eq!(part.events[0], arrives(0, 1, 0, "CONNECT"));
@@ -74,7 +74,7 @@ fn select_lanes_keeps_frames_between_selected_lanes() {
 }
 
 #[test]
-fn scene_sorts_events_by_time() {
+fn diagram_sorts_events_by_time() {
     let timeline = timeline_of(
         &["ann", "bob"],
         vec![arrives(50, 0, 1, "second"), arrives(0, 1, 0, "first")],
@@ -85,7 +85,7 @@ fn scene_sorts_events_by_time() {
 }
 
 #[test]
-fn shorten_and_wrap_fit_width() {
+fn shortened_and_wrapped_text_fits_width() {
     assert_eq!(text::shorten("ann", 10.0, 50.0), "ann");
     let short = text::shorten("interbot1qqqqqqqqqqqqqqqqqqqqqqqqqqxyz", 10.0, 80.0);
     assert!(

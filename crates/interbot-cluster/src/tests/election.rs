@@ -184,7 +184,7 @@ fn relay_failure_does_not_affect_members() {
 }
 
 #[test]
-fn partitioned_pair_has_no_lease_holder() {
+fn partitioned_two_member_cluster_has_no_lease_holder() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(2);
     net.partition(&members[..1], &members[1..]);
@@ -219,7 +219,7 @@ fn leaderless_member_leaves_and_contacts_relay() {
 }
 
 #[test]
-fn left_cluster_is_emitted_once() {
+fn leaving_cluster_emits_left_cluster_event_once() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(3);
     net.crash(RELAY);
@@ -233,7 +233,7 @@ fn left_cluster_is_emitted_once() {
 }
 
 #[test]
-fn directory_follows_member_address_change() {
+fn member_list_is_updated_when_member_address_changes() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(5);
     let moved = members[3];
@@ -256,7 +256,7 @@ fn directory_follows_member_address_change() {
 }
 
 #[test]
-fn directory_is_not_sent_before_it_is_durable() {
+fn member_list_is_not_sent_before_it_is_durable() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(3);
     let (controller, peer) = (net.controller(members[0]), net.id(members[2]));

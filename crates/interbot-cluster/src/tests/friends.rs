@@ -174,7 +174,7 @@ fn reacts_to(net: &mut ClusterNetwork, to: usize, text: &[u8]) -> bool {
 }
 
 #[test]
-fn call_resealed_to_another_bot_is_ignored() {
+fn call_reencrypted_to_another_recipient_is_ignored() {
     let (mut net, ann, bob) = new_network();
     let other = net.backup(bob);
     befriend(&mut net, ann, bob);
@@ -239,7 +239,7 @@ fn friends_exchange_texts_over_direct_link() {
 }
 
 #[test]
-fn connection_without_call_is_refused() {
+fn friend_connection_without_prior_call_is_refused() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     let (key, ip) = (net.id(bob), net.bots[bob].ip);
@@ -252,7 +252,7 @@ fn connection_without_call_is_refused() {
 }
 
 #[test]
-fn password_is_valid_for_one_friend_and_one_call() {
+fn one_time_password_is_valid_for_one_friend_and_one_call() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     let (key, ip) = (net.id(bob), net.bots[bob].ip);
@@ -567,7 +567,7 @@ fn call_after_crash_is_not_treated_as_replay() {
 }
 
 #[test]
-fn call_persists_only_the_calling_friend() {
+fn incoming_call_writes_only_the_callers_storage_item() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     for other in (1..12).filter(|other| *other != bob) {
@@ -611,7 +611,7 @@ fn new_call_replaces_lost_friend_link() {
 }
 
 #[test]
-fn flood_with_lookup_password_does_not_block_voters() {
+fn connection_flood_during_key_lookup_does_not_block_voters() {
     let (mut net, ann, bob) = new_network();
     let handle = net
         .directory(bob)
@@ -706,7 +706,7 @@ fn key_lookup_of_offline_member_gets_no_ballots() {
 }
 
 #[test]
-fn members_behind_one_address_have_one_ballot() {
+fn members_behind_one_ip_address_count_as_one_key_lookup_vote() {
     let (mut net, ann, bob) = new_network();
     let controller = net.controller(bob);
     let voters: Vec<usize> = (1..13)
@@ -763,7 +763,7 @@ fn key_lookup_rejects_invalid_handle() {
 
 /// Counts the copies of one broadcast call message that are delivered in a network of 20 clusters.
 #[test]
-fn call_reaches_each_controller_once() {
+fn broadcast_call_reaches_each_cluster_controller_once() {
     let mut net = ClusterNetwork::new(30 * SECOND);
     net.max_members = 3;
     let members = net.add_members(60);

@@ -259,7 +259,7 @@ fn controller_links_are_limited_per_address() {
 }
 
 #[test]
-fn applicant_ignores_directory_signed_by_entry_point() {
+fn applicant_ignores_member_list_not_signed_by_controller() {
     let mut net = ClusterNetwork::new(30 * SECOND);
     let members = net.add_members(5);
     let applicant = net.add();
@@ -329,7 +329,7 @@ fn is_convicted(net: &ClusterNetwork, members: &[usize], controller: usize) -> b
 }
 
 #[test]
-fn controller_that_alters_lookup_is_convicted_and_removed() {
+fn controller_that_alters_key_lookup_is_detected_and_removed() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let (members, controller) = cluster_of_five(&mut net);
     let requester = net.add_member();
@@ -436,7 +436,7 @@ fn invalid_equivocation_proof_is_ignored() {
 }
 
 #[test]
-fn lookup_not_signed_by_sender_closes_link() {
+fn key_lookup_not_signed_by_sender_closes_link() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let (members, controller) = cluster_of_five(&mut net);
     let handle = net
@@ -463,7 +463,7 @@ fn lookup_not_signed_by_sender_closes_link() {
 }
 
 #[test]
-fn ack_of_future_directory_does_not_block_admission() {
+fn ack_of_future_member_list_version_does_not_block_admission() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(5);
     net.with(members[4], |cluster, _| {
@@ -515,7 +515,7 @@ fn malformed_or_forged_message_closes_link() {
 }
 
 #[test]
-fn term_far_ahead_is_ignored() {
+fn election_term_far_ahead_is_ignored() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(5);
     let controller = net.controller(members[0]);
@@ -549,7 +549,7 @@ fn term_far_ahead_is_ignored() {
 }
 
 #[test]
-fn stale_term_flood_triggers_one_election_per_lease_grant() {
+fn stale_term_message_flood_causes_at_most_one_election_per_lease() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(5);
     let term = |net: &ClusterNetwork| {
@@ -573,7 +573,7 @@ fn stale_term_flood_triggers_one_election_per_lease_grant() {
 }
 
 #[test]
-fn removed_member_cannot_reuse_arrival_signature() {
+fn removed_member_cannot_rejoin_by_replaying_its_join_signature() {
     let mut net = ClusterNetwork::new(30 * SECOND);
     let members = net.add_members(4);
     let (applicant, ip, controller) = (

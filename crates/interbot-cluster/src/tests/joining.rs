@@ -91,7 +91,7 @@ fn each_cluster_has_one_controller_and_one_backup() {
 }
 
 #[test]
-fn every_member_has_the_full_directory() {
+fn every_member_has_the_full_member_list() {
     let mut net = new_network();
     let members = net.add_members(8);
     let keys: BTreeSet<BotId> = members.iter().map(|bot| net.id(*bot)).collect();
@@ -153,7 +153,7 @@ fn concurrent_joins_do_not_exceed_cluster_size() {
 }
 
 #[test]
-fn directory_lists_applicant_key_name_and_port() {
+fn member_list_contains_applicant_key_name_and_port() {
     let mut net = new_network();
     let first = net.add_member();
     let applicant = net.add_member();
@@ -165,7 +165,7 @@ fn directory_lists_applicant_key_name_and_port() {
 }
 
 #[test]
-fn relay_queries_all_controllers() {
+fn relay_asks_all_controllers_for_capacity_on_join() {
     let (mut net, _) = two_clusters();
     net.traffic.clear();
     net.add_member();
@@ -173,7 +173,7 @@ fn relay_queries_all_controllers() {
 }
 
 #[test]
-fn controller_is_entry_point_only_when_alone() {
+fn applicant_joins_through_controller_only_if_it_is_sole_member() {
     let mut net = new_network();
     let founder = net.add_member();
     assert_eq!(start_joining(&mut net).1, founder);
@@ -281,7 +281,7 @@ fn applicant_with_wrong_address_key_or_signature_is_refused() {
 }
 
 #[test]
-fn directory_lists_observed_addresses() {
+fn member_list_contains_observed_ip_addresses() {
     let mut net = new_network();
     let members = net.add_members(4);
     for bot in &members {
@@ -323,7 +323,7 @@ fn forged_join_status_admits_no_member() {
 }
 
 #[test]
-fn applicant_receives_the_full_directory() {
+fn applicant_receives_the_full_member_list() {
     let mut net = new_network();
     net.add_members(6);
     let (applicant, entry_point) = start_joining(&mut net);
@@ -353,7 +353,7 @@ fn other_clusters_forget_admitted_applicant() {
 }
 
 #[test]
-fn replayed_arrival_does_not_block_applicant() {
+fn replayed_join_signature_does_not_block_applicant() {
     let (mut net, members) = two_clusters();
     let applicant = net.add_member();
     let first = net.controller(applicant);
@@ -409,7 +409,7 @@ fn absent_applicant_expires_after_one_minute() {
 }
 
 #[test]
-fn create_requires_no_capacity_response() {
+fn creating_cluster_fails_unless_relay_reported_all_clusters_full() {
     let mut net = new_network();
     let applicant = net.add();
     assert_eq!(

@@ -268,7 +268,7 @@ fn leases_never_overlap_in_model() {
 }
 
 #[test]
-fn model_finds_overlap_if_grant_is_too_short() {
+fn model_checker_finds_overlapping_leases_if_grant_is_too_short() {
     for (grant, max_skew) in [(LEASE, 1), (LEASE + 1, 1), (LEASE + 2, 2), (LEASE + 3, 2)] {
         let checker = LeaseModel::new(grant, max_skew, 9, InjectedFault::None).check();
         assert!(
@@ -279,7 +279,7 @@ fn model_finds_overlap_if_grant_is_too_short() {
 }
 
 #[test]
-fn model_finds_overlap_without_majority_or_restart_delay() {
+fn model_checker_finds_overlapping_leases_without_quorum_or_restart_delay() {
     for fault in [InjectedFault::NoMajority, InjectedFault::ForgottenGrant] {
         let checker = LeaseModel::new(LEASE + 2, 1, 7, fault).check();
         assert!(

@@ -115,7 +115,7 @@ fn messages_arrive_in_order_after_latency() {
 }
 
 #[test]
-fn bandwidth_delays_messages_and_window_reopens_on_arrival() {
+fn bandwidth_limit_delays_messages_and_send_window_reopens_on_arrival() {
     let (mut sim, link) = Recorder::new(LinkConfig {
         bandwidth: Some(1_000),
         window: Some(4),
@@ -210,7 +210,7 @@ fn write_is_readable_at_once_and_durable_after_disk_latency() {
 }
 
 #[test]
-fn write_without_disk_latency_waits_for_sync() {
+fn write_stays_pending_until_explicit_sync_if_disk_latency_is_unset() {
     let (mut sim, _) = Recorder::new(LINK);
     sim.net.persist(0, 1, "a".into(), "value".into());
     sim.net.persist(0, 2, "b".into(), "value".into());
@@ -275,7 +275,7 @@ fn interceptor_drops_and_duplicates_messages() {
 }
 
 #[test]
-fn loss_depends_only_on_seed() {
+fn simulated_message_loss_depends_only_on_seed() {
     let delivered = |seed| {
         let (mut sim, link) = Recorder::new(LINK);
         sim.net.rng.seed(seed);
