@@ -61,7 +61,7 @@ impl Scenario {
     /// Creates the genesis and has all founders sign it.
     fn new(harness: Harness) -> Result<Self> {
         let founding = Founding {
-            rules: Rules::preset(Preset::Village).with_vote_window(VOTING_PERIOD),
+            rules: Rules::preset(Preset::Bft).with_vote_window(VOTING_PERIOD),
             founders: FOUNDERS.map(|bot| harness.id(bot)).into(),
             nonce: [1; 16],
             text: Bytes::from_static(b"example community"),

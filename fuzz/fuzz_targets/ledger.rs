@@ -52,7 +52,7 @@ fuzz_target!(|data: &[u8]| {
     let shared = Bytes::copy_from_slice(bytes);
     let reencoded = match kind % 10 {
         0 => Statement::read(&community, shared).ok().map(|statement| {
-            let _ = statement.is_genuine(&community, &RustCrypto);
+            let _ = statement.verify(&community, &RustCrypto);
             statement.bytes().to_vec()
         }),
         1 => Certificate::from_bytes(bytes)

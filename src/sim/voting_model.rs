@@ -61,7 +61,7 @@ impl VotingConfig {
     /// Returns the genesis block of the membership ledger, signed by all founding members.
     pub(super) fn genesis(&self, founders: &[Identity], crypto: &dyn CryptoProvider) -> Genesis {
         let params = Founding {
-            rules: Rules::preset(Preset::Village)
+            rules: Rules::preset(Preset::Bft)
                 .with_vote_window(Duration::from_secs(self.window_seconds)),
             nonce: [0; 16],
             text: Bytes::from_static(SIM_LABEL.as_bytes()),

@@ -94,8 +94,8 @@ enum CommunitySource {
 /// Founds a community and runs its first bot.
 pub(crate) fn found(args: FoundArgs) -> Result<(), CliError> {
     let rules = Rules::preset(match args.preset {
-        PresetName::Village => Preset::Village,
-        PresetName::Seed => Preset::Seed,
+        PresetName::Village => Preset::Bft,
+        PresetName::Seed => Preset::Majority,
     });
     let rules = args
         .window

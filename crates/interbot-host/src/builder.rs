@@ -206,7 +206,7 @@ impl CommunityBuilder {
             beginning: FirstRun::Nothing,
             known: Vec::new(),
             relocation: None,
-            rules: Rules::preset(Preset::Village),
+            rules: Rules::preset(Preset::Bft),
             words: String::new(),
             stops_on_signals: false,
             configure: None,
@@ -302,7 +302,7 @@ impl CommunityBuilder {
         self
     }
 
-    /// The rules of a community that is founded, such as [`Preset::Seed`]: the village's, where
+    /// The rules of a community that is founded, such as [`Preset::Majority`]: the village's, where
     /// nothing else is said.
     pub fn rules(mut self, rules: impl Into<Rules>) -> Self {
         self.rules = rules.into();

@@ -256,7 +256,7 @@ mod tests {
 
     fn printed(ask: Ask, text: &'static str, answer: Option<Vote>) -> String {
         let (rules, ends_at) = (
-            Rules::preset(Preset::Village),
+            Rules::preset(Preset::Bft),
             UnixMillis(wall_clock().0 + 7_199_000),
         );
         let (now, then) = (rules.numbers(7), Some(rules.numbers(6)));
@@ -319,7 +319,7 @@ mod tests {
             printed(Ask::Remove(id(1)), "", None),
             format!("0c0c0c0c: {author} leaves; nobody has to agree.")
         );
-        let rules = Rules::preset(Preset::Village).with_min_voters(2);
+        let rules = Rules::preset(Preset::Bft).with_min_voters(2);
         let text = printed(Ask::Amend(rules), "", None);
         assert!(
             text.contains("silence does nothing that leaves fewer than 2 voters? "),

@@ -21,11 +21,13 @@ use crate::storage::{self, ItemError};
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::DecodeError;
 
-/// Applications without an invitation that wait for this bot's owner: as many as may be linked at a time.
+/// Applications without an invitation that wait for this bot's owner: as many as may be linked at a
+/// time.
 const MAX_WAITING: usize = 8;
 /// Those whom the owner declined and who are not shown to it again: 64, some names a year.
 const MAX_DECLINED: usize = 64;
-/// How long an applicant for whom nobody speaks keeps its link, and its place among those who wait, from another.
+/// How long an applicant for whom nobody speaks keeps its link, and its place among those who wait,
+/// from another.
 const GRACE: Duration = Duration::from_secs(15);
 
 const INVITATIONS: &[u8] = b"join/invitations";
@@ -71,7 +73,8 @@ pub enum AdmissionAction {
         /// The value.
         value: Bytes,
     },
-    /// Ask the members to admit somebody for whom this bot speaks, and say with [`Admissions::handle_asked`] what came of it.
+    /// Ask the members to admit somebody for whom this bot speaks, and say with
+    /// [`Admissions::handle_asked`] what came of it.
     Ask {
         /// What it applied with.
         application: Application,
@@ -170,8 +173,8 @@ impl Admissions {
 
     // ---- what happened ----
 
-    /// Whether an applicant may be linked now, when `most` others may; then these links are to be closed first. `credentials` are what its
-    /// handshake showed.
+    /// Whether an applicant may be linked now, when `most` others may; then these links are to be
+    /// closed first. `credentials` are what its handshake showed.
     pub fn handle_link_up(
         &mut self,
         now: Now,
@@ -240,7 +243,7 @@ impl Admissions {
         // Each Apply is answered, also when nothing changed.
         applicant.told = None;
         let token = self.name_of(&token);
-        if !application.is_genuine(ledger.state().community(), ledger.crypto()) {
+        if !application.verify(ledger.state().community(), ledger.crypto()) {
             return Err(PeerError::BadSignature);
         }
         // Whoever shows one that is not good is as welcome as without any.
@@ -297,7 +300,8 @@ impl Admissions {
         Ok(())
     }
 
-    /// Tells that the community is one height on: whose question is decided needs this bot no more, and its invitation is used.
+    /// Tells that the community is one height on: whose question is decided needs this bot no more,
+    /// and its invitation is used.
     pub fn handle_height(&mut self, header: &Header) {
         let is_decided = |question| {
             header
@@ -323,7 +327,8 @@ impl Admissions {
         }
     }
 
-    /// Tells that the owner took this question back: if it was about an applicant, that one is declined.
+    /// Tells that the owner took this question back: if it was about an applicant, that one is
+    /// declined.
     pub fn handle_withdrawn(&mut self, question: StatementId) {
         let asked = self
             .cases
@@ -334,7 +339,8 @@ impl Admissions {
         asked.into_iter().for_each(|key| self.dismiss(key));
     }
 
-    /// Tells what came of asking the members to admit an applicant, with these words, also when the owner asked.
+    /// Tells what came of asking the members to admit an applicant, with these words, also when the
+    /// owner asked.
     pub fn handle_asked(
         &mut self,
         applicant: BotId,
@@ -360,7 +366,8 @@ impl Admissions {
         self.answer();
     }
 
-    /// Does what is to be done next, going by the ledger: call it after each of the above, and when the ledger did something.
+    /// Does what is to be done next, going by the ledger: call it after each of the above, and when
+    /// the ledger did something.
     pub fn follow(&mut self, ledger: &Ledger) {
         self.ask_for_next(ledger);
         self.answer();
@@ -373,7 +380,8 @@ impl Admissions {
 
     // ---- what the owner wants ----
 
-    /// Makes an invitation for one newcomer, who dials this bot at one of these addresses. `token` is 16 random bytes.
+    /// Makes an invitation for one newcomer, who dials this bot at one of these addresses. `token`
+    /// is 16 random bytes.
     ///
     /// # Errors
     /// [`InviteWishError`].
@@ -435,7 +443,8 @@ impl Admissions {
         });
     }
 
-    /// Asks for the next one who waits, unless this bot has another question open: only its owner takes that back.
+    /// Asks for the next one who waits, unless this bot has another question open: only its owner
+    /// takes that back.
     fn ask_for_next(&mut self, ledger: &Ledger) {
         if self.is_asking || ledger.has_asked() {
             return;
@@ -487,8 +496,8 @@ impl Admissions {
         }
     }
 
-    /// Whether one more may wait without an invitation: whoever was heard least recently makes room. Each of the others has an
-    /// invitation, of which there are not many.
+    /// Whether one more may wait without an invitation: whoever was heard least recently makes
+    /// room. Each of the others has an invitation, of which there are not many.
     fn makes_room(&mut self, now: Instant) -> bool {
         let strangers = self.cases.iter().filter(|(_, case)| case.is_strange());
         if strangers.clone().count() < MAX_WAITING {

@@ -51,7 +51,7 @@ impl Application {
     /// Whether the key signed it for this community.
     #[must_use]
     #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn is_genuine(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
+    pub(crate) fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
         crypto.verify(
             self.key.as_bytes(),
             &self.signed(community),
@@ -82,7 +82,7 @@ impl Application {
         out
     }
 
-    /// Reads the one encoding; the signature is not checked yet, see [`Application::is_genuine`].
+    /// Reads the one encoding; the signature is not checked yet, see [`Application::verify`].
     ///
     /// # Errors
     /// [`DecodeError`] for any other bytes, and for a key that no member may have.

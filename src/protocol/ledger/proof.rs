@@ -140,7 +140,7 @@ impl Proof {
         let forged = self
             .statements
             .values()
-            .find(|statement| !statement.is_genuine(&self.community, crypto));
+            .find(|statement| !statement.verify(&self.community, crypto));
         if let Some(forged) = forged {
             return Err(ProofError::Forged(forged.id()));
         }

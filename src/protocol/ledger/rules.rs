@@ -32,10 +32,10 @@ pub enum Silence {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Preset {
-    /// The default: nobody is put out without a vote.
-    Village,
-    /// The source to the letter: who does not answer once is out, no traitors are expected.
-    Seed,
+    /// The default. Tolerates ⌊(n − 1) / 3⌋ Byzantine voters, and suspends inactive voters.
+    Bft,
+    /// A simple majority that tolerates no Byzantine voter, and removes voters that miss a vote.
+    Majority,
 }
 
 impl From<Preset> for Rules {
@@ -99,8 +99,8 @@ impl Rules {
             least: 4,
         };
         match preset {
-            Preset::Village => village,
-            Preset::Seed => Self {
+            Preset::Bft => village,
+            Preset::Majority => Self {
                 faults: Tolerance::Nobody,
                 silence: Silence::Leaves,
                 least: 1,
@@ -235,16 +235,16 @@ mod tests {
             (3, 7),
             (33, 67),
         ];
-        assert_eq!(table(Preset::Village), village);
+        assert_eq!(table(Preset::Bft), village);
         assert_eq!(
-            table(Preset::Seed).map(|(_, quorum)| quorum),
+            table(Preset::Majority).map(|(_, quorum)| quorum),
             [1, 2, 2, 3, 3, 4, 4, 5, 5, 6, 51]
         );
     }
 
     #[test]
     fn rules_have_one_encoding_and_presets_are_in_range() {
-        for preset in [Preset::Village, Preset::Seed] {
+        for preset in [Preset::Bft, Preset::Majority] {
             let rules = Rules::preset(preset);
             assert_eq!(rules.check(), Ok(()));
             let bytes = rules.to_bytes();
@@ -260,7 +260,7 @@ mod tests {
 
     #[test]
     fn values_out_of_range_are_named() {
-        let village = Rules::preset(Preset::Village);
+        let village = Rules::preset(Preset::Bft);
         let short = village
             .clone()
             .with_vote_window(Duration::from_millis(999))

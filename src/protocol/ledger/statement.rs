@@ -373,7 +373,7 @@ impl Statement {
     }
 
     /// Reads a statement in its one encoding; the signature is not checked yet, see
-    /// [`Statement::is_genuine`].
+    /// [`Statement::verify`].
     ///
     /// # Errors
     /// [`DecodeError`] for any other bytes.
@@ -399,12 +399,12 @@ impl Statement {
 
     /// Whether its author signed it, for this community, and an applicant its application.
     #[must_use]
-    pub fn is_genuine(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
+    pub fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
         let Some((unsigned, signature)) = self.bytes.split_last_chunk::<SIGNATURE>() else {
             return false;
         };
         let applied = match self.ask() {
-            Some(Ask::Admit(application)) => application.is_genuine(community, crypto),
+            Some(Ask::Admit(application)) => application.verify(community, crypto),
             _ => true,
         };
         applied

@@ -266,7 +266,7 @@ impl Round {
 // ---- rules, numbers, foundings ----
 
 fn presets() -> [(&'static str, Rules); 2] {
-    [("village", Preset::Village), ("seed", Preset::Seed)]
+    [("village", Preset::Bft), ("seed", Preset::Majority)]
         .map(|(name, preset)| (name, Rules::preset(preset)))
 }
 
@@ -274,7 +274,7 @@ fn rules() -> Vec<Value> {
     let other = Rules {
         vote_window_ms: 1_000,
         least: u32::MAX,
-        ..Rules::preset(Preset::Village)
+        ..Rules::preset(Preset::Bft)
     };
     let all = presets()
         .into_iter()
@@ -290,7 +290,7 @@ fn rules() -> Vec<Value> {
 }
 
 fn refused_rules() -> Vec<Value> {
-    let village = Rules::preset(Preset::Village).to_bytes();
+    let village = Rules::preset(Preset::Bft).to_bytes();
     [
         ("one byte short", shorter(&village)),
         ("trailing byte", longer(&village)),
@@ -330,7 +330,7 @@ fn numbers() -> Vec<Value> {
 }
 
 fn geneses() -> Vec<Value> {
-    let village = Rules::preset(Preset::Village);
+    let village = Rules::preset(Preset::Bft);
     [("five founders", 5), ("one founder", 1), ("a hundred founders", 100)]
         .map(|(name, founders)| {
             let town = VoterTown::found(village.clone(), founders);
@@ -343,7 +343,7 @@ fn geneses() -> Vec<Value> {
 }
 
 fn refused_geneses() -> Vec<Value> {
-    let bytes = VoterTown::found(Rules::preset(Preset::Village), 4)
+    let bytes = VoterTown::found(Rules::preset(Preset::Bft), 4)
         .genesis
         .to_bytes();
     // rules, nonce, length of the text, text

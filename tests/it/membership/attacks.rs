@@ -21,7 +21,8 @@ use crate::membership::{DAWN, Town, address, id, identity, rules};
 
 const ROUND: u64 = 400;
 
-/// Somebody whom a test plays: a real key and the link's own words, and then whatever the test wants.
+/// Somebody whom a test plays: a real key and the link's own words, and then whatever the test
+/// wants.
 struct Played {
     link: Link,
     at: (usize, LinkId),
@@ -247,7 +248,7 @@ fn a_member_that_is_linked_may_dial_as_an_applicant_too() {
 }
 
 #[test]
-fn i3_inv32_a_stranger_may_do_nothing_but_apply_and_follow() {
+fn non_member_can_only_apply_and_follow_ledger() {
     let mut town = Town::found(4);
     town.amend(1, 2);
     town.run(5);
@@ -380,7 +381,8 @@ fn a_token_asks_for_one_newcomer_also_while_two_wait_for_a_slot() {
     let one = town.invited(&shared);
     let other = town.invited(&shared);
     town.run(3);
-    // The first one's question is open: the one waits for its end, the other has no good invitation.
+    // The first one's question is open: the one waits for its end, the other has no good
+    // invitation.
     assert_eq!(
         town.node(0)
             .applicants()
@@ -625,7 +627,8 @@ fn comes_in_all_the_same(founders: usize, dies: usize, after: u64) -> bool {
     town.bots[dies].writes_left.is_none()
 }
 
-/// A death at each of the first writes, and then at each so many-th, or with `TOWN_ALL` set at each, until none is left to die at.
+/// A death at each of the first writes, and then at each so many-th, or with `TOWN_ALL` set at
+/// each, until none is left to die at.
 fn dies_at_each_write(founders: usize, dies: usize, first: u64, step: usize) {
     let step = if std::env::var_os("TOWN_ALL").is_some() {
         1

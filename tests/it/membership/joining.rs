@@ -22,7 +22,7 @@ fn joins(town: &mut Town, at: usize) {
 }
 
 #[test]
-fn i3_an_invited_bot_reads_the_story_is_asked_for_and_is_a_member_at_once() {
+fn invited_bot_syncs_ledger_and_is_admitted() {
     let mut town = Town::found(4);
     let invitation = town.invite(0);
     let newcomer = town.invited(&invitation);
@@ -60,7 +60,7 @@ fn i3_an_invited_bot_reads_the_story_is_asked_for_and_is_a_member_at_once() {
 }
 
 #[test]
-fn one_founder_lets_three_in_one_after_the_other() {
+fn sole_founder_admits_three_applicants_in_turn() {
     let mut town = Town::found(1);
     for _ in 0..3 {
         let invitation = town.invite(0);

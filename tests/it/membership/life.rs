@@ -17,7 +17,7 @@ fn remove(town: &mut Town, at: usize, subject: usize) {
 }
 
 #[test]
-fn a_removed_member_loses_its_links_and_nobody_hears_it_any_more() {
+fn removed_member_is_disconnected_and_ignored() {
     let mut town = Town::found(5);
     town.everybody_says(Vote::Yes);
     town.bots[4].habit = Some(Vote::No);
@@ -215,7 +215,7 @@ fn a_founder_that_lost_its_records_comes_back_with_the_genesis_and_signs_again_a
 }
 
 #[test]
-fn i18_who_sleeps_for_four_weeks_is_asked_about_once_and_wakes_by_itself() {
+fn four_weeks_of_suspension_trigger_one_removal_proposal() {
     let mut town = Town::found(6);
     town.crash(5);
     // A question that few answer is decided after a week.

@@ -90,7 +90,7 @@ pub(crate) fn address(number: usize) -> String {
 
 /// A week takes 168 s, an hour one second.
 pub(crate) fn rules() -> Rules {
-    Rules::preset(Preset::Village).with_vote_window(Duration::from_secs(168))
+    Rules::preset(Preset::Bft).with_vote_window(Duration::from_secs(168))
 }
 
 /// A network of whole nodes with a ledger, for the tests outside this module.

@@ -136,7 +136,7 @@ fn every_bot_knows_how_every_other_is() {
 }
 
 #[test]
-fn a_command_for_all_runs_once_at_each_and_every_answer_comes_back() {
+fn call_to_all_runs_once_on_each_member() {
     let mut town = talkative(7);
     town.do_at(4, |node, now| call(node, now, CallTarget::All));
     let mut ran = work(&mut town);

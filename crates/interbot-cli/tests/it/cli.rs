@@ -672,7 +672,7 @@ fn three_bots(test: &str, tls: bool) {
 }
 
 #[test]
-fn three_bots_over_tls_get_every_post_once_also_across_a_kill() {
+fn posts_over_tls_arrive_once_across_process_kill() {
     three_bots("tls", true);
 }
 

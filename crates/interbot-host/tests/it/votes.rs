@@ -13,7 +13,7 @@ pub(super) async fn three() -> [Community; 3] {
     let identities = seeds.map(Identity::from_seed);
     let mut founders = identities.each_ref().map(Identity::id);
     founders.sort_unstable();
-    let rules = Rules::preset(Preset::Village);
+    let rules = Rules::preset(Preset::Bft);
     let founding = Founding {
         rules,
         nonce: [7; 16],

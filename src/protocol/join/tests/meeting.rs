@@ -29,7 +29,7 @@ fn id(seed: u8) -> BotId {
 }
 
 fn founded(text: &'static str) -> Genesis {
-    let rules = Rules::preset(Preset::Village).with_vote_window(Duration::from_secs(100));
+    let rules = Rules::preset(Preset::Bft).with_vote_window(Duration::from_secs(100));
     let founding = Founding {
         rules,
         nonce: [7; 16],

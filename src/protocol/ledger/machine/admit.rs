@@ -36,7 +36,7 @@ impl Ledger {
             {
                 return Err(Refusal::Unwanted);
             }
-            if !statement.is_genuine(self.state.community(), &*self.crypto) {
+            if !statement.verify(self.state.community(), &*self.crypto) {
                 return Err(Refusal::Forged);
             }
             self.recognise(&statement);

@@ -1,7 +1,10 @@
-//! One certificate for each height: every schedule of a height, checked exhaustively over the real promises of its voters.
+//! One certificate for each height: every schedule of a height, checked exhaustively over the real
+//! promises of its voters.
 //!
-//! The first members lie: they prepare and commit to everything, offer everything that any justification allows, and say in their ViewChanges whatever
-//! a quorum of Prepares can prove. Messages are lost by never being acted on, late by being acted on later; a voter may enter any later view at any time.
+//! The first members lie: they prepare and commit to everything, offer everything that any
+//! justification allows, and say in their ViewChanges whatever a quorum of Prepares can prove.
+//! Messages are lost by never being acted on, late by being acted on later; a voter may enter any
+//! later view at any time.
 
 use stateright::{Checker, Model, Property};
 
@@ -173,9 +176,10 @@ impl Model for RoundModel {
     }
 }
 
-/// Checks every schedule of so many voters, of whom some lie; whether there can be two certificates.
+/// Checks every schedule of so many voters, of whom some lie; whether there can be two
+/// certificates.
 fn is_broken([voters, traitors, views]: [usize; 3], weakness: Weakness) -> bool {
-    let state = found(rules(Preset::Village), voters).state();
+    let state = found(rules(Preset::Bft), voters).state();
     let round = RoundModel {
         honest: voters - traitors,
         traitors,

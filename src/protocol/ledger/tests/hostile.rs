@@ -6,7 +6,7 @@ use crate::crypto::Signer;
 use crate::ids::LinkId;
 
 fn village(founders: usize, bots: usize) -> LedgerWorld {
-    let mut world = LedgerWorld::new(rules(Preset::Village), founders, bots, 1);
+    let mut world = LedgerWorld::new(rules(Preset::Bft), founders, bots, 1);
     world.relink();
     world.run(U);
     world
@@ -69,7 +69,7 @@ fn inv36_what_is_not_said_here_by_a_member_is_refused_and_not_held() {
         view: View(0),
         header: HeaderId([3; 32]),
     };
-    let other = found(rules(Preset::Seed), 4).state();
+    let other = found(rules(Preset::Majority), 4).state();
     let foreign =
         Statement::new(other.community(), id(1), place, ballot(), &*signer(1)).expect("in order");
     for (name, said, expected) in [
@@ -154,7 +154,7 @@ fn questions_and_ballots_by_the_thousand_are_bounded_and_stop_nothing() {
 }
 
 #[test]
-fn i16_a_leader_that_hurries_or_hides_votes_finds_nobody_to_sign() {
+fn premature_or_incomplete_block_gets_no_quorum() {
     let mut world = village(4, 5);
     let leader = world.newest.leader(View(0)).expect("somebody is");
     let leader = (0..4).find(|bot| id(*bot) == leader).expect("a founder");

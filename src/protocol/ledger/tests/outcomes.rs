@@ -99,7 +99,7 @@ impl HeightByHand {
 }
 
 fn village(founders: usize) -> LedgerState {
-    found(rules(Preset::Village), founders).state()
+    found(rules(Preset::Bft), founders).state()
 }
 
 /// A question of bot 0, and so many yes, no and abstentions, by the others in turn and bot 0 first.
@@ -118,7 +118,7 @@ fn decided(
 }
 
 #[test]
-fn i13_more_than_half_of_those_who_answered_let_somebody_in() {
+fn admission_needs_more_than_half_of_votes_cast() {
     let state = village(10);
     for (votes, passes) in [
         ([3, 2, 0], true),
@@ -139,7 +139,7 @@ fn i13_more_than_half_of_those_who_answered_let_somebody_in() {
 }
 
 #[test]
-fn a_removal_takes_two_and_the_subjects_word_counts_on_neither_side() {
+fn removal_needs_two_votes_and_ignores_its_subject() {
     let state = village(4);
     for (votes, passes) in [
         ([1, 0, 0], false),
@@ -212,8 +212,8 @@ fn who_is_away_for_a_whole_question_sleeps_and_nobody_goes_without_a_vote() {
 }
 
 #[test]
-fn i14_in_a_seed_who_does_not_answer_once_is_out() {
-    let state = found(rules(Preset::Seed), 5).state();
+fn majority_preset_removes_voter_that_misses_vote() {
+    let state = found(rules(Preset::Majority), 5).state();
     let (_, after) = decided(&state, Ask::Admit(application(&state, 20, 0)), [1, 1, 0]);
     assert_eq!(
         after

@@ -1,12 +1,14 @@
-//! Months with people: some lie, others are away, lose their records or bring back old ones. Then it is calm, and all must be well.
+//! Months with people: some lie, others are away, lose their records or bring back old ones. Then
+//! it is calm, and all must be well.
 
 use super::world::LedgerWorld;
 use super::*;
 
-/// Weeks of trouble, then calm; how long it takes until everybody votes and nothing is open, and how many heights there were.
+/// Weeks of trouble, then calm; how long it takes until everybody votes and nothing is open, and
+/// how many heights there were.
 fn live(founders: usize, weeks: u64, seed: u64) -> (u64, usize) {
     let bots = founders + 2;
-    let mut world = LedgerWorld::new(rules(Preset::Village), founders, bots, seed);
+    let mut world = LedgerWorld::new(rules(Preset::Bft), founders, bots, seed);
     let faults = world.ledger(0).state().numbers().faults as usize;
     world.liars = (0..world.random.below(faults as u64 + 1) as usize).collect();
     world.is_star = seed % 3 == 2;

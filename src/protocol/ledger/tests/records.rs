@@ -6,9 +6,10 @@ use super::world::{LedgerWorld, STEP};
 use super::*;
 use crate::ids::LinkId;
 
-/// A newcomer comes in and votes, while one member loses its power at one of its writes; whether it did.
+/// A newcomer comes in and votes, while one member loses its power at one of its writes; whether it
+/// did.
 fn lives_on(dies: usize, after: u64) -> bool {
-    let mut world = LedgerWorld::new(rules(Preset::Village), 4, 5, 1);
+    let mut world = LedgerWorld::new(rules(Preset::Bft), 4, 5, 1);
     world.relink();
     world.run(U);
     world.everybody_says(Vote::Yes);
@@ -61,7 +62,7 @@ fn inv30_a_bot_that_dies_at_any_write_never_contradicts_itself() {
 
 #[test]
 fn whoever_is_behind_asks_the_next_one_at_once_when_the_link_goes_on_which_it_had_asked() {
-    let mut world = LedgerWorld::new(rules(Preset::Village), 4, 4, 1);
+    let mut world = LedgerWorld::new(rules(Preset::Bft), 4, 4, 1);
     let (now, header) = (world.clock(0), HeaderId([7; 32]));
     let ledger = world.ledger(0);
     while ledger.poll().is_some() {}
@@ -95,7 +96,7 @@ fn whoever_is_behind_asks_the_next_one_at_once_when_the_link_goes_on_which_it_ha
 
 /// The disk of a member in the middle of a vote, with a height behind it.
 fn busy_disk() -> BTreeMap<Bytes, Bytes> {
-    let mut world = LedgerWorld::new(rules(Preset::Village), 4, 5, 1);
+    let mut world = LedgerWorld::new(rules(Preset::Bft), 4, 5, 1);
     world.relink();
     world.run(U);
     world.everybody_says(Vote::Yes);
@@ -154,7 +155,7 @@ fn a_missing_record_is_named_or_does_no_harm_and_an_altered_one_is_named() {
 
 #[test]
 fn records_do_not_pile_up() {
-    let mut world = LedgerWorld::new(rules(Preset::Village), 4, 5, 1);
+    let mut world = LedgerWorld::new(rules(Preset::Bft), 4, 5, 1);
     world.relink();
     world.run(U);
     world.everybody_says(Vote::Yes);

@@ -4,7 +4,7 @@ use super::world::LedgerWorld;
 use super::*;
 
 fn village(founders: usize, bots: usize) -> LedgerWorld {
-    let mut world = LedgerWorld::new(rules(Preset::Village), founders, bots, 1);
+    let mut world = LedgerWorld::new(rules(Preset::Bft), founders, bots, 1);
     world.relink();
     world.run(U);
     world
@@ -62,12 +62,12 @@ fn every_decision_is_explained_and_proved_to_anybody() {
         assert!(told.ends_with(expected), "{told}");
         let bytes = Bytes::from(proof.to_bytes());
         assert_eq!(Proof::from_bytes(&bytes).as_ref(), Ok(&proof));
-        let genesis = found(rules(Preset::Village), 4);
+        let genesis = found(rules(Preset::Bft), 4);
         assert_eq!(
             proof.verify_from_genesis(&genesis, [], &InsecureCrypto),
             Ok(explanation)
         );
-        let other = found(rules(Preset::Seed), 4);
+        let other = found(rules(Preset::Majority), 4);
         assert_eq!(
             proof.verify_from_genesis(&other, [], &InsecureCrypto),
             Err(ProofError::OtherCommunity)
@@ -87,7 +87,7 @@ fn every_decision_is_explained_and_proved_to_anybody() {
 }
 
 #[test]
-fn what_few_answer_is_decided_after_a_week() {
+fn proposal_without_quorum_is_decided_after_voting_period() {
     let mut world = village(4, 5);
     let asked = world.admit(0, 4);
     world.run(DAY);

@@ -421,10 +421,9 @@ fn proofs(five: &VoterTown) -> (Vec<Value>, Vec<Value>) {
 // ---- views ----
 
 fn views() -> Vec<Value> {
-    let second =
-        Rules::preset(Preset::Village).with_vote_window(core::time::Duration::from_secs(1));
+    let second = Rules::preset(Preset::Bft).with_vote_window(core::time::Duration::from_secs(1));
     let cases = [
-        ("village", 4, Rules::preset(Preset::Village)),
+        ("village", 4, Rules::preset(Preset::Bft)),
         ("a second", 1, second),
     ];
     let cases = cases.into_iter().map(|(name, founders, rules)| {

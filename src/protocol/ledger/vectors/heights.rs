@@ -4,7 +4,7 @@ use super::*;
 
 /// The communities that listings are made for.
 pub(super) fn towns() -> Vec<(&'static str, VoterTown)> {
-    let village = Rules::preset(Preset::Village);
+    let village = Rules::preset(Preset::Bft);
     let mut five = VoterTown::found(village.clone(), 5);
     five.close(|it| {
         let asked = it.admit(1, 6);
@@ -36,7 +36,7 @@ pub(super) fn towns() -> Vec<(&'static str, VoterTown)> {
             it.votes(asked, "y");
         });
     }
-    let mut seed = VoterTown::found(Rules::preset(Preset::Seed), 5);
+    let mut seed = VoterTown::found(Rules::preset(Preset::Majority), 5);
     seed.close(|it| {
         let asked = it.amend(1, |rules| rules.faults = Tolerance::Third);
         it.votes(asked, "yyy");

@@ -303,7 +303,8 @@ fn pool(town: &VoterTown) -> Value {
         .find(|peer| own.id() < *peer)
         .expect("one with a greater key");
     member.handle_link_up(DATE, link, peer);
-    // Something else is held there, so all names are told; an hour or two later the hash of everything is.
+    // Something else is held there, so all names are told; an hour or two later the hash of
+    // everything is.
     let other = LedgerMessage::Here {
         place,
         whole: [0; 16],
@@ -329,7 +330,7 @@ fn pool(town: &VoterTown) -> Value {
 
 #[test]
 fn messages_are_those_of_the_vectors() {
-    let town = VoterTown::found(Rules::preset(Preset::Village), 4);
+    let town = VoterTown::found(Rules::preset(Preset::Bft), 4);
     let joining = joining(town.state().community());
     check(
         "ledger-messages.json",

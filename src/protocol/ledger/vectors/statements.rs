@@ -47,7 +47,7 @@ fn bodies() -> Vec<(&'static str, Body)> {
         ("Question, Remove", ask(Some(Ask::Remove(key(4))))),
         (
             "Question, Amend",
-            ask(Some(Ask::Amend(Rules::preset(Preset::Seed)))),
+            ask(Some(Ask::Amend(Rules::preset(Preset::Majority)))),
         ),
         ("Question that takes the last one back", ask(None)),
         ("Question without a word", silent),
@@ -109,7 +109,7 @@ fn statements() -> Vec<Value> {
     let statements = bodies().into_iter().map(|(name, body)| {
         let statement = say(&here(), 1, body);
         let bytes = statement.bytes();
-        assert!(statement.is_genuine(&here(), &RustCrypto));
+        assert!(statement.verify(&here(), &RustCrypto));
         json!({
             "name": name,
             "statement": hex(bytes),
@@ -302,7 +302,7 @@ fn refused_statements() -> Vec<Value> {
     .map(|(name, bytes)| {
         let reason = match Statement::read(&here(), bytes.clone().into()) {
             Err(_) => "layout",
-            Ok(statement) if !statement.is_genuine(&here(), &RustCrypto) => "signature",
+            Ok(statement) if !statement.verify(&here(), &RustCrypto) => "signature",
             Ok(_) => panic!("{name} is fine"),
         };
         json!({ "name": name, "statement": hex(&bytes), "reason": reason })
