@@ -50,7 +50,7 @@ impl Chain {
     fn new(members: usize, blocks: usize) -> Self {
         let founders = members.min(100);
         let founding = Founding {
-            rules: Rules::preset(Preset::Village),
+            rules: Rules::preset(Preset::Bft),
             founders: (0..founders).map(id).collect(),
             nonce: [1; 16],
             text: Bytes::from_static(b"a year"),
@@ -159,7 +159,7 @@ fn certify(
         contents: ContentsId([2; 32]),
         decisions: changes.into_iter().enumerate().map(decide).collect(),
         silent: Vec::new(),
-        heres: activations,
+        activations: activations,
     };
     let (header_id, view) = (header.id(state.community()), View(0));
     let sign = |key: &BotId| {

@@ -51,7 +51,7 @@ fn bulk_admission(state: &LedgerState, members: usize) -> Bytes {
         contents: ContentsId([1; 32]),
         decisions: (FOUNDERS..members).map(admit).collect(),
         silent: Vec::new(),
-        heres: activations,
+        activations: activations,
     };
     let body = Body::Commit {
         view: View(0),
@@ -141,7 +141,7 @@ impl Network {
 pub(crate) fn report(members: usize) {
     let founders = FOUNDERS.min(members);
     let founding = Founding {
-        rules: Rules::preset(Preset::Village),
+        rules: Rules::preset(Preset::Bft),
         nonce: [1; 16],
         text: Bytes::new(),
         founders: (0..founders).map(id).collect(),

@@ -682,7 +682,7 @@ impl Scenario {
         if let Some(names) = self.names(&header.silent) {
             changes.push(format!("{names} is suspended"));
         }
-        let activated: Vec<BotId> = header.heres.iter().map(|(key, _)| *key).collect();
+        let activated: Vec<BotId> = header.activations.iter().map(|(key, _)| *key).collect();
         if let Some(names) = self.names(&activated) {
             changes.push(format!("{names} can now vote"));
         }

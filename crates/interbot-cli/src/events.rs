@@ -67,7 +67,8 @@ pub(crate) fn tell(node: &Node, event: &LedgerEvent) {
     say(event.name(), &fields);
 }
 
-/// Tells what was decided, and then who is in. What was before this bot's time is history, which it checks without a word.
+/// Tells what was decided, and then who is in. What was before this bot's time is history, which it
+/// checks without a word.
 fn tell_height(node: &Node, ledger: &Ledger, header: &Header) {
     let (own, newest, height) = (node.id(), ledger.state(), header.height);
     let turned = newest.turned(&own);
@@ -115,7 +116,7 @@ fn tell_height(node: &Node, ledger: &Ledger, header: &Header) {
     fields.push((
         "votes_now",
         header
-            .heres
+            .activations
             .iter()
             .map(|(key, _)| *key)
             .filter(had_none)
@@ -368,7 +369,8 @@ pub(crate) fn if_passed(ledger: &Ledger, then: Numbers) -> Value {
     ))
 }
 
-/// Whether one founded alone and has one guest: of two voters, one that is gone would block the other for ever.
+/// Whether one founded alone and has one guest: of two voters, one that is gone would block the
+/// other for ever.
 pub(crate) fn is_pair(ledger: &Ledger) -> bool {
     ledger.state().voters().len() == 1 && ledger.state().members().count() == 2
 }

@@ -257,13 +257,13 @@ impl Scenario {
             (
                 Attack::FalseStatus,
                 "claims to have newer data, and responds to ann's sync request with garbage",
-                "bad message",
+                "malformed or unexpected protocol message",
             ),
             // This attack comes last, because ann refuses links from a forger for a while.
             (
                 Attack::ForgedEntry(signed_entry),
                 "sends ann a forged entry in dan's name",
-                "bad signature",
+                "invalid signature",
             ),
         ] {
             let started = self.harness.clock.now();

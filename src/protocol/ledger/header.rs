@@ -55,7 +55,7 @@ pub struct Header {
     /// Voters that were away for a whole question, where the rules make something of it; sorted.
     pub silent: Vec<BotId>,
     /// Members that said that they are here, with what they said: voters from now on; sorted.
-    pub heres: Vec<(BotId, [u8; 16])>,
+    pub activations: Vec<(BotId, [u8; 16])>,
 }
 
 impl Header {
@@ -129,7 +129,7 @@ impl Header {
         put_list(&mut out, self.silent.iter(), |out, key| {
             out.extend(key.as_bytes())
         });
-        put_list(&mut out, self.heres.iter(), |out, (key, nonce)| {
+        put_list(&mut out, self.activations.iter(), |out, (key, nonce)| {
             out.extend(key.as_bytes());
             out.extend(nonce);
         });
@@ -160,10 +160,10 @@ impl Header {
                 })
             })?,
             silent: read_list(r, read_known_key)?,
-            heres: read_list(r, |r| Ok((read_known_key(r)?, *r.array()?)))?,
+            activations: read_list(r, |r| Ok((read_known_key(r)?, *r.array()?)))?,
         };
-        let is_sorted =
-            header.silent.is_sorted_by(|a, b| a < b) && header.heres.is_sorted_by(|a, b| a.0 < b.0);
+        let is_sorted = header.silent.is_sorted_by(|a, b| a < b)
+            && header.activations.is_sorted_by(|a, b| a.0 < b.0);
         if is_sorted && before - r.rest().len() <= MAX_HEADER {
             Ok(header)
         } else {

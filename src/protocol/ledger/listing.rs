@@ -24,7 +24,7 @@ pub struct Listing {
     /// Of each voter that has one, its ballot.
     pub ballots: BTreeSet<StatementId>,
     /// Members that are here.
-    pub heres: BTreeSet<StatementId>,
+    pub activations: BTreeSet<StatementId>,
 }
 
 impl Listing {
@@ -43,13 +43,15 @@ impl Listing {
         self.questions
             .iter()
             .chain(&self.ballots)
-            .chain(&self.heres)
+            .chain(&self.activations)
     }
 
     /// Whether it names more than there can be: one of each kind by each.
     pub(super) fn is_too_long(&self, state: &LedgerState) -> bool {
         let (members, voters) = (state.members().count(), state.voters().len());
-        self.questions.len() > members || self.heres.len() > members || self.ballots.len() > voters
+        self.questions.len() > members
+            || self.activations.len() > members
+            || self.ballots.len() > voters
     }
 
     /// The one encoding.
@@ -58,7 +60,9 @@ impl Listing {
         let mut out = self.date.0.to_be_bytes().to_vec();
         put_list(&mut out, self.questions.iter(), |out, id| out.extend(id.0));
         put_list(&mut out, self.ballots.iter(), |out, id| out.extend(id.0));
-        put_list(&mut out, self.heres.iter(), |out, id| out.extend(id.0));
+        put_list(&mut out, self.activations.iter(), |out, id| {
+            out.extend(id.0)
+        });
         out
     }
 
@@ -70,9 +74,9 @@ impl Listing {
         let mut r = FixedReader::new(bytes);
         let date = UnixMillis(r.u64()?);
         let mut list = || read_list(&mut r, |r| Ok(StatementId(*r.array()?)));
-        let (questions, ballots, heres) = (list()?, list()?, list()?);
+        let (questions, ballots, activations) = (list()?, list()?, list()?);
         r.end()?;
-        let is_sorted = [&ballots, &heres]
+        let is_sorted = [&ballots, &activations]
             .iter()
             .all(|list| list.is_sorted_by(|a, b| a < b));
         if !is_sorted || bytes.len() > MAX_LISTING {
@@ -82,7 +86,7 @@ impl Listing {
             date,
             questions,
             ballots: ballots.into_iter().collect(),
-            heres: heres.into_iter().collect(),
+            activations: activations.into_iter().collect(),
         })
     }
 }
@@ -94,7 +98,8 @@ pub enum Misfit {
     /// It is not here.
     #[error("it is not here: ask for it")]
     Missing,
-    /// It is of another kind than those of its list, its author has another one there, or too many get their vote at once.
+    /// It is of another kind than those of its list, its author has another one there, or too many
+    /// get their vote at once.
     #[error("it does not belong into its list, or not beside the others")]
     Misplaced,
     /// Its author is no voter, or no member, whichever it must be.

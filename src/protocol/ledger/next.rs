@@ -130,7 +130,7 @@ impl LedgerState {
         statements: impl Fn(&StatementId) -> Option<&'a Statement>,
     ) -> Result<(Header, Self), (StatementId, Misfit)> {
         let find = |id: &StatementId| statements(id).ok_or((*id, Misfit::Missing));
-        let (ballots, heres) = (
+        let (ballots, activations) = (
             self.listed_ballots(listing, find)?,
             self.listed_heres(listing, find)?,
         );
@@ -143,7 +143,7 @@ impl LedgerState {
             contents: listing.id(self.community()),
             decisions: Vec::with_capacity(listing.questions.len()),
             silent: Vec::new(),
-            heres: heres.into_iter().collect(),
+            activations: activations.into_iter().collect(),
         };
         for id in &listing.questions {
             let question = find(id)?;
@@ -202,8 +202,8 @@ impl LedgerState {
         listing: &Listing,
         find: impl Fn(&StatementId) -> Result<&'a Statement, (StatementId, Misfit)>,
     ) -> Result<BTreeMap<BotId, [u8; 16]>, (StatementId, Misfit)> {
-        let (mut heres, mut fresh) = (BTreeMap::new(), 0);
-        for id in &listing.heres {
+        let (mut activations, mut fresh) = (BTreeMap::new(), 0);
+        for id in &listing.activations {
             let statement = find(id)?;
             let Body::Here(nonce) = statement.body() else {
                 return Err((*id, Misfit::Misplaced));
@@ -213,16 +213,17 @@ impl LedgerState {
                 return Err((*id, Misfit::Over));
             }
             fresh += usize::from(member.standing != Standing::Voter);
-            if heres.insert(statement.author(), *nonce).is_some() || fresh > self.most_fresh() {
+            if activations.insert(statement.author(), *nonce).is_some() || fresh > self.most_fresh()
+            {
                 return Err((*id, Misfit::Misplaced));
             }
         }
         // Two voters, of whom one is gone, could decide nothing any more.
-        match listing.heres.first() {
+        match listing.activations.first() {
             Some(first) if fresh == 1 && self.voters().len() == 1 => {
                 Err((*first, Misfit::Misplaced))
             }
-            _ => Ok(heres),
+            _ => Ok(activations),
         }
     }
 

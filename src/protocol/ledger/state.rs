@@ -221,7 +221,7 @@ impl LedgerState {
                 Silence::Sleeps => known.standing = Standing::Asleep,
             }
         }
-        for (key, _) in &header.heres {
+        for (key, _) in &header.activations {
             let known = self.keys.get_mut(key)?;
             if known.standing != Standing::Gone {
                 known.standing = Standing::Voter;

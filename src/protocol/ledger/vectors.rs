@@ -149,12 +149,12 @@ impl VoterTown {
     }
 
     fn round(&self, put: impl FnOnce(&mut Round)) -> Round {
-        let (questions, ballots, heres) = Default::default();
+        let (questions, ballots, activations) = Default::default();
         let listing = Listing {
             date: DATE,
             questions,
             ballots,
-            heres,
+            activations,
         };
         let mut round = Round {
             town: self.clone(),
@@ -245,7 +245,7 @@ impl Round {
 
     fn here(&mut self, author: u8) {
         let id = self.say(self.town.state().place(), author, Body::Here([author; 16]));
-        self.listing.heres.insert(id);
+        self.listing.activations.insert(id);
     }
 
     /// What is listed comes to this.

@@ -67,7 +67,7 @@ pub enum Journal {
 struct Lost {
     at: u64,
     /// What it said since.
-    heres: BTreeSet<[u8; 16]>,
+    activations: BTreeSet<[u8; 16]>,
 }
 
 /// What a test takes away, to see that it would be missed.
@@ -527,8 +527,8 @@ impl Ledger {
         let mut nonce = [0; 16];
         self.random.fill(&mut nonce);
         if let Some(lost) = &mut self.lost {
-            let is_first = lost.heres.is_empty();
-            lost.heres.insert(nonce);
+            let is_first = lost.activations.is_empty();
+            lost.activations.insert(nonce);
             self.write_self();
             if is_first && is_voter {
                 self.notify(LedgerEvent::Lost);
@@ -577,9 +577,9 @@ impl Ledger {
         // It was certified after this bot said that it is here: so it never stood there before.
         let is_ours = |lost: &Lost| {
             header
-                .heres
+                .activations
                 .iter()
-                .any(|(key, it)| *key == self.own && lost.heres.contains(it))
+                .any(|(key, it)| *key == self.own && lost.activations.contains(it))
         };
         if self.lost.as_ref().is_some_and(is_ours) {
             self.find_itself();

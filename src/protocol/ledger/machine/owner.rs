@@ -252,7 +252,7 @@ impl Ledger {
             .extend(header.silent.iter().map(|key| (*key, now)));
         let (state, accused) = (&self.state, self.accused.len());
         let is_over = |key: &BotId| {
-            state.get(key).is_none() || header.heres.iter().any(|(here, _)| here == key)
+            state.get(key).is_none() || header.activations.iter().any(|(here, _)| here == key)
         };
         self.suspects.retain(|key, _| !is_over(key));
         self.accused.retain(|key| !is_over(key));

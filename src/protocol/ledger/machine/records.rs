@@ -214,9 +214,11 @@ impl Ledger {
         }
         let mut body = Vec::new();
         body.push(u8::from(self.lost.is_some()));
-        if let Some(Lost { at, heres }) = &self.lost {
+        if let Some(Lost { at, activations }) = &self.lost {
             body.extend(at.to_be_bytes());
-            put_list(&mut body, heres.iter(), |body, nonce| body.extend(nonce));
+            put_list(&mut body, activations.iter(), |body, nonce| {
+                body.extend(nonce)
+            });
         }
         put_list(&mut body, self.accused.iter(), |body, key| {
             body.extend(key.as_bytes())
@@ -231,10 +233,10 @@ impl Ledger {
     fn restore_self(&mut self, body: &[u8]) -> Result<(), DecodeError> {
         let mut r = FixedReader::new(body);
         if r.bool()? {
-            let (at, heres) = (r.u64()?, read_list(&mut r, |r| r.array().copied())?);
+            let (at, activations) = (r.u64()?, read_list(&mut r, |r| r.array().copied())?);
             self.lost = Some(Lost {
                 at,
-                heres: heres.into_iter().collect(),
+                activations: activations.into_iter().collect(),
             });
         }
         self.accused = read_list(&mut r, read_known_key)?.into_iter().collect();

@@ -1,4 +1,5 @@
-//! How the machine takes part in agreeing on a height: whether there is work, what is offered, what is agreed to.
+//! How the machine takes part in agreeing on a height: whether there is work, what is offered, what
+//! is agreed to.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -20,7 +21,8 @@ use crate::time::UnixMillis;
 
 /// Units in a day.
 const DAY: u64 = 24;
-/// How far an offer's date may be from the own clock; more in later views, so that wrong clocks stop nothing.
+/// How far an offer's date may be from the own clock; more in later views, so that wrong clocks
+/// stop nothing.
 const DATE_MS: u64 = 24 * 3600 * 1000;
 
 /// What an offer comes to.
@@ -38,7 +40,8 @@ impl Ledger {
 
     // ---- whether it may promise anything ----
 
-    /// Whether this bot knows what it has promised: after a start some others must hold what it holds.
+    /// Whether this bot knows what it has promised: after a start some others must hold what it
+    /// holds.
     pub(super) fn may_promise(&mut self) -> bool {
         if !self.state.is_voter(&self.own) {
             return false;
@@ -117,7 +120,8 @@ impl Ledger {
 
     // ---- what others said ----
 
-    /// Whether a quorum prepared a header in a view. Who prepared two there would have prepared any.
+    /// Whether a quorum prepared a header in a view. Who prepared two there would have prepared
+    /// any.
     fn is_prepared(&self, view: View, header: HeaderId) -> bool {
         let is_for =
             |said: &&[Pooled]| said.len() > 1 || said[0].statement.body().header() == Some(header);
@@ -182,7 +186,8 @@ impl Ledger {
             .map(|(header, after)| (after.place().header, header))
     }
 
-    /// Asks for what offers list and is not here: whoever offered it keeps it, although its author may have replaced it.
+    /// Asks for what offers list and is not here: whoever offered it keeps it, although its author
+    /// may have replaced it.
     pub(super) fn ask_for_listed(&mut self) {
         let listings = self
             .pool
@@ -402,12 +407,12 @@ impl Ledger {
 
     /// Whether there is work, and what this bot lists in this view if it is to offer something.
     fn plan(&self, is_to_offer: bool) -> (bool, Option<Listing>) {
-        let heres = self
+        let activations = self
             .pool
             .of(StatementKind::Here)
             .filter(|here| self.is_ripe(&here.statement.author(), 0));
-        let (heres, open): (Vec<_>, _) = (heres.collect(), self.open());
-        if heres.is_empty() && open.is_empty() {
+        let (activations, open): (Vec<_>, _) = (activations.collect(), self.open());
+        if activations.is_empty() && open.is_empty() {
             return (false, None);
         }
         let (window, day) = (self.window(), DAY * self.unit());
@@ -432,17 +437,17 @@ impl Ledger {
                 work |= is_at_once || age >= window + day;
             }
         }
-        let (voters, fresh): (Vec<_>, Vec<_>) = heres
+        let (voters, fresh): (Vec<_>, Vec<_>) = activations
             .into_iter()
             .partition(|here| self.state.is_voter(&here.statement.author()));
         let most = self.state.most_fresh();
         let is_alone = self.state.voters().len() == 1 && fresh.len() < 2;
         let fresh = fresh.into_iter().take(if is_alone { 0 } else { most });
-        let mut heres: Vec<&Pooled> = voters.into_iter().chain(fresh).collect();
+        let mut activations: Vec<&Pooled> = voters.into_iter().chain(fresh).collect();
         let is_due = |here: &&Pooled| {
             self.clock.age(here.since) >= day && self.is_ripe(&here.statement.author(), DAY as i64)
         };
-        work |= heres.iter().any(is_due);
+        work |= activations.iter().any(is_due);
         if !is_to_offer {
             return (work, None);
         }
@@ -450,7 +455,7 @@ impl Ledger {
             // One alone passes however late a member sees everything.
             questions.truncate(1);
             if !questions.is_empty() {
-                heres.clear();
+                activations.clear();
             }
         }
         let ballots = self
@@ -464,9 +469,9 @@ impl Ledger {
             date: self.clock.wall,
             questions,
             ballots: ballots.collect(),
-            heres: heres.iter().map(|here| here.statement.id()).collect(),
+            activations: activations.iter().map(|here| here.statement.id()).collect(),
         };
-        let is_empty = listing.questions.is_empty() && listing.heres.is_empty();
+        let is_empty = listing.questions.is_empty() && listing.activations.is_empty();
         (work, (!is_empty).then_some(listing))
     }
 
@@ -523,14 +528,14 @@ impl Ledger {
             let listed = listed.get(key).map_or(0, |ballot| number(ballot));
             is_newest(StatementKind::Ballot, key, listed)
         });
-        let heres: Vec<_> = listing.heres.iter().filter_map(find).collect();
+        let activations: Vec<_> = listing.activations.iter().filter_map(find).collect();
         all_ballots
             && listing.questions.iter().all(is_due)
-            && heres
+            && activations
                 .iter()
                 .all(|here| self.is_ripe(&here.statement.author(), -1))
             && (!listing.questions.is_empty()
-                || heres
+                || activations
                     .iter()
                     .any(|here| self.clock.age(here.since) >= (DAY - 1) * unit))
     }

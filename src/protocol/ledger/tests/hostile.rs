@@ -189,7 +189,7 @@ fn premature_or_incomplete_block_gets_no_quorum() {
         date: world.clock(leader),
         questions: [asked].into(),
         ballots: [own.id()].into(),
-        heres: Default::default(),
+        activations: Default::default(),
     };
     let find = |id: &StatementId| held.iter().find(|statement| statement.id() == *id);
     let (header, _) = state.next(&listing, find).expect("it comes to something");
@@ -242,7 +242,7 @@ fn two_stories_of_one_height_stop_the_ledger_and_name_who_signed_both() {
         contents: ContentsId([1; 32]),
         decisions: [decision].into(),
         silent: Vec::new(),
-        heres: Vec::new(),
+        activations: Vec::new(),
     };
     let body = Body::Commit {
         view: View(0),

@@ -9,18 +9,18 @@ struct HeightByHand {
     state: LedgerState,
     statements: BTreeMap<StatementId, Statement>,
     questions: Vec<StatementId>,
-    heres: BTreeSet<StatementId>,
+    activations: BTreeSet<StatementId>,
     votes: BTreeMap<usize, Vec<(StatementId, Vote)>>,
 }
 
 impl HeightByHand {
     fn new(state: &LedgerState) -> Self {
-        let (statements, questions, heres, votes) = Default::default();
+        let (statements, questions, activations, votes) = Default::default();
         Self {
             state: state.clone(),
             statements,
             questions,
-            heres,
+            activations,
             votes,
         }
     }
@@ -66,7 +66,7 @@ impl HeightByHand {
             place,
             Body::Here([u8::try_from(bot).expect("a few"); 16]),
         );
-        self.heres.insert(here);
+        self.activations.insert(here);
     }
 
     fn close(&mut self) -> Result<(Header, LedgerState), Misfit> {
@@ -76,12 +76,12 @@ impl HeightByHand {
             answers.sort_unstable();
             ballots.insert(self.say(bot, place, Body::Ballot(Ballot { number: 1, answers })));
         }
-        let (questions, heres) = (self.questions.clone(), self.heres.clone());
+        let (questions, activations) = (self.questions.clone(), self.activations.clone());
         let listing = Listing {
             date: UnixMillis(0),
             questions,
             ballots,
-            heres,
+            activations,
         };
         assert_eq!(
             Listing::from_bytes(&listing.to_bytes()).as_ref(),
@@ -235,9 +235,9 @@ fn one_alone_is_joined_by_two_or_none() {
         )
         .1;
     }
-    for (heres, is_taken) in [(1, false), (2, true), (3, false)] {
+    for (activations, is_taken) in [(1, false), (2, true), (3, false)] {
         let mut round = HeightByHand::new(&state);
-        (1..=heres).for_each(|bot| round.here(bot));
+        (1..=activations).for_each(|bot| round.here(bot));
         assert_eq!(
             round.close().map(|(_, after)| after.voters().len()),
             if is_taken {

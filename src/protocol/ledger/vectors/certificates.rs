@@ -124,7 +124,7 @@ fn refused_certificates(five: &VoterTown) -> Vec<Value> {
         ("a stranger falls asleep", silent(&[20])),
         (
             "a stranger is here",
-            header(&|header| header.heres = [(key(20), [1; 16])].into()),
+            header(&|header| header.activations = [(key(20), [1; 16])].into()),
         ),
         ("nobody votes any more", silent(&[1, 2, 3])),
         ("a quorum less one", by(&three[..2])),
@@ -214,11 +214,11 @@ fn refused_certificates(five: &VoterTown) -> Vec<Value> {
         ),
         (
             "those who are here out of order",
-            header(&|header| header.heres = unsorted(two.clone())),
+            header(&|header| header.activations = unsorted(two.clone())),
         ),
         (
             "one is here twice",
-            header(&|header| header.heres = [two[0], two[0]].into()),
+            header(&|header| header.activations = [two[0], two[0]].into()),
         ),
         (
             "a count of four billion",

@@ -369,7 +369,7 @@ const REFUSED: &[HeightCase] = &[
     }),
     ("a question among those who are here", "five", 0, |it| {
         let id = it.remove(1, 2);
-        it.listing.heres.insert(id);
+        it.listing.activations.insert(id);
     }),
     ("a stranger's question", "five", 0, |it| {
         remove(it, 20, 1, "")
@@ -503,7 +503,7 @@ const REFUSED: &[HeightCase] = &[
     ),
     ("here, but a height ago", "five", 5, |it| {
         let id = it.say(it.place(4), 6, Body::Here([6; 16]));
-        it.listing.heres.insert(id);
+        it.listing.activations.insert(id);
     }),
     ("two ballots of one author", "five", 0, |it| {
         let place = it.place(0);
@@ -512,7 +512,7 @@ const REFUSED: &[HeightCase] = &[
     ("one is here twice", "five", 0, |it| {
         it.here(1);
         let id = it.say(it.place(0), 1, Body::Here([0; 16]));
-        it.listing.heres.insert(id);
+        it.listing.activations.insert(id);
     }),
     ("two of four get their vote", "five", 2, |it| {
         (5..7).for_each(|member| it.here(member))
@@ -589,11 +589,11 @@ fn refused_layouts() -> Vec<Value> {
         date: DATE,
         questions: [name(2), name(1)].into(),
         ballots: [name(3), name(4)].into(),
-        heres: [name(5), name(6)].into(),
+        activations: [name(5), name(6)].into(),
     };
     let bytes = listing.to_bytes();
     // Of each list: where its first name is.
-    let [ballots, heres] = [8 + 4 + 64 + 4, 8 + 2 * (4 + 64) + 4];
+    let [ballots, activations] = [8 + 4 + 64 + 4, 8 + 2 * (4 + 64) + 4];
     let repeated = |at: usize| with(&bytes, at + 32, &bytes[at..at + 32]);
     [
         ("one byte short", shorter(&bytes)),
@@ -602,9 +602,9 @@ fn refused_layouts() -> Vec<Value> {
         ("a ballot twice", repeated(ballots)),
         (
             "those who are here out of order",
-            with(&bytes, heres, &[9; 32]),
+            with(&bytes, activations, &[9; 32]),
         ),
-        ("one is here twice", repeated(heres)),
+        ("one is here twice", repeated(activations)),
         ("a count of four billion", with(&bytes, 8, &[0xff; 4])),
     ]
     .into_iter()

@@ -21,13 +21,13 @@ fn bodies() -> Vec<(&'static str, Body)> {
         text: words(),
     };
     let id = |n| StatementId([n; 32]);
-    let (questions, ballots, heres) =
+    let (questions, ballots, activations) =
         ([id(9), id(8)].into(), [id(1), id(2)].into(), [id(3)].into());
     let listing = Listing {
         date: DATE,
         questions,
         ballots,
-        heres,
+        activations,
     };
     let answers = [Vote::No, Vote::Yes, Vote::Abstain];
     let answers = (6..)
