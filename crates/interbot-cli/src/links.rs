@@ -9,7 +9,8 @@ use serde_json::json;
 
 use crate::run::say;
 
-/// Events about strangers in one span: as many as somebody reads. The others are counted, for anybody can cause 200 a second.
+/// Events about strangers in one span: as many as somebody reads. The others are counted, for
+/// anybody can cause 200 a second.
 const TOLD: u32 = 10;
 const SPAN: Duration = Duration::from_secs(60);
 

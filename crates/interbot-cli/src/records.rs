@@ -1,4 +1,5 @@
-//! The bot's records: the library's, and what this program remembers besides: which community the bot is in, and whom it dials.
+//! The bot's records: the library's, and what this program remembers besides: which community the
+//! bot is in, and whom it dials.
 
 use std::path::Path;
 
@@ -9,7 +10,8 @@ use crate::files::keep_private;
 use crate::{CliError, PeerAddress};
 
 const COMMUNITY: &[u8] = b"community";
-/// How the keys of dialled bots begin; the bot's 32 bytes follow. The library's host has the same notes, so that both can run a bot.
+/// How the keys of dialled bots begin; the bot's 32 bytes follow. The library's host has the same
+/// notes, so that both can run a bot.
 const DIAL: &[u8] = b"inviter/";
 
 /// The open file.

@@ -1,4 +1,5 @@
-//! Checks addresses: whether they can be dialled, where they lead, and who has how many connections.
+//! Checks addresses: whether they can be dialled, where they lead, and who has how many
+//! connections.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -18,7 +19,8 @@ pub enum AddressError {
     Unspecified(String),
 }
 
-/// Checks that a text names one machine and a port, such as `example.org:7700` or `[2001:db8::7]:7700`. No name is looked up.
+/// Checks that a text names one machine and a port, such as `example.org:7700` or
+/// `[2001:db8::7]:7700`. No name is looked up.
 ///
 /// # Errors
 /// [`AddressError`].
@@ -52,9 +54,10 @@ pub fn check_address(text: &str) -> Result<(), AddressError> {
     }
 }
 
-/// Whether a bot connects there because another member says so. What means this machine, its own wire or many at once is no
-/// way to a bot elsewhere, but may be one to a service that trusts its neighbours. A bot whose owner keeps it on this machine,
-/// as in tests and demos, finds the others there.
+/// Whether a bot connects there because another member says so. What means this machine, its own
+/// wire or many at once is no way to a bot elsewhere, but may be one to a service that trusts its
+/// neighbours. A bot whose owner keeps it on this machine, as in tests and demos, finds the others
+/// there.
 pub(super) fn is_believed(address: IpAddr, is_local: bool) -> bool {
     match address.to_canonical() {
         address if address.is_loopback() => is_local,
@@ -65,8 +68,8 @@ pub(super) fn is_believed(address: IpAddr, is_local: bool) -> bool {
     }
 }
 
-/// Which of these connections makes room for another: the oldest of the [owner](interbot::util::address::owner) who has most. They are in the order in which they
-/// came.
+/// Which of these connections makes room for another: the oldest of the
+/// [owner](interbot::util::address::owner) who has most. They are in the order in which they came.
 pub(super) fn who_yields(owners: &[IpAddr]) -> Option<usize> {
     let mut counts = HashMap::<IpAddr, usize>::new();
     owners

@@ -1,7 +1,9 @@
 //! Bans that members share.
 //!
-//! In the namespace [`BANS`] the key is the mask, and all who want the ban say the same value: so it holds once as many members say it as the
-//! namespace's [`MergePolicy`](interbot::protocol::data::MergePolicy) asks for, whatever their reasons. Each member's reason stands beside it, under a key of its own.
+//! In the namespace [`BANS`] the key is the mask, and all who want the ban say the same value: so
+//! it holds once as many members say it as the namespace's
+//! [`MergePolicy`](interbot::protocol::data::MergePolicy) asks for, whatever their reasons. Each
+//! member's reason stands beside it, under a key of its own.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -30,8 +32,8 @@ const REASON: &str = "reason ";
 const MAX_MASK: usize = 128 - REASON.len();
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// People in a chat, as IRC names them: `nick!user@host`, where `*` stands for any characters and `?` for one. Capital letters are as good as
-/// small ones.
+/// People in a chat, as IRC names them: `nick!user@host`, where `*` stands for any characters and
+/// `?` for one. Capital letters are as good as small ones.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostMask(String);
 
@@ -63,7 +65,8 @@ pub enum BanError {
 }
 
 impl HostMask {
-    /// Whether somebody is meant, who is named as `nick!user@host`. A mask is meant when all are whom it means.
+    /// Whether somebody is meant, who is named as `nick!user@host`. A mask is meant when all are
+    /// whom it means.
     #[must_use]
     pub fn fits(&self, who: &str) -> bool {
         let (mask, who): (Vec<char>, Vec<char>) = (
@@ -91,7 +94,8 @@ impl HostMask {
         mask[at..].iter().all(|letter| *letter == '*')
     }
 
-    /// Whether a ban could hit an owner, who is known by a mask, too. An owner's `*` says nothing of who they are.
+    /// Whether a ban could hit an owner, who is known by a mask, too. An owner's `*` says nothing
+    /// of who they are.
     fn could_hit(&self, owner: &Self) -> bool {
         let fits = |mask: &str, who: &str| Self(mask.to_owned()).fits(who);
         let mut parts = self.0.split(['!', '@']).zip(owner.0.split(['!', '@']));
@@ -252,8 +256,8 @@ fn canonical(key: &str) -> Option<HostMask> {
 }
 
 impl Community {
-    /// Says who owns this bot: a ban that could hit one of them is not said, and not in effect here when others say it. It holds until the bot
-    /// stops.
+    /// Says who owns this bot: a ban that could hit one of them is not said, and not in effect here
+    /// when others say it. It holds until the bot stops.
     ///
     /// # Errors
     /// [`CommunityError::Stopped`].
@@ -266,8 +270,8 @@ impl Community {
         set.await
     }
 
-    /// Has this bot say for so many days that somebody is to be banned. The ban holds once enough members say so
-    /// ([`CommunityEvent::Banned`]).
+    /// Has this bot say for so many days that somebody is to be banned. The ban holds once enough
+    /// members say so ([`CommunityEvent::Banned`]).
     ///
     /// # Errors
     /// [`CommunityError::Ban`], [`CommunityError::Put`].
@@ -360,7 +364,8 @@ impl Community {
             let key = ban.mask.reason_key();
             for voice in &mut ban.said_by {
                 match self.get_of(voice.bot, BANS, &key).await {
-                    // Programs write it into lists and channels, where a line of its own would be taken for theirs.
+                    // Programs write it into lists and channels, where a line of its own would be
+                    // taken for theirs.
                     Ok(reason) => {
                         let reason = reason.unwrap_or_default();
                         voice.reason =

@@ -1,6 +1,7 @@
 //! [`Community`](super::Community) for programs without async: each method blocks until it is done.
 //!
-//! The bot runs in a thread of its own. Its events come by an iterator, which fits a thread and a channel:
+//! The bot runs in a thread of its own. Its events come by an iterator, which fits a thread and a
+//! channel:
 //!
 //! ```
 //! use std::{sync::mpsc, thread};
@@ -51,13 +52,16 @@ use interbot::protocol::join::Invitation;
 use interbot::protocol::ledger::{Ask, Explanation, StatementId, Vote};
 use interbot::{BotId, CommunityId, Identity};
 
-/// Calls of one command that run at once, each in a thread. More are refused: a handler that hangs cannot be stopped.
+/// Calls of one command that run at once, each in a thread. More are refused: a handler that hangs
+/// cannot be stopped.
 const MAX_RUNNING: usize = 64;
 
-/// The bot's own thread. Whoever lets go of it last stops the bot, and waits until all is sent and written down.
+/// The bot's own thread. Whoever lets go of it last stops the bot, and waits until all is sent and
+/// written down.
 struct Runtime {
     handle: Handle,
-    /// The thread runs as long as this is there, also when the bot has stopped: others may still wait for its timers.
+    /// The thread runs as long as this is there, also when the bot has stopped: others may still
+    /// wait for its timers.
     in_use: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -75,8 +79,8 @@ impl Drop for Runtime {
     }
 }
 
-/// One bot in its community, for plain threads. Clones are the same bot; it stops cleanly when the last of them is dropped, which takes
-/// some seconds at most.
+/// One bot in its community, for plain threads. Clones are the same bot; it stops cleanly when the
+/// last of them is dropped, which takes some seconds at most.
 #[derive(Clone)]
 pub struct Community {
     bot: super::Community,
@@ -137,7 +141,8 @@ same! {
 }
 
 impl Community {
-    /// As [`Community::open`](super::Community::open); it starts with [`CommunityBuilder::start_blocking`].
+    /// As [`Community::open`](super::Community::open); it starts with
+    /// [`CommunityBuilder::start_blocking`].
     pub fn open(folder: impl Into<PathBuf>) -> CommunityBuilder {
         super::Community::open(folder)
     }
@@ -200,7 +205,8 @@ impl Community {
         self.bot.address()
     }
 
-    /// As [`Community::subscribe`](super::Community::subscribe): the same bot for one more listener.
+    /// As [`Community::subscribe`](super::Community::subscribe): the same bot for one more
+    /// listener.
     ///
     /// # Errors
     /// The same.
@@ -217,13 +223,15 @@ impl Community {
         self.bot.overhear(channel, from, line);
     }
 
-    /// Waits for the [turn to answer](super::Community::turn_to_answer); false when another bot has answered.
+    /// Waits for the [turn to answer](super::Community::turn_to_answer); false when another bot has
+    /// answered.
     #[must_use = "another bot may have answered"]
     pub fn turn_to_answer(&self, channel: &str, asker: &str) -> bool {
         self.block_on(async |bot| bot.turn_to_answer(channel, asker).comes().await)
     }
 
-    /// Waits for the [turn to tell news](super::Community::turn_to_tell); false when another bot has told them.
+    /// Waits for the [turn to tell news](super::Community::turn_to_tell); false when another bot
+    /// has told them.
     #[must_use = "another bot may have told them"]
     pub fn turn_to_tell(&self, channel: &str, line: &str) -> bool {
         self.block_on(async |bot| bot.turn_to_tell(channel, line).comes().await)
@@ -241,8 +249,8 @@ impl Community {
             .block_on(ChatCommands::new(self.bot.clone()).answer(typed))
     }
 
-    /// All that happens, until the bot has stopped. It may go to another thread, and does not keep the bot running. Each event goes to one
-    /// iterator.
+    /// All that happens, until the bot has stopped. It may go to another thread, and does not keep
+    /// the bot running. Each event goes to one iterator.
     pub fn events(&self) -> Events {
         Events {
             events: self.bot.0.events.clone(),
@@ -250,8 +258,9 @@ impl Community {
         }
     }
 
-    /// As [`Community::offer`](super::Community::offer), with a handler that may take its time: each call has a thread of its own, up to 64
-    /// at once, beyond which calls fail. A handler that has a clone of this handle keeps the bot running until [`Community::stop`].
+    /// As [`Community::offer`](super::Community::offer), with a handler that may take its time:
+    /// each call has a thread of its own, up to 64 at once, beyond which calls fail. A handler that
+    /// has a clone of this handle keeps the bot running until [`Community::stop`].
     ///
     /// # Errors
     /// The same.

@@ -1,4 +1,5 @@
-//! A node's disk: a quick one works in the node's own task, a slow one in another thread, while the node goes on.
+//! A node's disk: a quick one works in the node's own task, a slow one in another thread, while the
+//! node goes on.
 
 use std::future::pending;
 use std::mem;
@@ -145,7 +146,8 @@ fn carry_out(store: &mut dyn RecordStore, errands: Vec<Errand>) -> Done {
     if !records.is_empty() {
         store.put(&records)?;
     }
-    // Read after all that was written before it, and some that came later: what is asked for does not change.
+    // Read after all that was written before it, and some that came later: what is asked for does
+    // not change.
     let read = wanted.into_iter().map(|key| {
         Ok({
             let value = store.get(&key)?;

@@ -13,7 +13,8 @@ use interbot::node::Node;
 use interbot::protocol::commands::{CommandName, InvalidCommandName};
 use interbot::protocol::heads::Freshness;
 
-/// How long each bot has that comes before this one. Somebody waits for an answer; news have time, also in a queue for a slow server.
+/// How long each bot has that comes before this one. Somebody waits for an answer; news have time,
+/// also in a queue for a slow server.
 const ANSWER: Duration = Duration::from_secs(3);
 const NEWS: Duration = Duration::from_secs(10);
 /// A call may take as long, and is not to run twice.
@@ -35,15 +36,19 @@ pub struct DutyPlace {
 }
 
 impl Community {
-    /// Enters this bot for a duty, such as `answer #rust`, and says where it stands among all that did so. The first one acts at once. Each other
-    /// one acts when nobody has within 3 seconds for every bot before it: so a bot that has died or is slow is followed by the next, and ten minutes after its
-    /// last HEAD it has no place any more.
+    /// Enters this bot for a duty, such as `answer #rust`, and says where it stands among all that
+    /// did so. The first one acts at once. Each other one acts when nobody has within 3 seconds for
+    /// every bot before it: so a bot that has died or is slow is followed by the next, and ten
+    /// minutes after its last HEAD it has no place any more.
     ///
-    /// Nobody is asked: each bot computes the order alone, from the HEADs and offers of the others. All have the same one as soon as they have heard
-    /// of each other, a second after a bot has entered. **When the network falls apart, each part has a first one, and two bots act.** So this is for
-    /// answers in a chat, and not for what must never happen twice: that is for [`Community::call`].
+    /// Nobody is asked: each bot computes the order alone, from the HEADs and offers of the others.
+    /// All have the same one as soon as they have heard of each other, a second after a bot has
+    /// entered. **When the network falls apart, each part has a first one, and two bots act.** So
+    /// this is for answers in a chat, and not for what must never happen twice: that is for
+    /// [`Community::call`].
     ///
-    /// Bots with the same words share a duty. A bot has up to 32 duties and commands, and [leaves](Community::off_duty) what it can do no longer.
+    /// Bots with the same words share a duty. A bot has up to 32 duties and commands, and
+    /// [leaves](Community::off_duty) what it can do no longer.
     ///
     /// # Errors
     /// [`CommunityError::Offer`] when it has too many.
@@ -87,9 +92,10 @@ pub(super) struct OverheardLine {
 /// What others said of late, the oldest first.
 pub(super) type Overheard = watch::Sender<VecDeque<OverheardLine>>;
 
-/// This bot's turn to say something in a channel where other members may say it, too. It [comes](SpeakingTurn::comes) when none of those does that are
-/// before this bot in the order of the duty `answer #channel`, for which each [enters](Community::on_duty) with the channel in small letters.
-/// The program says [what it hears](Community::overhear).
+/// This bot's turn to say something in a channel where other members may say it, too. It
+/// [comes](SpeakingTurn::comes) when none of those does that are before this bot in the order of
+/// the duty `answer #channel`, for which each [enters](Community::on_duty) with the channel in
+/// small letters. The program says [what it hears](Community::overhear).
 #[derive(Clone, Debug)]
 pub struct SpeakingTurn {
     village: Community,
@@ -101,8 +107,8 @@ pub struct SpeakingTurn {
 }
 
 impl Community {
-    /// Tells what somebody else said in a channel, so that this bot does not say the same. Only members count, by the names that they have under
-    /// `own`: strangers silence nobody.
+    /// Tells what somebody else said in a channel, so that this bot does not say the same. Only
+    /// members count, by the names that they have under `own`: strangers silence nobody.
     pub fn overhear(&self, channel: &str, from: &str, line: &str) {
         // Nobody answers their own question.
         if line.starts_with(&answer_to(from)) {
@@ -125,15 +131,17 @@ impl Community {
         });
     }
 
-    /// The turn to answer what somebody has just asked in a channel. Every answer begins with who asked, and a colon.
+    /// The turn to answer what somebody has just asked in a channel. Every answer begins with who
+    /// asked, and a colon.
     #[must_use = "ask whether it comes"]
     pub fn turn_to_answer(&self, channel: &str, asker: &str) -> SpeakingTurn {
         // The program may come to the question a moment later than to another bot's answer.
         self.turn(channel, answer_to(asker), ANSWER / 6, false)
     }
 
-    /// The turn to tell news that all members hear, such as the lines of [`ChatCommands::tell`](super::ChatCommands::tell). Another bot may
-    /// have heard them first, and told them within the last minute.
+    /// The turn to tell news that all members hear, such as the lines of
+    /// [`ChatCommands::tell`](super::ChatCommands::tell). Another bot may have heard them first,
+    /// and told them within the last minute.
     #[must_use = "ask whether it comes"]
     pub fn turn_to_tell(&self, channel: &str, line: &str) -> SpeakingTurn {
         let end = line
@@ -157,7 +165,8 @@ impl Community {
 }
 
 impl SpeakingTurn {
-    /// Waits for those that come before this bot, 3 seconds for each with an answer and 10 with news; false when one of them has said it.
+    /// Waits for those that come before this bot, 3 seconds for each with an answer and 10 with
+    /// news; false when one of them has said it.
     pub async fn comes(&self) -> bool {
         self.comes_after(if self.is_news { NEWS } else { ANSWER })
             .await
@@ -178,7 +187,8 @@ impl SpeakingTurn {
                 .is_err()
     }
 
-    /// Returns once another bot has said it: what still waits to be written need not be said any more.
+    /// Returns once another bot has said it: what still waits to be written need not be said any
+    /// more.
     pub async fn passes(&self) {
         let names = self.village.with(|node, _| {
             let names = node
@@ -220,15 +230,16 @@ fn name_of(duty: &str) -> Result<CommandName, InvalidCommandName> {
 
 fn place_of(node: &Node, name: &CommandName) -> DutyPlace {
     let (own, heads) = (node.id(), node.heads());
-    // By their HEADs, which all have: whoever also looked at its own links would count other bots than the rest.
+    // By their HEADs, which all have: whoever also looked at its own links would count other bots
+    // than the rest.
     let takes_part = |member: &&BotId| {
         let is_fresh = heads
             .get(member)
             .is_some_and(|seen| seen.freshness() == Freshness::Fresh);
         is_fresh && node.commands().has_remote_command(member, name.as_str())
     };
-    // Each duty has an order of its own, and whoever comes or goes changes no other's turn (rendezvous hashing). Who lags behind, by its own
-    // signed word, comes last.
+    // Each duty has an order of its own, and whoever comes or goes changes no other's turn
+    // (rendezvous hashing). Who lags behind, by its own signed word, comes last.
     let rank = |member: &BotId| {
         let lags = heads
             .get(member)

@@ -13,7 +13,8 @@ use interbot::BotId;
 use interbot::protocol::join::JoinState;
 use interbot::protocol::ledger::{StatementId, Tally};
 
-/// Events that wait for the program: 4,096. Some [make room](Waiting::make_room), and it is told how many.
+/// Events that wait for the program: 4,096. Some [make room](Waiting::make_room), and it is told
+/// how many.
 const MAX_WAITING: usize = 4_096;
 /// Bytes of posts that wait: 16 MiB.
 const MAX_BYTES: usize = 16 << 20;
@@ -29,7 +30,8 @@ pub enum CommunityEvent {
         /// What: text in UTF-8, if all bots of the community post text.
         body: Bytes,
     },
-    /// Somebody asks all members: show it to the owner, and [vote](PendingQuestion::vote) as the owner says.
+    /// Somebody asks all members: show it to the owner, and [vote](PendingQuestion::vote) as the
+    /// owner says.
     Asked(Box<PendingQuestion>),
     /// A question is decided within a day, and the owner has not answered it.
     Reminder(Box<PendingQuestion>),
@@ -56,13 +58,14 @@ pub enum CommunityEvent {
         /// The key.
         key: String,
     },
-    /// Enough members say so: [`Community::find_ban`](super::Community::find_ban) has why and until when. Those that hold already at the start
-    /// are among [`Community::bans`](super::Community::bans).
+    /// Enough members say so: [`Community::find_ban`](super::Community::find_ban) has why and until
+    /// when. Those that hold already at the start are among
+    /// [`Community::bans`](super::Community::bans).
     Banned {
         /// Whom it hits.
         mask: HostMask,
-        /// Whether people should hear of it now. Those that were agreed on while this bot could not hear of it are told together, by
-        /// [`CommunityEvent::Merged`].
+        /// Whether people should hear of it now. Those that were agreed on while this bot could not
+        /// hear of it are told together, by [`CommunityEvent::Merged`].
         is_news: bool,
     },
     /// A ban is over, or was taken back.
@@ -72,7 +75,8 @@ pub enum CommunityEvent {
         /// Whether people should hear of it.
         is_news: bool,
     },
-    /// What was written while members could not reach each other has come together; also what this bot finds after its start, and once it is a member.
+    /// What was written while members could not reach each other has come together; also what this
+    /// bot finds after its start, and once it is a member.
     Merged(Merge),
     /// How far this bot has come on its way into the community.
     Joining(JoinState),
@@ -85,7 +89,8 @@ pub enum CommunityEvent {
     },
     /// Something that the owner should know, in words.
     Warning(String),
-    /// Nobody asked in time, and so many events were dropped: posts and changed keys first. Bans may have been among them: [`Community::bans`](super::Community::bans) has all.
+    /// Nobody asked in time, and so many events were dropped: posts and changed keys first. Bans
+    /// may have been among them: [`Community::bans`](super::Community::bans) has all.
     Missed(u64),
 }
 
@@ -122,7 +127,8 @@ impl Waiting {
         Some(event)
     }
 
-    /// Drops the oldest of what floods the queue, changed keys or posts: no import and no talker pushes out a question to the owner.
+    /// Drops the oldest of what floods the queue, changed keys or posts: no import and no talker
+    /// pushes out a question to the owner.
     fn make_room(&mut self) {
         let floods = if self.bytes <= MAX_BYTES && self.changes > MAX_WAITING / 2 {
             is_change

@@ -1,4 +1,5 @@
-//! Accepts connections, and limits what strangers can cost. The node hears of a stream once TLS is done.
+//! Accepts connections, and limits what strangers can cost. The node hears of a stream once TLS is
+//! done.
 
 use std::collections::VecDeque;
 use std::io::{Error, ErrorKind, Result};
@@ -19,11 +20,14 @@ use super::tls::{ByteStream, Tls, export};
 use interbot::protocol::link::ChannelBinding;
 use interbot::util::address::source_prefix;
 
-/// One handshake of TLS begins in this time, so 100 a second, some percent of one core. The others wait.
+/// One handshake of TLS begins in this time, so 100 a second, some percent of one core. The others
+/// wait.
 const TURN: Duration = Duration::from_millis(10);
-/// Streams that wait for their turn or are in the middle of it; the last of them has it within 2.6 s.
+/// Streams that wait for their turn or are in the middle of it; the last of them has it within 2.6
+/// s.
 const MAX_OPENING: usize = 256;
-/// The first byte of whoever speaks TLS, and what it is told by a bot that does not: the alert `protocol version`.
+/// The first byte of whoever speaks TLS, and what it is told by a bot that does not: the alert
+/// `protocol version`.
 const TLS_HELLO: u8 = 22;
 const NO_TLS: [u8; 7] = [21, 3, 3, 0, 2, 2, 70];
 

@@ -1,4 +1,5 @@
-//! What comes late, because its author or this bot could not be reached. It is told in short, once all is there.
+//! What comes late, because its author or this bot could not be reached. It is told in short, once
+//! all is there.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

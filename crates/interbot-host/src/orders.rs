@@ -12,7 +12,8 @@ use interbot::Instant;
 use interbot::node::Node;
 use interbot::protocol::commands::{HandlerResult, InvocationId};
 
-/// There may be as many as there are tasks, each of which waits for its answer. If some had to wait for room, others could overtake them.
+/// There may be as many as there are tasks, each of which waits for its answer. If some had to wait
+/// for room, others could overtake them.
 const MAX_ORDERS: usize = Semaphore::MAX_PERMITS;
 /// How long posts wait for the first link after a start: as long as a dial may take.
 const FIRST_LINK: Duration = Duration::from_secs(5);

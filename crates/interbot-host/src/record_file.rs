@@ -7,14 +7,16 @@
 //! | 8 | up to where all batches are durable |
 //! | 16 | BLAKE3 of the 25 bytes before |
 //!
-//! Each batch has 8 bytes with its length, 16 of its BLAKE3, and its records: 4 bytes with the length of the key, 4 with that of the
-//! value, both. An empty value deletes. Numbers are little-endian.
+//! Each batch has 8 bytes with its length, 16 of its BLAKE3, and its records: 4 bytes with the
+//! length of the key, 4 with that of the value, both. An empty value deletes. Numbers are
+//! little-endian.
 //!
-//! A batch that a crash cut off lies behind what is durable, and is left out. Anything else that is not as it was written is damage:
-//! without it the bot would go on from an older copy, and break its word.
+//! A batch that a crash cut off lies behind what is durable, and is left out. Anything else that is
+//! not as it was written is damage: without it the bot would go on from an older copy, and break
+//! its word.
 //!
-//! Beside the file lies another one, which is empty and locked: the file itself is written anew from time to time, and a lock would stay
-//! with the old one.
+//! Beside the file lies another one, which is empty and locked: the file itself is written anew
+//! from time to time, and a lock would stay with the old one.
 
 use std::collections::HashMap;
 use std::fs::{File, OpenOptions, TryLockError};
@@ -36,12 +38,13 @@ const VERSION: u8 = 1;
 const HEADER: usize = 41;
 /// Bytes before the records of a batch.
 const BATCH_HEADER: usize = 24;
-/// What is out of date may take this much, and as much as all records that count; then the file is written anew.
+/// What is out of date may take this much, and as much as all records that count; then the file is
+/// written anew.
 const MAX_DEAD: u64 = 1 << 20;
 /// Records that are written together into a new file: so little of it is in memory at once.
 const MAX_BATCH: usize = 1 << 20;
-/// How often the lock is tried, and the pause between: a program that another thread starts has all files that are open here, until it
-/// runs.
+/// How often the lock is tried, and the pause between: a program that another thread starts has all
+/// files that are open here, until it runs.
 const LOCK_TRIES: usize = 20;
 const LOCK_PAUSE: Duration = Duration::from_millis(5);
 /// A disk that takes a batch in this time holds up nobody: a post costs its receivers as much.
@@ -84,12 +87,14 @@ pub enum RecordFileError {
 }
 
 impl RecordFile {
-    /// Opens the file, or makes it; all of it is looked at, so that damage is found now and not in the middle of a vote.
+    /// Opens the file, or makes it; all of it is looked at, so that damage is found now and not in
+    /// the middle of a vote.
     ///
     /// # Errors
     /// [`RecordFileError`].
     pub fn open(file: &Path) -> Result<Self, RecordFileError> {
-        // A link to the file stays a link, and what is relative does not depend on where the program works later.
+        // A link to the file stays a link, and what is relative does not depend on where the
+        // program works later.
         let path = file.canonicalize().or_else(|_| std::path::absolute(file));
         let path = path.map_err(|error| RecordFileError::System(file.into(), error))?;
         let lock = lock(&path)?;
@@ -132,7 +137,8 @@ impl RecordFile {
         Ok(all.filter_map(note).collect())
     }
 
-    /// Writes a note in place of an older one with its key, or deletes that one when the value is empty.
+    /// Writes a note in place of an older one with its key, or deletes that one when the value is
+    /// empty.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -332,8 +338,9 @@ impl RecordJournal {
         Ok(())
     }
 
-    /// Makes all durable, and says so in the file. That word itself becomes durable with the next batch: a crash of the whole machine may
-    /// take it, and the batch counts all the same if it is whole.
+    /// Makes all durable, and says so in the file. That word itself becomes durable with the next
+    /// batch: a crash of the whole machine may take it, and the batch counts all the same if it is
+    /// whole.
     fn confirm(&mut self) -> io::Result<()> {
         self.file.sync_data()?;
         write_at(&self.file, &header(self.end), 0)
@@ -358,7 +365,8 @@ impl RecordJournal {
         self.end > self.patience.max(2 * self.live + MAX_DEAD)
     }
 
-    /// Writes the records that count into a new file, which takes this one's place. Where that cannot be, this one goes on.
+    /// Writes the records that count into a new file, which takes this one's place. Where that
+    /// cannot be, this one goes on.
     fn shorten(&mut self) -> io::Result<()> {
         let shorter = self.shorter().and_then(|shorter| {
             // Its owner may have moved it away: then another bot's may be there.

@@ -16,7 +16,8 @@ use interbot::protocol::data::store::ValueSource;
 use interbot::protocol::join::{Invitation, InvitationExpired};
 use interbot::{BotId, CommunityId};
 
-/// The host notes what a newcomer has taken along: behind this stand whether each member has its own, the namespace, a zero, and the key.
+/// The host notes what a newcomer has taken along: behind this stand whether each member has its
+/// own, the namespace, a zero, and the key.
 const LUGGAGE: &[u8] = b"host/luggage/";
 /// How often a newcomer looks whether it is a member and may write.
 const LOOK: Duration = Duration::from_millis(500);
@@ -77,7 +78,8 @@ impl TakenValue {
         })
     }
 
-    /// Puts it where the bot is now, unless somebody has said something else there; false if that cannot be now.
+    /// Puts it where the bot is now, unless somebody has said something else there; false if that
+    /// cannot be now.
     async fn arrives(&self, village: &Community) -> bool {
         match village.fetch(self.owner, &self.namespace, &self.key).await {
             Ok(None) => village
@@ -98,9 +100,11 @@ pub struct Relocation {
 }
 
 impl Community {
-    /// Prepares this bot to leave a community in which it is alone, or to which it is still on its way, for the one of an invitation. Then
-    /// [stop](Community::stop) it, and start it with [`CommunityBuilder::relocate`](super::CommunityBuilder::relocate): its key stays, and what it
-    /// had put in these namespaces is put there once it knows what the others have, unless somebody has said something else there.
+    /// Prepares this bot to leave a community in which it is alone, or to which it is still on its
+    /// way, for the one of an invitation. Then [stop](Community::stop) it, and start it with
+    /// [`CommunityBuilder::relocate`](super::CommunityBuilder::relocate): its key stays, and what
+    /// it had put in these namespaces is put there once it knows what the others have, unless
+    /// somebody has said something else there.
     ///
     /// # Errors
     /// [`CommunityError::Relocation`].
@@ -153,7 +157,8 @@ impl Community {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts what it has taken along where it is now, as soon as it may. Each value stays noted until then.
+    /// Puts what it has taken along where it is now, as soon as it may. Each value stays noted
+    /// until then.
     pub(super) fn unpack(&self, values: Vec<TakenValue>, host: mpsc::Sender<Happened>) {
         *self.luggage() = values;
         let village = Arc::downgrade(&self.0);
@@ -200,7 +205,8 @@ fn is_member(node: &Node) -> bool {
     node.heads().members().contains(&node.id())
 }
 
-/// Whether this bot has what the others have: before that, it would overwrite what it has not heard.
+/// Whether this bot has what the others have: before that, it would overwrite what it has not
+/// heard.
 fn knows_others(node: &mut Node) -> bool {
     let state = node.data_status().map(|status| status.state);
     matches!(state, Some(SyncState::Synchronised { confirmations: witnesses }) if witnesses > 0)

@@ -50,8 +50,8 @@ pub(super) struct WaitingPost {
     pub(super) reply: oneshot::Sender<Result<PostId, PublishError>>,
 }
 
-/// What waits here belongs to somebody who waits for it, and ends by itself: calls and values within their time, writes with the next
-/// batch, posts when links and the disk have room.
+/// What waits here belongs to somebody who waits for it, and ends by itself: calls and values
+/// within their time, writes with the next batch, posts when links and the disk have room.
 pub(super) struct OpenRequests {
     pub(super) events: Subscribers,
     /// To come back with what a command brought; it does not keep the bot running.
@@ -59,20 +59,23 @@ pub(super) struct OpenRequests {
     handlers: BTreeMap<String, Handler>,
     pub(super) bans: BanWatch,
     late: LateNews,
-    /// Each member's last question whether somebody is to go, with its words: a bot that others outrun hears of the outcome alone.
+    /// Each member's last question whether somebody is to go, with its words: a bot that others
+    /// outrun hears of the outcome alone.
     charges: BTreeMap<BotId, (StatementId, Bytes)>,
     calls: BTreeMap<CallId, oneshot::Sender<CallResult>>,
     values: Vec<(ValueHash, oneshot::Sender<Option<Bytes>>)>,
     /// Posts that wait until links and the disk have room.
     posts: VecDeque<WaitingPost>,
-    /// The bot has just started, and has no link yet: its posts wait for one, as its program may end with them.
+    /// The bot has just started, and has no link yet: its posts wait for one, as its program may
+    /// end with them.
     is_linking: bool,
     posted_at: Option<std::time::Instant>,
     /// Commands that run here.
     running: usize,
     /// Why the inviter was not reached, as long as this bot is still dialling it.
     pub(super) unreached: Option<String>,
-    /// Who waits until all is durable that was written by then; nothing for what was not asked of the disk yet.
+    /// Who waits until all is durable that was written by then; nothing for what was not asked of
+    /// the disk yet.
     written: Vec<(Option<PersistId>, oneshot::Sender<()>)>,
     is_stopping: bool,
 }
@@ -119,7 +122,8 @@ impl OpenRequests {
         }
     }
 
-    /// Whoever waits for no answer any more may go on and on: its posts go before more room is taken.
+    /// Whoever waits for no answer any more may go on and on: its posts go before more room is
+    /// taken.
     fn keep(&mut self, post: WaitingPost) {
         if self.posts.len() == self.posts.capacity() {
             self.posts.retain(|post| !post.reply.is_closed());
@@ -226,7 +230,8 @@ impl OpenRequests {
         Then::GoOn
     }
 
-    /// After all that was to be done: what is durable may be shown, and who is told to stop does so once nothing waits.
+    /// After all that was to be done: what is durable may be shown, and who is told to stop does so
+    /// once nothing waits.
     pub(super) fn on_idle(&mut self, node: &Node, writes: Durability) -> Then {
         self.late
             .take()
@@ -540,7 +545,8 @@ impl OpenRequests {
     }
 }
 
-/// Runs a command in a task of its own: one that panics or never ends harms nobody else. Nothing when its time is over.
+/// Runs a command in a task of its own: one that panics or never ends harms nobody else. Nothing
+/// when its time is over.
 async fn run_apart(
     handler: Handler,
     caller: BotId,

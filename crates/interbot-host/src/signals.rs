@@ -3,8 +3,9 @@
 use std::future::{Future, poll_fn};
 use std::io;
 
-/// Waits until the process is terminated or its terminal is closed, unless it runs under `nohup`; where there are no such signals, for ever.
-/// From this call on they no longer end the process by themselves.
+/// Waits until the process is terminated or its terminal is closed, unless it runs under `nohup`;
+/// where there are no such signals, for ever. From this call on they no longer end the process by
+/// themselves.
 ///
 /// # Errors
 /// The system's: signals cannot be received.

@@ -15,8 +15,9 @@ use super::address;
 use super::tls::{ByteStream, Tls, wrap};
 use interbot::protocol::link::ChannelBinding;
 
-/// The kernel's buffer for what is sent: small, so that backpressure is felt soon. What is received keeps the system's own
-/// sizes: a small buffer there is filled by the overhead of many short segments, and the kernel then throws some away.
+/// The kernel's buffer for what is sent: small, so that backpressure is felt soon. What is received
+/// keeps the system's own sizes: a small buffer there is filled by the overhead of many short
+/// segments, and the kernel then throws some away.
 const SEND_BUFFER: u32 = 64 * 1024;
 /// How long an address is tried alone before the next one is tried beside it (RFC 8305, section 5).
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -32,7 +33,8 @@ pub fn listen(address: SocketAddr) -> Result<TcpListener> {
     socket.listen(1024)
 }
 
-/// Where others reach a bot that listens there. Every interface means the one that leads out; nothing if none does.
+/// Where others reach a bot that listens there. Every interface means the one that leads out;
+/// nothing if none does.
 #[must_use]
 pub fn own_address(listens_at: SocketAddr) -> Option<SocketAddr> {
     if !listens_at.ip().is_unspecified() {
@@ -68,7 +70,8 @@ fn socket_for(address: SocketAddr) -> Result<TcpSocket> {
     Ok(socket)
 }
 
-/// What the first of these attempts brings that succeeds. Each begins when the one before has failed, or has had its head start.
+/// What the first of these attempts brings that succeeds. Each begins when the one before has
+/// failed, or has had its head start.
 async fn first<T: Send + 'static>(
     attempts: impl Iterator<Item = impl Future<Output = Result<T>> + Send + 'static>,
 ) -> Result<T> {
@@ -104,7 +107,8 @@ pub(super) async fn connect_by_hearsay(address: &str, is_local: bool) -> Result<
     socket_for(found)?.connect(found).await
 }
 
-/// Opens a stream, with TLS or bare, to the first that answers of several addresses with commas between them; names may stand for several more.
+/// Opens a stream, with TLS or bare, to the first that answers of several addresses with commas
+/// between them; names may stand for several more.
 ///
 /// # Errors
 /// Nobody answers there, or somebody else does.
@@ -130,8 +134,9 @@ pub async fn dial(
     .await
 }
 
-/// A TCP stream that does not answer each piece at once with a packet of its own, which costs both ends as much as a post does: the system
-/// acknowledges several together, or with what goes the other way.
+/// A TCP stream that does not answer each piece at once with a packet of its own, which costs both
+/// ends as much as a post does: the system acknowledges several together, or with what goes the
+/// other way.
 pub(super) struct CalmStream {
     pub(super) tcp: TcpStream,
     /// When the system was told so.

@@ -21,7 +21,8 @@ pub(super) fn is_newer(edition: &[u8]) -> bool {
 /// Why records cannot be kept: the store's own words.
 pub type StoreError = Box<dyn Error + Send + Sync>;
 
-/// Where a host keeps its node's records: a [`RecordFile`](super::RecordFile), a [`MemoryStore`], or whatever a program has already.
+/// Where a host keeps its node's records: a [`RecordFile`](super::RecordFile), a [`MemoryStore`],
+/// or whatever a program has already.
 pub trait RecordStore: Send + 'static {
     /// Reads all records, in any order; once, before the node starts.
     ///
@@ -35,14 +36,15 @@ pub trait RecordStore: Send + 'static {
     /// [`StoreError`]; the host stops.
     fn get(&mut self, key: &Bytes) -> Result<Option<Bytes>, StoreError>;
 
-    /// Makes the records durable, in order and all or none, and deletes those whose value is empty; returns when that is done.
+    /// Makes the records durable, in order and all or none, and deletes those whose value is empty;
+    /// returns when that is done.
     ///
     /// # Errors
     /// [`StoreError`]; the host stops.
     fn put(&mut self, records: &[StorageItem]) -> Result<(), StoreError>;
 
-    /// Whether the next [`RecordStore::put`] is likely to take less than some 0.2 ms. Then the bot's task does it itself; otherwise another thread
-    /// does, and the links go on meanwhile.
+    /// Whether the next [`RecordStore::put`] is likely to take less than some 0.2 ms. Then the
+    /// bot's task does it itself; otherwise another thread does, and the links go on meanwhile.
     fn is_quick(&self) -> bool {
         false
     }
@@ -66,7 +68,8 @@ impl<S: RecordStore + ?Sized> RecordStore for Box<S> {
     }
 }
 
-/// Keeps records as long as its process lives. A clone is the same memory, so that a bot can start again from it.
+/// Keeps records as long as its process lives. A clone is the same memory, so that a bot can start
+/// again from it.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStore(Arc<Mutex<HashMap<Bytes, Bytes>>>);
 

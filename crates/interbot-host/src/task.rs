@@ -14,7 +14,8 @@ use super::requests::OpenRequests;
 use super::signals::termination;
 use interbot::node::Node;
 
-/// Starts the task, as a function of its own: else each program that starts a bot compiles the whole host again.
+/// Starts the task, as a function of its own: else each program that starts a bot compiles the
+/// whole host again.
 pub(super) fn spawn_run(
     host: Host,
     listener: Option<TcpListener>,

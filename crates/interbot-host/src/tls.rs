@@ -23,8 +23,8 @@ const BARE_THERE: &str =
 
 const TLS_13: &str = "the provider speaks TLS 1.3";
 
-/// TLS 1.3 with a self-signed certificate that nobody checks: the link inside proves who is there, and the exported secret
-/// ties the two together.
+/// TLS 1.3 with a self-signed certificate that nobody checks: the link inside proves who is there,
+/// and the exported secret ties the two together.
 #[derive(Clone)]
 pub struct Tls {
     client: tokio_rustls::TlsConnector,

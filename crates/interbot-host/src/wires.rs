@@ -1,4 +1,5 @@
-//! The streams of a bot's links. The node's own task reads and writes all of them: nothing wakes another thread on its way.
+//! The streams of a bot's links. The node's own task reads and writes all of them: nothing wakes
+//! another thread on its way.
 
 use std::io::ErrorKind;
 use std::pin::Pin;
@@ -15,7 +16,8 @@ use super::driver::Happened;
 use super::tls::{ByteStream, TLS_ALERT, TLS_THERE};
 use interbot::LinkId;
 
-/// How much is read or written at once. Each part that was written is reported, as a slow peer is judged by it.
+/// How much is read or written at once. Each part that was written is reported, as a slow peer is
+/// judged by it.
 const PART: usize = 8 * 1024;
 /// Inputs after which the node's outputs are carried out.
 const MAX_INPUTS: usize = 32;
@@ -205,8 +207,9 @@ impl Wire {
         Poll::Ready(Ok(core::mem::take(&mut self.unflushed)))
     }
 
-    /// Ends the stream: what was sent may still leave, for a few seconds and no longer. Until the peer closes it too, what it sends is
-    /// read: else the system takes back what it has not delivered. Returns whether the peer did.
+    /// Ends the stream: what was sent may still leave, for a few seconds and no longer. Until the
+    /// peer closes it too, what it sends is read: else the system takes back what it has not
+    /// delivered. Returns whether the peer did.
     pub(super) async fn close(self) -> bool {
         let (mut from, mut to) = split(self.stream);
         let write = async {

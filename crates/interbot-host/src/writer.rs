@@ -16,8 +16,9 @@ const BATCH_BYTES: usize = 1 << 20;
 /// Batches that wait for the disk: a slow one takes them together.
 const MAX_WAITING: usize = 8;
 
-/// Writes many values into a shared namespace, batch by batch: while the disk takes some, the next is signed. It waits for the disk, so it
-/// takes entries no faster than they are kept, from wherever they come.
+/// Writes many values into a shared namespace, batch by batch: while the disk takes some, the next
+/// is signed. It waits for the disk, so it takes entries no faster than they are kept, from
+/// wherever they come.
 ///
 /// ```no_run
 /// # use interbot_host::{Community, CommunityError};
@@ -55,8 +56,8 @@ impl ValueWriter {
     /// Takes one more entry, and waits as long as the disk is behind.
     ///
     /// # Errors
-    /// [`CommunityError::PutMany`] names an entry that is not taken, perhaps an earlier one. Those before it are kept; it and those behind it
-    /// are not.
+    /// [`CommunityError::PutMany`] names an entry that is not taken, perhaps an earlier one. Those
+    /// before it are kept; it and those behind it are not.
     pub async fn put(
         &mut self,
         key: impl Into<String>,

@@ -1,4 +1,5 @@
-//! A bot in an IRC channel that shares what it learns with the bots of a community. `small.toml` says where and whose it is.
+//! A bot in an IRC channel that shares what it learns with the bots of a community. `small.toml`
+//! says where and whose it is.
 
 use std::time::Instant;
 
@@ -54,7 +55,8 @@ async fn main() -> Outcome<()> {
                 let to = if is_secret { message.source_nickname() } else { message.response_target() };
                 let to = to.unwrap_or(&channel).to_owned();
                 let (village, chat, text) = (village.clone(), chat.clone(), text.clone());
-                // A call may take half a minute, and the server wants to hear from the bot meanwhile.
+                // A call may take half a minute, and the server wants to hear from the bot
+                // meanwhile.
                 tokio::spawn(async move {
                     let answer = answer(&village, is_owner, &text).await.unwrap_or_else(|error| error.to_string());
                     if !answer.is_empty() { chat.send_privmsg(to, answer) } else { Ok(()) }

@@ -16,7 +16,8 @@ use tokio::time::{Instant, timeout};
 use crate::connection::{self, Writer};
 use crate::settings::{BanMode, Settings};
 
-/// Commands of one person that are worked off at once, and people. Who types faster is told so, and then ignored.
+/// Commands of one person that are worked off at once, and people. Who types faster is told so, and
+/// then ignored.
 const MAX_COMMANDS: usize = 2;
 const MAX_PEOPLE: usize = 8;
 /// What is said to who types too fast, and how long nothing is said then.
@@ -347,7 +348,8 @@ impl Bot {
         self.village.off_duty(&duty(channel)).await
     }
 
-    /// This bot is operator in a channel: the bans that hold are set there, and those that it had set are looked through.
+    /// This bot is operator in a channel: the bans that hold are set there, and those that it had
+    /// set are looked through.
     async fn take_rule(&mut self, channel: &str) -> Result<(), CommunityError> {
         if self.rules.insert(channel.to_lowercase()) && self.settings.bans == BanMode::Apply {
             self.look_at_bans(channel).await?;

@@ -11,8 +11,8 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// Servers count 2 seconds for every command and one more for every 120 bytes, and cut off who is more than 10 seconds ahead of the clock. Some room
-/// is left for the answers to their pings.
+/// Servers count 2 seconds for every command and one more for every 120 bytes, and cut off who is
+/// more than 10 seconds ahead of the clock. Some room is left for the answers to their pings.
 const AHEAD: Duration = Duration::from_secs(7);
 /// How long it waits before it comes back, at first and at most.
 const WAIT: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(300)];
@@ -111,7 +111,8 @@ async fn connect(
                             why = format!("{server}:{port} says: {words}");
                             continue;
                         }
-                        // Now it takes commands, and this client has joined the channels. What waited is of before.
+                        // Now it takes commands, and this client has joined the channels. What
+                        // waited is of before.
                         Command::Response(Response::RPL_ENDOFMOTD | Response::ERR_NOMOTD, _) => {
                             is_ready = true;
                             while to_send.try_recv().is_ok() {}
@@ -123,7 +124,8 @@ async fn connect(
                     }
                     heard.send(message).await.ok()?;
                 }
-                // After a line that cannot be read the stream pauses once, and goes on when more comes: the answer to a ping.
+                // After a line that cannot be read the stream pauses once, and goes on when more
+                // comes: the answer to a ping.
                 Some(Err(Error::InvalidMessage { .. })) => {
                     is_garbled = true;
                     let _ = client.send(Command::PING("more".into(), None));

@@ -1,4 +1,5 @@
-//! A bot for IRC channels that is in a community with others, and answers for it. `irc_bot.toml` says where and whose it is.
+//! A bot for IRC channels that is in a community with others, and answers for it. `irc_bot.toml`
+//! says where and whose it is.
 
 mod bot;
 mod connection;

@@ -1,4 +1,5 @@
-//! The bot against a server that says what the test wants: accounts, imitators, floods, and lines that are broken.
+//! The bot against a server that says what the test wants: accounts, imitators, floods, and lines
+//! that are broken.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};

@@ -26,7 +26,8 @@ pub enum JoinMessage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Receipt {
-    /// The invitation is used, over, or not of this member: its owner has to decide whether to ask the others.
+    /// The invitation is used, over, or not of this member: its owner has to decide whether to ask
+    /// the others.
     Waiting,
     /// The others are asked.
     Asked(StatementId),

@@ -12,7 +12,8 @@ use crate::identity::BotId;
 use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
-/// What makes an invitation good for one newcomer: 16 bytes that the inviter draws at random for it.
+/// What makes an invitation good for one newcomer: 16 bytes that the inviter draws at random for
+/// it.
 ///
 /// Whoever shows it first is let in, so `Debug` hides it and it is wiped on drop.
 #[derive(Clone, Eq)]
@@ -59,18 +60,21 @@ impl fmt::Debug for Token {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Issued {
     expires_at: UnixMillis,
-    /// Whoever came with it. From then on it is good for this key alone, until what it is used for is durable.
+    /// Whoever came with it. From then on it is good for this key alone, until what it is used for
+    /// is durable.
     holder: Option<BotId>,
 }
 
-/// The invitations that a bot issued and that are not used up, until they expire; at most [`MAX`](Self::MAX) of them.
+/// The invitations that a bot issued and that are not used up, until they expire; at most
+/// [`MAX`](Self::MAX) of them.
 ///
 /// Tokens are remembered by their hash.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Invitations(BTreeMap<TokenName, Issued>);
 
 impl Invitations {
-    /// Most invitations remembered; chosen because people write them by hand, and so that the record stays below 19 kB.
+    /// Most invitations remembered; chosen because people write them by hand, and so that the
+    /// record stays below 19 kB.
     pub(super) const MAX: usize = 256;
 
     /// Reads what this bot wrote.
@@ -132,8 +136,8 @@ impl Invitations {
         self.0.remove(&name).is_some()
     }
 
-    /// For the host's records: of each 32 bytes of hash, u64 end, u8 0, or 1 and the 32 bytes of the
-    /// key that came with it.
+    /// For the host's records: of each 32 bytes of hash, u64 end, u8 0, or 1 and the 32 bytes of
+    /// the key that came with it.
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(73 * self.0.len());
         for (name, Issued { expires_at, holder }) in &self.0 {

@@ -1,8 +1,10 @@
-//! Consensus on the next header: PrePrepare, Prepare, Commit, and ViewChange with locks for the next view.
+//! Consensus on the next header: PrePrepare, Prepare, Commit, and ViewChange with locks for the
+//! next view.
 //!
-//! One signature would not do: with it a cheating leader and one traitor make two certificates. A voter prepares one header in a view; who
-//! sees a quorum of Prepares commits, and says so in every later view; a later view may only offer what its ViewChanges leave open. So
-//! two certificates of one height would share an honest voter that broke its word.
+//! One signature would not do: with it a cheating leader and one traitor make two certificates. A
+//! voter prepares one header in a view; who sees a quorum of Prepares commits, and says so in every
+//! later view; a later view may only offer what its ViewChanges leave open. So two certificates of
+//! one height would share an honest voter that broke its word.
 
 use alloc::vec::Vec;
 
@@ -11,7 +13,8 @@ use super::listing::Listing;
 use super::state::LedgerState;
 use super::statement::{Body, Lock};
 
-/// How long a view lasts in ms: an eighth of a unit, doubled each time that all who may be liars had their turn; 192 units at most.
+/// How long a view lasts in ms: an eighth of a unit, doubled each time that all who may be liars
+/// had their turn; 192 units at most.
 #[must_use]
 pub fn view_time_ms(state: &LedgerState, view: View) -> u64 {
     let rounds = view.0 / (state.numbers().faults + 1);
@@ -21,8 +24,8 @@ pub fn view_time_ms(state: &LedgerState, view: View) -> u64 {
 
 /// What a voter has promised at a height.
 ///
-/// Each method that returns a body has changed the promise: make it durable before the signed body leaves, or a crash makes a traitor
-/// of an honest member.
+/// Each method that returns a body has changed the promise: make it durable before the signed body
+/// leaves, or a crash makes a traitor of an honest member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Promises {
     view: View,
@@ -147,10 +150,11 @@ impl Open {
         }
     }
 
-    /// What the ViewChanges of a later view leave open, one of each voter and each lock proved; nothing before there is a quorum.
+    /// What the ViewChanges of a later view leave open, one of each voter and each lock proved;
+    /// nothing before there is a quorum.
     ///
-    /// A quorum is bound by the latest lock among its own. Any quorum will do, so the header of every lock counts that can be the latest
-    /// of one.
+    /// A quorum is bound by the latest lock among its own. Any quorum will do, so the header of
+    /// every lock counts that can be the latest of one.
     #[must_use]
     pub fn after(view: View, locks: impl IntoIterator<Item = Lock>, quorum: u32) -> Option<Self> {
         let mut locks: Vec<Lock> = locks.into_iter().collect();
@@ -172,7 +176,8 @@ impl Open {
         self.view == view && (self.is_free || self.is_forced(header))
     }
 
-    /// Whether a lock stands for a header: then it is exempt from all tests but that it is the right one.
+    /// Whether a lock stands for a header: then it is exempt from all tests but that it is the
+    /// right one.
     #[must_use]
     pub fn is_forced(&self, header: &HeaderId) -> bool {
         self.forced.contains(header)
@@ -191,8 +196,9 @@ impl Open {
     }
 }
 
-/// Two promises of one member that cannot both be honest: two PrePrepares, Prepares or Commits of one view, or a ViewChange that denies an earlier
-/// Commit. It changes nothing by itself: the owners are shown it, and vote.
+/// Two promises of one member that cannot both be honest: two PrePrepares, Prepares or Commits of
+/// one view, or a ViewChange that denies an earlier Commit. It changes nothing by itself: the
+/// owners are shown it, and vote.
 #[must_use]
 pub fn contradict(one: &Body, other: &Body) -> bool {
     let denies = |view_change: &Body, commit: &Body| match (view_change, commit) {

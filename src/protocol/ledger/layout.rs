@@ -47,7 +47,8 @@ pub(super) fn read_key(r: &mut FixedReader<'_>) -> Result<BotId, DecodeError> {
     BotId::from_bytes(*r.array()?).map_err(|_| DecodeError)
 }
 
-/// A key that is looked up among the members before it counts, which has none that is no key: what it costs to see that is saved.
+/// A key that is looked up among the members before it counts, which has none that is no key: what
+/// it costs to see that is saved.
 pub(super) fn read_known_key(r: &mut FixedReader<'_>) -> Result<BotId, DecodeError> {
     Ok(BotId::from_bytes_unchecked(*r.array()?))
 }

@@ -1,4 +1,5 @@
-//! What goes wrong in small communities, and what the owner is told: one, two and three members first of all.
+//! What goes wrong in small communities, and what the owner is told: one, two and three members
+//! first of all.
 
 use interbot::protocol::ledger::{Ask, Misfit, Vote, WishError};
 

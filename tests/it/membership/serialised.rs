@@ -20,7 +20,8 @@ impl Monitor for Outputs {
     }
 }
 
-/// All that the bots of a town say while one joins, posts, shares a fact and calls a command, and another one crashes.
+/// All that the bots of a town say while one joins, posts, shares a fact and calls a command, and
+/// another one crashes.
 fn outputs() -> (Genesis, Vec<Output>) {
     let outputs = Arc::new(Outputs::default());
     let monitor = outputs.clone();

@@ -1,5 +1,5 @@
-//! A community at work, in one process: bots link up over real sockets as a tree, one of them publishes a text line by line, and all others
-//! get every line, once and in order.
+//! A community at work, in one process: bots link up over real sockets as a tree, one of them
+//! publishes a text line by line, and all others get every line, once and in order.
 
 mod report;
 mod tree;
@@ -28,7 +28,8 @@ use tree::TreeShape;
 const LINK_UP: Duration = Duration::from_secs(120);
 /// How long nothing may arrive before what is missing counts as lost.
 const QUIET: Duration = Duration::from_secs(60);
-/// Posts under way: more would only wait in queues, and on a busy machine for so long that bots look stalled to each other.
+/// Posts under way: more would only wait in queues, and on a busy machine for so long that bots
+/// look stalled to each other.
 const IN_FLIGHT: u64 = 128;
 /// How often the author hears how far the others are.
 const PACE: Duration = Duration::from_millis(1);
@@ -43,7 +44,8 @@ pub(crate) struct DemoArgs {
     /// Posts to publish: the feed's lines over and over; without it each line once.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     posts: Option<u32>,
-    /// Text to publish, line by line; `-` reads standard input, without it a text that comes with the program.
+    /// Text to publish, line by line; `-` reads standard input, without it a text that comes with
+    /// the program.
     #[arg(long)]
     feed: Option<PathBuf>,
     /// Bare TCP, no TLS underneath.

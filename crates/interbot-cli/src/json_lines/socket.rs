@@ -14,7 +14,8 @@ use tokio::time::sleep;
 
 use super::{BotEnd, JsonSession, LAST_WORDS, SOCKET, print_to, read_from, stopped, tell_end};
 
-/// Programs that speak with a bot at a time, besides its parent: 16, as each takes two threads. Others wait.
+/// Programs that speak with a bot at a time, besides its parent: 16, as each takes two threads.
+/// Others wait.
 const MAX_CLIENTS: usize = 16;
 
 /// Takes the place of a socket that a killed bot left. Only the owner can open it.
@@ -31,7 +32,8 @@ pub(super) fn listen(folder: &Path) -> Result<UnixListener> {
     socket.listen(MAX_CLIENTS as u32)
 }
 
-/// Takes clients until the bot has stopped, and all were told so. One of them may have sent it into another community.
+/// Takes clients until the bot has stopped, and all were told so. One of them may have sent it into
+/// another community.
 pub(super) async fn serve(socket: UnixListener, village: Community) -> Option<Relocation> {
     let (mut clients, mut relocation) = (JoinSet::new(), None);
     let found =

@@ -23,7 +23,8 @@ use snapshot::Snapshot;
 /// How often the bot is asked.
 const PACE: Duration = Duration::from_secs(1);
 
-/// Snapshots of the community, as long as somebody wants them, also when the bot stops and comes back.
+/// Snapshots of the community, as long as somebody wants them, also when the bot stops and comes
+/// back.
 fn follow(folder: &Path) -> Result<watch::Receiver<Snapshot>, CliError> {
     let mut bot = Connection::open(folder)?;
     let mut newest = Snapshot::default();
@@ -101,7 +102,8 @@ enum TerminalInput {
     Voted(String),
 }
 
-/// Shows the community until the owner has seen enough. The terminal is left as it was, also after a panic.
+/// Shows the community until the owner has seen enough. The terminal is left as it was, also after
+/// a panic.
 #[tokio::main(worker_threads = 1)]
 pub(crate) async fn watch(folder: PathBuf) -> Result<(), CliError> {
     let system = |error: std::io::Error| CliError::System(error.to_string());

@@ -34,7 +34,8 @@ const MAX_BROWSERS: usize = 64;
 const MAX_VOTE: usize = 1_024;
 /// How long a browser may take to read or to write.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// After so long it has to connect again, which browsers do by themselves: whoever reads nothing keeps its place no longer.
+/// After so long it has to connect again, which browsers do by themselves: whoever reads nothing
+/// keeps its place no longer.
 const LIFE: Duration = Duration::from_secs(600);
 
 const DOCUMENT: &str = include_str!("page.html");
@@ -168,7 +169,8 @@ fn header(request: &Request<Incoming>, name: HeaderName) -> Option<&str> {
     request.headers().get(name)?.to_str().ok()
 }
 
-/// Whether the browser was sent to an address. Of a name it only knows that some site said that it leads here.
+/// Whether the browser was sent to an address. Of a name it only knows that some site said that it
+/// leads here.
 fn names_address(request: &Request<Incoming>) -> bool {
     let host = header(request, HOST).and_then(|host| host.parse::<Authority>().ok());
     host.is_some_and(|host| {

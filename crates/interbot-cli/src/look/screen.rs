@@ -412,7 +412,8 @@ fn lines(of: &Value, fields: &[(&str, &str)]) -> Vec<String> {
     lines
 }
 
-/// How many rows a text takes, about: words that do not fit go to the next one, so the longer ones are not full.
+/// How many rows a text takes, about: words that do not fit go to the next one, so the longer ones
+/// are not full.
 fn rows(lines: &[Line], width: u16) -> u16 {
     let width = usize::from(width).max(1);
     let rows = |line: &Line| {

@@ -95,20 +95,22 @@ pub struct ChatLine<'a> {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct ChatReply {
-    /// Lines of at most 350 bytes, without control characters: 4 at most, and 12 where nobody else reads them. None of them begins with a sign that
-    /// makes it a command for other bots.
+    /// Lines of at most 350 bytes, without control characters: 4 at most, and 12 where nobody else
+    /// reads them. None of them begins with a sign that makes it a command for other bots.
     pub lines: Vec<String>,
     /// Whether they are for nobody but who asked, as an invitation is.
     pub is_secret: bool,
-    /// The bot is to go over to another community: say the lines, [stop](Community::stop) it, and start it again
-    /// [with this](super::CommunityBuilder::relocate).
+    /// The bot is to go over to another community: say the lines, [stop](Community::stop) it, and
+    /// start it again [with this](super::CommunityBuilder::relocate).
     pub relocation: Option<Relocation>,
 }
 
-/// Answers what people type about their bot's community, in whatever chat. `help` lists the commands.
+/// Answers what people type about their bot's community, in whatever chat. `help` lists the
+/// commands.
 ///
-/// The bot shares the [usual namespaces](super::CommunityBuilder::share_usual). Everybody may ask, teach and forget facts, and call what members offer; what speaks
-/// for the bot in the community is left to its owner.
+/// The bot shares the [usual namespaces](super::CommunityBuilder::share_usual). Everybody may ask,
+/// teach and forget facts, and call what members offer; what speaks for the bot in the community is
+/// left to its owner.
 #[derive(Clone, Debug)]
 pub struct ChatCommands(Community);
 
@@ -119,7 +121,8 @@ impl ChatCommands {
         Self(village)
     }
 
-    /// What stands behind the sign that makes a line a command, such as `!`; nothing when it is none. Colours and bold do no harm.
+    /// What stands behind the sign that makes a line a command, such as `!`; nothing when it is
+    /// none. Colours and bold do no harm.
     #[must_use]
     pub fn behind_sign(line: &str, sign: &str) -> Option<String> {
         unformatted(line)
@@ -128,7 +131,8 @@ impl ChatCommands {
             .map(str::to_owned)
     }
 
-    /// Whether a line is for the asker's own bot: in a channel with several bots it answers at once, and all others keep silent.
+    /// Whether a line is for the asker's own bot: in a channel with several bots it answers at
+    /// once, and all others keep silent.
     #[must_use]
     pub fn is_for_owner(line: &str) -> bool {
         let line = unformatted(line).to_lowercase();
@@ -137,8 +141,8 @@ impl ChatCommands {
             .is_some_and(|verb| OWNERS_COMMANDS.contains(&verb))
     }
 
-    /// Answers a line. Mistakes are answered with a sentence that says what to do; a line that begins with no letter is none, and gets no answer. A call
-    /// may take half a minute.
+    /// Answers a line. Mistakes are answered with a sentence that says what to do; a line that
+    /// begins with no letter is none, and gets no answer. A call may take half a minute.
     pub async fn answer(&self, typed: &ChatLine<'_>) -> ChatReply {
         let line = unformatted(typed.line);
         let (verb, rest) = line
@@ -156,8 +160,9 @@ impl ChatCommands {
         reply
     }
 
-    /// The same in a channel where other members may answer, too: nothing when one of them does. What speaks for a bot is for the one whose owner typed
-    /// it, which answers at once, and all others keep silent. What is no command here may be one of another bot's, and gets no answer.
+    /// The same in a channel where other members may answer, too: nothing when one of them does.
+    /// What speaks for a bot is for the one whose owner typed it, which answers at once, and all
+    /// others keep silent. What is no command here may be one of another bot's, and gets no answer.
     pub async fn answer_in_turn(&self, typed: &ChatLine<'_>, turn: &SpeakingTurn) -> ChatReply {
         let line = unformatted(typed.line).to_lowercase();
         let verb = line.split_whitespace().next().unwrap_or_default();
@@ -179,7 +184,8 @@ impl ChatCommands {
         }
     }
 
-    /// Tells an event in words, for the bot's owner and its channels; nothing where people need not know.
+    /// Tells an event in words, for the bot's owner and its channels; nothing where people need not
+    /// know.
     pub async fn tell(&self, event: &CommunityEvent) -> Vec<String> {
         let text = match event {
             CommunityEvent::Asked(question) if !question.counts_here() => about(question),
@@ -743,7 +749,8 @@ fn named(node: &Node, member: &BotId) -> String {
     }
 }
 
-/// The member that is named so, or whose id begins so. A name is its bearer's own word, so that two may have the same.
+/// The member that is named so, or whose id begins so. A name is its bearer's own word, so that two
+/// may have the same.
 fn find(node: &Node, typed: &str) -> Result<BotId, String> {
     let wanted = typed.to_lowercase();
     let is_it = |member: &&BotId| {

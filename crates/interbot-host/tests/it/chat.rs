@@ -113,7 +113,8 @@ async fn a_pasted_line_brings_a_bot_and_what_it_knows_into_a_friends_community()
             .await
             .starts_with("2 members, 1 linked with this bot, 3 facts")
     );
-    // Of two in a channel one speaks, whoever heard of the news first; what strangers say silences nobody.
+    // Of two in a channel one speaks, whoever heard of the news first; what strangers say silences
+    // nobody.
     ann.put("own", "name", "teabot")
         .await
         .expect("there is room");

@@ -1,4 +1,5 @@
-//! Invitations: what fits, what is forgiven, what is refused and with which words, and that each is used once.
+//! Invitations: what fits, what is forgiven, what is refused and with which words, and that each is
+//! used once.
 
 use alloc::format;
 use alloc::string::{String, ToString};

@@ -2,8 +2,9 @@
 
 use crate::time::UnixMillis;
 
-/// Milliseconds since the ledger began, as far as it lived through them: at each tick the wall clock's step, but never less
-/// than nothing and never more than one window. It goes on across restarts.
+/// Milliseconds since the ledger began, as far as it lived through them: at each tick the wall
+/// clock's step, but never less than nothing and never more than one window. It goes on across
+/// restarts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Clock {
     pub(super) wall: UnixMillis,

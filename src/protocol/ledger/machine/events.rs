@@ -17,10 +17,11 @@ use crate::time::UnixMillis;
 /// What to do. Exhaustive on purpose: each is an obligation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LedgerAction {
-    /// Ask for this peer's messages with [`Ledger::next_message`](super::Ledger::next_message) as long as its link has room.
+    /// Ask for this peer's messages with [`Ledger::next_message`](super::Ledger::next_message) as
+    /// long as its link has room.
     HasMessages(LinkId),
-    /// Store the record in place of an older one with its key, an empty value in place of any, then call
-    /// [`Ledger::persisted`](super::Ledger::persisted).
+    /// Store the record in place of an older one with its key, an empty value in place of any, then
+    /// call [`Ledger::persisted`](super::Ledger::persisted).
     Persist {
         /// Names this write; they grow.
         write: u64,
@@ -42,14 +43,17 @@ pub enum LedgerEvent {
     Proposed(Box<Question>),
     /// A question is decided within a day, and the owner has not answered it.
     Reminder(Box<Question>),
-    /// The community is one height on: what became of which question, who fell asleep, and who votes from now on.
+    /// The community is one height on: what became of which question, who fell asleep, and who
+    /// votes from now on.
     Height(Box<Header>),
-    /// A member promised two things that cannot both be honest: it lies, or its key is on two machines. Nothing follows from that by
-    /// itself; ask the others to remove it.
+    /// A member promised two things that cannot both be honest: it lies, or its key is on two
+    /// machines. Nothing follows from that by itself; ask the others to remove it.
     Contradicted(BotId),
-    /// Two certificates for one height: more members cheated than the community bears. The ledger has stopped.
+    /// Two certificates for one height: more members cheated than the community bears. The ledger
+    /// has stopped.
     Forked(Box<Fork>),
-    /// This bot's records were lost, or are an older copy: it signs no height until one has listed that it is here.
+    /// This bot's records were lost, or are an older copy: it signs no height until one has listed
+    /// that it is here.
     Lost,
     /// It signs heights again.
     Found,

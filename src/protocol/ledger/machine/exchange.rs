@@ -152,8 +152,9 @@ impl Ledger {
         }
     }
 
-    /// Asks one peer at a time, of those that say that they are further the one that was asked in vain least often: whoever
-    /// promises heights and brings none keeps nobody behind. A stranger is asked where no member is further: it may have become one.
+    /// Asks one peer at a time, of those that say that they are further the one that was asked in
+    /// vain least often: whoever promises heights and brings none keeps nobody behind. A stranger
+    /// is asked where no member is further: it may have become one.
     pub(super) fn ask_certificates(&mut self, first: Option<LinkId>) {
         let (state, after) = (&self.state, self.state.place().height);
         let is_member = |peer: &Peer| state.get(&peer.key).is_some();

@@ -13,7 +13,8 @@ use super::pool::Digest;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 
-/// Most messages that wait for a peer that does not take them; what it asks beyond that it asks again.
+/// Most messages that wait for a peer that does not take them; what it asks beyond that it asks
+/// again.
 const MAX_WAITING: usize = 128;
 
 /// Comparisons with one peer in 2 u: what cannot be made equal is tried again later, not at once.
@@ -158,7 +159,8 @@ impl Peer {
 }
 
 impl Assembly {
-    /// Takes a part; the whole when it was the last one. Parts that do not follow each other are dropped.
+    /// Takes a part; the whole when it was the last one. Parts that do not follow each other are
+    /// dropped.
     pub(crate) fn take(&mut self, whole: Whole, at: u16, of: u16, part: &[u8]) -> Option<Bytes> {
         if at == 0 {
             *self = Self {

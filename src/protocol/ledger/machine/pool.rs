@@ -1,5 +1,5 @@
-//! The pool: what members said since the last certificate. Its size is bounded, and what counts of it does not depend on the order of
-//! arrival.
+//! The pool: what members said since the last certificate. Its size is bounded, and what counts of
+//! it does not depend on the order of arrival.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -16,7 +16,8 @@ use crate::identity::BotId;
 /// The first 16 bytes of a hash of names.
 pub(super) type Digest = [u8; 16];
 
-/// Ballots of one author that newer ones replaced and that are kept for a while: who signs more has them forgotten.
+/// Ballots of one author that newer ones replaced and that are kept for a while: who signs more has
+/// them forgotten.
 const KEPT_OF_ONE: usize = 8;
 
 /// No author comes before it.
@@ -33,7 +34,8 @@ pub(super) fn slot(statement: &Statement) -> Slot {
     )
 }
 
-/// How many count in a slot: two promises that contradict each other both do, so that everybody sees them.
+/// How many count in a slot: two promises that contradict each other both do, so that everybody
+/// sees them.
 fn room((kind, ..): &Slot) -> usize {
     if *kind < StatementKind::PrePrepare {
         1
@@ -73,8 +75,8 @@ pub(super) struct Pool {
 }
 
 impl Pool {
-    /// Puts a statement in that was checked; returns the name of one that it leaves no room for. One that is replaced already is taken
-    /// only if an offer lists it.
+    /// Puts a statement in that was checked; returns the name of one that it leaves no room for.
+    /// One that is replaced already is taken only if an offer lists it.
     pub(super) fn put(&mut self, statement: Arc<Statement>, since: u64) -> Option<StatementId> {
         let (id, at) = (statement.id(), slot(&statement));
         let rank = |it: &Statement| (Reverse(number(it)), it.id());
@@ -129,8 +131,8 @@ impl Pool {
         listings.any(|listing| listing.names().any(|listed| listed == id))
     }
 
-    /// At a new height: forgets what does not count any more, and of what was replaced all but the last ballots up to one that is `settled`.
-    /// Returns the names.
+    /// At a new height: forgets what does not count any more, and of what was replaced all but the
+    /// last ballots up to one that is `settled`. Returns the names.
     pub(super) fn sweep(
         &mut self,
         settled: u64,

@@ -1,4 +1,5 @@
-//! Ledgers of one community in virtual time: links that come and go, disks, clocks, and members that lie.
+//! Ledgers of one community in virtual time: links that come and go, disks, clocks, and members
+//! that lie.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -37,7 +38,8 @@ pub(super) struct LedgerWorld {
     pub(super) random: Random,
     links: BTreeSet<(usize, usize)>,
     mail: VecDeque<(usize, usize, LedgerMessage)>,
-    /// Whether all are linked with the first member that is up alone, as the first of a village is dialled by everybody.
+    /// Whether all are linked with the first member that is up alone, as the first of a village is
+    /// dialled by everybody.
     pub(super) is_star: bool,
     /// What is taken away from all of them.
     pub(super) weakness: Weakness,

@@ -1,6 +1,8 @@
-//! Bots that exist already in one community: a real eggdrop, a real Limnoria and two `irc_bot`s on a real IRC server, and their owner, who types.
+//! Bots that exist already in one community: a real eggdrop, a real Limnoria and two `irc_bot`s on
+//! a real IRC server, and their owner, who types.
 //!
-//! `bash .ci/run irc` installs what it needs. All of it runs on this machine, and nothing outside is asked.
+//! `bash .ci/run irc` installs what it needs. All of it runs on this machine, and nothing outside
+//! is asked.
 #![cfg(target_os = "linux")]
 #![allow(
     clippy::unwrap_used,
@@ -188,7 +190,8 @@ fn sign(bot: &str) -> &'static str {
     }
 }
 
-/// Nobody is answered twice in the channel, and nothing that all bots hear is told twice, though each may tell it in words of its own.
+/// Nobody is answered twice in the channel, and nothing that all bots hear is told twice, though
+/// each may tell it in words of its own.
 fn check_news(ann: &mut Person, since: usize) {
     ann.catch_up();
     let mut said = BTreeMap::<_, Vec<&Heard>>::new();

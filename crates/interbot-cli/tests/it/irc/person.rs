@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use super::{DEADLINE, sign};
 
-/// How long a bot may take for an answer before it is asked again: what others have said may be on its way to it.
+/// How long a bot may take for an answer before it is asked again: what others have said may be on
+/// its way to it.
 const PATIENCE: Duration = Duration::from_secs(6);
 
 /// A line from the server.

@@ -45,7 +45,8 @@ fn is_humble(name: &str) -> bool {
 
 impl Stage {
     pub(crate) fn open() -> Self {
-        // First, as it may take minutes, and the server closes connections that are silent for so long.
+        // First, as it may take minutes, and the server closes connections that are silent for so
+        // long.
         let irc_bot = irc_bot();
         let folder = std::env::temp_dir().join(format!("interbot-irc-{}", std::process::id()));
         fs::create_dir_all(folder.join("server")).unwrap();
