@@ -16,7 +16,7 @@ use interbot_microblog::{
 use rustix::time::{ClockId, clock_gettime};
 
 const MESSAGES: usize = 10_000;
-/// The number of rounds. It is odd, so that the median is a measured value.
+/// The number of timed runs of the benchmark. It is odd, so that the median is a measured value.
 const ROUNDS: usize = 21;
 const IN_FLIGHT: usize = 32;
 
@@ -72,7 +72,8 @@ fn publish() -> SocketAddr {
     address
 }
 
-/// Fetches the author's whole tree, and returns the hashes that were requested.
+/// Fetches the author's whole Merkle tree of posts, and returns the node hashes that were
+/// requested.
 fn follow(author: SocketAddr) -> Vec<BlogHash> {
     let (socket, start, mut buffer) = (socket(), Clock::now(), [0; 2_048]);
     let mut blog = peer("reader");
@@ -125,7 +126,7 @@ fn follow(author: SocketAddr) -> Vec<BlogHash> {
     requested
 }
 
-/// The baseline: fetches the given nodes and verifies their hashes.
+/// Fetches the given Merkle tree nodes and only verifies their hashes, as the benchmark's baseline.
 fn fetch(author: SocketAddr, hashes: &[BlogHash]) {
     let (socket, mut buffer) = (socket(), [0; 2_048]);
     let hello = BlogMessage::Hello {

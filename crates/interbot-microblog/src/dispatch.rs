@@ -16,14 +16,15 @@ use crate::{
 
 /// How long a peer may send requests after its `Hello`.
 const INBOUND_SESSION_LIFETIME: Duration = Duration::from_secs(3_600);
-/// Maximum number of sessions in each of the two generations.
+/// Maximum number of inbound sessions in each half (recent and previous) of the session table.
 ///
 /// Source addresses can be spoofed, so new sessions evict old ones. An evicted peer gets an `Error`
 /// and opens a new session.
 const SESSIONS_PER_GENERATION: usize = 4_096;
 
-/// The time of the latest `Hello` per address, in a recent and a previous generation. Uses at most
-/// about 1 MB.
+/// The table of inbound sessions: the time of the latest `Hello` from each address. It is split
+/// into a recent and a previous generation, so that old sessions can be evicted in bulk. Uses at
+/// most about 1 MB.
 #[derive(Debug, Default)]
 pub(super) struct InboundSessions([BTreeMap<SocketAddr, Instant>; 2]);
 

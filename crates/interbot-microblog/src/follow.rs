@@ -1,4 +1,5 @@
-//! Following other peers: address lookup, sessions, root polling, and fetching of new nodes.
+//! Following other peers: address lookup, sessions, polling of their Merkle roots, and fetching of
+//! new tree nodes.
 //!
 //! The number of requests in flight is limited by an additive-increase, multiplicative-decrease
 //! (AIMD) window.
@@ -18,8 +19,8 @@ use crate::{
     BlogRequest, Microblog,
 };
 
-/// How long a session with another peer is used: five minutes less than the hour that it should
-/// last.
+/// How long this peer uses a session that it opened: five minutes less than the hour for which the
+/// other peer should keep it.
 const OUTBOUND_SESSION_LIFETIME: Duration = Duration::from_secs(55 * 60);
 /// Maximum number of requests in flight to one peer. Their replies take up to about 36 kB.
 const MAX_WINDOW: usize = 32;
@@ -29,7 +30,8 @@ const MAX_HELLO_ADDRESSES: usize = 16;
 /// Initial backoff for an unreachable peer or server. It is short, because the peer may be just
 /// starting.
 pub(super) const MIN_RETRY_DELAY: Duration = Duration::from_secs(2);
-/// Maximum backoff. For a followed peer, the poll interval applies instead if it is longer.
+/// Maximum retry backoff for an unreachable peer or server. For a followed peer, the poll interval
+/// applies instead if it is longer.
 pub(super) const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// How long to wait for the host to report an HTTPS response.
 pub(super) const HTTP_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,20 +43,21 @@ pub(super) struct FollowedPeer {
     /// The address and expiry of the open session.
     session: Option<(SocketAddr, Instant)>,
     reader: TreeReader,
-    /// The state that was last reported to the application.
+    /// The followed peer's synchronisation state, as last reported to the application.
     state: Option<BlogPeerState>,
-    /// When to poll next. `None` while requests are in flight, or if the tree is too large.
+    /// When to poll the followed peer for new posts next. `None` while requests are in flight, or
+    /// if its Merkle tree exceeds the size limit.
     due: Option<Instant>,
     in_flight: usize,
     /// The congestion window. It grows by one per reply, and halves per retransmission.
     window: usize,
     /// Consecutive failed attempts to reach the peer.
     failures: u32,
-    /// Whether the peer replied `NoDatum` since the latest `Root`, which means that its tree
-    /// changed.
+    /// Whether the followed peer reported a requested Merkle tree node as missing since it last
+    /// sent its root hash, which means that its tree changed.
     has_missing_node: bool,
-    /// Whether a node has arrived since the latest `Root`. If not, requesting the root again
-    /// immediately would only loop.
+    /// Whether a Merkle tree node has arrived since the followed peer last sent its root hash. If
+    /// not, requesting the root hash again immediately would only loop.
     has_progress: bool,
 }
 
@@ -78,7 +81,8 @@ impl FollowedPeer {
         self.reader.restore(item);
     }
 
-    /// Makes the next poll due immediately, unless requests are in flight.
+    /// Schedules an immediate poll of the followed peer for new posts, unless requests are in
+    /// flight.
     pub(super) fn poll_now(&mut self, now: Instant) {
         if self.in_flight == 0 {
             self.due = Some(now);
@@ -116,7 +120,8 @@ impl Microblog {
         }
     }
 
-    /// Handles the server's listing of a peer, and sends `Hello` to all its addresses.
+    /// Handles the result of looking up a peer at the rendezvous server, and sends `Hello` to all
+    /// the peer's addresses.
     pub(super) fn handle_peer_listing(&mut self, name: &BlogName, response: Option<(u16, &[u8])>) {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
@@ -204,7 +209,8 @@ impl Microblog {
         }
     }
 
-    /// Delivers the posts that are ready, and requests further nodes.
+    /// Delivers a followed peer's posts that are ready, and requests further nodes of its Merkle
+    /// tree.
     fn advance_reader(&mut self, name: &BlogName) {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
@@ -256,8 +262,8 @@ impl Microblog {
         }
     }
 
-    /// Halves the window after a retransmission. If a `Hello` or `RootRequest` was lost, also asks
-    /// the server for NAT traversal.
+    /// Halves a followed peer's congestion window after a retransmission. If a `Hello` or
+    /// `RootRequest` was lost, also asks the rendezvous server for NAT traversal.
     pub(super) fn handle_retransmission(
         &mut self,
         to: SocketAddr,
@@ -350,7 +356,8 @@ impl Microblog {
         followed.due = None;
     }
 
-    /// Schedules the next poll, with backoff if there is no session, and reports `state`.
+    /// Schedules the next poll of a followed peer, with backoff if there is no session, and reports
+    /// `state` to the application.
     fn schedule_poll(&mut self, name: &BlogName, state: BlogPeerState) {
         let now = self.now.instant;
         let poll_interval = self.config.poll_interval.max(Duration::from_secs(1));

@@ -12,7 +12,7 @@ use super::names::BlogName;
 
 /// Maximum number of addresses used for one server or peer.
 const MAX_ADDRESSES: usize = 8;
-/// Maximum number of names read from the server's list.
+/// Maximum number of peer names read from the rendezvous server's list of peers.
 const MAX_NAMES: usize = 10_000;
 
 /// An HTTPS request to the rendezvous server. The host builds it from [`method`](Self::method),
@@ -23,7 +23,7 @@ pub enum BlogRequest {
     ServerKey,
     /// Fetches the server's UDP addresses.
     UdpAddress,
-    /// Registers a name with its key.
+    /// Registers a peer name and its public key with the rendezvous server.
     Register {
         /// The name to register.
         name: BlogName,
@@ -69,7 +69,7 @@ impl BlogRequest {
     }
 }
 
-/// The server's entry for a peer.
+/// A peer's addresses and public key, as the rendezvous server lists them.
 pub(super) struct PeerListing {
     /// The peer's public key, or `None` if it does not sign.
     pub(super) key: Option<BlogPublicKey>,

@@ -56,7 +56,8 @@ impl fmt::Debug for BlogKey {
 pub struct BlogPublicKey(VerifyingKey);
 
 impl BlogPublicKey {
-    /// Decodes the coordinates x and y. Returns `None` if they are not a point on the curve.
+    /// Decodes a P-256 public key from its coordinates x and y. Returns `None` if they are not a
+    /// point on the curve.
     #[must_use]
     pub fn from_bytes(bytes: &[u8; 64]) -> Option<Self> {
         let mut point = [4; 65];
@@ -64,7 +65,7 @@ impl BlogPublicKey {
         VerifyingKey::from_sec1_bytes(&point).ok().map(Self)
     }
 
-    /// Returns the coordinates x and y, 32 big-endian bytes each.
+    /// Returns the coordinates x and y of the P-256 public key, 32 big-endian bytes each.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; 64] {
         let point = self.0.to_sec1_point(false);

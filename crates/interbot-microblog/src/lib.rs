@@ -78,7 +78,7 @@ const SIGNATURE_RATE: Rate = Rate {
 /// Incoming requests are dropped while this many actions are queued, as they would be by a full
 /// socket buffer.
 const MAX_QUEUED_ACTIONS: usize = 4_096;
-/// Maximum interval between two timeouts.
+/// Maximum time for which the host is told to sleep before it must run the timers again.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
 /// The configuration of a [`Microblog`].
@@ -87,8 +87,8 @@ const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 pub struct BlogConfig {
     /// The name to register with the server.
     pub name: BlogName,
-    /// How often to poll each followed peer for a new root. Defaults to 30 seconds, and is at least
-    /// one second.
+    /// How often to poll each followed peer for a new Merkle root, and thus for new posts. Defaults
+    /// to 30 seconds, and is at least one second.
     pub poll_interval: Duration,
     /// Whether own posts are dated from the Unix epoch, as some implementations expect, instead of
     /// from 2022-01-01. Defaults to `false`.
@@ -136,16 +136,17 @@ pub enum BlogAction {
     /// After a restart, pass this peer's own items to [`Microblog::restore`], and those of a
     /// followed peer to [`Microblog::follow`]. [`BlogPost::decode`] reads the items that are posts.
     Persist {
-        /// The peer whose tree the item belongs to.
+        /// The peer under whose name the data is to be stored.
         peer: BlogName,
-        /// The bytes to append.
+        /// The opaque bytes to append to persistent storage.
         item: Bytes,
     },
     /// Deliver an event to the application.
     Notify(BlogEvent),
 }
 
-/// A change in registration or in a followed peer, or a new post, for the application.
+/// An event for the application: a new post, or a change in this peer's registration or in the
+/// state of a followed peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BlogEvent {
@@ -191,11 +192,13 @@ pub enum BlogPeerState {
     /// The peer has published a key but sends unsigned replies. See
     /// [`BlogConfig::accepts_unsigned`].
     Unsigned,
-    /// The peer's tree is being fetched.
+    /// The followed peer's Merkle tree of posts is being fetched.
     Syncing,
-    /// All the peer's posts have been delivered, and its root is polled periodically.
+    /// All the followed peer's posts have been delivered, and its Merkle root is polled
+    /// periodically for changes.
     Synced,
-    /// The peer's tree exceeds 262,144 nodes or 256 MiB of posts, so fetching has stopped.
+    /// The followed peer's Merkle tree exceeds 262,144 nodes or 256 MiB of posts, so fetching has
+    /// stopped.
     TooLarge,
 }
 
@@ -401,7 +404,7 @@ impl Microblog {
         next.map_or(latest, |next| next.min(latest))
     }
 
-    /// Returns the root hash of this peer's tree.
+    /// Returns the root hash of the Merkle tree of this peer's posts.
     #[must_use]
     pub fn root(&self) -> BlogHash {
         self.own_tree.root()
@@ -415,7 +418,7 @@ impl Microblog {
         };
     }
 
-    /// Starts the registration steps and polls that are due.
+    /// Starts the server registration steps and the polls of followed peers that are due.
     fn drive(&mut self) {
         self.drive_registration();
         self.drive_followed();

@@ -39,28 +39,30 @@ pub enum BlogMessage<'a> {
         /// The sender's name, at most 255 bytes. A server's name may be empty.
         name: &'a [u8],
     },
-    /// Requests the root hash of the recipient's tree.
+    /// Requests the root hash of the recipient's Merkle tree.
     RootRequest,
-    /// The root hash of the sender's tree, in reply to `RootRequest`.
+    /// The root hash of the sender's Merkle tree, in reply to `RootRequest`.
     Root(BlogHash),
-    /// Requests the node with this hash from the recipient's tree.
+    /// Requests the node with this hash from the recipient's Merkle tree.
     GetDatum(BlogHash),
-    /// A tree node, in reply to `GetDatum`.
+    /// A Merkle tree node, in reply to `GetDatum`.
     Datum {
         /// The requested hash. The recipient must verify that it is the SHA-256 of `value`.
         hash: BlogHash,
-        /// The encoded node.
+        /// The encoded Merkle tree node.
         value: &'a [u8],
     },
-    /// Reports that the sender has no node with the requested hash.
+    /// Reports that the sender has no Merkle tree node with the requested hash.
     NoDatum(BlogHash),
-    /// Asks the server to notify the peer at this address that the sender cannot reach it.
+    /// Requests NAT hole punching: asks the rendezvous server to tell the peer at this address that
+    /// the sender cannot reach it.
     NatTraversalClient(SocketAddr),
-    /// The server's notice that the peer at this address cannot reach the recipient.
+    /// The rendezvous server's notice that the peer at this address cannot reach the recipient,
+    /// which should punch a hole in its NAT.
     NatTraversalServer(SocketAddr),
     /// A human-readable error message.
     Error(&'a [u8]),
-    /// A type that the 2022-23 edition of the protocol does not define.
+    /// A message type that the 2022-23 edition of the micro-blogging protocol does not define.
     Other(u8),
 }
 
@@ -137,15 +139,15 @@ impl BlogMessage<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BlogDatagramError {
-    /// The datagram, which has this length, is shorter than a header.
+    /// The datagram is shorter than a header. Holds its length in bytes.
     #[error("datagram of {0} bytes is shorter than the 7-byte header")]
     TooShort(usize),
     /// The body length in the header exceeds the rest of the datagram.
     #[error("truncated datagram: body length is {declared}, but only {available} bytes follow")]
     TruncatedBody {
-        /// The body length in the header.
+        /// The length of the datagram's body in bytes, as its header declares it.
         declared: u16,
-        /// The number of bytes after the header.
+        /// The number of bytes that actually follow the datagram's header.
         available: usize,
     },
     /// The body is malformed for this message type.

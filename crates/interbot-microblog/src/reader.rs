@@ -13,46 +13,52 @@ use bytes::Bytes;
 
 use super::tree::{BlogHash, BlogPost, children};
 
-/// Maximum number of nodes remembered per peer, and of entries on the traversal stack. Each takes
-/// at most about 20 MB. This allows one post every five minutes for two years.
+/// Maximum number of Merkle tree nodes remembered per followed peer, and of entries on the
+/// traversal stack. Each of the two collections takes at most about 20 MB. This allows one post
+/// every five minutes for two years.
 pub(super) const MAX_NODES: usize = 1 << 18;
 /// Maximum total size of the posts accepted from one peer, which bounds the host's disk usage.
 const MAX_POST_BYTES: usize = 256 << 20;
-/// Maximum total size of buffered nodes. Prefetching stops at half of this.
+/// Maximum total size in bytes of the buffered Merkle tree nodes of one peer. Prefetching stops at
+/// half of this.
 const MAX_BUFFERED_BYTES: usize = 16 << 20;
-/// How many upcoming nodes are examined for prefetching. A lost reply stalls the traversal for
-/// seconds, and this many nodes can be fetched meanwhile.
+/// How many Merkle tree nodes ahead of the traversal are examined for prefetching. A lost reply
+/// stalls the traversal for seconds, and this many nodes can be fetched meanwhile.
 const LOOK_AHEAD: usize = 1_024;
-/// The first byte of a storage item that holds the hash of a visited node other than a post.
+/// The tag byte that marks persisted data as the hash of an already visited Merkle tree node, as
+/// opposed to a post.
 const VISITED_TAG: u8 = 255;
 
-/// The progress of one node, from its request to the end of its subtree's traversal.
+/// The fetch state of one Merkle tree node, from its request to the end of its subtree's traversal.
 #[derive(Debug)]
 enum TreeNodeState {
     Requested,
-    /// The node has been received. It has not been reached yet, or its subtree is being traversed.
+    /// The Merkle tree node has been received and is held in memory. The traversal has not reached
+    /// it yet, or is inside its subtree.
     Buffered(Box<[u8]>),
-    /// The node's subtree is being traversed, and its bytes were dropped to save memory.
+    /// The traversal is inside this Merkle tree node's subtree, and the node's bytes were dropped
+    /// to save memory.
     Expanded,
-    /// The node and its whole subtree have been visited.
+    /// The traversal has visited this Merkle tree node and its whole subtree.
     Visited {
         is_post: bool,
     },
 }
 
-/// An entry on the traversal stack.
+/// A pending step on the stack of the depth-first Merkle tree traversal.
 #[derive(Clone, Copy, Debug)]
 enum WalkStep {
     Visit(BlogHash),
-    /// Marks an inner node as visited, after its children.
+    /// Marks an inner Merkle tree node as visited, after all its children have been visited.
     Leave(BlogHash),
 }
 
-/// A node that the traversal has completed.
+/// A Merkle tree node that the traversal has finished visiting.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Visited {
     Post(BlogHash, BlogPost),
-    /// An inner node, or a node that is malformed or of an unknown type.
+    /// A Merkle tree node that is not a post: an inner node, or one that is malformed or of an
+    /// unknown type.
     Other,
 }
 
@@ -60,7 +66,7 @@ pub(super) enum Visited {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TooLarge;
 
-/// The state of the traversal of one peer's tree. It is kept across changes of the root.
+/// The state of the traversal of one peer's Merkle tree. It is kept when the root hash changes.
 #[derive(Debug, Default)]
 pub(super) struct TreeReader {
     nodes: BTreeMap<BlogHash, TreeNodeState>,
@@ -72,7 +78,8 @@ pub(super) struct TreeReader {
 }
 
 impl TreeReader {
-    /// Marks the node described by a storage item as visited.
+    /// Marks a Merkle tree node as already visited, given the data that was persisted for it before
+    /// a restart.
     pub(super) fn restore(&mut self, item: &[u8]) {
         let (hash, is_post) = match item {
             [VISITED_TAG, hash @ ..] if hash.len() == 32 => {
@@ -96,7 +103,7 @@ impl TreeReader {
         self.stack.is_empty()
     }
 
-    /// Restarts the traversal at `root`, and keeps the nodes that are already known.
+    /// Restarts the Merkle tree traversal at `root`, and keeps the nodes that are already known.
     pub(super) fn start(&mut self, root: BlogHash) {
         self.stack.clear();
         if self.has_read(&root) {
@@ -119,7 +126,8 @@ impl TreeReader {
         self.stack.push(WalkStep::Visit(root));
     }
 
-    /// Buffers a node whose hash has been verified. Ignores it if it was not requested.
+    /// Buffers a received Merkle tree node whose hash has been verified. Ignores it if it was not
+    /// requested.
     pub(super) fn insert(&mut self, hash: BlogHash, value: &[u8]) {
         if let Some(node @ TreeNodeState::Requested) = self.nodes.get_mut(&hash) {
             self.buffered_bytes += value.len();
@@ -127,15 +135,15 @@ impl TreeReader {
         }
     }
 
-    /// Forgets the request for a node, so that it can be requested again.
+    /// Forgets the request for a Merkle tree node, so that the node can be requested again.
     pub(super) fn cancel(&mut self, hash: &BlogHash) {
         if let Some(TreeNodeState::Requested) = self.nodes.get(hash) {
             self.nodes.remove(hash);
         }
     }
 
-    /// Advances to the next unvisited node, and returns it with the item to persist. Returns
-    /// `Ok(None)` if the traversal is finished or is waiting for a node.
+    /// Advances to the next unvisited Merkle tree node, and returns it with the bytes to persist
+    /// for it. Returns `Ok(None)` if the traversal is finished or is waiting for a node.
     pub(super) fn next(&mut self) -> Result<Option<(Visited, Bytes)>, TooLarge> {
         while let Some(step) = self.stack.last().copied() {
             if self.stack.len().max(self.nodes.len()) > MAX_NODES
@@ -196,7 +204,8 @@ impl TreeReader {
         Ok(None)
     }
 
-    /// Returns up to `max` hashes to request, in traversal order, and marks them as requested.
+    /// Returns the hashes of up to `max` Merkle tree nodes to fetch, in traversal order, and marks
+    /// them as requested.
     pub(super) fn next_requests(&mut self, max: usize) -> Vec<BlogHash> {
         let (mut wanted, mut ahead) = (Vec::new(), Vec::new());
         // If the buffer is half full, request only the node that is needed next.
@@ -233,7 +242,8 @@ impl TreeReader {
         wanted
     }
 
-    /// Drops all buffered nodes, such as those left over from earlier roots.
+    /// Drops all buffered Merkle tree nodes, such as those left over from earlier versions of the
+    /// tree.
     fn drop_buffered(&mut self) {
         if self.buffered_bytes > 0 {
             self.nodes
@@ -243,7 +253,8 @@ impl TreeReader {
     }
 }
 
-/// Returns the result and the storage item for a visited node that is not a post.
+/// Returns the traversal's result and the bytes to persist for a visited Merkle tree node that is
+/// not a post.
 fn visited_non_post(hash: BlogHash) -> (Visited, Bytes) {
     (
         Visited::Other,

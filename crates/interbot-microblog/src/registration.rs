@@ -20,10 +20,11 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(25);
 /// Number of keepalives between checks that this peer is still listed, in case the server has
 /// restarted.
 const KEEPALIVES_PER_CHECK: u32 = 12;
-/// Delay before checking the listing. The server lists a peer only after it has answered the
-/// server's own `Hello`.
+/// Delay before checking that the rendezvous server lists this peer. The server lists a peer only
+/// after the peer has answered the server's own `Hello`.
 const LISTING_DELAY: Duration = Duration::from_millis(100);
-/// Maximum number of repeated listing checks before registration starts over.
+/// How many times this peer rechecks whether the rendezvous server lists it, before registration
+/// starts over.
 const MAX_LISTING_CHECKS: u32 = 5;
 /// Maximum length of a refusal reason that is reported to the application, in bytes.
 const MAX_REASON_LEN: usize = 200;
@@ -35,15 +36,16 @@ enum RegistrationStage {
     FetchKey,
     /// Fetching the server's UDP addresses.
     FetchAddress,
-    /// Registering the name and the key.
+    /// This peer is registering its name and public key with the rendezvous server.
     Register,
-    /// Sending `Hello` from the socket that other peers will use.
+    /// This peer is sending `Hello` to the rendezvous server, from the UDP socket that other peers
+    /// will use.
     Hello,
     /// Checking that the server lists this peer.
     CheckListing,
-    /// Registered, and sending keepalives.
+    /// This peer is registered with the rendezvous server, and sends keepalives to stay listed.
     Listed,
-    /// The server refused the name. This stage is final.
+    /// The rendezvous server refused this peer's name. Registration is not retried.
     Refused,
 }
 
@@ -52,7 +54,8 @@ enum RegistrationStage {
 pub(super) struct Registration {
     stage: RegistrationStage,
     due: Instant,
-    /// The number of failed listing checks, or of keepalives, in the current stage.
+    /// A counter for the current registration stage: of failed checks that the server lists this
+    /// peer, or of keepalives once it does.
     count: u32,
     /// Failed registration attempts since this peer was last listed.
     failures: u32,
@@ -60,7 +63,7 @@ pub(super) struct Registration {
     addresses: Vec<SocketAddr>,
     /// The server addresses that have replied to `Hello`.
     responsive: Vec<SocketAddr>,
-    /// The status that was last reported to the application.
+    /// Whether the rendezvous server lists this peer, as last reported to the application.
     is_listed: Option<bool>,
 }
 
@@ -111,8 +114,8 @@ impl Registration {
         }
     }
 
-    /// Brings the listing check forward if the `Hello` came from the server, which lists this peer
-    /// as soon as it gets the reply.
+    /// Handles an incoming `Hello`. If it came from the rendezvous server, checks sooner whether
+    /// this peer is listed, because the server lists it as soon as it gets the reply.
     pub(super) fn handle_hello(&mut self, now: Instant, from: SocketAddr) {
         if self.stage == RegistrationStage::CheckListing && self.has_address(&from) {
             self.due = self.due.min(now + LISTING_DELAY);
@@ -247,8 +250,8 @@ impl Microblog {
         }
     }
 
-    /// Handles a `Hello` to the server that got no reply. Starts over if no responsive address is
-    /// left.
+    /// Handles a `Hello` to the rendezvous server that got no reply. Restarts registration if no
+    /// responsive server address is left.
     pub(super) fn handle_server_timeout(&mut self, address: SocketAddr) {
         self.server.responsive.retain(|other| *other != address);
         if self.server.responsive.is_empty()

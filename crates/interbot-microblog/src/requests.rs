@@ -41,9 +41,10 @@ pub(super) struct PendingRequest {
     pub(super) destination: Destination,
     pub(super) kind: RequestKind,
     pub(super) bytes: Bytes,
-    /// The number of regular transmissions so far.
+    /// How many times the request has been sent, not counting an early retransmission.
     transmissions: u32,
-    /// Whether the request has used its one early retransmission.
+    /// Whether the request has already been retransmitted ahead of its timeout, which is allowed
+    /// once.
     was_sent_early: bool,
 }
 
@@ -62,8 +63,8 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// Returns an unused random id. Its last byte is 0, because some implementations echo only the
-    /// first three.
+    /// Returns an unused random request id. Its last byte is 0, because some implementations echo
+    /// only the first three.
     pub(super) fn free_id(&self, random: &mut Random) -> u32 {
         loop {
             let id = (random.u64() as u32) << 8;
@@ -123,8 +124,8 @@ impl Requests {
             .any(|pending| pending.to == to && pending.kind == RequestKind::Hello)
     }
 
-    /// Returns a pending `Hello` or `RootRequest` to this address that has not been retransmitted
-    /// early yet, and marks it.
+    /// Returns a pending `Hello` or `RootRequest` to this address, for retransmission ahead of its
+    /// timeout. Each request is returned at most once.
     pub(super) fn take_early_retransmission(&mut self, to: SocketAddr) -> Option<&PendingRequest> {
         let is_eligible = |pending: &PendingRequest| {
             !matches!(pending.kind, RequestKind::Datum(_)) && !pending.was_sent_early
@@ -161,8 +162,8 @@ impl Requests {
     }
 }
 
-/// Returns 2, 4, 8 or 16 seconds plus up to 10 % of jitter, which spreads out the retransmissions
-/// after a burst of losses.
+/// Returns the retransmission timeout: 2, 4, 8 or 16 seconds plus up to 10 % of jitter, which
+/// spreads out the retransmissions after a burst of losses.
 fn timeout(transmissions: u32, random: &mut Random) -> Duration {
     let base = INITIAL_TIMEOUT * (1 << (transmissions - 1));
     base + Duration::from_millis(random.below(base.as_millis() as u64 / 10))

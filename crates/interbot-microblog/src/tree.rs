@@ -10,7 +10,7 @@ use interbot::UnixMillis;
 use interbot::crypto::sha256;
 use thiserror::Error;
 
-/// Maximum number of children of an inner node, as the protocol defines it.
+/// Maximum number of children of an inner Merkle tree node, as the protocol defines it.
 pub(super) const MAX_CHILDREN: usize = 32;
 // The first byte of a node.
 const POST: u8 = 0;
@@ -19,8 +19,8 @@ const INNER: u8 = 1;
 const POST_HEADER_LEN: usize = 39;
 /// The protocol's epoch, 2022-01-01, in Unix seconds.
 const EPOCH: u64 = 1_640_995_200;
-/// Dates from this value on are read as Unix time, which some implementations use. In the
-/// protocol's epoch this value is in 2072.
+/// Post dates from this value on are read as Unix time, which some implementations use. Counted
+/// from the protocol's epoch of 2022, this value would be in 2072.
 const MIN_UNIX_DATE: u32 = 1_600_000_000;
 
 /// The SHA-256 hash of a tree node, which identifies it.
@@ -35,7 +35,7 @@ impl BlogHash {
         0xb8, 0x55,
     ]);
 
-    /// Hashes an encoded node.
+    /// Returns the SHA-256 hash of an encoded Merkle tree node.
     #[must_use]
     pub fn of(value: &[u8]) -> Self {
         Self(sha256(&[value]))
@@ -70,7 +70,7 @@ impl fmt::Debug for BlogHash {
     }
 }
 
-/// A post, which is a leaf of its author's tree.
+/// A micro-blog post, which is a leaf of its author's Merkle tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlogPost {
     /// Seconds since 2022 or since 1970, depending on the author's implementation. See
@@ -82,14 +82,14 @@ pub struct BlogPost {
     pub text: String,
 }
 
-/// A post's text, which has this length in bytes, exceeds [`BlogPost::MAX_TEXT`].
+/// A post's text is longer than [`BlogPost::MAX_TEXT`]. Holds its length in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("post text of {0} bytes exceeds the limit of 985 bytes")]
 pub struct BlogTextTooLong(pub usize);
 
 impl BlogPost {
-    /// Maximum length of a published text, in bytes. The node is then 1,024 bytes long, which all
-    /// known implementations accept.
+    /// Maximum length of a post's text, in bytes. The encoded post is then 1,024 bytes long, which
+    /// all known implementations accept.
     pub const MAX_TEXT: usize = 1_024 - POST_HEADER_LEN;
 
     /// Decodes a tree node. Returns `None` if it is not a well-formed post.
@@ -150,8 +150,8 @@ pub(super) fn children(value: &[u8]) -> Option<&[[u8; 32]]> {
     (rest.is_empty() && children.len() <= MAX_CHILDREN).then_some(children)
 }
 
-/// Maximum number of replaced inner nodes that are still served. A slow reader can finish an old
-/// tree if fewer than about 40 posts are published meanwhile.
+/// Maximum number of superseded inner Merkle tree nodes that are still served. A slow reader can
+/// finish an old tree if fewer than about 40 posts are published meanwhile.
 const MAX_REPLACED: usize = 128;
 
 /// This peer's append-only Merkle tree.
@@ -161,7 +161,7 @@ const MAX_REPLACED: usize = 128;
 #[derive(Debug, Default)]
 pub(super) struct OwnTree {
     nodes: BTreeMap<BlogHash, Bytes>,
-    /// The hashes on each level, starting with the posts.
+    /// The node hashes on each level of the Merkle tree, starting with the leaves, which are posts.
     levels: Vec<Vec<BlogHash>>,
     replaced: VecDeque<BlogHash>,
 }
@@ -205,8 +205,8 @@ impl OwnTree {
         }
     }
 
-    /// Stores and returns the parent of the last group of a level. A group of one is its own
-    /// parent.
+    /// Stores the inner Merkle tree node above the last group of up to 32 nodes on a level, and
+    /// returns its hash. A group of one node needs no parent, so that node's hash is returned.
     fn group(&mut self, level: usize, index: usize) -> BlogHash {
         let children = &self.levels[level][index * MAX_CHILDREN..];
         if let [only] = children {
@@ -221,7 +221,8 @@ impl OwnTree {
         hash
     }
 
-    /// Queues a replaced node for eviction. It stays available for readers of an earlier root.
+    /// Queues a superseded Merkle tree node for eviction. Until then, it is still served to peers
+    /// that are reading an earlier version of the tree.
     fn retire(&mut self, level: usize, index: usize, old: BlogHash) {
         // A promoted node may still be in use on a lower level, or may have just been retired
         // there.

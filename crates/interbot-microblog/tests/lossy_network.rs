@@ -22,7 +22,8 @@ use interbot_microblog::{
 
 use rendezvous::Rendezvous;
 
-/// The server's index. The peers have the following indices.
+/// The index of the rendezvous server among the hosts of the test network. The peers are numbered
+/// after it.
 const SERVER: usize = 0;
 const NAMES: [&str; 4] = ["", "ann", "bob", "cleo"];
 /// The IP address of all sockets.
@@ -42,7 +43,8 @@ fn address(index: usize) -> SocketAddr {
     SocketAddr::from(([192, 0, 2, index as u8 + 1], 4_000))
 }
 
-/// A peer with its stored items and the events that it has emitted.
+/// A peer in the test network, with the data that it has persisted and the events that it has
+/// emitted.
 struct Peer {
     blog: Microblog,
     persisted: Vec<(BlogName, Bytes)>,
@@ -89,7 +91,7 @@ impl TestNetwork {
         }
     }
 
-    /// Starts a peer from its stored items, and follows the peers in `follows`.
+    /// Starts a test peer from its persisted data, and makes it follow the peers in `follows`.
     fn start(
         &mut self,
         index: usize,

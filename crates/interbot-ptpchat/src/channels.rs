@@ -1,4 +1,4 @@
-//! Channels: membership, key distribution and texts (PT-13 to PT-22).
+//! Chat channels: membership, distribution of encryption keys, and text messages (PT-13 to PT-22).
 //!
 //! Membership is a map of last-writer-wins registers, which members announce to each other. An open
 //! channel accepts any announcement. In a closed channel, a member must admit each node, and texts
@@ -22,23 +22,28 @@ use crate::message::{
 };
 use crate::{ChatError, MAX_TEXT_LEN, MessageError, Ptpchat, PtpchatEvent};
 
-/// Maximum number of current and former members, so that a CHANNEL fits into 8,192 bytes.
+/// Maximum number of current and former members of a chat channel, so that the message that lists
+/// them fits into 8,192 bytes.
 pub(super) const MAX_MEMBERS: usize = 48;
-/// Number of sender keys kept per member. Texts under an earlier key may still be in transit.
+/// Number of encryption keys kept per channel member. Messages encrypted under an earlier key may
+/// still be in transit.
 const MAX_KEYS_PER_MEMBER: usize = 3;
 /// Maximum number of cached certificates. If it is exceeded, the cache is cleared.
 const MAX_CERTIFICATES: usize = 2_048;
-/// Range of the interval between announcements of an unchanged channel, as in the draft.
+/// Minimum and maximum interval in milliseconds between announcements of an unchanged channel
+/// member list, as in the ptpchat draft.
 const ANNOUNCE_INTERVAL_MS: [u64; 2] = [50_000, 60_000];
-/// Range of the delay before a change is announced. Another member's announcement may cancel it.
+/// Minimum and maximum delay in milliseconds before a change to a channel's member list is
+/// announced. Another member's announcement may cancel it.
 const TRIGGERED_ANNOUNCE_DELAY_MS: [u64; 2] = [100, 500];
-/// Minimum interval between two announcements of a channel.
+/// Minimum interval between two announcements of a chat channel's member list.
 const MIN_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum interval between two requests for the same certificate.
 const CERTIFICATE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Time after joining during which a member counts as reachable, so that routes can converge.
 const UNREACHABLE_GRACE_MS: u64 = 1_000 * MAX_TTL as u64;
-/// Maximum lead of a membership stamp over the local clock. Later stamps are clamped.
+/// How far the timestamp of a join or leave may be ahead of the local clock, in milliseconds. Later
+/// timestamps are clamped.
 const MAX_CLOCK_SKEW_MS: u64 = 24 * 3_600_000;
 
 /// A channel that this node has joined.
@@ -46,7 +51,7 @@ pub(super) struct Channel {
     pub(super) id: Guid,
     is_closed: bool,
     pub(super) members: BTreeMap<ChatNode, Member>,
-    /// This node's sender key.
+    /// The key with which this node encrypts its messages in the channel.
     pub(super) key: ChannelKey,
     pub(super) next_announce: Instant,
     last_announce: Instant,
@@ -61,14 +66,14 @@ pub(super) struct Member {
     is_joined: bool,
     /// Whether there is no route to the member. It is sent nothing until a route appears.
     is_unreachable: bool,
-    /// The member's sender keys, oldest first.
+    /// The keys with which the channel member encrypts its messages, oldest first.
     pub(super) keys: VecDeque<ChannelKey>,
-    /// Whether this node's current sender key was sent to the member.
+    /// Whether this node's current message encryption key was sent to the channel member.
     key_sent: bool,
 }
 
 impl Channel {
-    /// Records that `node` joined or left, unless a later change is known (PT-13).
+    /// Records that `node` joined or left the chat channel, unless a later change is known (PT-13).
     fn apply_change(&mut self, node: &ChatNode, stamp: u64, is_joined: bool, now: Now) {
         let stamp = stamp.min(now.wall.0.saturating_add(MAX_CLOCK_SKEW_MS));
         if !self.members.contains_key(node) && self.members.len() >= MAX_MEMBERS {
@@ -102,8 +107,8 @@ impl Channel {
             .collect()
     }
 
-    /// Returns the recipients of an announcement: each other member of a closed channel, or a
-    /// single `None` to flood it (PT-14).
+    /// Returns the recipients of a channel's member list: each other member if the channel is
+    /// closed, or else a single `None`, which means flooding (PT-14).
     fn recipients(&self, local: &ChatNode) -> Vec<Option<ChatNode>> {
         let others = self
             .reachable_members(local)
@@ -117,7 +122,7 @@ impl Channel {
         }
     }
 
-    /// Returns a stamp that supersedes the known state of `node`.
+    /// Returns a last-writer-wins timestamp that supersedes the last known join or leave of `node`.
     fn next_stamp(&self, node: &ChatNode, now: Now) -> u64 {
         self.members
             .get(node)
@@ -135,7 +140,7 @@ impl Channel {
     }
 }
 
-/// Returns the associated data of an encrypted text (PT-22).
+/// Returns the AEAD associated data of an encrypted chat message (PT-22).
 pub(super) fn associated_data(channel: Guid, from: &ChatNode, time: &str) -> Vec<u8> {
     format!("{channel} {} {time}", from.id).into_bytes()
 }
@@ -317,8 +322,8 @@ impl Ptpchat {
         }
     }
 
-    /// Sends CHANNEL with the member list, or JOIN if this node is the only reachable member
-    /// (PT-14).
+    /// Announces a chat channel: sends its member list in a CHANNEL message, or sends JOIN if this
+    /// node is the only reachable member (PT-14).
     fn announce(&mut self, name: &str) {
         let (now, interval) = (self.now.instant, self.random_duration(ANNOUNCE_INTERVAL_MS));
         self.update_members(name, &[]);
@@ -353,7 +358,8 @@ impl Ptpchat {
         }
     }
 
-    /// Schedules an early announcement of the channel `only`, or of all channels.
+    /// Schedules an early announcement of the member list of one channel, or of all channels if
+    /// `only` is `None`.
     pub(super) fn schedule_announce(&mut self, only: Option<&str>) {
         let soon = self.now.instant + self.random_duration(TRIGGERED_ANNOUNCE_DELAY_MS);
         for (_, channel) in self
@@ -367,7 +373,8 @@ impl Ptpchat {
         }
     }
 
-    /// Sends the announcements that are due, and this node's sender keys to members that lack them.
+    /// Announces the channel member lists that are due, and sends this node's encryption keys to
+    /// members that lack them.
     pub(super) fn maintain_channels(&mut self) {
         if self.certificates.len() > MAX_CERTIFICATES {
             self.certificates.clear();
@@ -582,7 +589,8 @@ impl Ptpchat {
         Ok(true)
     }
 
-    /// Returns the membership changes in a message: the node, the stamp, and whether it joined.
+    /// Returns the channel membership changes in a message, each as the node, the timestamp, and
+    /// whether the node joined or left.
     fn parse_member_changes(
         &self,
         from: &ChatNode,
@@ -619,8 +627,8 @@ impl Ptpchat {
         }
     }
 
-    /// Merges a received announcement, and reschedules this node's own. Of two channel ids, the
-    /// smaller one is kept (PT-15).
+    /// Merges a received channel member list into the local one, and reschedules this node's own
+    /// announcement. If the two have different channel ids, the smaller id is kept (PT-15).
     fn merge_members(
         &mut self,
         name: &str,

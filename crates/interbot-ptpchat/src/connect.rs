@@ -12,7 +12,7 @@ use crate::ids::ChatNode;
 use crate::message::{Message, parse_node, parse_partial_address};
 use crate::{ChatTransport, MessageError, Ptpchat};
 
-/// How long an address that another node supplied is contacted.
+/// How long NAT hole punching keeps trying an address that another node supplied.
 const PUNCH_DURATION: Duration = Duration::from_secs(10);
 /// Maximum number of concurrent hole-punching attempts.
 const MAX_PUNCH_ATTEMPTS: usize = 8;
@@ -71,8 +71,8 @@ impl Ptpchat {
         address.map(|address| address.port())
     }
 
-    /// Starts contacting an address that a neighbour supplied, unless the address is not allowed or
-    /// too many attempts are running.
+    /// Starts NAT hole punching to an address that a neighbour supplied, unless the address is not
+    /// allowed or too many attempts are running.
     fn start_hole_punch(&mut self, address: SocketAddr, rendezvous: SocketAddr) {
         let ip = address.ip().to_canonical();
         let is_invalid = ip.is_unspecified()
@@ -95,7 +95,8 @@ impl Ptpchat {
         }
     }
 
-    /// Sends a CONNECT to the neighbour at `address`. `nodes` are the initiator and the target.
+    /// Sends a hole-punching message (CONNECT) to the neighbour at `address`. `nodes` are the
+    /// initiator and the target.
     fn send_connect(
         &mut self,
         address: SocketAddr,
@@ -111,7 +112,8 @@ impl Ptpchat {
         );
     }
 
-    /// Handles a CONNECT as its initiator, its target or the rendezvous node.
+    /// Handles a hole-punching message (CONNECT) as its initiator, its target or the rendezvous
+    /// node.
     ///
     /// The rendezvous node replaces the sender's IP address with the one that it observes.
     pub(super) fn handle_connect(

@@ -238,7 +238,8 @@ impl Ptpchat {
         Ok(true)
     }
 
-    /// Handles an ACK, which makes the neighbour responsible for the message.
+    /// Handles a hop-by-hop acknowledgement, which makes the neighbour responsible for delivering
+    /// the message.
     pub(super) fn handle_ack(&mut self, from: SocketAddr, id: Option<Guid>) {
         let is_acked = |entry: &InFlight| entry.message.id == id && entry.source != Some(from);
         let Some(index) = self.in_flight.iter().position(is_acked) else {
@@ -362,7 +363,7 @@ impl Ptpchat {
         }
     }
 
-    /// Emits [`PtpchatEvent::Undelivered`] for a text of this node, at most once.
+    /// Emits [`PtpchatEvent::Undelivered`] for a chat message that this node sent, at most once.
     ///
     /// Retransmission can create several copies of a text, each of which may cause a NACK.
     fn report_undelivered(&mut self, to: ChatNode, id: Guid) {

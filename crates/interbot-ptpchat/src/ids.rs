@@ -109,7 +109,8 @@ pub struct ChatNode {
 }
 
 impl ChatNode {
-    /// Creates a node. Returns `None` unless `name` is at most 32 ASCII letters and digits.
+    /// Pairs a node id with a display name. Returns `None` unless `name` is at most 32 ASCII
+    /// letters and digits.
     pub(super) fn new(id: Guid, name: &str) -> Option<Self> {
         let is_name = name.len() <= MAX_NAME_LEN && name.bytes().all(|c| c.is_ascii_alphanumeric());
         is_name.then(|| Self {

@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 use crate::ids::{ChatNode, Guid, MAX_NAME_LEN};
 use crate::message::{Message, parse_base64, to_base64};
 
-/// The value of the `cipher` field in KEY.
+/// The cipher name in the KEY message, with which a channel member distributes its encryption key.
 pub(super) const CIPHER: &str = "XCHACHA20-POLY1305";
 
 /// A node's self-signed certificate: signature ‖ Ed25519 key ‖ X25519 key ‖ name.
@@ -149,8 +149,8 @@ impl LocalKeys {
             .insert("signature".into(), Value::String(signature));
     }
 
-    /// Encrypts a sender key to the owner of `to`. Returns the ephemeral X25519 key ‖ the
-    /// ciphertext, or `None` if the recipient's key has low order.
+    /// Encrypts this node's channel encryption key for the owner of the certificate `to`. Returns
+    /// the ephemeral X25519 key ‖ the ciphertext, or `None` if the recipient's key has low order.
     pub(super) fn wrap_key(
         &self,
         key: &ChannelKey,
@@ -204,7 +204,8 @@ fn wrapping_cipher(shared: &[u8; 32], public: &[u8; 32], to: &[u8; 32]) -> XChaC
 /// Each member has its own, so rotating keys needs no agreement.
 pub(super) struct ChannelKey {
     secret: Zeroizing<[u8; 32]>,
-    /// The creation time, by which receivers reject a replayed older key.
+    /// When the encryption key was created. Receivers use this to reject the replay of an older
+    /// key.
     pub(super) created: UnixMillis,
     send_counter: u64,
     replay_window: ReplayWindow,
@@ -220,7 +221,8 @@ impl ChannelKey {
         }
     }
 
-    /// Encrypts a text. Returns the nonce ‖ the ciphertext of a counter and the text.
+    /// Encrypts a chat message together with a replay counter. Returns the nonce followed by the
+    /// ciphertext.
     pub(super) fn seal(&mut self, text: &str, aad: &[u8], random: &mut Random) -> Vec<u8> {
         let mut nonce = XNonce::default();
         random.fill(&mut nonce);

@@ -94,7 +94,7 @@ use crate::keys::{ChatCertificate, LocalKeys};
 use crate::message::{Message, Object};
 use crate::neighbours::ChatNeighbour;
 
-/// Maximum length of a text in bytes.
+/// Maximum length of the text of a chat message, in bytes.
 ///
 /// An encrypted text of this length fits into the 8,192-byte datagrams that the reference server
 /// reads.
@@ -181,7 +181,7 @@ pub enum PtpchatEvent {
     MembersChanged(String, Vec<ChatNode>),
     /// A node asked to join the named closed channel. Call [`Ptpchat::admit`] to accept it.
     JoinRequested(String, ChatNode),
-    /// A text arrived in a channel.
+    /// A chat message arrived in a channel.
     Message {
         /// The name of the channel.
         channel: String,
@@ -192,9 +192,11 @@ pub enum PtpchatEvent {
         /// The sender's self-reported timestamp.
         time: String,
     },
-    /// The next hop acknowledged the copy of a text for this member, with this message id.
+    /// The next hop acknowledged a chat message from this node. Holds the recipient and the message
+    /// id.
     Acked(ChatNode, Guid),
-    /// The copy of a text for this member, with this message id, expired before it was delivered.
+    /// A chat message from this node expired before it was delivered. Holds the recipient and the
+    /// message id.
     Undelivered(ChatNode, Guid),
     /// A message from this address was rejected.
     MessageRejected(SocketAddr, MessageError),
@@ -218,7 +220,7 @@ pub enum MessageError {
     AuthenticationFailed,
 }
 
-/// The reason why a request of the host failed. The request had no effect.
+/// The reason why an API call by the host application failed. The call had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ChatError {
@@ -242,12 +244,12 @@ pub struct Ptpchat {
     now: Now,
     unknown_source_limiter: TokenBucket,
     neighbours: BTreeMap<SocketAddr, ChatNeighbour>,
-    /// Addresses to contact, each with a deadline for hole punching, or `None` if the host dialled
-    /// it.
+    /// Addresses to keep contacting, each with the time at which hole punching gives up, or `None`
+    /// for a persistent peer that the host configured.
     dials: BTreeMap<SocketAddr, Option<Instant>>,
     next_hello: Instant,
     next_routing: Instant,
-    /// When ROUTING was last sent.
+    /// When this node last advertised its routes to its neighbours.
     last_routing: Instant,
     in_flight: Vec<InFlight>,
     seen: VecDeque<SeenMessage>,
@@ -333,7 +335,7 @@ impl Ptpchat {
         };
     }
 
-    /// Decodes a message and dispatches it by its verb.
+    /// Decodes a message and dispatches it by its type, which ptpchat calls its verb.
     fn dispatch_message(&mut self, from: SocketAddr, json: &[u8]) {
         let (is_known, limiter) = match self.neighbours.get_mut(&from) {
             Some(neighbour) => (neighbour.node.is_some(), &mut neighbour.message_limiter),

@@ -17,18 +17,18 @@ use serde_json::{Map, Value, json};
 use crate::ids::{ChatNode, Guid};
 use crate::{ChatTransport, MessageError};
 
-/// Initial and maximum TTL, in hops and seconds. It is the reference client's default, and shorter
-/// than the interval between channel announcements.
+/// Initial and maximum TTL of a message, which counts both hops and seconds. It is the reference
+/// client's default, and shorter than the interval between channel announcements.
 pub(super) const MAX_TTL: u8 = 32;
 /// Maximum length of a TCP frame. The reference server closes a stream at 100,000 bytes.
 pub(super) const MAX_FRAME_LEN: usize = 99_999;
-/// Maximum length of a message other than ROUTING. The reference server reads this much of a
-/// datagram, but its own ROUTING can be longer.
+/// Maximum length in bytes of any message except a route advertisement. The reference server reads
+/// this much of a datagram, but its own route advertisements can be longer.
 const MAX_MESSAGE_LEN: usize = 8_192;
 /// Maximum length of a channel name, version string or timestamp. The reference implementation has
 /// no limit.
 pub(super) const MAX_STRING_LEN: usize = 64;
-/// All verbs, in their canonical upper-case form.
+/// The names of all message types (verbs), in their canonical upper-case form.
 pub(super) const VERBS: [&str; 14] = [
     "HELLO",
     "ACK",
@@ -68,7 +68,7 @@ pub(super) struct Message {
     pub(super) data: Object,
 }
 
-/// Returns whether messages with this verb are flooded if they have no recipient.
+/// Returns whether messages of type `verb` are flooded if they have no recipient.
 pub(super) fn is_flood_verb(verb: &str) -> bool {
     matches!(verb, "JOIN" | "CHANNEL" | "LEAVE")
 }
@@ -267,7 +267,8 @@ pub(super) fn format_timestamp(time: UnixMillis) -> String {
     alloc::format!("{timestamp:.3}")
 }
 
-/// Parses a socket address of a CONNECT, in which the IP address, the port or both may be missing.
+/// Parses a socket address in a hole-punching message. The IP address, the port or both may be
+/// missing.
 pub(super) fn parse_partial_address(value: &Value) -> Option<(Option<IpAddr>, Option<u16>)> {
     let text = value.as_str()?;
     if let Ok(address) = text.parse::<SocketAddr>() {

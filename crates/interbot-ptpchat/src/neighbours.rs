@@ -17,13 +17,14 @@ use crate::{ChatTransport, MessageError, Ptpchat, PtpchatAction, PtpchatEvent};
 
 /// Maximum number of neighbours. Dialled addresses are exempt.
 const MAX_NEIGHBOURS: usize = 64;
-/// Maximum number of routes in a ROUTING, so that it fits into 8,192 bytes.
+/// Maximum number of routes in one route advertisement, so that it fits into 8,192 bytes.
 const MAX_ROUTES: usize = 64;
 /// A neighbour is removed after this long without a keepalive, as in the reference server.
 const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(15);
-/// Range of the keepalive interval, as in the draft.
+/// Minimum and maximum keepalive interval in milliseconds, as in the ptpchat draft.
 const HELLO_INTERVAL_MS: [u64; 2] = [1_500, 2_500];
-/// Range of the interval between periodic ROUTING messages, as in the draft.
+/// Minimum and maximum interval in milliseconds between periodic route advertisements, as in the
+/// ptpchat draft.
 const ROUTING_INTERVAL_MS: [u64; 2] = [8_000, 10_000];
 /// Minimum interval between ROUTING messages when the topology changes.
 const MIN_ROUTING_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,7 +33,7 @@ const MESSAGE_RATE: Rate = Rate {
     per_second: 200,
     burst: 1_000,
 };
-/// Rate limit for forwarding one neighbour's CONNECT messages.
+/// Rate limit for forwarding one neighbour's hole-punching (CONNECT) messages.
 const RENDEZVOUS_RATE: Rate = Rate {
     per_second: 1,
     burst: 16,
@@ -267,7 +268,8 @@ impl Ptpchat {
 
     // Routing.
 
-    /// Replaces a neighbour's routes with those in its ROUTING, skipping malformed entries.
+    /// Replaces a neighbour's routes with those in its route advertisement, skipping malformed
+    /// entries.
     pub(super) fn handle_routing(
         &mut self,
         from: SocketAddr,
@@ -304,8 +306,8 @@ impl Ptpchat {
         Ok(())
     }
 
-    /// Returns the routes to a node: the hops beyond the next one, when the neighbour connected,
-    /// and its address.
+    /// Returns the known routes to a node, each as the number of hops after the next-hop neighbour,
+    /// the time when that neighbour connected, and its address.
     ///
     /// Sorting them prefers the oldest of equally near neighbours, so that a new one cannot hijack
     /// an id that is in use.
@@ -363,7 +365,8 @@ impl Ptpchat {
         routes
     }
 
-    /// Schedules an early ROUTING and early channel announcements.
+    /// Handles a topology change by scheduling early announcements of routes and of channel member
+    /// lists.
     fn handle_topology_change(&mut self) {
         self.next_routing = self.next_routing.min(
             self.now
@@ -373,7 +376,8 @@ impl Ptpchat {
         self.schedule_announce(None);
     }
 
-    /// If the routing timer is due, sends ROUTING to all neighbours and looks for a new one (PT-6).
+    /// If the routing timer is due, advertises routes to all neighbours and looks for a new
+    /// neighbour (PT-6).
     pub(super) fn send_routing(&mut self) {
         let (now, transport) = (self.now.instant, self.config.transport);
         if now < self.next_routing {

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-/// Long enough for a heavily loaded computer.
+/// How long the test waits for a client process to print an event. It is generous, to allow for a
+/// loaded computer.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running client, which is killed on drop.
@@ -96,7 +97,8 @@ impl Drop for Terminal {
     }
 }
 
-/// Runs three clients with the extra arguments `kind`, and kills and restarts one of them.
+/// Runs three chat client processes with the extra command-line arguments in `kind`, and kills and
+/// restarts one of them.
 fn chat(transport: &str, kind: &[&str]) {
     let dir = std::env::temp_dir().join(format!(
         "ptpchat-{}-{transport}-{}",

@@ -1,5 +1,5 @@
-//! Measures the processing of 10,000 HEADs in frames of 100, and compares it with the two signature
-//! verifications that each HEAD needs.
+//! Measures the processing of 10,000 HEADs (signed chain tip announcements) in frames of 100, and
+//! compares it with the two signature verifications that each HEAD needs.
 //!
 //! Prints `ratio NAME VALUE` and `figure NAME VALUE` (microseconds) from interleaved rounds.
 
@@ -16,7 +16,7 @@ use interbot_ws2p::{Blockstamp, PubKey, Ws2p, Ws2pAction, Ws2pConfig, Ws2pId};
 const BUNDLES: u64 = 100;
 const HEADS: usize = 100;
 
-/// A key pair that signs HEADs.
+/// The key pair of a simulated Duniter node, which signs its chain tip announcements (HEADs).
 struct Author(PubKey, Box<dyn Signer>);
 
 impl Author {
@@ -35,10 +35,11 @@ impl Author {
     }
 }
 
-/// The key of a HEAD, and its two lines with their signatures.
+/// The public key of a chain tip announcement (HEAD), and its two signed text lines with their
+/// signatures.
 type SignedLines = (PubKey, [(String, [u8; 64]); 2]);
 
-/// Builds a frame with one HEAD per author for block `number`.
+/// Builds a frame in which each author announces block `number` as its chain tip.
 fn bundle(authors: &[Author], number: u64) -> (String, Vec<SignedLines>) {
     let stamp = Blockstamp {
         number,

@@ -1,4 +1,5 @@
-//! Access control: link limits, peer priorities, bans and sync links (WS-7 to WS-9).
+//! Access control: connection limits, peer priorities, bans, and limits on links that download the
+//! blockchain (WS-7 to WS-9).
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
@@ -14,25 +15,28 @@ use crate::text::{PubKey, Ws2pId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RejectReason {
-    /// The peer is this node itself, or a node with the same key whose WS2PID is already linked.
+    /// The peer is this node itself, or it shares this node's key and a link to its node id
+    /// (WS2PID) already exists.
     OwnNode,
     /// The peer's key is banned for repeatedly sending the same invalid document.
     Banned,
     /// [`LinkPolicy::only_preferred`] is set, and the peer's key is not preferred.
     NotPreferred,
-    /// The peer's key already has a link.
+    /// This node already has a link to a peer with the same public key.
     AlreadyLinked,
     /// The link limit is reached, and no linked peer has a lower priority.
     Full,
-    /// The peer opened a sync link too recently, or too many sync links are open.
+    /// The peer opened a sync link (for downloading the blockchain) too recently, or too many such
+    /// links are open.
     SyncLimitReached,
-    /// The peer uses another currency.
+    /// The peer belongs to the network of another Duniter currency.
     CurrencyMismatch,
     /// The peer presented a key other than the one that was dialled or that it presented earlier.
     KeyMismatch,
     /// The signature of the peer's CONNECT is invalid.
     BadSignature,
-    /// The peer has the low-bandwidth feature and this node does not (version 2 only).
+    /// The peer advertises the low-bandwidth feature, which this node does not support (WS2P
+    /// version 2 only).
     LowBandwidthUnsupported,
 }
 
@@ -40,9 +44,11 @@ pub enum RejectReason {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LinkPolicy {
-    /// Maximum number of links. Sync links and links to this node's own key do not count.
+    /// Maximum number of links. Blockchain download (sync) links and links to nodes with this
+    /// node's own key do not count.
     pub max_links: usize,
-    /// Keys that have priority over members when the limit is reached.
+    /// Public keys of peers that have priority even over members of the currency when the link
+    /// limit is reached.
     pub preferred: BTreeSet<PubKey>,
     /// Whether to reject all keys that are not in [`preferred`](Self::preferred).
     pub only_preferred: bool,
@@ -56,36 +62,41 @@ const MAX_PRIORITY: u8 = MEMBER_PRIORITY + PREFERRED_PRIORITY + OWN_KEY_PRIORITY
 
 /// How long a key stays banned.
 const BAN_DURATION: Duration = Duration::from_secs(120);
-/// Maximum number of keys in the ban list, and in the list of recent sync clients.
+/// Maximum number of public keys in the ban list, and in the list of peers that recently downloaded
+/// the blockchain.
 const MAX_BANNED: usize = 1_024;
-/// Number of open inbound sync links at which new keys are rejected.
+/// Number of open inbound blockchain download (sync) links at which further peers are rejected,
+/// unless they are reconnecting.
 const MAX_SYNC_LINKS: usize = 15;
-/// Maximum number of sync links of one key. Keys that reconnect are accepted until
-/// `MAX_SYNC_LINKS * MAX_SYNC_LINKS_PER_KEY` links are open.
+/// Maximum number of blockchain download (sync) links per public key. Peers that reconnect are
+/// accepted until `MAX_SYNC_LINKS * MAX_SYNC_LINKS_PER_KEY` links are open.
 pub(super) const MAX_SYNC_LINKS_PER_KEY: usize = 4;
-/// How long a sync link may stay open, and how long its key may reconnect.
+/// How long a blockchain download (sync) link may stay open, and how long its peer may reconnect.
 pub(super) const SYNC_LINK_LIFETIME: Duration = Duration::from_secs(1_200);
-/// How long after its first sync link a key is treated as new again.
+/// How long after its first blockchain download (sync) link a peer is forgotten, so that it may
+/// start another download.
 const SYNC_RECORD_TTL: Duration = Duration::from_secs(2_400);
 
-/// The peer of a link that counts towards the link limits.
+/// The identity of a connected peer whose link counts towards the connection limits.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LinkPeer {
     pub(super) key: PubKey,
-    /// The peer's WS2PID, if known.
+    /// The peer's node id (WS2PID), which distinguishes nodes that share a key, if known.
     pub(super) node: Option<Ws2pId>,
     pub(super) is_dialled: bool,
 }
 
-/// Per-key state that outlives links: membership, bans and recent sync clients.
+/// Access control state that outlives links, by public key: the currency's members, bans, and peers
+/// that recently downloaded the blockchain.
 #[derive(Debug)]
 pub(super) struct AccessControl {
     own_key: PubKey,
     own_node: Ws2pId,
-    /// The currency's members, or `None` if the host has not supplied them.
+    /// The public keys of the members of the currency's web of trust, or `None` if the host has not
+    /// supplied them.
     pub(super) members: Option<BTreeSet<PubKey>>,
     pub(super) banned: ExpiringMap<PubKey, ()>,
-    /// Keys that recently opened a sync link.
+    /// Public keys of peers that recently opened a link to download the blockchain.
     pub(super) sync_clients: ExpiringMap<PubKey, ()>,
 }
 
@@ -114,7 +125,8 @@ impl AccessControl {
             + u8::from(*key == self.own_key) * OWN_KEY_PRIORITY
     }
 
-    /// Checks whether `key` may open a sync link, given the number of open ones (WS-9).
+    /// Checks whether the peer `key` may open a blockchain download (sync) link, given the number
+    /// of open ones (WS-9).
     pub(super) fn check_sync(
         &mut self,
         now: Instant,
@@ -133,8 +145,8 @@ impl AccessControl {
         }
     }
 
-    /// Checks whether `candidate` may have a link, given the peers of all established links other
-    /// than sync links (WS-7).
+    /// Checks whether the peer `candidate` may connect, given the peers of all established links
+    /// other than blockchain downloads (WS-7).
     pub(super) fn check(
         &mut self,
         now: Instant,

@@ -1,4 +1,5 @@
-//! Computes the inner hash of a block.
+//! Computes the inner hash of a Duniter block, which is the hash of its content in canonical text
+//! form.
 //!
 //! A block's signature covers only its inner hash and nonce, so the content is authenticated only
 //! if it matches that hash (WS-15).
@@ -12,8 +13,8 @@ use serde_json::{Map, Value};
 
 use crate::text::is_single_line;
 
-/// The single-value lines of a block: label, JSON field, and whether the line is omitted if the
-/// value is empty or zero.
+/// The single-value lines in the text form of a Duniter block, each as its label, its JSON field,
+/// and whether the line is omitted if the value is empty or zero.
 const SCALAR_FIELDS: [(&str, &str, bool); 16] = [
     ("Version", "version", false),
     ("Type", "", false),
@@ -33,7 +34,7 @@ const SCALAR_FIELDS: [(&str, &str, bool); 16] = [
     ("Parameters", "parameters", true),
 ];
 
-/// The list sections of a block: label and JSON field.
+/// The lists in the text form of a Duniter block, each as its label and its JSON field.
 const LIST_FIELDS: [(&str, &str); 7] = [
     ("Identities", "identities"),
     ("Joiners", "joiners"),
@@ -44,7 +45,8 @@ const LIST_FIELDS: [(&str, &str); 7] = [
     ("Certifications", "certifications"),
 ];
 
-/// Returns the inner hash of `block`, or `None` if a field is missing or malformed.
+/// Returns the hash of a Duniter block's content (its inner hash), or `None` if a field is missing
+/// or malformed.
 pub(super) fn content_hash(block: &Map<String, Value>) -> Option<[u8; 32]> {
     let mut out = String::new();
     for (title, name, is_optional) in SCALAR_FIELDS {
@@ -73,7 +75,8 @@ pub(super) fn content_hash(block: &Map<String, Value>) -> Option<[u8; 32]> {
     Some(sha256(&[out.as_bytes()]))
 }
 
-/// Writes a transaction in the compact format of blocks: a header with counts, then the lines.
+/// Writes a transaction in the compact text form used inside Duniter blocks: a header with counts,
+/// followed by the transaction's fields on separate lines.
 fn write_compact_transaction(transaction: &Map<String, Value>, out: &mut String) -> Option<()> {
     const SECTIONS: [&str; 4] = ["issuers", "inputs", "unlocks", "outputs"];
     let value = |name: &str| scalar_text(transaction.get(name)?);

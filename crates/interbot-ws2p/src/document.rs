@@ -20,22 +20,23 @@ use crate::text::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum DocumentKind {
-    /// The endpoints of a node.
+    /// A peer document, in which a Duniter node lists its network endpoints.
     Peer = 0,
     /// A transfer of currency.
     Transaction = 1,
     /// A request to join, renew or leave the web of trust.
     Membership = 2,
-    /// A member's certification of an identity.
+    /// A certification, with which a member of Duniter's web of trust vouches for an identity.
     Certification = 3,
     /// A binding of a user name to a key.
     Identity = 4,
-    /// A block of the chain.
+    /// A block of the Duniter blockchain.
     Block = 5,
 }
 
 impl DocumentKind {
-    /// All kinds, in the order in which a receiver looks for their JSON keys.
+    /// All types of Duniter document, in the order in which a receiver looks for their JSON keys in
+    /// a message.
     pub(super) const ALL: [Self; 6] = [
         Self::Block,
         Self::Identity,
@@ -45,20 +46,22 @@ impl DocumentKind {
         Self::Peer,
     ];
 
-    /// Returns the `name` of a push of this kind, such as `BLOCK`.
+    /// Returns the `name` field of the message that pushes this type of document to a peer, such as
+    /// `BLOCK`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         NAMES[self as usize][0]
     }
 
-    /// Returns the JSON key under which a push holds the document, such as `block`.
+    /// Returns the JSON key under which a message holds this type of document, such as `block`.
     #[must_use]
     pub const fn json_key(self) -> &'static str {
         NAMES[self as usize][1]
     }
 }
 
-/// For each kind: the name of its push, its JSON key, and its `Type` in the signed text.
+/// For each type of Duniter document: the name of the message that pushes it, its JSON key in that
+/// message, and its `Type` in the signed text.
 const NAMES: [[&str; 3]; 6] = [
     ["PEER", "peer", "Peer"],
     ["TRANSACTION", "transaction", "Transaction"],
@@ -78,7 +81,7 @@ pub enum DocumentError {
     /// The named field is missing or malformed.
     #[error("missing or invalid document field `{0}`")]
     InvalidField(&'static str),
-    /// The document belongs to another currency.
+    /// The signed document belongs to a Duniter currency other than this node's.
     #[error("document belongs to another currency")]
     CurrencyMismatch,
     /// A signature is invalid, or a block's hash does not match its signed text and signature.
@@ -86,7 +89,7 @@ pub enum DocumentError {
     BadSignature,
 }
 
-/// A document with valid signatures.
+/// A Duniter document, such as a block or a transaction, whose signatures have been verified.
 ///
 /// It has not been checked against the rules of the currency.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -244,7 +247,8 @@ impl Document {
         self.issuer
     }
 
-    /// Returns a block's own blockstamp, or the blockstamp by which any other document is dated.
+    /// Returns the number and hash of the block by which this Duniter document is dated. For a
+    /// block, these are its own.
     #[must_use]
     pub const fn stamp(&self) -> Blockstamp {
         self.stamp
@@ -265,7 +269,8 @@ impl Document {
         self.is_content_verified
     }
 
-    /// Returns the text that was signed. For a block, that is only its inner hash and nonce.
+    /// Returns the text that the document's issuer signed. For a Duniter block, that is only its
+    /// content hash and proof-of-work nonce.
     #[must_use]
     pub fn signed_text(&self) -> &str {
         &self.signed_text
@@ -349,7 +354,8 @@ impl<'a> JsonFields<'a> {
             .ok_or(DocumentError::InvalidField(name))
     }
 
-    /// Reads a blockstamp, falling back to the fields `block_number` and `block_hash`.
+    /// Reads a blockstamp (block number and hash) from JSON, falling back to the separate fields
+    /// `block_number` and `block_hash`.
     fn stamp(&self, names: &[&'static str]) -> Result<Blockstamp, DocumentError> {
         self.parsed(names).or_else(|error| {
             let hash = self

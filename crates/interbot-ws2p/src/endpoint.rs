@@ -24,7 +24,7 @@ pub struct Endpoint {
     pub is_tor: bool,
     /// The highest protocol version that the endpoint supports. `None` means 1.
     pub version: Option<u32>,
-    /// The WS2PID of the node.
+    /// The id (WS2PID) of the node at this endpoint, which distinguishes nodes that share a key.
     pub node: Ws2pId,
     /// A host name, an IPv4 address, or an IPv6 address without brackets.
     pub host: String,
@@ -134,19 +134,21 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// Which endpoints a node can dial. The node advertises this in its HEADs.
+/// Whether a node can dial clearnet endpoints, Tor endpoints or both. The node advertises this in
+/// its chain tip announcements (HEADs).
 ///
 /// The host is responsible for routing connections through Tor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reachability {
-    /// Only clearnet endpoints (`OCA`).
+    /// The node dials only clearnet (non-Tor) endpoints. Advertised as `OCA`.
     #[default]
     Clearnet,
-    /// Clearnet endpoints directly, and Tor endpoints through Tor (`OTM`).
+    /// The node dials clearnet endpoints directly, and Tor endpoints through Tor. Advertised as
+    /// `OTM`.
     Mixed,
-    /// All endpoints, through Tor (`OTA`).
+    /// The node dials all endpoints through Tor. Advertised as `OTA`.
     AllThroughTor,
-    /// Only Tor endpoints (`OTS`).
+    /// The node dials only Tor endpoints. Advertised as `OTS`.
     TorOnly,
 }
 

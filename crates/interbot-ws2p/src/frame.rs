@@ -20,17 +20,18 @@ use crate::query::Reply;
 pub enum ProtocolError {
     /// This node rejected a handshake message of the peer.
     Rejected,
-    /// A CONNECT or SYNC has a missing or malformed field.
+    /// The peer's opening handshake message (CONNECT or SYNC) has a missing or malformed field.
     MalformedConnect,
     /// An ACK has a missing or malformed field.
     MalformedAck,
-    /// An OK has a missing or malformed signature field.
+    /// The peer's final handshake message (OK) has a missing or malformed signature field.
     MalformedOk,
     /// The `auth` field is not `CONNECT`, `SYNC`, `ACK` or `OK`.
     UnknownAuth,
-    /// The peer sent CONNECT or OK after a valid OK.
+    /// The peer sent another CONNECT or OK handshake message after it had finished its handshake
+    /// with a valid OK.
     AlreadyAuthenticated,
-    /// The peer sent a second ACK.
+    /// The peer acknowledged this node's handshake challenge a second time.
     AlreadyAcknowledged,
     /// The peer sent a request, response or push before it was authenticated.
     NotAuthenticated,
@@ -48,7 +49,8 @@ pub enum ProtocolError {
 /// A decoded version 1 frame.
 pub(super) enum V1Message<'a> {
     Auth(AuthMessage),
-    /// A request id and the body. A response likewise starts with the id of its request.
+    /// A request, as its id and its JSON body. A response likewise starts with the id of its
+    /// request.
     Request(String, Option<Value>),
     Response(String, Result<Value, Value>),
     Push(Map<String, Value>),
@@ -57,7 +59,8 @@ pub(super) enum V1Message<'a> {
     Ignored,
 }
 
-/// The usual form of a HEAD push, which is decoded without copying.
+/// A frame of chain tip announcements (HEADs) in the usual JSON layout, which is decoded without
+/// copying.
 ///
 /// Most frames are HEADs that are already known. Any other frame is decoded as a `Value`.
 #[derive(Deserialize)]
@@ -74,7 +77,8 @@ struct HeadsBody<'a> {
     heads: Vec<RawHead<'a>>,
 }
 
-/// Decodes a text frame. An error counts against the sender (WS-3).
+/// Decodes a WebSocket text frame. An error counts towards the sender's limit of protocol errors
+/// (WS-3).
 pub(super) fn decode(text: &str) -> Result<V1Message<'_>, ProtocolError> {
     if let Ok(HeadsFrame {
         body: HeadsBody {
@@ -130,7 +134,7 @@ pub(super) fn response(id: &str, reply: &Reply) -> String {
     format!(r#"{{"resId":{},"{name}":{value}}}"#, quoted(id))
 }
 
-/// Encodes a push. `value` must be valid JSON.
+/// Encodes an unsolicited (push) message as a JSON frame. `value` must be valid JSON.
 pub(super) fn push(name: &str, key: &str, value: &str) -> String {
     format!(r#"{{"body":{{"name":"{name}","{key}":{value}}}}}"#)
 }

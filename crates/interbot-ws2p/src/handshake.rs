@@ -124,7 +124,7 @@ pub(super) enum HandshakeStep {
     Continue,
     /// Reject the peer: close the link, or let it time out.
     Rejected(RejectReason),
-    /// Count this error against the peer.
+    /// Count this protocol error towards the limit at which the peer is disconnected.
     Error(ProtocolError),
     /// Close the link, because a signature is invalid.
     AuthenticationFailed,
@@ -135,9 +135,9 @@ pub(super) enum HandshakeStep {
 pub(super) struct HandshakeStatus {
     /// The key that was dialled, or the first key that the peer presented.
     pub(super) key: Option<PubKey>,
-    /// Whether this node opened the link as a sync link.
+    /// Whether this node opened the link only to download the blockchain (a sync link).
     pub(super) is_local_sync: bool,
-    /// Whether the peer opened the link as a sync link.
+    /// Whether the peer opened the link only to download the blockchain (a sync link).
     pub(super) is_peer_sync: bool,
     /// Whether the peer has sent a valid ACK, which proves that it holds its key.
     pub(super) is_authenticated: bool,
@@ -146,7 +146,7 @@ pub(super) struct HandshakeStatus {
 }
 
 impl HandshakeStatus {
-    /// Returns whether either side opened the link as a sync link.
+    /// Returns whether either side opened the link only to download the blockchain.
     pub(super) const fn is_for_sync(&self) -> bool {
         self.is_local_sync || self.is_peer_sync
     }
@@ -155,7 +155,7 @@ impl HandshakeStatus {
 /// The state of a version 1 handshake.
 #[derive(Debug)]
 pub(super) struct Handshake {
-    /// The challenge that this node chose.
+    /// The random handshake challenge that this node chose for the peer to sign.
     challenge: String,
     pub(super) status: HandshakeStatus,
     /// The peer's latest challenge that this node acknowledged.
@@ -175,7 +175,8 @@ impl Handshake {
         }
     }
 
-    /// Returns the CONNECT or SYNC frame. The challenge needs no JSON escaping.
+    /// Returns the opening handshake frame: CONNECT, or SYNC for a blockchain download. The
+    /// challenge needs no JSON escaping.
     pub(super) fn connect_message(&self, local: &SigningContext<'_>) -> String {
         let keyword = if self.status.is_local_sync {
             "SYNC"

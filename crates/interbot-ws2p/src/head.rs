@@ -14,22 +14,23 @@ use crate::text::{
     Blockstamp, PubKey, Ws2pId, encode_signature, looks_like_key, parse_number, parse_signature,
 };
 
-/// The fields of one signed line of a HEAD.
+/// The fields of one signed text line of a HEAD, with which a Duniter node announces its chain tip.
 ///
 /// Versions 0 to 2 belong to WS2P version 1, and each extends the previous one. Version 3 belongs
 /// to WS2P version 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadLine<'a> {
-    /// `WS2P`, followed by codes for how the node dials (`O…`) and listens (`I…`). In version 3,
-    /// the currency name.
+    /// The API field of a chain tip announcement: `WS2P`, followed by codes for how the node dials
+    /// (`O…`) and listens (`I…`). In format version 3, it holds the currency name instead.
     pub api: &'a str,
-    /// The version of the HEAD format, from 0 to 3.
+    /// The format version of the chain tip announcement (HEAD), from 0 to 3.
     pub version: u8,
     /// The node's public key in Base58.
     pub pubkey: &'a str,
-    /// The node's current block.
+    /// The number and hash of the block at the tip of the announcing node's blockchain.
     pub stamp: Blockstamp,
-    /// The node's WS2PID, or 0 in version 0.
+    /// The id (WS2PID) that distinguishes the announcing node from others with its key, or 0 in
+    /// format version 0.
     pub node: Ws2pId,
     /// The name and the version of the node's software. Both are empty in version 0.
     pub software: [&'a str; 2],
@@ -38,12 +39,14 @@ pub struct HeadLine<'a> {
     /// The number of inbound links still available to members and to non-members. `None` before
     /// version 2.
     pub free_slots: Option<[u64; 2]>,
-    /// The network features of the links that the node dials and accepts. `None` before version 3.
+    /// Bit sets of the network features, such as TLS and Tor, of the links that the node dials and
+    /// of those that it accepts. `None` before format version 3.
     pub api_conf: Option<[u8; 2]>,
 }
 
 impl<'a> HeadLine<'a> {
-    /// Parses a HEAD line without verifying a signature. Returns `None` if it is malformed.
+    /// Parses a text line of a chain tip announcement (HEAD) without verifying its signature.
+    /// Returns `None` if it is malformed.
     #[must_use]
     pub fn parse(line: &'a str) -> Option<Self> {
         if line.starts_with("3:") {
@@ -146,7 +149,8 @@ impl<'a> HeadLine<'a> {
         })
     }
 
-    /// Returns whether two lines name the same key, block and node.
+    /// Returns whether two signed lines of a chain tip announcement name the same public key, block
+    /// and node id.
     fn is_consistent_with(&self, other: &Self) -> bool {
         // Version 0 has no WS2PID.
         let is_same_node = self.node == other.node || self.version == 0 || other.version == 0;
@@ -165,20 +169,21 @@ fn is_api(api: &str) -> bool {
     matches!(rest, "" | "IC" | "IT")
 }
 
-/// How strictly received HEADs are validated.
+/// How strictly received chain tip announcements (HEADs) are validated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HeadValidation {
-    /// Both signatures must be valid, and both lines must name the same key, block and node.
+    /// Both signed lines of a chain tip announcement must have valid signatures, and must name the
+    /// same public key, block and node id.
     #[default]
     Strict,
-    /// Validate HEADs as Duniter does.
+    /// Validate chain tip announcements (HEADs) only as strictly as Duniter does.
     ///
     /// The signature of the version 2 line may be invalid, the two lines may disagree, and a HEAD
     /// for an unknown block is accepted when it is received a second time.
     Lax,
 }
 
-/// A verified HEAD.
+/// A verified HEAD: a Duniter node's signed announcement of its chain tip.
 ///
 /// It has a signed line of version 0, 1 or 3, optionally a signed line of version 2, and a hop
 /// count.
@@ -190,12 +195,14 @@ pub struct SignedHead {
     pub(super) step: Option<u32>,
 }
 
-/// An unverified HEAD that borrows from the frame. Most HEADs are duplicates and are never copied.
+/// An unverified chain tip announcement (HEAD) that borrows from the received frame. Most are
+/// duplicates and are never copied.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(super) struct RawHead<'a> {
     message: &'a str,
     sig: &'a str,
-    /// The version 2 line, or an empty string.
+    /// The chain tip announcement's signed text in format version 2, or an empty string if it has
+    /// none.
     #[serde(default, rename = "messageV2")]
     message_v2: &'a str,
     #[serde(default, rename = "sigV2")]
@@ -204,7 +211,7 @@ pub(super) struct RawHead<'a> {
 }
 
 impl<'a> RawHead<'a> {
-    /// Parses the line with the highest version.
+    /// Parses the chain tip announcement, using its signed line with the highest format version.
     pub(super) fn parse(&self) -> Option<HeadLine<'a>> {
         HeadLine::parse(if self.message_v2.is_empty() {
             self.message
@@ -213,7 +220,8 @@ impl<'a> RawHead<'a> {
         })
     }
 
-    /// Verifies the HEAD. `newest` is the result of [`parse`](Self::parse), and `key` is its key.
+    /// Verifies the signatures of a chain tip announcement. `newest` is the result of
+    /// [`parse`](Self::parse), and `key` is the public key that it names.
     pub(super) fn verify(
         &self,
         key: &PubKey,
@@ -266,7 +274,7 @@ impl<'a> RawHead<'a> {
 }
 
 impl SignedHead {
-    /// Signs this node's HEAD in versions 1 and 2.
+    /// Signs this node's chain tip announcement (HEAD) in format versions 1 and 2.
     pub(super) fn sign(
         signer: &dyn Signer,
         api: &str,
@@ -288,8 +296,8 @@ impl SignedHead {
         }
     }
 
-    /// Signs this node's HEAD in version 3. `dials` and `accepts` are network features of
-    /// [`EndpointV2`](super::EndpointV2).
+    /// Signs this node's chain tip announcement (HEAD) in format version 3. `dials` and `accepts`
+    /// are network features of [`EndpointV2`](super::EndpointV2).
     pub(super) fn sign_v3(
         signer: &dyn Signer,
         (currency, [dials, accepts]): (&str, [u8; 2]),
@@ -312,7 +320,7 @@ impl SignedHead {
         }
     }
 
-    /// Borrows the HEAD as a [`RawHead`].
+    /// Borrows this verified chain tip announcement in its unverified wire form, a [`RawHead`].
     pub(super) fn as_raw(&self) -> RawHead<'_> {
         let [line_v2, sig_v2] = self
             .v2
@@ -327,22 +335,23 @@ impl SignedHead {
         }
     }
 
-    /// Returns the fields of the HEAD's line with the highest version.
+    /// Returns the fields of the chain tip announcement, from its signed line with the highest
+    /// format version.
     #[must_use]
     pub fn line(&self) -> HeadLine<'_> {
         let newest = self.v2.as_ref().map_or(&self.line, |[line, _]| line);
         HeadLine::parse(newest).expect("the line was validated when the HEAD was created")
     }
 
-    /// Returns the number of hops from the HEAD's author, if the sender reported it. The number is
-    /// not authenticated.
+    /// Returns the number of hops that the chain tip announcement has travelled from its author, if
+    /// the sender reported it. The number is not authenticated.
     #[must_use]
     pub const fn step(&self) -> Option<u32> {
         self.step
     }
 
-    /// Appends the JSON object for the next hop, with `step` increased by one. No field needs
-    /// escaping.
+    /// Appends the chain tip announcement to `out` as JSON for relaying, with its hop count
+    /// increased by one. No field needs escaping.
     pub(super) fn write_json(&self, out: &mut String) {
         let Self {
             line,

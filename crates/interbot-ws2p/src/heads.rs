@@ -1,5 +1,5 @@
-//! HEAD gossip: stores the latest HEAD of each node and floods new ones in batches (WS-19 to
-//! WS-21).
+//! Gossip of HEADs, the signed announcements of a node's chain tip: stores the latest HEAD of each
+//! node and floods new ones in batches (WS-19 to WS-21).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -16,22 +16,25 @@ use crate::links::LinkState;
 use crate::text::{Blockstamp, PubKey, Ws2pId};
 use crate::{Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer, frame};
 
-/// How long HEADs are collected before they are relayed.
+/// How long chain tip announcements (HEADs) are batched before they are relayed.
 ///
 /// Duniter restarts this delay with each HEAD. This node does not, so that a steady stream cannot
 /// postpone the relay indefinitely.
 const RELAY_DELAY: Duration = Duration::from_millis(100);
-/// Maximum number of stored HEADs. Duniter's main network has a few hundred nodes.
+/// Maximum number of stored chain tip announcements (HEADs). Duniter's main network has a few
+/// hundred nodes.
 const MAX_HEADS: usize = 4_096;
-/// Maximum number of HEADs that wait for an unknown block.
+/// Maximum number of chain tip announcements (HEADs) that are held back until the block that they
+/// name is known.
 const MAX_PENDING_HEADS: usize = 256;
 /// Number of blocks behind the highest known block within which the chain may still fork.
 const FORK_WINDOW: u64 = 100;
-/// Maximum number of known blockstamps, which allows for several forks.
+/// Maximum number of recent blocks whose number and hash are remembered. It leaves room for several
+/// blockchain forks.
 const MAX_KNOWN_BLOCKS: usize = 4 * FORK_WINDOW as usize;
 
-/// The key of the HEAD table: the public key in Base58, the WS2PID, and whether the HEAD is of
-/// version 3.
+/// The lookup key of a stored chain tip announcement (HEAD): its author's public key in Base58, its
+/// author's node id, and whether it has format version 3.
 ///
 /// Base58 is canonical, so duplicates are found without decoding the key. A node that supports both
 /// protocol versions has two entries.
@@ -60,27 +63,30 @@ impl HeadKey {
     }
 }
 
-/// A stored HEAD and the block that it announces.
+/// A stored chain tip announcement (HEAD) and the block that it names.
 #[derive(Debug)]
 pub(super) struct HeadEntry {
     stamp: Blockstamp,
     pub(super) head: Arc<SignedHead>,
 }
 
-/// The latest HEAD of each node, and the blocks that HEADs may refer to.
+/// The latest chain tip announcement (HEAD) of each node, and the known blocks that announcements
+/// may name.
 #[derive(Debug, Default)]
 pub(super) struct HeadTable {
     pub(super) current: Option<Blockstamp>,
     blocks: BTreeSet<Blockstamp>,
     pub(super) entries: BTreeMap<HeadKey, HeadEntry>,
-    /// Valid HEADs whose block is unknown, with the link on which each arrived.
+    /// Validly signed chain tip announcements that name a block that is not known yet, each with
+    /// the link on which it arrived.
     pub(super) pending: BTreeMap<HeadKey, (LinkId, HeadEntry)>,
-    /// The entries to send with the next batch.
+    /// The nodes whose chain tip announcements are to be relayed in the next batch.
     relay_queue: BTreeSet<HeadKey>,
 }
 
 impl HeadTable {
-    /// Returns the free member and non-member slots that a node of `key` advertised.
+    /// Returns the numbers of free inbound connection slots, for currency members and for
+    /// non-members, that a node with this public key advertised.
     pub(super) fn free_slots(&self, key: &PubKey) -> Option<[u64; 2]> {
         let first = HeadKey::new(&alloc::format!("{key}"), Ws2pId(0), false);
         let key = first.pubkey;
@@ -91,7 +97,8 @@ impl HeadTable {
         nodes.find_map(|(_, entry)| entry.head.line().free_slots)
     }
 
-    /// Returns the latest HEAD of each node. Version 3 wins a tie.
+    /// Returns the latest chain tip announcement (HEAD) of each node, preferring format version 3
+    /// in a tie.
     pub(super) fn newest(&self) -> impl Iterator<Item = &SignedHead> {
         let is_newest = |(author, entry): &(&HeadKey, &HeadEntry)| {
             let other = self
@@ -116,8 +123,8 @@ impl HeadTable {
         self.blocks.is_empty() || self.blocks.contains(stamp)
     }
 
-    /// Stores a HEAD. If the table is full, evicts the HEAD with the lowest block number, or
-    /// returns `false` if that would be the new one.
+    /// Stores a chain tip announcement (HEAD). If the table is full, evicts the one with the lowest
+    /// block number, or returns `false` if that would be the new one.
     fn insert(&mut self, author: HeadKey, entry: HeadEntry) -> bool {
         if self.entries.len() >= MAX_HEADS && !self.entries.contains_key(&author) {
             let oldest = self
@@ -138,7 +145,8 @@ impl HeadTable {
 }
 
 impl Ws2p {
-    /// Validates and stores the HEADs of one frame. Invalid ones are skipped.
+    /// Validates and stores the chain tip announcements (HEADs) of one frame. Invalid ones are
+    /// skipped.
     pub(super) fn handle_heads<'a>(
         &mut self,
         link: LinkId,
@@ -243,7 +251,8 @@ impl Ws2p {
         }
     }
 
-    /// Stores a verified HEAD, queues it for relaying, and reports it to the host.
+    /// Stores a verified chain tip announcement (HEAD), queues it for relaying, and reports it to
+    /// the host.
     fn accept_head(&mut self, link: LinkId, author: HeadKey, entry: HeadEntry) {
         let head = entry.head.clone();
         self.heads.pending.remove(&author);
@@ -253,7 +262,8 @@ impl Ws2p {
         }
     }
 
-    /// Adds a HEAD to the next batch, and starts the relay timer if the batch was empty.
+    /// Adds a chain tip announcement (HEAD) to the next batch to relay, and starts the relay timer
+    /// if the batch was empty.
     fn queue_relay(&mut self, author: HeadKey) {
         if self.heads.relay_queue.is_empty() {
             self.deadlines
@@ -262,7 +272,7 @@ impl Ws2p {
         self.heads.relay_queue.insert(author);
     }
 
-    /// Sends the queued HEADs to all peers.
+    /// Sends the queued chain tip announcements (HEADs) to all peers.
     ///
     /// As in Duniter, that includes the peer that sent them, so all version 1 links share one
     /// frame.
@@ -303,7 +313,8 @@ impl Ws2p {
         }
     }
 
-    /// Records a known block, and accepts the HEADs that were waiting for it.
+    /// Records a blockchain block as known, and accepts the chain tip announcements that were held
+    /// back because they name it.
     pub(super) fn insert_block(&mut self, stamp: Blockstamp) {
         let blocks = &mut self.heads.blocks;
         blocks.insert(stamp);
@@ -322,7 +333,8 @@ impl Ws2p {
         }
     }
 
-    /// Signs this node's HEAD, and sends it now and again with the next batch.
+    /// Signs an announcement (HEAD) of this node's chain tip, and sends it now and again with the
+    /// next relay batch.
     ///
     /// Duniter drops a HEAD if it has not stored the block yet, so the first copy may be lost.
     pub(super) fn publish_head(&mut self, stamp: Blockstamp) {

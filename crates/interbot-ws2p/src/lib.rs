@@ -153,7 +153,8 @@ pub const MAX_HANDSHAKE_FRAME_LEN: usize = 4 << 10;
 /// Maximum number of inbound links whose handshake is not complete.
 pub const MAX_PENDING_HANDSHAKES: usize = 64;
 
-/// How long the hash of a sent, received or invalid document is remembered.
+/// How long the hash of a sent, received or invalid Duniter document is remembered, to detect
+/// repeats.
 const DOCUMENT_CACHE_TTL: Duration = Duration::from_secs(60);
 /// Capacity of the caches of seen and of invalid documents, each shared by all peers.
 const DOCUMENT_CACHE_CAPACITY: usize = 8_192;
@@ -166,7 +167,8 @@ const BAN_THRESHOLD: u8 = 5;
 pub struct Ws2pConfig {
     /// The name of the currency, such as `g1`.
     pub currency: String,
-    /// This node's WS2PID. Choose it at random once, and keep it across restarts.
+    /// This node's id (WS2PID), which distinguishes nodes that share a key. Choose it at random
+    /// once, and keep it across restarts.
     pub node: Ws2pId,
     /// The endpoints in this node's peer document. Empty by default, for a node that does not
     /// listen.
@@ -182,14 +184,17 @@ pub struct Ws2pConfig {
     /// Defaults to `false`: like Duniter, the node does not respond and lets the handshake time
     /// out.
     pub close_rejected: bool,
-    /// How received HEADs are validated. Defaults to [`HeadValidation::Strict`].
+    /// How received chain tip announcements (HEADs) are validated. Defaults to
+    /// [`HeadValidation::Strict`].
     pub head_validation: HeadValidation,
-    /// The configuration of version 2. Defaults to `None`, which disables version 2.
+    /// The configuration of WS2P version 2. Defaults to `None`, which disables that protocol
+    /// version.
     pub v2: Option<V2Config>,
 }
 
 impl Ws2pConfig {
-    /// Returns the default configuration for `currency` and the WS2PID `node`.
+    /// Returns the default configuration for the Duniter currency `currency` and the node id
+    /// `node`.
     #[must_use]
     pub fn new(currency: &str, node: Ws2pId) -> Self {
         Self {
@@ -282,7 +287,7 @@ pub enum Ws2pAction {
         key: PubKey,
         /// The request's id, to be passed back unchanged.
         request: String,
-        /// The requested data.
+        /// What the peer is requesting, such as a range of blocks.
         query: Query,
     },
     /// Deliver an event to the application.
@@ -311,19 +316,19 @@ pub enum Ws2pEvent {
         /// The reason why the link was closed.
         reason: DisconnectReason,
     },
-    /// A new HEAD was accepted.
+    /// A new HEAD, a node's signed announcement of its chain tip, was accepted.
     Head {
-        /// The link on which the HEAD arrived.
+        /// The link on which the chain tip announcement arrived.
         link: LinkId,
-        /// The accepted HEAD.
+        /// The accepted announcement of a node's chain tip.
         head: Arc<SignedHead>,
     },
-    /// A HEAD refers to an unknown block. It is accepted once the host has fetched the block and
-    /// called [`Ws2p::add_block`].
+    /// A node announced an unknown block as its chain tip. The announcement is accepted once the
+    /// host has fetched the block and called [`Ws2p::add_block`].
     UnknownBlock {
-        /// The link on which the HEAD arrived.
+        /// The link on which the chain tip announcement arrived.
         link: LinkId,
-        /// The unknown block.
+        /// The number and hash of the announced block, which the host has not stored.
         stamp: Blockstamp,
     },
     /// A document with valid signatures arrived that was not seen in the last minute.
@@ -333,15 +338,16 @@ pub enum Ws2pEvent {
     Document {
         /// The link on which the document arrived.
         link: LinkId,
-        /// The verified document.
+        /// The received Duniter document, such as a block or a transaction, with verified
+        /// signatures.
         document: Document,
     },
-    /// The peer of a sync link announced its chain (version 2 only). Request the chunks with
-    /// [`Query::Chunk`].
+    /// The peer from which the blockchain is being downloaded announced which blocks it can serve
+    /// (WS2P version 2 only). Request them with [`Query::Chunk`].
     SyncTarget {
-        /// The sync link.
+        /// The link that was opened to download the blockchain.
         link: LinkId,
-        /// The chunks that the peer can serve.
+        /// The chunks (runs of up to 250 blocks) of the blockchain that the peer can serve.
         target: SyncTarget,
     },
     /// A request completed, failed or timed out.
@@ -371,19 +377,22 @@ pub enum DisconnectReason {
     AuthenticationFailed,
     /// The peer's key was banned for sending the same invalid document five times.
     Banned,
-    /// The link's slot was needed for another peer.
+    /// The link was evicted at the connection limit, to make room for another peer.
     Evicted,
-    /// The peer's key has another link.
+    /// The link was a duplicate: another link to a peer with the same public key exists.
     Duplicate,
-    /// A sync link reached its time limit, or its initiator sent a message other than a request.
+    /// A blockchain download (sync) link reached its time limit, or its initiator sent a message
+    /// other than a request.
     SyncEnded,
     /// The peer sent a frame that exceeds the size limit.
     FrameTooLarge,
-    /// The peer sent KO with this reason (version 2 only).
+    /// The peer closed the link with a KO (disconnect) message that gave this reason (WS2P version
+    /// 2 only).
     PeerKo(KoReason),
     /// The peer asked to sync to a block that is not in this node's chain (version 2 only).
     OtherBranch,
-    /// The peer used an older protocol version, or omitted PKSTL where it was required.
+    /// The peer attempted a downgrade: it used an older protocol version, or omitted the PKSTL
+    /// encryption layer where it was required.
     Downgrade,
     /// The host called [`Ws2p::close`].
     Local,
@@ -392,14 +401,15 @@ pub enum DisconnectReason {
 /// The timers of the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Ws2pTimer {
-    /// A link's handshake timeout, the end of a sync link, or the next version 2 keepalive.
+    /// A link's timer, for the handshake timeout, the time limit of a blockchain download, or the
+    /// next WS2P version 2 keepalive.
     Link(LinkId),
     Query(LinkId, QueryId),
     Relay,
     DialRound,
-    /// The end of a batch of dials.
+    /// The timer that ends one batch of outbound connection attempts and starts the next.
     DialBatch,
-    /// The next dial of the persistent peer with this index.
+    /// The timer for redialling a persistent peer. Holds the index in the list of persistent peers.
     Redial(usize),
 }
 
@@ -418,7 +428,8 @@ pub struct Ws2p {
     peers: KnownPeers,
     /// Hashes of documents that were recently received or published.
     seen_documents: ExpiringMap<[u8; 32], ()>,
-    /// How often each key recently sent each invalid document.
+    /// How many times each peer recently sent each invalid document, by the peer's public key and
+    /// the document's hash.
     invalid_documents: ExpiringMap<(PubKey, [u8; 32]), u8>,
     deadlines: Deadlines<Ws2pTimer>,
     outbox: VecDeque<Ws2pAction>,
@@ -531,7 +542,8 @@ impl Ws2p {
         }
     }
 
-    /// Dials `url` once for a version 1 sync link, and returns the link id.
+    /// Dials `url` once to download the blockchain with WS2P version 1, and returns the id of this
+    /// sync link.
     ///
     /// On a sync link the peer accepts only requests and pushes only HEADs.
     pub fn dial_for_sync(&mut self, now: Instant, url: &str) -> LinkId {
@@ -541,7 +553,8 @@ impl Ws2p {
         link
     }
 
-    /// Dials `url` once for a version 2 sync link, and returns the link id.
+    /// Dials `url` once to download the blockchain with WS2P version 2, and returns the id of this
+    /// sync link.
     ///
     /// If `last` is `None`, [`Ws2pEvent::SyncTarget`] lists the peer's chunks. Otherwise the chunk
     /// that ends with `last` is requested, and arrives as a [`Ws2pEvent::Response`]. Returns `None`
@@ -651,7 +664,7 @@ impl Ws2p {
         self.run_timers();
     }
 
-    /// Sets the currency's members.
+    /// Sets the public keys of the members of the currency's web of trust.
     ///
     /// Members have priority for links, and the HEADs of non-members are accepted only while they
     /// are linked. Until the first call, all HEADs are accepted.
@@ -661,7 +674,7 @@ impl Ws2p {
         self.run_timers();
     }
 
-    /// Reports that the host has stored a block, on any branch.
+    /// Reports that the host has stored a Duniter block, on the main chain or on a fork.
     ///
     /// After the first call, a HEAD is accepted only when its block is known.
     pub fn add_block(&mut self, now: Instant, stamp: Blockstamp) {
@@ -670,7 +683,8 @@ impl Ws2p {
         self.run_timers();
     }
 
-    /// Sets the host's current block. If it changed, sends a new HEAD to all peers.
+    /// Sets the tip of the host's blockchain. If it changed, announces it to all peers in a new
+    /// HEAD message.
     pub fn set_current(&mut self, now: Instant, stamp: Blockstamp) {
         self.advance_time(now);
         self.insert_block(stamp);
@@ -700,7 +714,8 @@ impl Ws2p {
         self.key
     }
 
-    /// Returns the latest HEAD of each known node, including this one, ordered by key.
+    /// Returns the latest chain tip announcement (HEAD) of each known node, including this one,
+    /// ordered by public key.
     pub fn heads(&self) -> impl Iterator<Item = &SignedHead> {
         self.heads.newest()
     }

@@ -37,8 +37,8 @@ const HANDSHAKE_TIMEOUT: [Duration; 2] = [Duration::from_secs(15), Duration::fro
 const RESPONSE_TIMEOUT: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(60)];
 /// Maximum number of pending outbound requests per link.
 const MAX_PENDING_REQUESTS: usize = 64;
-/// Per-link rate limit for verifying signatures of unsolicited data. The burst allows 10,000 HEADs,
-/// and the rate costs about 1 % of a core.
+/// Per-link rate limit for verifying signatures of unsolicited data. The burst allows 10,000 chain
+/// tip announcements, and the rate costs about 1 % of a core.
 const VERIFICATION_RATE: Rate = Rate {
     per_second: 200,
     burst: 20_000,
@@ -48,8 +48,8 @@ const REQUEST_RATE: Rate = Rate {
     per_second: 20,
     burst: 200,
 };
-/// Each full multiple of this many response bytes costs one more request token. That allows a burst
-/// of 50 MiB, and then 5 MiB per second.
+/// Number of response bytes that cost one extra token of a peer's request rate limit. That allows a
+/// burst of 50 MiB, and then 5 MiB per second.
 const RESPONSE_BYTES_PER_TOKEN: usize = 256 << 10;
 /// Maximum number of document hashes remembered per link.
 const PEER_DOCUMENT_CACHE_CAPACITY: usize = 1_024;
@@ -124,7 +124,8 @@ impl LinkState {
         self.url.is_none() && !self.is_connected
     }
 
-    /// Returns the peer if the link counts towards the link limits.
+    /// Returns the identity of the link's peer, or `None` if the link does not count towards the
+    /// connection limits.
     pub(super) fn peer(&self) -> Option<LinkPeer> {
         let key = self.key().filter(|_| !self.status().is_for_sync())?;
         Some(LinkPeer {
@@ -134,12 +135,14 @@ impl LinkState {
         })
     }
 
-    /// Returns whether HEADs are sent on this link. The initiator of a sync link sends none (WS-9).
+    /// Returns whether chain tip announcements (HEADs) are sent on this link. A node that opened it
+    /// to download the blockchain sends none (WS-9).
     pub(super) fn wants_heads(&self) -> bool {
         self.is_connected && !self.status().is_local_sync
     }
 
-    /// Returns whether documents are pushed on this link. Sync and low-bandwidth links get none.
+    /// Returns whether new Duniter documents are pushed on this link. Blockchain download links and
+    /// low-bandwidth links get none.
     pub(super) fn wants_documents(&self) -> bool {
         let is_low_bandwidth =
             matches!(&self.protocol, LinkProtocol::V2(session) if session.is_low_bandwidth());
@@ -434,7 +437,8 @@ impl Ws2p {
         self.record_error(link, ProtocolError::Rejected);
     }
 
-    /// Handles the link's timer: a handshake timeout, the end of a sync link, or a keepalive.
+    /// Handles the link's timer: a handshake timeout, the time limit of a blockchain download, or a
+    /// keepalive.
     pub(super) fn handle_link_timeout(&mut self, link: LinkId) {
         let Some(state) = self.links.get(&link) else {
             return;
@@ -451,7 +455,8 @@ impl Ws2p {
         self.close_link(link, reason, false);
     }
 
-    /// Sends KO where applicable, asks the host to close the socket, and removes the link.
+    /// Tells a WS2P version 2 peer the reason for closing where applicable, asks the host to close
+    /// the socket, and removes the link.
     pub(super) fn close_link(&mut self, link: LinkId, reason: DisconnectReason, is_abrupt: bool) {
         if self.links.contains_key(&link) {
             self.send_ko(link, reason);

@@ -17,7 +17,7 @@ use crate::text::{Blockstamp, PubKey, Ws2pId};
 use crate::v2::PeerCard;
 use crate::{DisconnectReason, Ws2p, Ws2pTimer};
 
-/// Interval between dial rounds, as in Duniter.
+/// Interval between periodic rounds of dialling known peers, as in Duniter.
 pub(super) const DIAL_ROUND_INTERVAL: Duration = Duration::from_secs(600);
 /// Maximum number of peers dialled at once.
 const DIAL_BATCH_SIZE: usize = 5;
@@ -25,29 +25,32 @@ const DIAL_BATCH_SIZE: usize = 5;
 const DIAL_BATCH_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of known peers per protocol version.
 const MAX_PEERS: usize = 1_000;
-/// Maximum number of non-members among the known peers of a protocol version.
+/// Maximum number of known peers, per protocol version, that are not members of the currency's web
+/// of trust.
 const MAX_NON_MEMBER_PEERS: usize = 100;
 /// Maximum number of endpoints per peer.
 pub(super) const MAX_ENDPOINTS: usize = 16;
-/// Maximum number of peer cards per key.
+/// Maximum number of peer cards (signed endpoint lists, one per node) stored per public key.
 pub(super) const MAX_NODES_PER_KEY: usize = 4;
-/// Maximum age of a peer document or card, in blocks. This node renews its own at half this age.
+/// Maximum age of a peer's signed endpoint list (peer document or peer card), measured in
+/// blockchain blocks. This node renews its own at half this age.
 pub(super) const MAX_PEER_AGE: u64 = 200;
 /// Initial backoff for redialling a persistent peer.
 const MIN_REDIAL_DELAY: Duration = Duration::from_secs(1);
 /// Maximum backoff for redialling a persistent peer.
 const MAX_REDIAL_DELAY: Duration = Duration::from_secs(30);
 
-/// A peer known from a version 1 peer document.
+/// A known peer, learnt from its signed list of WS2P version 1 endpoints (its peer document).
 #[derive(Debug)]
 struct V1Peer {
     document: Document,
     endpoints: Vec<Endpoint>,
-    /// The last round in which the peer was dialled.
+    /// The number of the last periodic dialling round in which this node tried to connect to the
+    /// peer.
     last_dial_round: u64,
 }
 
-/// A peer known from a version 2 peer card.
+/// A known peer, learnt from its signed list of WS2P version 2 endpoints (its peer card).
 #[derive(Debug)]
 pub(super) struct V2Peer {
     pub(super) card: PeerCard,
@@ -72,11 +75,11 @@ struct PersistentPeer {
     failures: u8,
 }
 
-/// The peers that this node can dial, and its own peer document and peer card.
+/// The peers that this node can dial, and its own signed endpoint lists for both protocol versions.
 #[derive(Debug, Default)]
 pub(super) struct KnownPeers {
     v1: BTreeMap<PubKey, V1Peer>,
-    /// The peers known from peer cards.
+    /// The known peers that have published WS2P version 2 endpoints, by public key and node id.
     pub(super) v2: BTreeMap<(PubKey, Ws2pId), V2Peer>,
     persistent: Vec<PersistentPeer>,
     round: u64,
@@ -116,7 +119,7 @@ impl KnownPeers {
         }
     }
 
-    /// Returns the version 2 nodes of `key`.
+    /// Returns the known WS2P version 2 nodes that share the public key `key`.
     pub(super) fn v2_nodes(&self, key: PubKey) -> impl Iterator<Item = &V2Peer> {
         let nodes = self
             .v2
@@ -178,12 +181,14 @@ impl Ws2p {
         true
     }
 
-    /// Returns whether `key` is a member, or `true` if the host has supplied no member list.
+    /// Returns whether `key` belongs to a member of the currency's web of trust, or `true` if the
+    /// host has supplied no member list.
     pub(super) fn is_treated_as_member(&self, key: &PubKey) -> bool {
         self.access.members.is_none() || self.access.is_member(key)
     }
 
-    /// Returns whether a table with the keys `known` can hold one more peer.
+    /// Returns whether the table of known peers, which holds the public keys in `known`, has room
+    /// for one more peer.
     pub(super) fn has_peer_capacity<'a>(
         &self,
         known: impl ExactSizeIterator<Item = &'a PubKey>,
@@ -228,7 +233,8 @@ impl Ws2p {
         self.peers.own_document.insert(own).clone()
     }
 
-    /// Renews this node's peer document and peer card if necessary, and sends those that changed.
+    /// Renews this node's signed endpoint lists (peer document and peer card) before they expire,
+    /// and sends those that changed.
     pub(super) fn renew_peer_document(&mut self) {
         let before = self.peers.own_document.clone();
         let own = self.own_document();
@@ -240,8 +246,8 @@ impl Ws2p {
 
     // Dial rounds.
 
-    /// Starts a dial round: drops expired cards, closes duplicate links, frees an inbound slot if
-    /// all are in use, and dials the first batch (WS-11).
+    /// Starts a periodic round of dialling: drops expired peer endpoint lists, closes duplicate
+    /// links, frees an inbound slot if all are in use, and dials the first batch of peers (WS-11).
     pub(super) fn start_dial_round(&mut self) {
         self.deadlines
             .set(Ws2pTimer::DialRound, Some(self.now + DIAL_ROUND_INTERVAL));
@@ -371,8 +377,8 @@ impl Ws2p {
         }
     }
 
-    /// Returns the dial priority of a peer: first its class (own key, Tor, preferred, other), then
-    /// its free slots.
+    /// Returns the priority with which a peer is dialled: first its class (sharing this node's key,
+    /// Tor, preferred, other), then its advertised free connection slots.
     fn rank(&self, key: &PubKey, is_tor: bool) -> (u8, u64) {
         let class = if *key == self.key {
             3
@@ -389,8 +395,8 @@ impl Ws2p {
         )
     }
 
-    /// Returns whether a peer passes the access check, has no link yet, and fits into the current
-    /// batch.
+    /// Returns whether a peer may be dialled: it passes access control, has no link yet, and fits
+    /// into the current batch of dials.
     fn may_dial(&mut self, key: PubKey, node: Ws2pId) -> bool {
         let is_linked = |state: &LinkState| state.claimed_key() == Some(key) && key != self.key;
         let pending = self

@@ -13,70 +13,82 @@ use crate::{MAX_FRAME_LEN, MAX_RESPONSE_LEN};
 
 /// Maximum number of blocks in one response, as in Duniter.
 pub const MAX_BLOCKS: u64 = 5_000;
-/// Number of blocks in a chunk. The last block of each chunk is a milestone.
+/// Number of blocks in a chunk, the unit in which the blockchain is downloaded. The last block of
+/// each chunk serves as a checkpoint, which Duniter calls a milestone.
 pub(super) const CHUNK_SIZE: u64 = 250;
 const MILESTONES_PER_PAGE: u64 = 50;
-/// Number of most recent blocks that may still be replaced by a fork, and are not milestones.
+/// Number of most recent blocks that a fork may still replace, and that are therefore not served as
+/// checkpoints (milestones).
 const FORK_WINDOW: u64 = 100;
 
 /// A request to a peer. Includes all requests of Duniter 1.8 and of version 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Query {
-    /// Requests all peer documents that the peer has stored (version 1 only).
+    /// Requests all signed endpoint lists (peer documents) that the peer has stored (WS2P version 1
+    /// only).
     KnownPeers,
-    /// Requests the peer's own peer document (version 1 only).
+    /// Requests the peer's own signed endpoint list (peer document; WS2P version 1 only).
     PeerDocument,
-    /// Requests the pending identities that have enough certifications.
+    /// Requests the identities that are waiting to join Duniter's web of trust and have enough
+    /// certifications.
     PendingRequirements {
-        /// The minimum number of certifications.
+        /// The minimum number of web-of-trust certifications that a pending identity needs to be
+        /// returned.
         min_cert: u64,
     },
-    /// Requests consecutive blocks. The response has fewer if the chain ends or the frame is full.
+    /// Requests consecutive blocks of the blockchain. The response has fewer if the chain ends or
+    /// the frame is full.
     Blocks {
-        /// The number of blocks, at most [`MAX_BLOCKS`].
+        /// The number of blockchain blocks to return, at most [`MAX_BLOCKS`].
         count: u64,
-        /// The number of the first block.
+        /// The blockchain height of the first requested block.
         from: u64,
     },
-    /// Requests one block.
+    /// Requests one block of the blockchain by its height.
     Block {
-        /// The number of the block.
+        /// The blockchain height of the requested block.
         number: u64,
     },
-    /// Requests the peer's current block. In version 2 the response is only its blockstamp.
+    /// Requests the tip of the peer's blockchain. In WS2P version 2 the response has only the
+    /// block's number and hash.
     Current,
-    /// Requests the number of pages of milestones (version 1 only).
+    /// Requests how many pages the peer's paginated list of milestones (every 250th block of the
+    /// chain) has (WS2P version 1 only).
     MilestonesPage,
-    /// Requests a page of milestones, which are every 250th block (version 1 only).
+    /// Requests one page of the peer's paginated list of milestones, which are every 250th block of
+    /// the chain (WS2P version 1 only).
     Milestones {
-        /// The page number, starting at 1.
+        /// The requested page of the paginated list of checkpoint blocks (milestones), starting at
+        /// 1.
         page: u64,
     },
     /// Requests the hashes of consecutive blocks (version 2 only).
     Hashes {
-        /// The number of hashes, at most [`MAX_BLOCKS`].
+        /// The number of block hashes to return, at most [`MAX_BLOCKS`].
         count: u64,
-        /// The number of the first block.
+        /// The blockchain height of the first block whose hash is requested.
         from: u64,
     },
-    /// Requests a chunk of up to 250 blocks (version 2 only).
+    /// Requests a chunk, which is a run of up to 250 consecutive blocks of the blockchain (WS2P
+    /// version 2 only).
     Chunk {
-        /// The last block of the chunk, whose hash identifies the branch.
+        /// The last block of the requested run of blocks. Its hash identifies the blockchain fork.
         last: Blockstamp,
     },
-    /// Requests a limited number of pending identities that have enough certifications (version 2
-    /// only).
+    /// Requests a limited number of the identities that are waiting to join Duniter's web of trust
+    /// and have enough certifications (WS2P version 2 only).
     WotPool {
-        /// The maximum number of identities.
+        /// The maximum number of pending web-of-trust identities to return.
         max_count: u64,
-        /// The minimum number of certifications.
+        /// The minimum number of web-of-trust certifications that a pending identity needs to be
+        /// returned.
         min_cert: u64,
     },
-    /// Asks the host for the chunks to announce in the handshake of an inbound version 2 sync link.
-    /// It cannot be sent to a peer.
+    /// Asks the host which blocks it can serve, to announce them to a peer that connects to
+    /// download the blockchain with WS2P version 2. This request cannot be sent to a peer.
     SyncTarget {
-        /// The last block that the peer wants, if it named one.
+        /// The block up to which the peer wants to download the blockchain, if it named one.
         last: Option<Blockstamp>,
     },
 }
@@ -84,7 +96,7 @@ pub enum Query {
 /// The host's reply to a peer's request, as JSON text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// The requested data.
+    /// The JSON body of a successful reply.
     Body(String),
     /// An error, which may be any JSON value.
     Error(String),
@@ -103,7 +115,7 @@ pub trait BlockSource {
     fn current(&self) -> Option<u64>;
     /// Returns a block as a JSON object, or `None` if it is not stored.
     fn block(&self, number: u64) -> Option<&str>;
-    /// Returns the blockstamp of a block, or `None` if it is not stored.
+    /// Returns the number and hash of the block at height `number`, or `None` if it is not stored.
     ///
     /// The default implementation parses the block. Override it if the hash is readily available.
     fn stamp(&self, number: u64) -> Option<Blockstamp> {
@@ -113,8 +125,8 @@ pub trait BlockSource {
             hash: parse_hash(block.get("hash")?.as_str()?)?,
         })
     }
-    /// Returns the pending identities with at least the given number of certifications, as
-    /// `{"identities":[…]}`. The default implementation returns none.
+    /// Returns the identities that are waiting to join the web of trust and have at least the given
+    /// number of certifications, as `{"identities":[…]}`. The default implementation returns none.
     fn pending(&self, _min_cert: u64) -> String {
         r#"{"identities":[]}"#.into()
     }
@@ -212,7 +224,7 @@ impl Query {
         }
     }
 
-    /// Builds the version 1 reply from `store`.
+    /// Builds the WS2P version 1 reply to this request from the blockchain in `store`.
     ///
     /// Requests for peer documents and version 2 requests yield an error. Use
     /// [`Ws2p::reply_from_store`](crate::Ws2p::reply_from_store) to serve those too.
@@ -271,15 +283,17 @@ impl Query {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Response {
-    /// The requested block, or `None` if the peer has no block.
+    /// The requested Duniter block, or `None` if the peer has no block to return.
     Block(Option<Document>),
-    /// Blocks or peer documents, up to the first one that fails verification.
+    /// The Duniter blocks or peer documents that the peer returned, cut off at the first one that
+    /// fails verification.
     Documents(Vec<Document>),
-    /// The peer's current blockstamp (version 2 only).
+    /// The number and hash of the peer's chain tip (WS2P version 2 only).
     CurrentBlockstamp(Blockstamp),
     /// The hashes of consecutive blocks (version 2 only).
     Hashes(Vec<[u8; 32]>),
-    /// Pending identities or milestones, as unverified JSON.
+    /// The unverified JSON response to a request for pending web-of-trust identities or for
+    /// checkpoint blocks (milestones).
     Json(String),
     /// The peer does not have the requested data (version 2 only).
     Empty,

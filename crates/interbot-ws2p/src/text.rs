@@ -1,4 +1,4 @@
-//! Duniter's text formats for keys, signatures, hashes and blockstamps.
+//! Duniter's text formats for keys, signatures, hashes and blockstamps (block number and hash).
 
 use alloc::string::String;
 use core::fmt;
@@ -98,8 +98,8 @@ pub struct Blockstamp {
 }
 
 impl Blockstamp {
-    /// Returns the blockstamp that Duniter uses before the first block: number 0 and the hash of
-    /// the empty string.
+    /// Returns the placeholder block id that Duniter uses for an empty blockchain: number 0 and the
+    /// hash of the empty string.
     #[must_use]
     pub fn before_genesis() -> Self {
         Self {

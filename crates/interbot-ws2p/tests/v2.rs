@@ -15,9 +15,11 @@ use interbot_ws2p::PubKey;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-/// Long enough for a heavily loaded computer.
+/// How long the test waits for a node process to print an event. It is generous, to allow for a
+/// loaded computer.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(120);
-/// Two complete chunks and a partial one.
+/// The length of the test blockchain: two complete download chunks of 250 blocks, and a partial
+/// one.
 const BLOCKS: u64 = 520;
 
 /// A running node, which is killed on drop.
@@ -116,7 +118,8 @@ impl Drop for NodeProcess {
     }
 }
 
-/// Writes a chain to a file. Returns its path and the last blockstamp.
+/// Writes a test blockchain to a file. Returns the path, and the number and hash of the last block
+/// as text.
 fn chain(dir: &Path) -> (PathBuf, String) {
     let (seed, mut previous, mut lines) = ([9; 32], String::new(), String::new());
     let (signer, issuer) = (

@@ -12,7 +12,8 @@ use serde_json::Value;
 
 use super::*;
 
-/// 2023-01-21T12:03:24Z, the date of the vectors.
+/// The wall clock time at which tests start, in Unix milliseconds: 2023-01-21T12:03:24Z, as in the
+/// test vectors.
 const WALL: u64 = 1_674_302_604_000;
 
 fn at(millis: u64) -> Now {
@@ -38,7 +39,7 @@ fn hash(value: &Value) -> BlogHash {
     BlogHash::from_hex(value.as_str().unwrap()).unwrap()
 }
 
-/// Encodes the post `m1`, `m2` and so on, as in the vectors.
+/// Encodes a test post whose text is `m` followed by `number`, as in the test vectors.
 fn numbered(number: u32) -> Bytes {
     BlogPost {
         date: number,

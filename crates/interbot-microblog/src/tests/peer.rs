@@ -41,7 +41,8 @@ fn serve_requests(
     rest
 }
 
-/// A scripted server without a key, which lists `gull` and `tern`.
+/// Returns the HTTP response of a scripted rendezvous server, which has no key and lists the test
+/// peers `gull` and `tern`.
 fn server(path: &str) -> Option<(u16, Vec<u8>)> {
     let listed = |ip: &str, port: u16, key: BlogKey| {
         let key = alloc::format!("{}", key.public());
@@ -75,7 +76,8 @@ fn sent(actions: &[BlogAction]) -> (SocketAddr, u32, Bytes) {
     (*to, BlogDatagram::decode(bytes).unwrap().id, bytes.clone())
 }
 
-/// Changes the id of a pending request to that of a recorded reply.
+/// Changes the id of a pending request, so that a reply recorded from another implementation
+/// matches it.
 fn renumber(blog: &mut Microblog, to: SocketAddr, kind: RequestKind, id: u32) {
     let is_match =
         |(_, pending): &(&u32, &PendingRequest)| pending.to == to && pending.kind == kind;
@@ -112,7 +114,8 @@ fn hello_reply(id: u32, key: Option<&BlogKey>) -> Bytes {
     .encode(id, key)
 }
 
-/// Returns `gull` at 120 ms, when it has just been registered.
+/// Returns the peer under test at 120 ms of virtual time, when it has just registered with the
+/// rendezvous server.
 fn registered() -> Microblog {
     let mut blog = gull();
     let (to, id, _) = sent(&serve_requests(&mut blog, 0, server));
@@ -125,7 +128,8 @@ fn registered() -> Microblog {
     blog
 }
 
-/// Returns `gull` with an open session to `tern`, and the id of its pending `RootRequest`.
+/// Returns the peer under test with an open session to the remote peer `tern`, and the id of its
+/// pending request for that peer's Merkle root.
 fn reading() -> (Microblog, u32) {
     let mut blog = registered();
     blog.follow(at(200), name("tern"), []);

@@ -1,4 +1,5 @@
-//! Tests of trees: the vectors, the shapes that other implementations build, and malicious shapes.
+//! Tests of Merkle trees: the test vectors, the tree shapes that other implementations build, and
+//! malicious shapes.
 
 use alloc::collections::BTreeSet;
 
@@ -6,7 +7,7 @@ use super::super::reader::{MAX_NODES, TooLarge, TreeReader, Visited};
 use super::super::tree::children;
 use super::*;
 
-/// A publisher's nodes by hash.
+/// The encoded nodes of a publisher's Merkle tree, by hash.
 type Nodes = BTreeMap<BlogHash, Vec<u8>>;
 
 fn inner(nodes: &mut Nodes, children: &[BlogHash]) -> BlogHash {
@@ -24,7 +25,7 @@ fn put(nodes: &mut Nodes, value: Vec<u8>) -> BlogHash {
     hash
 }
 
-/// The result of a traversal. `end` is `None` if it stopped at a missing node.
+/// The result of a Merkle tree traversal. `end` is `None` if it stopped at a missing node.
 #[derive(Debug, Default, PartialEq)]
 struct Walk {
     texts: Vec<String>,
@@ -201,8 +202,8 @@ fn inner_node_with_invalid_length_is_rejected() {
     assert_eq!(children(&[0; 33]), None);
 }
 
-/// Builds a tree that groups only full runs of 32 nodes, and promotes all remaining nodes
-/// unchanged.
+/// Builds a Merkle tree in which only full groups of 32 nodes get a parent, and the remaining nodes
+/// move up a level unchanged.
 fn full_groups(nodes: &mut Nodes, count: u32) -> BlogHash {
     let mut level: Vec<BlogHash> = (1..=count)
         .map(|number| put(nodes, numbered(number).to_vec()))
@@ -222,8 +223,8 @@ fn full_groups(nodes: &mut Nodes, count: u32) -> BlogHash {
     inner(nodes, &level)
 }
 
-/// Builds a left-leaning chain, in which each root has the previous root and one post as its
-/// children.
+/// Builds a degenerate Merkle tree, in which each inner node has the previous root and one post as
+/// its children.
 fn chain(nodes: &mut Nodes, count: u32) -> BlogHash {
     let mut root = put(nodes, numbered(1).to_vec());
     for number in 2..=count {

@@ -8,7 +8,8 @@ use crate::*;
 
 const TRANSPORTS: [ChatTransport; 2] = [ChatTransport::Udp, ChatTransport::Tcp];
 
-/// Returns three nodes in a line that have joined one channel.
+/// Returns a test network of three nodes in a line topology, which have all joined one chat
+/// channel.
 fn three_members(transport: ChatTransport, is_closed: bool, seed: u8) -> TestNetwork {
     let mut net = TestNetwork::line(3, transport, seed, 0);
     for index in 0..3 {

@@ -7,7 +7,7 @@ use super::net::TestNetwork;
 use crate::message::VERBS;
 use crate::*;
 
-/// The node that receives the messages.
+/// The name and id of the node that receives the messages in the test vectors.
 const LOCAL_NODE: &str = "ann@22222222-2222-4222-8222-222222222222";
 
 #[test]

@@ -9,7 +9,8 @@ fn keys(names: core::ops::Range<u8>) -> BTreeSet<PubKey> {
         .collect()
 }
 
-/// Returns a node with three inbound slots. Keys 15 to 24 are members, and 20 to 29 are preferred.
+/// Returns a node that accepts three inbound links. The test keys numbered 15 to 24 are members of
+/// the currency, and 20 to 29 are preferred peers.
 fn node_with_three_slots() -> Ws2p {
     let mut config = config(1);
     config.inbound = LinkPolicy {

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Returns a push of an identity that `peer` signed.
+/// Returns a message that pushes a Duniter identity document, signed by `peer`.
 fn identity(peer: &ScriptedPeer, uid: &str) -> String {
     let (key, stamp) = (peer.key(), stamp(5));
     let text = format!(

@@ -1,4 +1,4 @@
-//! The version 1 handshake, redialling and sync links.
+//! Tests of the WS2P version 1 handshake, of redialling, and of links that download the blockchain.
 
 use super::net::TestNetwork;
 use super::*;

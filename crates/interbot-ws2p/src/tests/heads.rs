@@ -1,4 +1,4 @@
-//! Validation and gossip of HEADs.
+//! Tests of the validation and gossip of chain tip announcements (HEADs).
 
 use super::net::TestNetwork;
 use super::*;

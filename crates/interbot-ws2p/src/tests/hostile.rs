@@ -313,7 +313,7 @@ fn requests_over_rate_limit_get_error() {
     assert_eq!(&**text, r#"{"resId":"299","err":"Too many requests"}"#);
 }
 
-/// Reconnecting sync clients are limited too.
+/// The limits on blockchain download (sync) links also apply to peers that reconnect.
 #[test]
 fn sync_links_are_limited_per_key_and_in_total() {
     let mut node = new_node(

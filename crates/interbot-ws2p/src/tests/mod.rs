@@ -87,7 +87,7 @@ pub(super) fn sent(node: &mut Ws2p) -> Vec<Value> {
         .collect()
 }
 
-/// A version 1 peer whose frames the test builds.
+/// A fake WS2P version 1 peer, whose frames the test builds by hand.
 pub(super) struct ScriptedPeer {
     pub(super) identity: Identity,
     signer: Box<dyn Signer>,
@@ -152,7 +152,7 @@ impl ScriptedPeer {
         link
     }
 
-    /// Returns a signed HEAD with lines of versions 1 and 2.
+    /// Returns this peer's chain tip announcement (HEAD), signed in format versions 1 and 2.
     pub(super) fn head(&self, stamp: &str, step: u32) -> Value {
         let line = format!(
             "WS2POCA:HEAD:1:{}:{stamp}:0000abcd:duniter:1.8.7:1",
@@ -176,7 +176,7 @@ pub(super) fn heads_frame(heads: &[Value]) -> String {
     )
 }
 
-/// Returns the blockstamp of a made-up block.
+/// Returns a block id (number and made-up hash) for the given blockchain height.
 pub(super) fn stamp(number: u64) -> Blockstamp {
     Blockstamp {
         number,

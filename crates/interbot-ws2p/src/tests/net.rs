@@ -8,10 +8,10 @@ use super::*;
 pub(crate) struct TestNetwork {
     pub(crate) now: Instant,
     pub(crate) nodes: Vec<Ws2p>,
-    /// The other end of each link.
+    /// Maps one end of each simulated connection, as a node index and a link id, to its other end.
     peers: BTreeMap<(usize, LinkId), (usize, LinkId)>,
     pub(crate) events: Vec<(usize, Ws2pEvent)>,
-    /// Each node's chain.
+    /// The blockchain that each simulated node stores, by node index.
     pub(crate) stores: Vec<MemoryChain>,
 }
 
@@ -32,7 +32,7 @@ impl TestNetwork {
         format!("ws://n{node}.example:80")
     }
 
-    /// Executes actions until no node has any.
+    /// Executes the actions of all simulated nodes until none has any left.
     pub(crate) fn settle(&mut self) {
         let mut is_busy = true;
         while is_busy {

@@ -28,7 +28,8 @@ impl BlockSource for MemoryChain {
     }
 }
 
-/// Returns the response of a node with `count` blocks to a request with `body`.
+/// Returns how a node whose blockchain has `count` blocks responds to a request with the JSON
+/// `body`.
 fn response_to(count: u64, body: &str) -> String {
     let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
     let link = peer.handshake(&mut node, secs(0), "CONNECT");

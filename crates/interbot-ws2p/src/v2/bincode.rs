@@ -1,4 +1,5 @@
-//! The subset of bincode 1 that Dunitrust's messages use.
+//! The subset of the bincode 1 serialisation format that is used by Dunitrust, the Rust
+//! implementation of Duniter.
 //!
 //! Integers are little-endian with a fixed width, lengths have 64 bits, and variant indices have
 //! 32. Unlike in plain bincode, each public key is followed by an extra byte.

@@ -1,4 +1,5 @@
-//! Peer cards, the signed endpoint lists of version 2, and their certifiers (WS-33).
+//! Peer cards, the signed endpoint lists of WS2P version 2, and the third-party endorsements
+//! (certifiers) in them (WS-33).
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -18,10 +19,12 @@ use crate::text::{
     Blockstamp, ParseError, PubKey, Ws2pId, encode_signature, is_single_line, parse_signature,
 };
 
-/// Maximum length of a card's signed text in bytes, so that the card fits into a CONNECT.
+/// Maximum length in bytes of a peer card's signed endpoint list, so that the card fits into the
+/// opening handshake message.
 const MAX_CARD_LEN: usize = 2_048;
 
-/// A third party's endorsement of a node: a signature over the node's key and a blockstamp.
+/// A third party's endorsement of a node: a signature over the node's public key and a block id
+/// that dates it.
 ///
 /// The drafts name certifiers but define no format. This crate uses the line
 /// `CERTIFIER key blockstamp signature` among a card's text endpoints, which Dunitrust preserves.
@@ -33,8 +36,8 @@ pub struct Certifier {
 }
 
 impl Certifier {
-    /// Certifies the key `node` as `identity`. `stamp` is the current block, which dates the
-    /// signature.
+    /// Signs an endorsement of the public key `node` with `identity`. `stamp` is the current
+    /// blockchain tip, which dates the signature.
     #[must_use]
     pub fn sign(
         crypto: &dyn CryptoProvider,
@@ -53,7 +56,7 @@ impl Certifier {
         }
     }
 
-    /// Returns the certifier's key.
+    /// Returns the public key of the third party that signed this endorsement of a node.
     #[must_use]
     pub const fn key(&self) -> PubKey {
         self.key
@@ -105,7 +108,8 @@ pub struct PeerCard {
     node_id: u32,
     created_on: u32,
     endpoints: Vec<EndpointV2>,
-    /// Endpoints of other APIs, and certifier lines.
+    /// The peer card's entries that are kept as text: endpoints of APIs other than WS2P, and
+    /// third-party endorsements of the node.
     endpoints_str: Vec<String>,
     signature: Option<Sig>,
 }
@@ -134,13 +138,13 @@ impl PeerCard {
         card
     }
 
-    /// Returns the key and the WS2PID of the card's node.
+    /// Returns the public key and the node id (WS2PID) of the node that signed this endpoint list.
     #[must_use]
     pub fn node(&self) -> (PubKey, Ws2pId) {
         (self.issuer.into(), Ws2pId(self.node_id))
     }
 
-    /// Returns the number of the node's current block when it signed the card.
+    /// Returns the height of the node's blockchain at the time when it signed this endpoint list.
     #[must_use]
     pub const fn created_on(&self) -> u32 {
         self.created_on
@@ -152,14 +156,15 @@ impl PeerCard {
         &self.endpoints
     }
 
-    /// Returns the card's well-formed certifiers.
+    /// Returns the well-formed third-party endorsements in this peer card (a node's signed endpoint
+    /// list).
     pub fn certifiers(&self) -> impl Iterator<Item = Certifier> {
         self.endpoints_str
             .iter()
             .filter_map(|line| line.parse().ok())
     }
 
-    /// Returns the text that the card's signature covers.
+    /// Returns the text form of the node's endpoint list, which its signature covers.
     #[must_use]
     pub fn signed_text(&self) -> String {
         let Self {
@@ -178,7 +183,7 @@ impl PeerCard {
         )
     }
 
-    /// Rebuilds the endpoint fields from the signed text.
+    /// Rebuilds the peer card's structured endpoint fields from the text that its signature covers.
     ///
     /// Different field values can yield the same text, so a relaying peer could otherwise alter a
     /// card without invalidating its signature.
@@ -194,8 +199,8 @@ impl PeerCard {
         self
     }
 
-    /// Returns whether the card is well-formed, belongs to `currency`, and has valid signatures
-    /// from its node and all its certifiers.
+    /// Returns whether this signed endpoint list is well-formed, belongs to `currency`, and has
+    /// valid signatures from its node and from all third parties that endorse it.
     pub(super) fn verify(&self, currency: &str, crypto: &dyn CryptoProvider) -> bool {
         let text = self.signed_text();
         let (key, _) = self.node();

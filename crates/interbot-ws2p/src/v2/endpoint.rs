@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::endpoint::{MAX_ENDPOINT_LEN, url};
 use crate::text::ParseError;
 
-/// An endpoint in a [`PeerCard`](super::PeerCard).
+/// A WS2P version 2 network endpoint, as a node advertises it in its signed
+/// [`PeerCard`](super::PeerCard).
 ///
 /// # Examples
 ///

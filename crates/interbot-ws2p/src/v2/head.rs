@@ -1,4 +1,4 @@
-//! The binary forms in which version 2 links carry HEADs.
+//! The binary forms in which WS2P version 2 links carry chain tip announcements (HEADs).
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -9,7 +9,8 @@ use super::message::{Sig, WireKey, WireStamp};
 use crate::head::{HeadLine, SignedHead};
 use crate::text::{Blockstamp, PubKey, Ws2pId, encode_signature, parse_signature};
 
-/// A version 3 HEAD. Its signature covers its [`line`](Self::line) and a trailing LF.
+/// A chain tip announcement (HEAD) in format version 3. Its signature covers its text
+/// [`line`](Self::line) and a trailing LF.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HeadV3 {
     pub(super) currency_name: String,
@@ -79,7 +80,8 @@ impl HeadV3 {
     }
 }
 
-/// A version 2 HEAD from a WS2P version 1 node, with both of its signed lines.
+/// The binary form of a WS2P version 1 node's chain tip announcement (HEAD format 2), with both of
+/// its signed lines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HeadV2 {
     message: HeadFields,
@@ -92,7 +94,8 @@ pub(crate) struct HeadV2 {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct HeadFields {
-    /// The variant index of Dunitrust's enum, which is always 0.
+    /// An enum discriminant that is always 0. It exists only to match the binary encoding of the
+    /// Dunitrust implementation.
     kind: u32,
     api: String,
     version: u64,
@@ -107,7 +110,8 @@ struct HeadFields {
 }
 
 impl HeadFields {
-    /// Parses a HEAD line. Returns `None` if the binary form cannot reproduce the line exactly.
+    /// Parses a signed text line of a chain tip announcement (HEAD). Returns `None` if the binary
+    /// form cannot reproduce the line exactly.
     fn new(text: &str) -> Option<Self> {
         let HeadLine {
             api,

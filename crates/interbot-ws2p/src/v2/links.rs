@@ -1,4 +1,5 @@
-//! Connects version 2 sessions to the node's links, HEAD table and peer table (WS-22).
+//! Connects WS2P version 2 sessions to the node's links, its table of chain tip announcements, and
+//! its table of known peers (WS-22).
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -27,14 +28,15 @@ use crate::query::{BlockSource, Query, Reply};
 use crate::text::{PubKey, Ws2pId};
 use crate::{DisconnectReason, Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer};
 
-/// Maximum number of cards or HEADs per message, which keeps frames well below the size limit.
+/// Maximum number of peer endpoint lists or chain tip announcements per message, which keeps frames
+/// well below the size limit.
 const MAX_ITEMS_PER_MESSAGE: usize = 100;
 
 impl Ws2p {
     // Entry points for the version-independent code.
 
-    /// Returns the kind of an ordinary outbound link, which depends on whether this node has an
-    /// endpoint.
+    /// Returns the role that this node declares when it opens an ordinary link: server if it has an
+    /// endpoint, and client otherwise.
     pub(crate) fn connect_kind(&self) -> ConnectKind {
         let is_listening = self
             .config
@@ -66,8 +68,8 @@ impl Ws2p {
         )
     }
 
-    /// Sends the initiator's first frame: the PKSTL CONNECT, or the WS2P CONNECT on a plaintext
-    /// link.
+    /// Sends the initiator's first frame, which starts the handshake of the PKSTL encryption layer,
+    /// or the WS2P handshake on a plaintext link.
     pub(crate) fn open_session(&mut self, link: LinkId) {
         let Some((local, session)) = self.session(link) else {
             return;
@@ -79,7 +81,8 @@ impl Ws2p {
         }
     }
 
-    /// Sends KO if `reason` has a code (WS-28). Has no effect on a version 1 link.
+    /// Tells the peer in a KO message why its link is being closed, if `reason` has a wire code
+    /// (WS-28). Has no effect on a WS2P version 1 link.
     pub(crate) fn send_ko(&mut self, link: LinkId, reason: DisconnectReason) {
         if let Some(number) = KoReason::code_for(reason) {
             self.send_payload(link, Payload::Ko(number));
@@ -107,8 +110,9 @@ impl Ws2p {
         );
     }
 
-    /// On a newly established link, stores the peer's card, sends all known cards and HEADs, and
-    /// requests the chunk that the link was opened for.
+    /// On a newly established link, stores the peer's signed endpoint list, sends all known
+    /// endpoint lists and chain tip announcements, and requests any blocks that the link was opened
+    /// to download.
     pub(crate) fn send_initial_state(&mut self, link: LinkId) {
         let Some((_, session)) = self.session(link) else {
             return;
@@ -140,7 +144,8 @@ impl Ws2p {
         }
     }
 
-    /// Sends HEADs on version 2 links, in messages of at most [`MAX_ITEMS_PER_MESSAGE`].
+    /// Sends chain tip announcements (HEADs) on WS2P version 2 links, at most
+    /// [`MAX_ITEMS_PER_MESSAGE`] per message.
     pub(crate) fn send_heads(&mut self, links: Vec<LinkId>, heads: Vec<Arc<SignedHead>>) {
         for heads in heads.chunks(MAX_ITEMS_PER_MESSAGE) {
             let heads_v3: Vec<HeadV3> = heads.iter().filter_map(|head| HeadV3::new(head)).collect();
@@ -357,8 +362,8 @@ impl Ws2p {
         self.send_payload(link, connect);
     }
 
-    /// Sends OK, once. A low-bandwidth node sends SECRET_FLAGS first, because Dunitrust waits for
-    /// both.
+    /// Sends the final handshake message, OK, at most once. A low-bandwidth node sends the optional
+    /// SECRET_FLAGS message first, because the Dunitrust implementation waits for both.
     fn send_ok(&mut self, link: LinkId, target: Option<SyncTarget>) {
         let Some((_, session)) = self.session(link) else {
             return;
@@ -480,8 +485,8 @@ impl Ws2p {
 
     // Peer cards.
 
-    /// Verifies and stores new peer cards, relays them, and considers their nodes for dialling
-    /// (WS-33).
+    /// Verifies and stores new peer cards (signed endpoint lists), relays them, and considers their
+    /// nodes for dialling (WS-33).
     fn handle_cards(&mut self, link: LinkId, cards: Vec<PeerCard>) {
         let mut new = Vec::new();
         let now = self.now;
@@ -551,7 +556,8 @@ impl Ws2p {
         }
     }
 
-    /// Returns whether a peer card signed at block `number` has expired. Cards of block 0 have not.
+    /// Returns whether a peer's endpoint list that was signed at blockchain height `number` has
+    /// expired. One signed at height 0 never expires.
     fn is_too_old(&self, number: u64) -> bool {
         number > 0
             && self
@@ -560,8 +566,8 @@ impl Ws2p {
                 .is_some_and(|current| number + MAX_PEER_AGE < current.number)
     }
 
-    /// Returns this node's peer card, and signs a new one before peers would consider it expired.
-    /// Returns `None` if the node has no version 2 endpoint.
+    /// Returns this node's peer card (signed endpoint list), and signs a new one before peers would
+    /// consider it expired. Returns `None` if the node has no WS2P version 2 endpoint.
     fn own_card(&mut self) -> Option<PeerCard> {
         let v2 = self
             .config
@@ -592,7 +598,8 @@ impl Ws2p {
         Some(self.peers.own_card.insert(card).clone())
     }
 
-    /// Renews this node's peer card if necessary, and sends it to all peers if it changed.
+    /// Renews this node's peer card (signed endpoint list) before it expires, and sends it to all
+    /// peers if it changed.
     pub(crate) fn renew_card(&mut self) {
         let before = self.peers.own_card.clone();
         let own = self.own_card();
@@ -601,7 +608,8 @@ impl Ws2p {
         }
     }
 
-    /// Returns the links to which new cards are relayed, without `except`.
+    /// Returns the links, other than `except`, to which new peer cards (signed endpoint lists) are
+    /// relayed.
     fn card_recipients(&self, except: Option<LinkId>) -> Vec<LinkId> {
         let recipients = self.links.iter().filter(|(link, state)| {
             state.is_v2() && state.wants_documents() && Some(**link) != except

@@ -25,7 +25,7 @@ use crate::text::{Blockstamp, PubKey};
 
 pub(super) type Hash = [u8; 32];
 
-/// The value of the envelope's `version` field.
+/// The protocol version number in the envelope of every WS2P version 2 message.
 pub(super) const VERSION: u32 = 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,7 +107,7 @@ fn read_64<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u8; 64], D::Er
     deserializer.deserialize_tuple(64, Bytes)
 }
 
-/// The wire form of a blockstamp.
+/// The wire form of a Duniter block's number and hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WireStamp {
     pub(super) number: u32,
@@ -137,12 +137,13 @@ impl From<WireStamp> for Blockstamp {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Connect {
     pub(super) challenge: Hash,
-    /// The sender's API features, as in an endpoint.
+    /// A bit set of the optional protocol features that the sender supports, such as compression,
+    /// encoded as in an endpoint.
     pub(super) api_features: [u8; 4],
     /// Flags that give the purpose of the link.
     pub(super) flags_queries: Vec<u8>,
     pub(super) peer_card: Option<PeerCard>,
-    /// The last block that the sender wants to download.
+    /// The block up to which the sender wants to download the blockchain.
     pub(super) chunkstamp: Option<WireStamp>,
 }
 
@@ -150,21 +151,23 @@ pub(crate) struct Connect {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SecretFlags {
     pub(super) flags: Vec<u8>,
-    /// A member's key, and its signature of the challenge that the sender received.
+    /// A proof of membership in the currency's web of trust: a member's public key, and its
+    /// signature of the handshake challenge that the sender received.
     ///
     /// It does not name the sender, so it could be relayed. This crate neither sends nor trusts it.
     pub(super) member_proof: Option<(WireKey, Sig)>,
 }
 
 impl SecretFlags {
-    /// The flag with which a node requests low-bandwidth treatment.
+    /// The handshake flag with which a node asks its peer to save bandwidth by not pushing
+    /// documents to it.
     pub(super) const LOW_FLOW_DEMAND: u8 = 1;
 }
 
 /// The last message of each side in the version 2 handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OkMessage {
-    /// The sender's proof-of-work prefix, if it discloses one.
+    /// The prefix of the sender's proof-of-work nonces, if it discloses one.
     pub(super) prefix: Option<u16>,
     pub(super) sync_target: Option<SyncTarget>,
 }
@@ -195,8 +198,8 @@ pub(crate) enum Payload {
 }
 
 impl Payload {
-    /// Wraps a document in its payload. Returns `None` for peer documents, which version 2 replaces
-    /// with peer cards.
+    /// Wraps a Duniter document in a message payload. Returns `None` for a WS2P version 1 endpoint
+    /// list (peer document), because version 2 uses peer cards instead.
     pub(crate) fn from_document(document: &Document) -> Option<Self> {
         let variant = match document.kind() {
             DocumentKind::Block => Self::Blocks,
@@ -242,7 +245,8 @@ pub(super) struct Envelope {
 }
 
 impl Envelope {
-    /// Encodes the envelope for PKSTL, without a signature.
+    /// Encodes the message envelope without a signature, for a link that the PKSTL encryption layer
+    /// authenticates.
     pub(super) fn encode(&self, encoding: Encoding) -> Vec<u8> {
         match encoding {
             Encoding::Cbor => {
@@ -254,7 +258,8 @@ impl Envelope {
         }
     }
 
-    /// Decodes an envelope that PKSTL decrypted, detecting its encoding.
+    /// Decodes a message envelope that the PKSTL encryption layer has decrypted, detecting whether
+    /// it is bincode or CBOR.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, EnvelopeError> {
         // A bincode envelope starts with the version, whose first byte cannot start a CBOR map.
         if bytes.first() == Some(&VERSION.to_le_bytes()[0]) {

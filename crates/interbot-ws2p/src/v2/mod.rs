@@ -1,4 +1,4 @@
-//! WS2P version 2: binary messages, optionally encrypted by PKSTL (WS-22 to WS-34).
+//! WS2P version 2: binary messages, optionally inside the encryption layer PKSTL (WS-22 to WS-34).
 //!
 //! Version 2 is a draft that Dunitrust partly implemented and that was never deployed. Its links
 //! share the limits, HEADs and documents of a [`Ws2p`](super::Ws2p) with version 1 links. Section
@@ -37,21 +37,25 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct V2Config {
-    /// The endpoints in this node's peer card. Empty by default, for a node that does not listen.
+    /// The WS2P version 2 endpoints that this node advertises. Empty by default, for a node that
+    /// does not listen.
     pub endpoints: Vec<EndpointV2>,
-    /// The certifiers in this node's peer card. Peers treat a card that a member certified as a
-    /// member's.
+    /// Third-party endorsements to include in this node's signed endpoint list (peer card). Peers
+    /// treat a node that a member of the currency endorsed as a member's node.
     pub certifiers: Vec<Certifier>,
     /// This node's API features. Defaults to [`EndpointV2::LOW_BANDWIDTH`] and
     /// [`EndpointV2::BINCODE`].
     ///
     /// Add [`EndpointV2::DEFLATE`] only if the host supports WebSocket compression.
     pub features: u8,
-    /// Whether to ask peers to push only HEADs and no documents. Defaults to `false`.
+    /// Whether to ask peers to push only chain tip announcements, and no blocks, transactions or
+    /// other documents. Defaults to `false`.
     pub is_low_bandwidth: bool,
-    /// Whether to dial without PKSTL, as Dunitrust requires. Defaults to `false`.
+    /// Whether to dial without the PKSTL encryption layer, as the Dunitrust implementation
+    /// requires. Defaults to `false`.
     pub dial_plaintext: bool,
-    /// Whether to accept links without PKSTL. Defaults to `false`.
+    /// Whether to accept plaintext links, which omit the PKSTL encryption layer. Defaults to
+    /// `false`.
     ///
     /// On such a link, an on-path attacker can relay the handshake and impersonate the peer.
     pub accept_plaintext: bool,
@@ -72,7 +76,8 @@ impl Default for V2Config {
 }
 
 impl V2Config {
-    /// Returns the network features of outbound and inbound links, for version 3 HEADs (WS-34).
+    /// Returns the network features, such as TLS and Tor, of outbound and of inbound links, to
+    /// advertise in chain tip announcements (WS-34).
     pub(super) fn api_conf(&self, dials: bool) -> [u8; 2] {
         let accepts = self
             .endpoints

@@ -18,17 +18,20 @@ use crate::text::{Blockstamp, PubKey};
 /// The purpose for which a node participates in a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectKind {
-    /// The node is the responder.
+    /// The node accepted the connection, and is the responder in the handshake.
     Incoming,
-    /// The node opens an ordinary link and has an endpoint.
+    /// The node opens an ordinary peer link, and also accepts connections at an advertised
+    /// endpoint.
     Server,
-    /// The node opens an ordinary link and has no endpoint.
+    /// The node opens an ordinary peer link, but advertises no endpoint at which it accepts
+    /// connections.
     Client,
     /// The node downloads the chain, optionally only up to the given block.
     Sync(Option<Blockstamp>),
-    /// The node downloads the chunk that ends with the given block.
+    /// The node opens the link to download one run of up to 250 blocks, which ends with the given
+    /// block.
     Chunk(Blockstamp),
-    /// The node uploads chunks.
+    /// The node opens the link to upload blocks of the blockchain to its peer.
     SendChunks,
 }
 
@@ -53,7 +56,7 @@ impl ConnectKind {
         }
     }
 
-    /// Returns the last block to download, if one is given.
+    /// Returns the block up to which the blockchain is to be downloaded, if one is given.
     pub(super) const fn last_block(self) -> Option<Blockstamp> {
         match self {
             Self::Sync(last) => last,
@@ -62,7 +65,8 @@ impl ConnectKind {
         }
     }
 
-    /// Decodes the flags of a CONNECT, ignoring unknown bits.
+    /// Decodes the purpose of a link from the flags in the opening handshake message, ignoring
+    /// unknown bits.
     pub(super) fn from_connect(connect: &Connect) -> Self {
         let flags = connect.flags_queries.first().copied().unwrap_or_default();
         match (flags & SYNC != 0, connect.chunkstamp.map(Blockstamp::from)) {
@@ -75,19 +79,19 @@ impl ConnectKind {
     }
 }
 
-/// The reason for closing a link that a version 2 peer gave in its KO message.
+/// The reason for closing a link that a WS2P version 2 peer gave in its KO (disconnect) message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KoReason {
     /// The link timed out.
     Timeout,
-    /// The peer has no free slot.
+    /// The peer has reached its connection limit.
     Full,
-    /// The peer needed the slot for another node.
+    /// The peer evicted this link to make room for a node of higher priority.
     LowPriority,
-    /// The peer's chain is on another branch.
+    /// The peer's blockchain is on another fork.
     OtherBranch,
-    /// A code that the protocol does not define.
+    /// A disconnect reason code that the protocol does not define.
     Unknown(u16),
 }
 
@@ -104,7 +108,8 @@ impl From<u16> for KoReason {
 }
 
 impl KoReason {
-    /// Returns the KO code to send for `reason`, or `None` if it has no code (WS-28).
+    /// Returns the wire code for `reason` in a KO (disconnect) message, or `None` if it has no code
+    /// (WS-28).
     pub(super) const fn code_for(reason: DisconnectReason) -> Option<u16> {
         match reason {
             DisconnectReason::Timeout | DisconnectReason::SyncEnded => Some(0),
@@ -131,15 +136,18 @@ pub(super) const fn negotiate_features(local: u8, remote: u8) -> Option<u8> {
 /// What the caller must do after a handshake message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum NegotiationStep {
-    /// Send ACK with this challenge. The responder sends its CONNECT first.
+    /// Acknowledge the peer's handshake challenge, which this variant holds. The responder sends
+    /// its own CONNECT message first.
     SendAck(Hash),
-    /// Send OK.
+    /// Send OK, the final handshake message.
     SendOk,
-    /// Send OK with a sync target, optionally limited to the given block.
+    /// Send OK, the final handshake message, with a description of the blocks that the peer can
+    /// download, optionally only up to the given block.
     SendSyncTarget(Option<Blockstamp>),
-    /// The peer sent OK or SECRET_FLAGS.
+    /// The peer confirmed the handshake, with an OK or SECRET_FLAGS message.
     Confirmed,
-    /// The peer sent OK on an outbound sync link, with the sync target if there is one.
+    /// The peer confirmed the handshake of an outbound blockchain download link. Holds the blocks
+    /// that it can serve, if it announced them.
     ConfirmedWithTarget(Option<SyncTarget>),
 }
 
@@ -148,14 +156,15 @@ pub(super) enum NegotiationStep {
 pub(super) struct Negotiation {
     pub(super) status: HandshakeStatus,
     pub(super) kind: ConnectKind,
-    /// The challenge that this node chose.
+    /// The random handshake challenge that this node chose for the peer to echo.
     pub(super) challenge: Hash,
-    /// The purpose in the peer's CONNECT, once that has arrived.
+    /// The purpose of the link that the peer declared in its opening handshake message, once that
+    /// has arrived.
     pub(super) peer_kind: Option<ConnectKind>,
-    /// Whether this node has sent OK.
+    /// Whether this node has sent OK, its final handshake message.
     pub(super) ok_sent: bool,
-    /// Whether the peer has sent OK. SECRET_FLAGS also confirms the link, but may be followed by
-    /// OK.
+    /// Whether the peer has sent OK, its final handshake message. A SECRET_FLAGS message also
+    /// confirms the handshake, but may still be followed by OK.
     ok_received: bool,
     /// The API features that both sides support.
     pub(super) features: u8,
@@ -182,7 +191,7 @@ impl Negotiation {
         }
     }
 
-    /// Returns this node's CONNECT.
+    /// Returns CONNECT, this node's opening handshake message.
     pub(super) fn connect(&self, features: u8, peer_card: Option<PeerCard>) -> Payload {
         let flags = self.kind.flags();
         Payload::Connect(Connect {

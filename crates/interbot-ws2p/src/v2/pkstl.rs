@@ -33,16 +33,18 @@ const USER: u16 = 0;
 const CONNECT: u16 = 1;
 const ACK: u16 = 2;
 const ED25519: [u8; 4] = 0_u32.to_be_bytes();
-/// Number of sequence numbers, starting with the expected one, that are accepted.
+/// Size of the receive window: how many sequence numbers, starting with the expected one, an
+/// encrypted message may have.
 const MAX_SEQUENCE_GAP: u64 = 10_000;
 
-/// Returns whether `frame` starts with the PKSTL magic, as handshake messages do and encrypted ones
-/// do not.
+/// Returns whether `frame` starts with the magic bytes of the PKSTL encryption layer, as its
+/// handshake messages do and encrypted messages do not.
 pub(super) fn has_magic(frame: &[u8]) -> bool {
     frame.starts_with(&MAGIC)
 }
 
-/// A frame violates PKSTL or was tampered with. The link must be closed.
+/// A frame violates the rules of the PKSTL encryption layer, or was tampered with. The link must be
+/// closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PkstlError;
 
@@ -51,11 +53,11 @@ pub(super) struct PkstlError;
 pub(super) enum PkstlOutput {
     /// The frame was a handshake message. Send these frames in response.
     Handshake(Vec<Vec<u8>>),
-    /// The decrypted payload of a USER message.
+    /// The decrypted payload of an application data (USER) message.
     Message(Vec<u8>),
 }
 
-/// The PKSTL state of one link.
+/// The state of the PKSTL encryption layer on one link.
 pub(super) struct Pkstl {
     secret: Zeroizing<[u8; 32]>,
     /// This node's ephemeral public key.
@@ -63,9 +65,11 @@ pub(super) struct Pkstl {
     connect_sent: bool,
     /// The peer's signing key, and the derived key, nonce and associated data.
     peer: Option<(PubKey, Zeroizing<[u8; 48]>)>,
-    /// An ACK that arrived before the peer's CONNECT.
+    /// The peer's handshake acknowledgement, buffered because it arrived before the peer's opening
+    /// CONNECT message.
     early_ack: Option<Vec<u8>>,
-    /// Whether a valid ACK has arrived.
+    /// Whether the peer's valid handshake acknowledgement has arrived, so that encrypted messages
+    /// can be exchanged.
     is_open: bool,
     /// The sequence number of the next message to send.
     send_seq: u64,
@@ -95,7 +99,7 @@ impl Pkstl {
             .map(|(key, _)| *key)
     }
 
-    /// Returns this node's PKSTL CONNECT.
+    /// Returns CONNECT, this node's opening message in the handshake of the PKSTL encryption layer.
     pub(super) fn connect_message(&mut self, local: &SigningContext<'_>) -> Vec<u8> {
         self.connect_sent = true;
         signed_message(
@@ -105,7 +109,7 @@ impl Pkstl {
         )
     }
 
-    /// Handles a received frame, which is a handshake message or an encrypted USER message.
+    /// Handles a received frame, which is a handshake message or encrypted application data.
     pub(super) fn handle(
         &mut self,
         local: &SigningContext<'_>,
@@ -164,7 +168,8 @@ impl Pkstl {
         }
     }
 
-    /// Encrypts a USER message. Returns `None` if the handshake is not complete.
+    /// Encrypts application data as a USER message. Returns `None` if the handshake is not
+    /// complete.
     pub(super) fn seal(&mut self, text: &[u8]) -> Option<Vec<u8>> {
         let (_, keys) = self.peer.as_ref().filter(|_| self.is_open)?;
         let mut message = message(USER, &[&self.send_seq.to_be_bytes(), text]);
@@ -173,8 +178,8 @@ impl Pkstl {
         Some(seal(keys, &message))
     }
 
-    /// Decrypts a USER message. WebSockets preserve order, so a sequence number below the expected
-    /// one is a replay.
+    /// Decrypts an application data (USER) message. WebSockets preserve order, so a sequence number
+    /// below the expected one is a replay.
     fn open(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
         let (_, keys) = self.peer.as_ref().filter(|_| self.is_open)?;
         let (key, nonce, associated) = split_keys(keys);

@@ -1,4 +1,5 @@
-//! The requests and responses of version 2, and the sync target (WS-30, WS-31).
+//! The requests and responses of WS2P version 2, and the description of the blocks that a peer can
+//! download (WS-30, WS-31).
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -21,11 +22,12 @@ pub(crate) struct ChainRequest {
     pub(super) body: RequestBody,
 }
 
-/// A request. The variant index is its type on the wire.
+/// The body of a WS2P version 2 request. The position of a variant in this enum is its type code on
+/// the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub(super) enum RequestBody {
-    /// A keepalive.
+    /// An empty request, which serves as a keepalive.
     EmptyRequest,
     CurrentBlockstamp,
     BlocksHashs {
@@ -36,9 +38,9 @@ pub(super) enum RequestBody {
         begin_block_id: u32,
         blocks_count: u16,
     },
-    /// Requests the chunk that ends with this block.
+    /// Requests the run of up to 250 blockchain blocks that ends with this block.
     ChunkByHash(WireStamp),
-    /// Requests pending identities.
+    /// Requests identities that are waiting to join Duniter's web of trust.
     WotPool {
         folders_count: u16,
         min_cert: u8,
@@ -52,16 +54,17 @@ pub(crate) struct ReqRes {
     pub(super) body: ReqResBody,
 }
 
-/// A response. The variant index is its status code on the wire.
+/// The body of a WS2P version 2 response. The position of a variant in this enum is its status code
+/// on the wire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub(super) enum ReqResBody {
     EmptyResponse,
-    /// An error with its reason.
+    /// The request was refused, for the given reason.
     BadRequest(String),
     CurrentBlockstamp(WireStamp),
     BlocksHashs(Vec<Hash>),
-    /// Blocks as JSON objects.
+    /// The requested Duniter blocks, each as the text of a JSON object.
     Chunk(Vec<String>),
     WotPool {
         certifications: Vec<CompactCert>,
@@ -69,7 +72,8 @@ pub(super) enum ReqResBody {
     },
 }
 
-/// A certification of an identity, dated by a block number without a hash.
+/// A web-of-trust certification of an identity, in a compact form that is dated by a block number
+/// without the block's hash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CompactCert {
     issuer: WireKey,
@@ -78,7 +82,8 @@ pub(super) struct CompactCert {
     signature: Sig,
 }
 
-/// A pending identity with its membership request and its certifications.
+/// An identity that is waiting to join Duniter's web of trust, with its membership request and its
+/// certifications.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WotFolder {
     username: String,
@@ -89,22 +94,25 @@ pub(super) struct WotFolder {
     certifications: Vec<CompactCert>,
 }
 
-/// The chain that the peer of a version 2 sync link can serve.
+/// The part of the blockchain that a peer offers for download with WS2P version 2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncTarget {
     target_blockstamp: WireStamp,
-    /// The hash of the last block of each complete chunk, or zeros if the chunk is not stored.
+    /// For each complete chunk of 250 blocks, the hash of its last block, or zeros if the peer does
+    /// not store the chunk.
     chunks_hash: Vec<Hash>,
 }
 
 impl SyncTarget {
-    /// Returns the last block, or [`Blockstamp::before_genesis`] if the chain is empty.
+    /// Returns the last block that the peer offers for download, or [`Blockstamp::before_genesis`]
+    /// if its blockchain is empty.
     #[must_use]
     pub fn last(&self) -> Blockstamp {
         self.target_blockstamp.into()
     }
 
-    /// Returns the last block of each available chunk in ascending order, for [`Query::Chunk`].
+    /// Returns the last block of each chunk (run of up to 250 blocks) that the peer can serve, in
+    /// ascending order, for [`Query::Chunk`].
     pub fn chunks(&self) -> impl Iterator<Item = Blockstamp> {
         let last = self.last();
         let ends = (1..)
@@ -118,7 +126,7 @@ impl SyncTarget {
         ends.chain((last != Blockstamp::before_genesis()).then_some(last))
     }
 
-    /// Returns the target of an empty chain.
+    /// Returns the download offer of a node whose blockchain is empty.
     pub(super) fn empty() -> Self {
         Self {
             target_blockstamp: Blockstamp::before_genesis().into(),
@@ -126,8 +134,8 @@ impl SyncTarget {
         }
     }
 
-    /// Builds the target for a peer. Returns `None` if the peer named a block that is not in
-    /// `store`.
+    /// Describes the blocks in `store` that a peer can download. Returns `None` if the peer asked
+    /// to sync up to a block that is not in `store`.
     pub(super) fn from_store(store: &impl BlockSource, peer: ConnectKind) -> Option<Self> {
         let newest = store
             .current()
@@ -286,7 +294,8 @@ impl ReqResBody {
         }
     }
 
-    /// Converts a reply of the host. Only errors have a version 2 form.
+    /// Converts the host's JSON reply into a WS2P version 2 response. Only error replies can be
+    /// converted.
     pub(super) fn from_reply(reply: &Reply) -> Self {
         match reply {
             Reply::Body(_) => Self::EmptyResponse,
@@ -296,8 +305,8 @@ impl ReqResBody {
         }
     }
 
-    /// Converts pending identities from their version 1 JSON, skipping those without a membership
-    /// request.
+    /// Converts pending web-of-trust identities from their WS2P version 1 JSON into a version 2
+    /// response, skipping those without a membership request.
     fn from_pending(pending: &str, max_count: u64) -> Self {
         let pending: Value = serde_json::from_str(pending).unwrap_or_default();
         let identities = pending["identities"]

@@ -1,4 +1,4 @@
-//! The state of a version 2 link: its PKSTL layer and its handshake.
+//! The state of a WS2P version 2 link: its encryption layer (PKSTL) and its handshake.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -16,7 +16,8 @@ use crate::text::PubKey;
 
 /// The result of decoding a frame.
 pub(super) enum DecodedFrame {
-    /// A PKSTL handshake message. Send these frames in response; the layer may now be open.
+    /// The frame was a handshake message of the encryption layer. Send these frames in response;
+    /// that handshake may now be complete.
     Handshake(Vec<Vec<u8>>),
     Message(Box<Envelope>),
     Malformed,
@@ -25,7 +26,8 @@ pub(super) enum DecodedFrame {
 /// The encryption layer and the handshake of one version 2 link.
 pub(crate) struct SessionV2 {
     pub(super) negotiation: Negotiation,
-    /// Whether the link omits PKSTL. `None` if the initiator's first frame will decide.
+    /// Whether the link is unencrypted. `None` until the initiator's first frame shows whether it
+    /// uses the PKSTL encryption layer.
     pub(super) is_plaintext: Option<bool>,
     pkstl: Pkstl,
     /// When the last frame arrived.
@@ -60,17 +62,20 @@ impl SessionV2 {
         self.negotiation.is_low_bandwidth
     }
 
-    /// Returns whether envelopes can be sent.
+    /// Returns whether messages can be sent, because the link is unencrypted or its encryption
+    /// handshake is complete.
     pub(super) fn is_open(&self) -> bool {
         self.is_plaintext == Some(true) || self.pkstl.peer().is_some()
     }
 
-    /// Returns the PKSTL CONNECT, or `None` if the link does not use PKSTL.
+    /// Returns the opening handshake message of the PKSTL encryption layer, or `None` if the link
+    /// is unencrypted.
     pub(super) fn pkstl_connect(&mut self, local: &SigningContext<'_>) -> Option<Vec<u8>> {
         (self.is_plaintext == Some(false)).then(|| self.pkstl.connect_message(local))
     }
 
-    /// Encodes an envelope as a frame. Returns `None` if the PKSTL handshake is not complete.
+    /// Encodes a message envelope as a frame. Returns `None` if the encryption handshake is not
+    /// complete.
     pub(super) fn encode(
         &mut self,
         local: &SigningContext<'_>,

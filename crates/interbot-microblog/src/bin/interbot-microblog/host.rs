@@ -41,7 +41,7 @@ struct Host {
     requests: JoinSet<(BlogRequest, Option<Response>)>,
     storage: ItemLog,
     blog: Microblog,
-    /// The peers that were reported as up to date and have not failed since.
+    /// The followed peers that were shown to the user as fully synced and have not failed since.
     synced: BTreeSet<BlogName>,
     /// The posts shown to the user, or `None` in JSON mode.
     timeline: Option<Timeline>,
@@ -143,7 +143,8 @@ impl Host {
         }
     }
 
-    /// Performs all pending actions. Items are written to the log before events are shown.
+    /// Performs all pending actions of the state machine. Data to persist is written to the storage
+    /// log before events are shown.
     async fn drain_actions(&mut self) -> Result<(), Failure> {
         loop {
             let mut events = Vec::new();
@@ -171,7 +172,8 @@ impl Host {
         }
     }
 
-    /// Returns the stored items of a peer, and adds its posts to the timeline.
+    /// Returns the persisted data of a peer's Merkle tree, and adds the posts in it to the
+    /// timeline.
     fn load(&mut self, peer: &BlogName) -> Result<Vec<bytes::Bytes>, Failure> {
         let items = self.storage.items_of(peer)?;
         if let Some(timeline) = &mut self.timeline {
@@ -190,7 +192,8 @@ impl Host {
         Ok(())
     }
 
-    /// Runs a slash command, or publishes the line. In JSON mode, every line is a post.
+    /// Handles a line of user input: runs it as a slash command, or publishes it as a post. In JSON
+    /// mode, every line is a post.
     fn handle_line(&mut self, line: &str) -> Result<(), Failure> {
         let command = line.strip_prefix('/').filter(|_| self.timeline.is_some());
         let (command, rest) = match command {

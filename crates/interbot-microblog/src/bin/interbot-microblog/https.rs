@@ -17,7 +17,8 @@ use crate::Failure;
 
 /// The timeout of a whole request, including the connection setup.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum length of a response, which is enough for 4,000 names of maximum length.
+/// Maximum length of an HTTP response in bytes, which is enough to list 4,000 peer names of maximum
+/// length.
 const MAX_RESPONSE_LEN: u64 = 1 << 20;
 
 /// The status and the body of an HTTP response.

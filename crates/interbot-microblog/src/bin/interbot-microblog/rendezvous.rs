@@ -14,19 +14,21 @@ use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot_microblog::{BlogDatagram, BlogHash, BlogKey, BlogMessage, BlogName, BlogPublicKey};
 use serde_json::{Value, json};
 
-/// How long an address stays listed after its latest `Hello`. It equals the lifetime of a session.
+/// How long the rendezvous server lists a peer's address after the latest `Hello` from it. It
+/// equals the lifetime of a session.
 const LISTING_LIFETIME: Duration = Duration::from_secs(3_600);
-/// How long a name stays bound to its key after the peer was last seen.
+/// How long a registered peer name stays bound to its public key after the peer was last seen.
 const NAME_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3_600);
-/// How long a new name stays bound if no address is confirmed for it.
+/// How long a newly registered peer name stays reserved if none of the peer's addresses passes the
+/// return-routability check.
 const UNCONFIRMED_NAME_LIFETIME: Duration = Duration::from_secs(600);
 /// Maximum number of registered names.
 const MAX_NAMES: usize = 10_000;
-/// Maximum number of addresses per name. The least recently seen one is evicted.
+/// Maximum number of addresses listed per peer name. The least recently seen one is evicted.
 const MAX_ADDRESSES: usize = 8;
 /// Maximum number of pending return-routability checks.
 const MAX_CHALLENGES: usize = 4_096;
-/// The timeout of each transmission of a challenge.
+/// How long to wait for a reply after each transmission of a return-routability challenge.
 const CHALLENGE_TIMEOUTS: [Duration; 4] = [
     Duration::from_secs(2),
     Duration::from_secs(4),
@@ -47,7 +49,7 @@ const CHALLENGE: BlogMessage<'static> = BlogMessage::Hello {
 /// Outgoing datagrams, with their destinations.
 pub(crate) type Datagrams = Vec<(SocketAddr, Bytes)>;
 
-/// The binding of a name to a key, or to no key for a peer that does not sign.
+/// The binding of a peer name to a public key, or to no key for a peer that does not sign.
 struct Registration {
     key: Option<BlogPublicKey>,
     until: Instant,
@@ -273,7 +275,8 @@ impl Rendezvous {
         }
     }
 
-    /// Returns the JSON entry for a percent-encoded name, or `None` if it has no listed address.
+    /// Returns a peer's addresses and key as JSON, given its percent-encoded name. Returns `None`
+    /// if the peer has no listed address.
     fn describe(&self, escaped: &str) -> Option<Value> {
         let name = BlogName::new(&unescape(escaped)?).ok()?;
         let listings = self
@@ -299,8 +302,8 @@ impl Rendezvous {
         registration.is_some_and(|entry| entry.key.is_none_or(|key| datagram.is_signed_by(&key)))
     }
 
-    /// Extends the listing of an address and the binding of its name. Returns `false` if the
-    /// address is not listed, or is listed for a name other than `name`.
+    /// Renews the expiry times of a listed peer address and of the peer's name. Returns `false` if
+    /// the address is not listed, or is listed for a name other than `name`.
     fn refresh(&mut self, now: Instant, address: SocketAddr, name: Option<&BlogName>) -> bool {
         let Some(listing) = self
             .listings
@@ -345,7 +348,8 @@ impl Rendezvous {
         Some((to, CHALLENGE.encode(id, Some(&self.key))))
     }
 
-    /// Lists an address that has answered its challenge.
+    /// Adds a peer's address to the server's directory, after it has passed the return-routability
+    /// check.
     fn list(&mut self, now: Instant, address: SocketAddr, name: BlogName) {
         self.challenges.remove(&address);
         let others = self

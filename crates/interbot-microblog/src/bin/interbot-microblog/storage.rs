@@ -1,4 +1,5 @@
-//! An append-only log of the storage items of all peers.
+//! An append-only log file that persists the posts and the sync progress of all peers' Merkle
+//! trees.
 //!
 //! An entry consists of the length of the peer's name (1 byte), the length of the item (2 bytes,
 //! big-endian), the name, and the item.
@@ -15,7 +16,7 @@ use crate::Failure;
 pub(crate) struct ItemLog {
     file: File,
     path: Box<Path>,
-    /// Encoded entries that have not been written yet.
+    /// Encoded log entries that have not been written to the file yet.
     buffered: Vec<u8>,
 }
 
@@ -44,7 +45,8 @@ impl ItemLog {
         })
     }
 
-    /// Returns the items of one peer, in the order in which they were added.
+    /// Returns the byte strings that were persisted for one peer, in the order in which they were
+    /// appended to the log.
     pub(crate) fn items_of(&mut self, peer: &BlogName) -> Result<Vec<Bytes>, Failure> {
         self.flush()?;
         let written = std::fs::read(&self.path)?;
@@ -74,7 +76,8 @@ impl ItemLog {
     }
 }
 
-/// Iterates over the names and items in a log, and stops at a partial entry.
+/// Iterates over the entries of the storage log as pairs of peer name and data, and stops at a
+/// truncated entry.
 fn entries(mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     std::iter::from_fn(move || {
         let ([name, high, low], after) = rest.split_first_chunk()?;

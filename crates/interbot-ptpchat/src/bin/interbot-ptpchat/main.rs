@@ -27,7 +27,8 @@ use serde_json::{Value, json};
 const MAX_PENDING: usize = 100;
 /// The node looks for more neighbours while it has fewer than this.
 const TARGET_NEIGHBOURS: usize = 8;
-/// How long the node keeps running after Ctrl-C, to deliver its LEAVE.
+/// How long the node keeps running after Ctrl-C, to tell the other members that it is leaving the
+/// channel.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// Chat in a ptpchat channel. Each line on standard input is a message. Ctrl-C leaves the channel.
@@ -77,7 +78,8 @@ struct Chat {
     start: Instant,
     /// Lines that were typed while the channel had no other member.
     pending_lines: VecDeque<String>,
-    /// Nodes that are waiting for `/admit`.
+    /// Nodes that asked to join the closed channel, and are waiting for the user's `/admit`
+    /// command.
     join_requests: Vec<ChatNode>,
 }
 
@@ -266,8 +268,8 @@ impl Chat {
         Ok(())
     }
 
-    /// Admits `node`. This cannot fail, because requests arrive only for the closed channel that is
-    /// joined.
+    /// Admits `node` to the closed channel. This cannot fail, because join requests arrive only for
+    /// the channel that this client has joined.
     fn admit(&mut self, node: ChatNode) {
         let _ = self.node.admit(now(self.start), &self.args.join, &node);
     }

@@ -1,4 +1,4 @@
-//! An in-memory store of the latest blocks.
+//! An in-memory store of the latest blocks of a Duniter blockchain.
 //!
 //! It checks that the blocks form a hash chain, but applies no rule of the currency.
 
@@ -8,7 +8,8 @@ use interbot_ws2p::{BlockSource, Blockstamp, Document};
 
 use crate::pool::Pool;
 
-/// Number of blocks to keep. Duniter's main network produces about 2,000 per week.
+/// Number of recent blockchain blocks kept in memory. Duniter's main network produces about 2,000
+/// per week.
 pub(crate) const MAX_STORED_BLOCKS: u64 = 1_000;
 /// Number of blocks by which a fork must be ahead before the node switches to it, as in Duniter.
 const FORK_SWITCH_LEAD: u64 = 3;
@@ -16,20 +17,24 @@ const FORK_SWITCH_LEAD: u64 = 3;
 #[derive(Default)]
 pub(crate) struct Chain {
     blocks: BTreeMap<u64, Document>,
-    /// Pending identities, with their certifications and memberships.
+    /// Identities that are waiting to join Duniter's web of trust, with their certifications and
+    /// membership requests.
     pub(crate) pool: Pool,
 }
 
 /// The result of [`Chain::extend`].
 #[derive(Debug, PartialEq)]
 pub(crate) enum ExtendOutcome {
-    /// These blocks were added, and the last one is the new tip.
+    /// These blocks were added to the local blockchain, and the last one is its new tip.
     Extended(Vec<Document>),
-    /// No block was new and usable.
+    /// The local blockchain is unchanged: it already has all the offered blocks, or the first new
+    /// one does not match its content hash.
     AlreadyKnown,
-    /// The blocks belong to a fork that is not far enough ahead.
+    /// The offered blocks belong to a fork that is not far enough ahead of the local blockchain to
+    /// switch to it.
     ShortFork,
-    /// The parent of the first new block is unknown.
+    /// The offered blocks cannot be attached, because the parent of the first new one is not in the
+    /// local blockchain.
     MissingParent,
 }
 
@@ -44,7 +49,8 @@ impl Chain {
             .is_some_and(|block| block.stamp() == *stamp)
     }
 
-    /// Returns whether blocks must match their inner hash.
+    /// Returns whether the content of a new Duniter block must match the content hash that its
+    /// issuer signed.
     ///
     /// Test networks may use made-up block content. The oldest stored block decides for the whole
     /// chain.
@@ -55,7 +61,8 @@ impl Chain {
             .is_some_and(Document::is_content_verified)
     }
 
-    /// Adds `blocks` in order, up to the first that does not follow its predecessor.
+    /// Adds `blocks` to the local blockchain in order, and stops at the first that is not a child
+    /// of the one before it.
     pub(crate) fn extend(&mut self, blocks: Vec<Document>) -> ExtendOutcome {
         let requires_verified_content = self.requires_verified_content();
         let mut new: Vec<Document> = Vec::new();

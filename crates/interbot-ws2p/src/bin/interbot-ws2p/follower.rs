@@ -12,27 +12,30 @@ use interbot_ws2p::{
 
 use crate::chain::{Chain, ExtendOutcome, MAX_STORED_BLOCKS};
 
-/// Number of blocks per request, as in Duniter.
+/// Number of blockchain blocks to download per request, as in Duniter.
 const BLOCKS_PER_REQUEST: u64 = 50;
-/// Number of blocks to go back when a peer is on another branch.
+/// How many blocks before the local chain tip to restart the download when a peer is on another
+/// fork.
 const FORK_WINDOW: u64 = 100;
 
 /// The purpose of a pending request.
 enum Purpose {
     Tip,
-    /// The blocks after the local tip, or those from `FORK_WINDOW` before it.
+    /// A request for the blocks after the local chain tip, or, to find where a fork starts, for
+    /// those from `FORK_WINDOW` blocks before it.
     Chunk {
         from_fork_point: bool,
     },
     ForkBlock,
-    /// A chunk on a version 2 sync link.
+    /// A request for a run of up to 250 blocks, during a blockchain download with WS2P version 2.
     SyncChunk,
 }
 
-/// The peer of a version 2 sync link.
+/// A peer from which the blockchain is being downloaded with WS2P version 2.
 struct SyncSource {
     url: String,
-    /// The last block of each chunk that is still to be requested.
+    /// The runs of up to 250 blocks that are still to be downloaded, each identified by its last
+    /// block.
     remaining: VecDeque<Blockstamp>,
 }
 
@@ -40,13 +43,15 @@ struct SyncSource {
 #[derive(Default)]
 pub(crate) struct Follower {
     pub(crate) chain: Chain,
-    /// The tip of each peer that is ahead of this node.
+    /// The blockchain tip of each peer that is ahead of this node.
     peer_tips: BTreeMap<LinkId, Blockstamp>,
     requests: BTreeMap<QueryId, Purpose>,
     sources: BTreeMap<LinkId, SyncSource>,
-    /// Each peer's latest block whose parent is unknown.
+    /// Orphan blocks: for each peer, the latest block from it whose parent is not in the local
+    /// blockchain.
     orphans: BTreeMap<LinkId, Document>,
-    /// Whether the initial download is complete. Blocks fetched after that are relayed.
+    /// Whether the initial blockchain download is complete. Blocks fetched after that are relayed
+    /// to peers.
     has_caught_up: bool,
 }
 
@@ -61,7 +66,8 @@ impl Follower {
         }
     }
 
-    /// Opens a version 2 sync link to `url`. When it closes, the address becomes a persistent peer.
+    /// Starts downloading the blockchain from `url` with WS2P version 2. When that link closes, the
+    /// address becomes a persistent peer.
     pub(crate) fn fetch_from(&mut self, now: Instant, node: &mut Ws2p, url: String) {
         if let Some(link) = node.dial_v2_for_sync(now, &url, None) {
             self.sources.insert(
@@ -162,7 +168,8 @@ impl Follower {
         }
     }
 
-    /// Requests the tip of every peer, except on sync links.
+    /// Requests the blockchain tip of every peer, except on links that were opened for a bulk
+    /// download.
     pub(crate) fn request_tips(&mut self, now: Instant, node: &mut Ws2p) {
         let links: Vec<LinkId> = node
             .connected()
@@ -187,7 +194,8 @@ impl Follower {
         }
     }
 
-    /// Requests the next chunk on a sync link, or closes the link if there is none.
+    /// Requests the next run of blocks on a blockchain download (sync) link, or closes the link if
+    /// none is left.
     fn fetch_chunk(&mut self, now: Instant, node: &mut Ws2p, link: LinkId) {
         let next = self.sources.get_mut(&link).and_then(|source| {
             // Other peers may have delivered some chunks in the meantime.
@@ -269,7 +277,8 @@ impl Follower {
         self.request(now, node, link, query, Purpose::Chunk { from_fork_point });
     }
 
-    /// Adds downloaded blocks to the chain, and requests the next ones or the start of a fork.
+    /// Adds downloaded blocks to the local blockchain, and then requests the following blocks, or
+    /// earlier ones if the peer is on a fork.
     fn handle_chunk(
         &mut self,
         now: Instant,
@@ -360,7 +369,8 @@ impl Follower {
         }
     }
 
-    /// Reports the local tip to the node, unless a download is in progress.
+    /// Reports the local blockchain tip to the WS2P state machine, which announces it to peers,
+    /// unless a download is in progress.
     fn announce_tip(&mut self, now: Instant, node: &mut Ws2p) {
         let is_busy = self
             .requests

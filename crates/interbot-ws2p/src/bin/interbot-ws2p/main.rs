@@ -1,5 +1,5 @@
-//! A WS2P node that follows the chain of its peers, serves their requests, and relays their
-//! documents and HEADs.
+//! A WS2P node that follows the Duniter blockchain of its peers, serves their requests, and relays
+//! their signed documents and chain tip announcements (HEADs).
 //!
 //! See the package's README for usage.
 

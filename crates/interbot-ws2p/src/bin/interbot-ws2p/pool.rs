@@ -1,14 +1,17 @@
-//! The pool of pending identities, with their certifications and memberships.
+//! The pool of identities that are waiting to join Duniter's web of trust, with their
+//! certifications and membership requests.
 
 use std::collections::VecDeque;
 
 use interbot_ws2p::{Document, DocumentKind};
 use serde_json::{Value, json};
 
-/// Maximum number of documents of each kind. The oldest is evicted first.
+/// Maximum number each of pending identities, certifications and membership requests. The oldest is
+/// evicted first.
 const MAX_DOCUMENTS_PER_KIND: usize = 1_000;
 
-/// Documents of one kind: each one's hash, and its JSON form for responses.
+/// Pending Duniter documents of one type, each as its hash and the JSON with which it is served to
+/// peers.
 type Documents = VecDeque<([u8; 32], Value)>;
 
 #[derive(Default)]

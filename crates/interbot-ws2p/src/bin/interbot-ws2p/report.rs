@@ -1,4 +1,4 @@
-//! Program output: a table of HEADs, or JSON lines.
+//! Program output: a table of each node's announced chain tip, or JSON lines.
 
 use std::io::Write;
 
@@ -88,7 +88,7 @@ impl Reporter {
         }
     }
 
-    /// Prints all HEADs, highest block first.
+    /// Prints the chain tip that each known node announced, highest block first.
     fn table(&self, node: &Ws2p) {
         let mut heads: Vec<&SignedHead> = node.heads().collect();
         heads.sort_by_key(|head| {
@@ -122,7 +122,7 @@ impl Reporter {
     }
 }
 
-/// Prints why a configured address could not be linked.
+/// Prints why the connection to a configured peer address failed.
 pub(crate) fn dial_failure(url: &str, reason: DisconnectReason) {
     let reason = match reason {
         DisconnectReason::ConnectionLost => "connection failed",

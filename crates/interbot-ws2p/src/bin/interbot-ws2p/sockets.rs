@@ -29,7 +29,7 @@ const MAX_PENDING_UPGRADES: usize = 64;
 /// Maximum number of bytes queued for one peer.
 const MAX_QUEUED_BYTES: usize = 64 << 20;
 
-/// The request path that selects version 2.
+/// The URL path at which an inbound WebSocket uses WS2P version 2.
 pub(crate) const V2_PATH: &str = "/v2";
 
 pub(crate) type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
@@ -67,7 +67,7 @@ impl Clock {
 /// The sending side of a link. Dropping it aborts the connection.
 pub(crate) struct Writer {
     frames: mpsc::UnboundedSender<Message>,
-    /// Number of bytes in `frames`.
+    /// Total size in bytes of the WebSocket frames that are queued for sending.
     queued_bytes: Arc<AtomicUsize>,
     tasks: Vec<AbortHandle>,
 }

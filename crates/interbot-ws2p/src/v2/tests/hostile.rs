@@ -5,7 +5,7 @@ use crate::v2::message::Encoding;
 use crate::v2::pkstl::{Pkstl, PkstlError, PkstlOutput};
 use crate::v2::request::{ReqRes, ReqResBody, RequestBody};
 
-/// Returns the two ends of a completed PKSTL handshake.
+/// Returns both ends of an encrypted (PKSTL) session whose handshake is complete.
 fn pkstl_pair() -> [(Pkstl, ScriptedPeer); 2] {
     let [alice, bob] = ["1", "2"].map(ScriptedPeer::new);
     let layer = |byte| Pkstl::new(&RustCrypto, zeroize::Zeroizing::new([byte; 32]));
@@ -152,7 +152,8 @@ fn pkstl_rejects_replayed_tampered_and_forged_frames() {
     assert_eq!(fresh.handle(&bob.signing_context(), &zero), Err(PkstlError));
 }
 
-/// A peer cannot send envelopes under another key inside its PKSTL session.
+/// Inside an encrypted session, a peer cannot send messages in the name of a key other than the one
+/// that it authenticated with.
 #[test]
 fn envelope_issuer_must_match_pkstl_peer() {
     let mut node = new_node("2", v2_config(1));
@@ -274,7 +275,8 @@ fn reordered_forged_or_forked_chunk_is_invalid() {
     }
 }
 
-/// Otherwise two hashed lines could be presented as one, which would shift all later fields.
+/// A Duniter block with a line break in a field has no content hash. Otherwise two lines of the
+/// hashed text could be presented as one field, which would shift all later fields.
 #[test]
 fn block_with_newline_in_field_has_no_content_hash() {
     let mut block: serde_json::Value = chain(1, "a").0[0].parse().unwrap();
@@ -436,7 +438,7 @@ fn cards_are_limited_per_key_and_expire() {
     );
 }
 
-/// A card without a reachable endpoint does not prevent dialling with version 1.
+/// A peer that advertises no reachable WS2P version 2 endpoint is still dialled with version 1.
 #[test]
 fn peer_with_empty_card_is_dialled_with_v1() {
     let (mut node, peer, link) = connected_node();
@@ -550,7 +552,8 @@ fn plaintext_is_rejected_unless_enabled() {
     assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Downgrade]);
 }
 
-/// A chunk of these blocks does not fit into one frame.
+/// If 250 large blocks do not fit into one frame, a request for exactly that chunk is refused, and
+/// a request for a range gets fewer blocks.
 #[test]
 fn oversized_chunk_is_refused_and_block_range_is_truncated() {
     let mut store = chain(250, "a");

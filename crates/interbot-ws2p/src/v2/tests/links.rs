@@ -60,7 +60,8 @@ fn v1_only_node_neither_dials_nor_accepts_v2() {
     );
 }
 
-/// Nodes 1 and 3 support only version 1. Node 0 links to them, and to node 2 with version 2.
+/// Gossip crosses between protocol versions. Nodes 1 and 3 support only WS2P version 1. Node 0
+/// links to them, and to node 2 with version 2.
 #[test]
 fn heads_and_documents_are_bridged_between_versions() {
     let mut net = network(vec![v2_config(0), config(1), v2_config(2), config(3)]);

@@ -67,7 +67,8 @@ fn chain(count: u64, branch: &str) -> MemoryChain {
     MemoryChain(blocks.collect())
 }
 
-/// Returns a signed block whose `parameters` field is `branch`.
+/// Returns a signed Duniter block for tests. `branch` goes into its `parameters` field, so that
+/// different forks get different hashes.
 fn block(number: u64, branch: &str, previous: [u8; 32]) -> String {
     let issuer = ScriptedPeer::new("9");
     let hex_hash = |hash| Blockstamp { number: 0, hash }.to_string().split_off(2);
@@ -89,7 +90,7 @@ fn block(number: u64, branch: &str, previous: [u8; 32]) -> String {
     block.to_string()
 }
 
-/// A plaintext version 2 peer whose messages the test builds.
+/// A fake unencrypted WS2P version 2 peer, whose messages the test builds by hand.
 struct ScriptedV2Peer(ScriptedPeer);
 
 impl ScriptedV2Peer {

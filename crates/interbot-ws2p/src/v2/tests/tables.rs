@@ -1,4 +1,5 @@
-//! The constants and field layouts that the version 2 drafts define, one test per table.
+//! Checks the wire constants and field layouts against the draft specifications of WS2P version 2,
+//! with one test per table in them.
 
 use super::*;
 use crate::v2::bincode;
@@ -326,8 +327,8 @@ fn head_v3_fields_are_parsed() {
     }
 }
 
-/// Tries every message in every state. Letters stand for CONNECT, ACK (`a` with a wrong challenge),
-/// SECRET_FLAGS, OK, KO and PEERS.
+/// Tries every handshake message in every handshake state. The test writes each message as a
+/// letter, for CONNECT, ACK (`a` with a wrong challenge), SECRET_FLAGS, OK, KO and PEERS.
 #[test]
 fn v2_handshake_accepts_only_expected_messages_in_each_state() {
     let key = ScriptedPeer::new("2").key();

@@ -14,7 +14,9 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap()
 }
 
-/// `bincode` is Dunitrust's output. `message` (JSON) and `cbor` are derived from it by this crate.
+/// Messages from the Dunitrust implementation decode and re-encode to the same bytes. In each test
+/// vector, `bincode` is Dunitrust's output, and this crate derived `message` (JSON) and `cbor` from
+/// it.
 #[test]
 fn dunitrust_messages_round_trip_byte_for_byte() {
     let mut vectors = committed("v2.json");
