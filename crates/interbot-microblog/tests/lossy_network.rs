@@ -333,7 +333,7 @@ fn peers_behind_nat_sync_after_hole_punching() {
 }
 
 #[test]
-fn one_post_after_ten_thousand_costs_five_datagrams() {
+fn syncing_one_new_post_after_ten_thousand_costs_five_datagrams() {
     let mut net = TestNetwork::new(1, DatagramConfig::default());
     net.start(1, key(1), Vec::new(), &[]);
     net.publish(1, texts(0..10_000));
@@ -362,7 +362,7 @@ fn one_post_after_ten_thousand_costs_five_datagrams() {
 }
 
 #[test]
-fn server_binds_name_to_first_key() {
+fn server_binds_peer_name_to_first_registered_key() {
     let mut net = TestNetwork::new(1, DatagramConfig::default());
     net.start(1, key(1), Vec::new(), &[]);
     net.run_for(Duration::from_secs(10));
@@ -405,7 +405,7 @@ fn query_server(net: &mut TestNetwork, request: &BlogRequest) -> (u16, String) {
 }
 
 #[test]
-fn server_lists_address_only_after_challenge() {
+fn server_lists_address_only_after_return_routability_check() {
     let mut server = Rendezvous::new(key(SERVER), [1; 32], address(SERVER), Instant::ZERO);
     let request = BlogRequest::Register {
         name: name(1),

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entry_is_removed_on_expiry_or_overflow() {
+    fn map_entry_is_removed_on_expiry_or_overflow() {
         let (mut map, time) = (
             ExpiringMap::<u8, u8>::new(Duration::from_secs(60), 3),
             Instant::from_millis,

@@ -238,7 +238,7 @@ fn register_request_contains_name_and_key() {
 }
 
 #[test]
-fn recorded_session_interoperates() {
+fn peer_handles_session_recorded_from_other_implementation() {
     const ID: u32 = 0x6964_6964;
     let session = committed("session.json");
     let recorded = |path: &str| {
@@ -561,7 +561,7 @@ fn session_is_reopened_after_peer_restart() {
 }
 
 #[test]
-fn missing_node_restarts_sync_only_after_progress() {
+fn missing_merkle_node_restarts_sync_only_if_other_nodes_arrived() {
     let (mut blog, id) = reading();
     let tern = address(TERN);
     let mut group = vec![1];
@@ -650,7 +650,7 @@ fn unanswered_hello_triggers_nat_traversal() {
 }
 
 #[test]
-fn signed_hello_reply_from_new_port_triggers_hello() {
+fn signed_hello_reply_from_new_port_starts_handshake_with_that_port() {
     let mut blog = registered();
     blog.follow(at(200), name("tern"), []);
     serve_requests(&mut blog, 200, server);

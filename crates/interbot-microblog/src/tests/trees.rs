@@ -115,7 +115,7 @@ fn own(count: u32) -> (OwnTree, Nodes) {
 }
 
 #[test]
-fn posts_match_vectors() {
+fn post_encoding_matches_test_vectors() {
     let nodes = committed("nodes.json");
     for vector in nodes["posts"].as_array().unwrap() {
         let text = vector["text"].as_str().unwrap();
@@ -151,7 +151,7 @@ fn posts_match_vectors() {
 }
 
 #[test]
-fn own_tree_roots_match_vectors() {
+fn merkle_roots_of_published_posts_match_test_vectors() {
     for vector in committed("nodes.json")["trees"].as_array().unwrap() {
         let number = |field: &str| vector[field].as_u64().unwrap() as usize;
         let (tree, nodes) = own(number("messages") as u32);
@@ -193,7 +193,7 @@ fn post_with_invalid_length_is_rejected() {
 }
 
 #[test]
-fn inner_node_with_invalid_length_is_rejected() {
+fn inner_merkle_node_with_invalid_length_is_rejected() {
     assert_eq!(children(&[1; 33]).map(<[_]>::len), Some(1));
     assert_eq!(children(&[1; 1 + 32 * 32]).map(<[_]>::len), Some(32));
     for length in [0, 2, 32, 34, 1 + 32 * 33] {
@@ -235,7 +235,7 @@ fn chain(nodes: &mut Nodes, count: u32) -> BlogHash {
 }
 
 #[test]
-fn trees_of_any_shape_are_read_left_to_right() {
+fn merkle_trees_of_any_shape_are_read_left_to_right() {
     let (tree, nodes) = own(2_000);
     let mut shapes = vec![(tree.root(), nodes)];
     for build in [full_groups, chain] {
@@ -259,7 +259,7 @@ fn trees_of_any_shape_are_read_left_to_right() {
 }
 
 #[test]
-fn incremental_sync_fetches_only_changed_path() {
+fn incremental_sync_fetches_only_changed_merkle_path() {
     let (mut tree, nodes) = own(10_000);
     let mut reader = TreeReader::default();
     let first = read(&mut reader, tree.root(), &nodes, 32, false);
@@ -282,7 +282,7 @@ fn incremental_sync_fetches_only_changed_path() {
 }
 
 #[test]
-fn replaced_root_is_served_for_a_while() {
+fn superseded_merkle_root_is_still_served_for_a_while() {
     let mut tree = OwnTree::default();
     let mut roots = Vec::new();
     for number in 1..=2_000 {
@@ -299,7 +299,7 @@ fn replaced_root_is_served_for_a_while() {
 }
 
 #[test]
-fn reachable_node_is_never_evicted() {
+fn node_reachable_from_merkle_root_is_never_evicted() {
     // Just after 1,024 and 32,768 posts, the last post is promoted through several levels.
     for (count, groups) in [(1_200, 38 + 2 + 1), (33_000, 1_032 + 33 + 1 + 1)] {
         assert_eq!(own(count).1.len(), count as usize + groups);
@@ -307,7 +307,7 @@ fn reachable_node_is_never_evicted() {
 }
 
 #[test]
-fn repeated_subtree_is_read_once() {
+fn repeated_merkle_subtree_is_fetched_once() {
     // The tree has more than 32^50 leaves, but only two distinct posts.
     let mut nodes = Nodes::new();
     let mut node = put(&mut nodes, numbered(1).to_vec());
@@ -323,7 +323,7 @@ fn repeated_subtree_is_read_once() {
 }
 
 #[test]
-fn duplicate_post_is_delivered_at_first_position() {
+fn post_repeated_in_tree_is_delivered_only_at_first_occurrence() {
     let mut nodes = Nodes::new();
     let [a, b, c] = [1, 2, 3].map(|number| put(&mut nodes, numbered(number).to_vec()));
     let left = inner(&mut nodes, &[a, b]);
@@ -335,7 +335,7 @@ fn duplicate_post_is_delivered_at_first_position() {
 }
 
 #[test]
-fn unknown_nodes_are_skipped() {
+fn malformed_or_unknown_merkle_nodes_are_skipped() {
     let mut nodes = Nodes::new();
     let message = put(&mut nodes, numbered(1).to_vec());
     let unusual = [
@@ -353,7 +353,7 @@ fn unknown_nodes_are_skipped() {
 }
 
 #[test]
-fn oversized_tree_is_abandoned() {
+fn sync_of_oversized_merkle_tree_is_abandoned() {
     // Each level of the tree adds 31 unvisited branches to the stack.
     let mut reader = TreeReader::default();
     let mut nodes = Nodes::new();
@@ -385,7 +385,7 @@ fn oversized_tree_is_abandoned() {
 }
 
 #[test]
-fn out_of_order_node_buffer_is_bounded() {
+fn buffer_of_out_of_order_merkle_nodes_is_bounded() {
     // Each level has a large post that is not reached until the traversal unwinds.
     let mut nodes = Nodes::new();
     let mut root = put(&mut nodes, numbered(1).to_vec());

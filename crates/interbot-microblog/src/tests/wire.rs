@@ -171,7 +171,7 @@ fn recorded_datagrams_have_valid_signatures() {
 }
 
 #[test]
-fn trailing_bytes_are_signature_or_padding() {
+fn bytes_after_datagram_body_are_read_as_signature_or_padding() {
     let (_, key) = vectors();
     let (message, public) = (BlogMessage::RootRequest, key.public());
     let (plain, signed) = (message.encode(9, None), message.encode(9, Some(&key)));

@@ -27,7 +27,7 @@ fn three_members(transport: ChatTransport, is_closed: bool, seed: u8) -> TestNet
 }
 
 #[test]
-fn concurrent_joins_converge() {
+fn concurrent_channel_joins_converge_to_one_member_list() {
     for transport in TRANSPORTS {
         for seed in 0..20 {
             three_members(transport, false, seed);
@@ -65,7 +65,7 @@ fn last_ciphertext(net: &TestNetwork, from: usize, to: usize) -> (Vec<u8>, Vec<u
 }
 
 #[test]
-fn leave_rotates_keys_of_closed_channel() {
+fn member_leaving_closed_channel_rotates_encryption_keys() {
     let mut net = three_members(ChatTransport::Tcp, true, 1);
     let ann = net.nodes[0].local_node().clone();
     let keys = |net: &mut TestNetwork| {
@@ -266,7 +266,7 @@ fn full_channel_evicts_unreachable_member() {
 }
 
 #[test]
-fn idle_channel_is_announced_once_a_minute() {
+fn idle_channel_member_list_is_announced_once_a_minute() {
     let mut net = three_members(ChatTransport::Udp, false, 1);
     net.run(60_000);
     net.sent.clear();

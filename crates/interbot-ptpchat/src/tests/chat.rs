@@ -112,7 +112,7 @@ fn former_member_receives_no_texts() {
 }
 
 #[test]
-fn connect_links_two_nodes_behind_nats() {
+fn hole_punching_links_two_nodes_behind_nats() {
     for transport in TRANSPORTS {
         for (first, second) in [(1, 2), (2, 1)] {
             let mut net = TestNetwork::new(3, transport, 1, 0);

@@ -49,7 +49,7 @@ fn generated_guids_are_version_4() {
 }
 
 #[test]
-fn partial_addresses_are_parsed() {
+fn socket_address_without_ip_or_port_is_parsed() {
     let read = |text: &str| {
         parse_partial_address(&json!(text)).map(|(ip, port)| (ip.map(|ip| ip.to_string()), port))
     };
@@ -81,7 +81,7 @@ fn partial_addresses_are_parsed() {
 }
 
 #[test]
-fn base64_timestamp_and_string_fields_are_converted() {
+fn base64_timestamp_and_string_fields_are_parsed_or_formatted() {
     for (text, bytes) in [
         ("", Some("")),
         ("Zm9vYg==", Some("foob")),

@@ -80,7 +80,7 @@ fn forged_member_list_admits_no_node() {
 }
 
 #[test]
-fn key_from_non_member_or_with_legacy_cipher_is_rejected() {
+fn channel_key_from_non_member_or_with_legacy_cipher_is_rejected() {
     let (mut net, [ann, bob, mallory], id) = closed_channel_setup();
     let key = |cipher| {
         json!({
@@ -245,7 +245,7 @@ fn sent_data(node: &mut Ptpchat, verb: &str) -> Vec<Value> {
 }
 
 #[test]
-fn node_listed_in_unjoined_channel_responds_with_leave() {
+fn node_wrongly_listed_as_channel_member_responds_with_leave() {
     let (mut node, write) = open_channel_setup();
     let unlisted = json!({"channel": "milk", "members": [PEER]});
     node.handle_datagram(at(0), address(1), &write("CHANNEL", PEER, 1, unlisted));
@@ -398,7 +398,7 @@ fn largest_messages_fit_8192_bytes() {
 }
 
 #[test]
-fn neighbours_are_limited_to_64_plus_dialled() {
+fn neighbours_are_limited_to_64_except_dialled_addresses() {
     let mut node = node(1, ChatTransport::Udp, at(0));
     node.dial(at(0), address(200));
     let hello = |n: usize| {
@@ -555,7 +555,7 @@ fn oversized_or_malformed_input_is_rejected() {
 }
 
 #[test]
-fn connect_flood_causes_bounded_hellos() {
+fn flood_of_hole_punch_requests_causes_bounded_number_of_hellos() {
     let mut node = node(1, ChatTransport::Udp, at(0));
     let hello =
         json!({"msg_type": "HELLO", "msg_data": {"node_id": PEER, "attributes": {"relay": "yes"}}});

@@ -51,7 +51,7 @@ fn message_decoding_matches_vectors() {
 }
 
 #[test]
-fn encoding_of_each_verb_matches_vectors() {
+fn encoding_of_each_message_type_matches_vectors() {
     let mut all = Map::new();
     for (name, transport) in [("udp", ChatTransport::Udp), ("tcp", ChatTransport::Tcp)] {
         let mut net = TestNetwork::line(3, transport, 1, 0);

@@ -37,7 +37,7 @@ fn connected_peers(node: &Ws2p) -> Vec<u8> {
 }
 
 #[test]
-fn full_node_evicts_for_higher_priority_peer() {
+fn node_at_link_limit_evicts_peer_for_higher_priority_one() {
     let mut node = node_with_three_slots();
     for name in 2..7 {
         connect_peer(&mut node, name);
@@ -81,7 +81,7 @@ fn full_node_evicts_for_higher_priority_peer() {
 }
 
 #[test]
-fn only_preferred_policy_rejects_other_keys() {
+fn preferred_peers_only_policy_rejects_other_peers() {
     let mut node = node_with_three_slots();
     node.config.inbound.only_preferred = true;
     for name in [2, 15, 26] {
@@ -91,7 +91,7 @@ fn only_preferred_policy_rejects_other_keys() {
 }
 
 #[test]
-fn full_node_frees_one_slot_every_ten_minutes() {
+fn node_at_link_limit_closes_one_inbound_link_every_ten_minutes() {
     let mut node = node_with_three_slots();
     for name in 2..5 {
         connect_peer(&mut node, name);
@@ -217,7 +217,7 @@ fn concurrent_handshakes_of_one_key_leave_one_link() {
 }
 
 #[test]
-fn endpoint_choice_follows_reachability() {
+fn tor_or_clearnet_endpoint_is_chosen_by_configured_reachability() {
     let lines = [
         "WS2P 00000001 a.example 1",
         "WS2P 2 00000001 b.example 2",

@@ -95,7 +95,7 @@ fn document_rejected_by_host_five_times_bans_sender() {
 }
 
 #[test]
-fn document_kind_is_taken_from_json_key_not_name() {
+fn document_type_is_taken_from_json_key_not_from_name_field() {
     let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
     let link = peer.handshake(&mut node, secs(0), "CONNECT");
     actions(&mut node);

@@ -121,7 +121,7 @@ fn rejected_peer_is_ignored_or_closed_as_configured() {
 }
 
 #[test]
-fn bad_ack_or_ok_signature_closes_link() {
+fn bad_signature_in_handshake_ack_or_ok_closes_link() {
     let mut node = new_node("1", config(1));
     let peer = ScriptedPeer::new("2");
     for (wrong_ack, wrong_ok) in [(true, false), (false, true)] {
@@ -180,7 +180,7 @@ fn dialled_peer_with_unexpected_key_is_rejected() {
 }
 
 #[test]
-fn early_ok_is_ignored_and_repeated_auth_messages_are_errors() {
+fn premature_handshake_ok_is_ignored_and_repeated_messages_are_errors() {
     let mut node = new_node("1", config(1));
     let peer = ScriptedPeer::new("2");
     let link = node.handle_accepted(Instant::ZERO).unwrap();
@@ -247,7 +247,7 @@ fn sync_client_may_reconnect_for_20_minutes_then_waits_20_minutes() {
 }
 
 #[test]
-fn sync_link_carries_only_requests_and_server_heads() {
+fn chain_download_link_carries_only_requests_and_server_tip_announcements() {
     let mut net = pair();
     let link = net.nodes[0].dial_for_sync(Instant::ZERO, &TestNetwork::url(1));
     net.settle();

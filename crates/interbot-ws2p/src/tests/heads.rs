@@ -19,7 +19,7 @@ fn heads(node: &mut Ws2p) -> Vec<(u64, Option<u32>)> {
 }
 
 #[test]
-fn head_is_accepted_if_newer_or_fewer_hops() {
+fn chain_tip_announcement_is_accepted_if_newer_or_with_fewer_hops() {
     let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
     let link = peer.handshake(&mut node, secs(0), "CONNECT");
     actions(&mut node);
@@ -56,7 +56,7 @@ fn head_is_accepted_if_newer_or_fewer_hops() {
 }
 
 #[test]
-fn relay_delay_is_not_reset_by_further_heads() {
+fn relay_delay_is_not_reset_by_further_chain_tip_announcements() {
     let peers = [
         ScriptedPeer::new("2"),
         ScriptedPeer::new("3"),
@@ -98,7 +98,7 @@ fn relay_delay_is_not_reset_by_further_heads() {
 }
 
 #[test]
-fn own_head_is_sent_immediately_and_with_next_batch() {
+fn own_chain_tip_is_announced_immediately_and_with_next_batch() {
     let endpoint = "WS2P 00000001 n0.example 80".parse().unwrap();
     let (mut node, peer) = (
         new_node(
@@ -144,7 +144,7 @@ fn own_head_is_sent_immediately_and_with_next_batch() {
 }
 
 #[test]
-fn head_for_unknown_block_is_accepted_when_block_arrives() {
+fn announcement_of_unknown_chain_tip_is_accepted_when_block_arrives() {
     for validation in [HeadValidation::Strict, HeadValidation::Lax] {
         let (mut node, peer) = (
             new_node(
@@ -183,7 +183,7 @@ fn head_for_unknown_block_is_accepted_when_block_arrives() {
 }
 
 #[test]
-fn heads_are_accepted_from_members_linked_peers_and_own_key() {
+fn chain_tip_announcements_are_accepted_from_members_linked_peers_and_own_key() {
     let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
     let link = peer.handshake(&mut node, secs(0), "CONNECT");
     let signed =
@@ -201,7 +201,7 @@ fn heads_are_accepted_from_members_linked_peers_and_own_key() {
 }
 
 #[test]
-fn strict_validation_requires_both_signatures_and_matching_lines() {
+fn strict_validation_requires_both_announcement_formats_to_verify_and_agree() {
     let peer = ScriptedPeer::new("2");
     let good = peer.head(&stamp(5).to_string(), 1);
     let other = peer.head(&stamp(6).to_string(), 1);
@@ -298,7 +298,7 @@ fn strict_validation_requires_both_signatures_and_matching_lines() {
 }
 
 #[test]
-fn head_gossip_crosses_line_topology_and_terminates() {
+fn chain_tip_gossip_crosses_line_topology_and_terminates() {
     let mut net = TestNetwork::new(
         (0..5)
             .map(|index| new_node(&(index + 1).to_string(), config(index)))

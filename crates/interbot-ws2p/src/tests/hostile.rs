@@ -170,7 +170,7 @@ fn connect_with_huge_challenge_or_non_base64_signature_is_rejected() {
 }
 
 #[test]
-fn head_with_unusual_json_formatting_is_accepted() {
+fn chain_tip_announcement_with_unusual_json_formatting_is_accepted() {
     for change in ["", "spaces", "escapes", "more"] {
         let (mut node, peer, link) = connected_node();
         let text = heads_frame(&[peer.head(&stamp(5).to_string(), 1)]);
@@ -236,7 +236,7 @@ fn same_invalid_document_five_times_bans_for_two_minutes() {
 }
 
 #[test]
-fn head_flood_is_limited_by_verification_rate() {
+fn chain_tip_announcement_flood_is_limited_by_verification_rate() {
     let (mut node, peer, link) = connected_node();
     let valid = peer.head(&stamp(5).to_string(), 1);
     // Each HEAD claims another WS2PID, so none is a duplicate and all are invalid.
@@ -269,7 +269,7 @@ fn head_flood_is_limited_by_verification_rate() {
 }
 
 #[test]
-fn pending_heads_for_unknown_blocks_are_bounded() {
+fn buffered_announcements_of_unknown_blocks_are_bounded() {
     let (mut node, _, link) = connected_node();
     node.add_block(secs(0), stamp(4));
     for name in 3..=250_u8 {
@@ -315,7 +315,7 @@ fn requests_over_rate_limit_get_error() {
 
 /// The limits on blockchain download (sync) links also apply to peers that reconnect.
 #[test]
-fn sync_links_are_limited_per_key_and_in_total() {
+fn chain_download_links_are_limited_per_peer_key_and_in_total() {
     let mut node = new_node(
         "1",
         Ws2pConfig {

@@ -153,7 +153,7 @@ fn responses_and_errors_match_duniter() {
 }
 
 #[test]
-fn milestones_are_every_250th_block_outside_fork_window() {
+fn checkpoints_are_every_250th_block_too_old_to_be_forked() {
     let body = r#"{"name":"MILESTONES_PAGE","params":{}}"#;
     let sizes =
         |pages| format!(r#"body {{"chunkSize":250,"milestonesPerPage":50,"totalPages":{pages}}}"#);

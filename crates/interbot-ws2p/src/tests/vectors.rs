@@ -24,7 +24,7 @@ fn verifies(key: &str, signed: &str, signature: &str) -> bool {
 }
 
 #[test]
-fn pubsec_key_files_are_parsed() {
+fn duniter_pubsec_key_files_are_parsed() {
     for key in committed("signatures.json")["keys"].as_array().unwrap() {
         let (public, secret) = (text(&key["public"]), text(&key["secret"]));
         let file = format!("Type: PubSec\nVersion: 1\npub: {public}\nsec: {secret}\n");
@@ -70,7 +70,7 @@ fn signatures_match_duniter_vectors() {
 }
 
 #[test]
-fn head_verification_matches_vectors() {
+fn chain_tip_announcement_verification_matches_vectors() {
     let vectors = committed("heads.json");
     for vector in vectors["signed"].as_array().unwrap() {
         let line = HeadLine::parse(text(&vector["line"])).unwrap();

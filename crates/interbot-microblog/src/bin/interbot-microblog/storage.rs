@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn truncated_entry_is_discarded_on_open() -> Result<(), Failure> {
+    fn truncated_log_entry_is_discarded_on_open() -> Result<(), Failure> {
         let path = std::env::temp_dir().join(format!("microblog-storage-{}", std::process::id()));
         let _ = std::fs::remove_file(&path);
         let [ann, bob] = ["ann", "bob"].map(|name| BlogName::new(name).expect("the name is valid"));

@@ -104,7 +104,7 @@ fn downgrade_to_v1_or_plaintext_is_rejected() {
 }
 
 #[test]
-fn pkstl_rejects_replayed_tampered_and_forged_frames() {
+fn encryption_layer_rejects_replayed_tampered_and_forged_frames() {
     let [(mut initiator, alice), (mut responder, bob)] = pkstl_pair();
     let sealed = [b"a", b"b"].map(|text| initiator.seal(text).unwrap());
     assert_eq!(
@@ -155,7 +155,7 @@ fn pkstl_rejects_replayed_tampered_and_forged_frames() {
 /// Inside an encrypted session, a peer cannot send messages in the name of a key other than the one
 /// that it authenticated with.
 #[test]
-fn envelope_issuer_must_match_pkstl_peer() {
+fn message_issuer_must_match_peer_of_encrypted_session() {
     let mut node = new_node("2", v2_config(1));
     let (link, alice) = (
         node.handle_accepted_v2(secs(0)).unwrap(),
@@ -190,7 +190,7 @@ fn envelope_issuer_must_match_pkstl_peer() {
 }
 
 #[test]
-fn reordered_forged_or_forked_chunk_is_invalid() {
+fn reordered_forged_or_forked_chunk_of_blocks_is_invalid() {
     let (a, b) = (chain(300, "a"), chain(300, "b"));
     let last = a.stamp(249).unwrap();
     let blocks = |store: &MemoryChain, range: core::ops::Range<usize>| store.0[range].to_vec();
@@ -297,7 +297,7 @@ fn block_with_newline_in_field_has_no_content_hash() {
 }
 
 #[test]
-fn card_with_invalid_certifier_is_rejected() {
+fn peer_endpoint_list_with_invalid_endorsement_is_rejected() {
     let (mut node, peer, link) = connected_node();
     let [certifier, owner, thief] = ["11", "12", "13"].map(ScriptedPeer::new);
     let certification = Certifier::sign(
@@ -355,7 +355,7 @@ fn card_with_invalid_certifier_is_rejected() {
 }
 
 #[test]
-fn relayed_card_is_canonicalized_from_signed_text() {
+fn relayed_peer_endpoint_list_is_rebuilt_from_signed_text() {
     let owner = ScriptedPeer::new("11");
     let endpoints = v2_config(5).v2.unwrap().endpoints;
     let card = PeerCard::sign(
@@ -395,7 +395,7 @@ fn relayed_card_is_canonicalized_from_signed_text() {
 }
 
 #[test]
-fn cards_are_limited_per_key_and_expire() {
+fn peer_endpoint_lists_are_limited_per_public_key_and_expire() {
     let (mut node, peer, link) = connected_node();
     let card = |name: &str, node: u32, date| {
         let author = ScriptedPeer::new(name);
@@ -440,7 +440,7 @@ fn cards_are_limited_per_key_and_expire() {
 
 /// A peer that advertises no reachable WS2P version 2 endpoint is still dialled with version 1.
 #[test]
-fn peer_with_empty_card_is_dialled_with_v1() {
+fn peer_without_v2_endpoints_is_dialled_with_v1() {
     let (mut node, peer, link) = connected_node();
     let author = ScriptedPeer::new("11");
     let card = PeerCard::sign(
@@ -466,7 +466,7 @@ fn peer_with_empty_card_is_dialled_with_v1() {
 }
 
 #[test]
-fn sibling_nodes_are_dialled_with_their_own_version() {
+fn nodes_sharing_local_key_are_each_dialled_with_their_protocol_version() {
     let (mut node, peer, link) = connected_node();
     let own = ScriptedPeer::new("1");
     let endpoints = v2_config(5).v2.unwrap().endpoints;
@@ -503,7 +503,7 @@ fn sibling_nodes_are_dialled_with_their_own_version() {
 }
 
 #[test]
-fn card_drops_certifiers_beyond_size_limit() {
+fn own_endpoint_list_drops_endorsements_beyond_size_limit() {
     let owner = ScriptedPeer::new("11");
     let certifiers: Vec<Certifier> = (20..40_u8)
         .map(|name| {
@@ -528,7 +528,7 @@ fn card_drops_certifiers_beyond_size_limit() {
 }
 
 #[test]
-fn sync_connect_from_responder_closes_link() {
+fn handshake_responder_asking_for_chain_download_is_disconnected() {
     let mut node = new_node("1", v2_config(0));
     node.config.v2.as_mut().unwrap().dial_plaintext = true;
     node.dial_v2(secs(0), &url(1));
@@ -555,7 +555,7 @@ fn plaintext_is_rejected_unless_enabled() {
 /// If 250 large blocks do not fit into one frame, a request for exactly that chunk is refused, and
 /// a request for a range gets fewer blocks.
 #[test]
-fn oversized_chunk_is_refused_and_block_range_is_truncated() {
+fn oversized_response_is_refused_for_fixed_chunk_and_truncated_for_block_range() {
     let mut store = chain(250, "a");
     for block in &mut store.0 {
         block.push_str(&" ".repeat(40_000));

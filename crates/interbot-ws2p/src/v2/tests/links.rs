@@ -24,7 +24,7 @@ fn heads(net: &TestNetwork, node: usize) -> Vec<(PubKey, u8, u64)> {
 }
 
 #[test]
-fn v2_handshake_succeeds_with_and_without_pkstl() {
+fn v2_handshake_succeeds_with_and_without_encryption() {
     // Covers PKSTL with bincode, PKSTL with CBOR, and plaintext.
     for (dial_plaintext, features) in [(false, 6), (false, EndpointV2::LOW_BANDWIDTH), (true, 6)] {
         let mut configs = vec![v2_config(0), v2_config(1)];
@@ -63,7 +63,7 @@ fn v1_only_node_neither_dials_nor_accepts_v2() {
 /// Gossip crosses between protocol versions. Nodes 1 and 3 support only WS2P version 1. Node 0
 /// links to them, and to node 2 with version 2.
 #[test]
-fn heads_and_documents_are_bridged_between_versions() {
+fn chain_tips_and_documents_are_relayed_between_protocol_versions() {
     let mut net = network(vec![v2_config(0), config(1), v2_config(2), config(3)]);
     for (from, to) in [(1, 0), (3, 0)] {
         net.nodes[from].dial(Instant::ZERO, &TestNetwork::url(to));
@@ -163,7 +163,7 @@ fn chain_syncs_in_chunks_from_two_peers() {
 }
 
 #[test]
-fn single_chunk_sync_succeeds_or_reports_other_branch() {
+fn download_of_one_block_chunk_succeeds_or_reports_peer_on_other_fork() {
     let mut net = network(vec![v2_config(0), v2_config(1), v2_config(2)]);
     net.stores[1] = chain(300, "a");
     net.stores[2] = chain(300, "b");
@@ -244,7 +244,7 @@ fn v2_request_ends_with_response_or_timeout() {
 }
 
 #[test]
-fn wot_pool_response_converts_to_v1_json() {
+fn v2_response_with_pending_identities_converts_to_v1_json() {
     struct PendingPool(String);
 
     impl BlockSource for PendingPool {
@@ -323,7 +323,7 @@ fn idle_v2_link_times_out_after_two_minutes() {
 }
 
 #[test]
-fn peer_cards_reach_all_nodes_and_trigger_dials() {
+fn peer_endpoint_lists_reach_all_nodes_and_trigger_dials() {
     let mut configs: Vec<Ws2pConfig> = (0..4).map(v2_config).collect();
     for config in &mut configs {
         config.outbound.max_links = 1;
@@ -359,7 +359,7 @@ fn peer_cards_reach_all_nodes_and_trigger_dials() {
 }
 
 #[test]
-fn low_bandwidth_peer_gets_heads_but_no_documents() {
+fn low_bandwidth_peer_gets_chain_tip_announcements_but_no_documents() {
     let mut configs = vec![v2_config(0), v2_config(1)];
     configs[1].v2.as_mut().unwrap().is_low_bandwidth = true;
     let mut net = network(configs);
@@ -384,7 +384,7 @@ fn low_bandwidth_peer_gets_heads_but_no_documents() {
 }
 
 #[test]
-fn rejected_evicted_or_timed_out_peer_receives_ko() {
+fn rejected_evicted_or_timed_out_peer_is_told_disconnect_reason() {
     let (mut node, ..) = connected_node();
     node.config.inbound.max_links = 1;
     let other = ScriptedV2Peer::new("3");

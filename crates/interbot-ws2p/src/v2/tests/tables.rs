@@ -13,7 +13,7 @@ fn index(value: &impl serde::Serialize) -> u32 {
 }
 
 #[test]
-fn payload_types_have_specified_indices_and_names() {
+fn payload_types_encode_to_wire_codes_and_names_in_spec() {
     let request = ChainRequest {
         id: 1,
         body: RequestBody::EmptyRequest,
@@ -52,7 +52,7 @@ fn payload_types_have_specified_indices_and_names() {
 }
 
 #[test]
-fn connect_kinds_map_to_specified_flags() {
+fn link_purposes_encode_to_handshake_flags_in_spec() {
     let last = stamp(249);
     for (kind, flags, chunkstamp) in [
         (ConnectKind::Server, 0, None),
@@ -100,7 +100,7 @@ fn api_features_are_negotiated_by_intersection() {
 }
 
 #[test]
-fn network_features_map_to_specified_bits() {
+fn endpoint_network_features_encode_to_bits_in_spec() {
     for (bit, keyword) in [
         (EndpointV2::HTTP, "HTTP"),
         (EndpointV2::WEBSOCKET, "WS"),
@@ -182,7 +182,7 @@ fn v2_endpoint_parser_accepts_only_canonical_text() {
 }
 
 #[test]
-fn ko_reasons_map_to_specified_codes() {
+fn disconnect_reasons_encode_to_wire_codes_in_spec() {
     use KoReason::*;
     for (number, reason) in [
         (0, Timeout),
@@ -205,7 +205,7 @@ fn ko_reasons_map_to_specified_codes() {
 }
 
 #[test]
-fn v2_requests_have_specified_indices() {
+fn v2_request_types_encode_to_wire_codes_in_spec() {
     let last = stamp(499);
     for (number, request, query) in [
         (0, RequestBody::EmptyRequest, None),
@@ -303,7 +303,7 @@ fn v2_responses_have_specified_status_codes() {
 }
 
 #[test]
-fn head_v3_fields_are_parsed() {
+fn fields_of_v3_chain_tip_announcement_are_parsed() {
     let key = ScriptedPeer::new("1").key();
     let line = format!("3:g1:1:2:3:4:5f:{key}:{}:dunitrust:0.3.0", stamp(50));
     let head = HeadLine::parse(&line).unwrap();

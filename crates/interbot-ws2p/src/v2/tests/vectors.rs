@@ -58,7 +58,7 @@ fn dunitrust_messages_round_trip_byte_for_byte() {
 }
 
 #[test]
-fn endpoints_cards_and_heads_match_dunitrust_vectors() {
+fn endpoint_lists_and_chain_tip_announcements_match_dunitrust_vectors() {
     let vectors = committed("v2.json");
     for line in vectors["endpoints"].as_array().unwrap() {
         assert_eq!(
@@ -126,7 +126,7 @@ fn endpoints_cards_and_heads_match_dunitrust_vectors() {
 }
 
 #[test]
-fn pkstl_framing_key_derivation_and_encryption_match_vectors() {
+fn secure_transport_framing_key_derivation_and_encryption_match_vectors() {
     let vectors = &committed("v2.json")["pkstl"];
     let key: [u8; 32] = core::array::from_fn(|index| index as u8 % 16);
     let data = [5, 4, 4, 5];
