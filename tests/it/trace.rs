@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use bytes::Bytes;
 use interbot::protocol::commands::{CallTarget, CommandScope, HandlerResult, Principal};
 use interbot::protocol::data::{MergePolicy, Quota};
-use interbot::protocol::ledger::{Ask, Rules, Vote};
+use interbot::protocol::ledger::{Ask, Vote};
 use interbot::trace::{self, TraceEvent, TraceKind, Tracer, UnixMillis};
 use interbot::util::token_bucket::Rate;
 use interbot::{

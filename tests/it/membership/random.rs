@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use interbot::protocol::ledger::{Ask, HeaderId, Height, Journal, Rules, Vote};
+use interbot::protocol::ledger::{Ask, HeaderId, Height, Journal, Vote};
 use interbot::{
     ChannelBinding, CloseCode, Config, Event, Instant, LedgerEvent, LinkId, UnixMillis,
 };

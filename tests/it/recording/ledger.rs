@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ciborium::Value;
 use interbot::crypto::RustCrypto;
 use interbot::node::{Origin, RestoreError};
-use interbot::protocol::ledger::{Ask, Founding, Journal, Rules, StatementId, Vote};
+use interbot::protocol::ledger::{Ask, Founding, Journal, StatementId, Vote};
 use interbot::recording::{Recorder, Recording};
 use interbot::sim::replay::{Divergence, Replay, ReplayOutcome};
 use interbot::{
