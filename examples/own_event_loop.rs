@@ -21,27 +21,28 @@ const TICK: Duration = Duration::from_nanos(1_000_000_000 / 60);
 const BYTES_PER_TICK: usize = 4096;
 /// How long a closing connection may take to flush its remaining bytes.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The number of moves that each player makes.
+/// The number of moves that each player publishes in the example game.
 const MOVES: usize = 5;
 
-/// The stream of one link.
+/// The non-blocking TCP stream of one link, with its unwritten bytes.
 struct Connection {
     stream: TcpStream,
     /// Bytes from `Action::Send` that the socket has not accepted yet.
     pending: Vec<u8>,
     paused: bool,
-    /// Set by `Action::CloseLink`. The stream is closed once `pending` is empty, or at this
-    /// deadline.
+    /// The deadline for closing the stream after an `Action::CloseLink`. The stream is closed
+    /// earlier if all pending bytes have been written.
     close_deadline: Option<Instant>,
 }
 
-/// Returns `true` if the operation should simply be retried on the next tick.
+/// Returns `true` if an I/O error is transient, so that the operation is retried on the next tick.
 fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
 }
 
 impl Connection {
-    /// Performs one tick's I/O. Returns `false` if the stream is to be closed.
+    /// Reads and writes the socket for one game tick. Returns `false` if the stream is to be
+    /// closed.
     fn step(&mut self, now: Instant, link: LinkId, node: &mut Node) -> bool {
         let can_read = self.read(now, link, node);
         let can_write = self.write(now, link, node);
@@ -79,7 +80,7 @@ impl Connection {
     }
 }
 
-/// One bot and its host state.
+/// A player of the example game: a node and the sockets that its host manages.
 struct Player {
     name: &'static str,
     node: Node,

@@ -37,7 +37,7 @@ struct Connection {
     reader: Thread,
 }
 
-/// One bot and its host state.
+/// An example bot: a node, and the connections and channels that its host manages.
 struct Bot {
     name: &'static str,
     node: Node,

@@ -24,19 +24,19 @@ use crate::time::{Instant, Now};
 /// The maximum number of loop iterations per input or message, far more than any needs. It guards
 /// against state machines that trigger each other forever.
 const MAX_STEPS: usize = 1 << 20;
-/// The minimum interval between two timeouts of one state machine.
+/// The minimum interval between two calls of one state machine's `handle_timeout`.
 const TIMER_GRANULARITY: Duration = Duration::from_millis(5);
 
 /// A source of deadlines. [`Output::Idle`] reports the earliest deadline of all sources.
 #[derive(Clone, Copy)]
 enum NodeTimer {
-    /// The timer of one state machine.
+    /// The timer of one protocol state machine, such as broadcast or the overlay.
     Machine(MachineId),
-    /// Handshake timeouts, keepalives, link rate limits and redials.
+    /// The timer for handshake timeouts, keepalives, link rate limits and redials.
     Links,
-    /// The end of the author rate limit that made [`Node::publish`] fail.
+    /// The timer that fires when the rate limit that made [`Node::publish`] fail has expired.
     PublishRateLimit,
-    /// The resumption of work that the loop had to postpone.
+    /// The timer that resumes work which the node's processing loop had to postpone.
     DeferredWork,
 }
 
@@ -50,10 +50,10 @@ impl NodeTimer {
     }
 }
 
-/// Work that the inner loop still has to do or is waiting for.
+/// Work that the node's processing loop still has to do or is waiting for.
 #[derive(Default)]
 pub(super) struct PendingWork {
-    /// The number of loop iterations since the latest input or message.
+    /// The number of iterations of the node's processing loop since the latest input or message.
     pub(super) steps: usize,
     /// The links for which a state machine has messages to send.
     pub(super) links: BTreeSet<LinkId>,
@@ -62,13 +62,16 @@ pub(super) struct PendingWork {
     writes: VecDeque<(PersistId, MachineId, u64)>,
     /// The time of each state machine's latest `handle_timeout`, indexed by [`MachineId`].
     pub(super) last_timeouts: [Instant; MachineId::ALL.len()],
-    /// Set if a block was committed or the host replaced the member list.
+    /// `true` if a ledger block was committed or the host replaced the member list, and the state
+    /// machines have not been updated yet.
     pub(super) members_changed: bool,
-    /// Set if an application for membership may be able to progress.
+    /// `true` if a bot's application for membership may be able to progress and has to be
+    /// re-evaluated.
     pub(super) join_state_changed: bool,
     /// Set if the sync state of the shared data has changed.
     pub(super) sync_state_changed: bool,
-    /// Set if work was postponed because of the step limit or a crowded output queue.
+    /// `true` if the node postponed work because it reached its iteration limit or its output queue
+    /// was too full.
     pub(super) is_deferred: bool,
     /// Set once the host has called [`Node::shut_down`].
     pub(super) is_shutting_down: bool,
@@ -76,8 +79,8 @@ pub(super) struct PendingWork {
 
 /// An element of the output queue. Actions are boxed to keep the common `Send` variant small.
 enum QueuedOutput {
-    /// Stands for all bytes that the link has encrypted by the time this element is polled, which
-    /// coalesces consecutive sends.
+    /// A placeholder for all bytes that a link has encrypted by the time the host polls this
+    /// output, which coalesces consecutive sends.
     Send(LinkId),
     Action(Box<Action>),
 }
@@ -218,8 +221,8 @@ impl Node {
         self.advance_clock(now)
     }
 
-    /// Ends a fallible input: runs [`Node::settle`], reports `result` to the monitors and returns
-    /// it.
+    /// Finishes a host call that can fail: runs the state machines until they are idle, reports
+    /// `result` to the monitors and returns it.
     pub(super) fn finish_input<R: fmt::Debug, E: fmt::Display>(
         &mut self,
         now: Instant,
@@ -235,7 +238,8 @@ impl Node {
         result
     }
 
-    /// Ends an input: runs the state machines and flow control until neither has work left.
+    /// Finishes a host call by running the state machines and flow control until neither has work
+    /// left.
     pub(super) fn settle(&mut self, now: Instant) {
         while self.drain(now) && self.update_flow_control(now) {}
         // P-7: one write covers all posts that this input brought.
@@ -375,7 +379,8 @@ impl Node {
         self.work.writes.push_back((id, machine, write));
     }
 
-    /// Notifies each state machine of its latest write with an id up to `durable`.
+    /// Notifies each state machine of the latest of its storage writes that is now durable, which
+    /// is any write with an id up to `durable`.
     fn notify_persisted(&mut self, now: Instant, durable: PersistId) {
         let clocks = self.clocks(now);
         let mut latest = [None; MachineId::ALL.len()];

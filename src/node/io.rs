@@ -90,23 +90,24 @@ pub enum Input {
     SetOverride(String, Option<BotId>, String, Option<Bytes>),
     /// A call of [`Node::clear_override`] with namespace, author and key.
     ClearOverride(String, Option<BotId>, String),
-    /// A call of [`Node::synchronise`].
+    /// A call of [`Node::synchronise`], which checks whether the replica is missing any shared
+    /// data.
     Synchronise,
-    /// A call of [`Node::load_blob`].
+    /// A call of [`Node::load_blob`] with the hash of the large value to fetch.
     LoadBlob(ValueHash),
-    /// A call of [`Node::set_info`].
+    /// A call of [`Node::set_info`] with the metadata that this bot is to advertise.
     SetInfo(BotInfo),
     /// A call of [`Node::register_command`] with the command's name and help text.
     RegisterCommand(CommandName, String),
     /// A call of [`Node::unregister_command`].
     UnregisterCommand(String),
-    /// A call of [`Node::grant`].
+    /// A call of [`Node::grant`], which permits a caller to run commands on this bot.
     Grant(Principal, CommandScope),
-    /// A call of [`Node::revoke`].
+    /// A call of [`Node::revoke`], which withdraws a permission to run commands on this bot.
     Revoke(Principal, CommandScope),
-    /// A call of [`Node::call`].
+    /// A call of [`Node::call`], which invokes a command on other members.
     Call(CallRequest),
-    /// A call of [`Node::respond`].
+    /// A call of [`Node::respond`] with the result of a command that another member invoked.
     Respond(InvocationId, HandlerResult),
 }
 
@@ -198,7 +199,7 @@ impl Node {
     }
 }
 
-/// Identifies one [`Action::Persist`].
+/// The id of one storage write that the node has requested with [`Action::Persist`].
 ///
 /// Ids increase with each write and start again when the node restarts. [`Node::handle_persisted`]
 /// confirms all writes up to and including the given id.
@@ -314,7 +315,7 @@ pub enum Action {
     /// Stop reading from a link's stream, to apply backpressure to the peer. Bytes that were
     /// already read may still be passed to the node.
     PauseReading {
-        /// The link whose stream must not be read.
+        /// The link whose stream the host must stop reading.
         link: LinkId,
     },
     /// Resume reading from a stream that was paused by [`Action::PauseReading`].
@@ -386,7 +387,8 @@ pub enum Event {
         suite: CipherSuite,
         /// `true` if the handshake is bound to an underlying TLS session.
         channel_bound: bool,
-        /// The capabilities and ledger position that the peer signed in the handshake.
+        /// The capability flags and the latest membership ledger block that the peer announced in
+        /// its signed handshake.
         params: PeerParams,
     },
     /// A link was closed, or could not be established.
@@ -422,7 +424,7 @@ pub enum Event {
     ///
     /// This does not imply that any link is open; see [`Node::pending_posts`].
     Published {
-        /// The id that [`Node::publish`] returned.
+        /// The id of the published post, as returned by [`Node::publish`].
         id: PostId,
     },
     /// [`Node::publish`] failed with [`PublishError::Busy`](super::PublishError::Busy) and can now
@@ -434,7 +436,8 @@ pub enum Event {
     Data(Box<DataEvent>),
     /// A member has called a command of this bot, or a call made by this bot has progressed.
     Command(Box<CommandEvent>),
-    /// HEAD gossip has brought news about a member; see [`Node::heads`].
+    /// The gossip of signed status reports (HEADs) has brought news about a member; see
+    /// [`Node::heads`].
     Head(Box<HeadEvent>),
     /// Some storage items were corrupted, and the node has started without them.
     ///

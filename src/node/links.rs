@@ -28,21 +28,23 @@ use crate::wire::MessageKind;
 /// The maximum number of concurrent handshakes with applicants. The oldest is evicted, so that
 /// non-members who know the community id cannot occupy all handshake slots.
 const MAX_APPLICANT_HANDSHAKES: usize = 16;
-/// The number of inbound links that are reserved for standby and discovery links if the overlay is
-/// enabled.
+/// The number of extra inbound links that the overlay may use for standby parents and short-lived
+/// peer discovery.
 const EXTRA_OVERLAY_LINKS: usize = 32;
 /// The retry-after hint for a peer that is refused because the handshake rate limit is exhausted.
 const HANDSHAKE_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The retry-after hint for a peer that is refused because no link slot is free.
 const FULL_RETRY_AFTER: Duration = Duration::from_secs(60);
-/// The token debt, in bursts of the link's rate limit, above which a link is closed (P-9).
+/// How far a peer may overdraw its link's token bucket, in multiples of the burst size, before the
+/// link is closed (P-9).
 const MAX_DEBT_BURSTS: u64 = 4;
 
 /// The server's decision about a client that has authenticated (L-23).
 enum AdmissionDecision {
-    /// Open the link, after closing the existing link that it `replaces`.
+    /// Admit the client, after closing the existing link that the new one `replaces`.
     Admit { replaces: Option<LinkId> },
-    /// Send an encrypted KO with this close code and retry-after hint.
+    /// Refuse the client with an encrypted rejection (KO) that carries this close code and
+    /// retry-after hint.
     Refuse(CloseCode, Duration),
     /// Close the stream without a response.
     Drop(PeerError),
@@ -308,8 +310,8 @@ impl Node {
         }
     }
 
-    /// Handles a valid CONNECT: answers with CONNECT+ACK, or with a cleartext KO if the handshake
-    /// rate limit is exhausted.
+    /// Handles a client's valid first handshake message (CONNECT): responds with CONNECT+ACK, or
+    /// with a cleartext rejection (KO) if the handshake rate limit is exhausted.
     fn on_connect(&mut self, now: Instant, id: LinkId) {
         let link = self.links.get(id).and_then(LinkEntry::link);
         let is_applicant = link.and_then(Link::claimed_kind) == Some(LinkKind::Applicant);
@@ -428,8 +430,8 @@ impl Node {
         }
     }
 
-    /// Returns the effective limit on inbound links. The overlay raises the configured limit to fit
-    /// twice its children, plus standby and discovery links.
+    /// Returns the effective limit on inbound links. With the overlay enabled, the configured limit
+    /// is raised to fit twice the maximum number of children, plus standby and discovery links.
     fn max_inbound_links(&self) -> usize {
         let needed = self.machines.overlay.as_ref().map_or(0, |overlay| {
             2 * overlay.max_children() + EXTRA_OVERLAY_LINKS
@@ -509,8 +511,8 @@ impl Node {
         self.notify_link_up(now, id);
     }
 
-    /// Notifies the state machines of an open link. An applicant link is announced only to those
-    /// that take part in joining.
+    /// Notifies the state machines of an open link. A link with an applicant for membership is
+    /// announced only to the state machines that take part in joining.
     pub(super) fn notify_link_up(&mut self, now: Instant, id: LinkId) {
         let clocks = self.clocks(now);
         let Some(entry) = self.links.get(id) else {

@@ -174,7 +174,8 @@ pub struct Node {
     /// The identity key and the parameters that this bot presents in handshakes.
     handshake_config: Arc<HandshakeConfig>,
     limits: Limits,
-    /// The current members. With a ledger, the set is empty unless this bot is one of them.
+    /// The ids of the current members. If a ledger decides membership, the set is empty unless this
+    /// bot is a member.
     members: Arc<BTreeSet<BotId>>,
     /// The latest time that the host has passed in.
     now: Instant,
@@ -183,24 +184,27 @@ pub struct Node {
     links: LinkTable,
     /// Limits the rate of inbound handshakes (L-17).
     handshake_limiter: TokenBucket,
-    /// The challenge strings that this bot recently sent to any server (L-24).
+    /// The random handshake challenges that this bot recently sent to any server, kept to avoid
+    /// reusing one (L-24).
     sent_challenges: ChallengeCache,
-    /// The challenge strings that each member recently sent to this bot (L-24).
+    /// The random handshake challenges that each member recently sent to this bot, kept to detect
+    /// reuse (L-24).
     received_challenges: BTreeMap<BotId, ChallengeCache>,
-    /// The key with which entries of `received_challenges` are hashed.
+    /// The secret key with which received handshake challenges are hashed before they are cached.
     challenge_cache_key: Zeroizing<[u8; 32]>,
     machines: Machines,
     work: PendingWork,
     outbox: Outbox,
-    /// The number of the latest [`Action::Persist`].
+    /// The id of the latest storage write that the node has requested with [`Action::Persist`].
     last_persist_id: u64,
     completed_handshakes: u64,
     /// `true` if `publish` has failed with `Busy` and [`Event::PublishReady`] is still owed.
     publish_refused: bool,
-    /// Peers that refused this bot as an unknown member. They are dialled as by an applicant, to
-    /// read their ledger and learn whether this bot was removed.
+    /// Peers that refused this bot because they do not know it as a member. This bot redials them
+    /// in the applicant role, to read their ledger and learn whether it was removed.
     rejected_by: BTreeSet<BotId>,
-    /// The bot info that the host supplied, without the registered commands.
+    /// The metadata that the host supplied for this bot to advertise, without the registered
+    /// commands.
     info: BotInfo,
     monitors: Vec<Arc<dyn Monitor>>,
 }

@@ -132,8 +132,9 @@ impl Node {
         self.links.departed.retain(|peer, _| members.contains(peer));
     }
 
-    /// Announces an open applicant link to the ledger and, if this bot is the applicant, to its
-    /// application. `peer_height` is the ledger height that the peer announced in the handshake.
+    /// Reports a newly opened link for joining the community to the ledger and, if this bot is the
+    /// applicant, to its join state machine. `peer_height` is the ledger height that the peer
+    /// announced in the handshake.
     pub(super) fn notify_applicant_link_up(&mut self, now: Now, link: &OpenLink, peer_height: u32) {
         let Machines {
             ledger, applicant, ..
@@ -150,8 +151,8 @@ impl Node {
         self.work.join_state_changed |= link.is_outbound;
     }
 
-    /// Lets this bot's own application, and the applications that it sponsors, react to the current
-    /// ledger.
+    /// Lets this bot's own application for membership, and the applications that it sponsors, react
+    /// to the current ledger.
     pub(super) fn propagate_join_state(&mut self) {
         let Machines {
             ledger,
@@ -186,7 +187,8 @@ impl Node {
         result
     }
 
-    /// Withdraws this bot's open proposal. If it was an admission, the applicant is notified.
+    /// Withdraws this bot's open membership proposal. If it proposed to admit an applicant, the
+    /// applicant is notified.
     pub(super) fn withdraw_own_proposal(&mut self, now: Instant) -> Result<(), GovernanceError> {
         let (own_id, wall) = (self.id(), self.wall_clock.at(now));
         let ledger = self
@@ -211,8 +213,8 @@ impl Node {
         self.machines.heads.version().incarnation
     }
 
-    /// Passes the root hash prefix and the sync state of the shared data to HEAD gossip, for this
-    /// bot's next HEAD.
+    /// Passes the Merkle root prefix and the sync state of the shared data to HEAD gossip, for this
+    /// bot's next status report.
     pub(super) fn propagate_data_root(&mut self, now: Instant) {
         let clocks = self.clocks(now);
         let (root, is_synchronised) = match &mut self.machines.data {
@@ -242,7 +244,8 @@ impl Node {
         self.machines.heads.set_free_slots(clocks, free);
     }
 
-    /// Returns the host's bot info with the registered commands filled in.
+    /// Returns the metadata that this bot advertises: the host's settings plus the registered
+    /// commands.
     pub(super) fn info_with_commands(&self) -> BotInfo {
         let commands = self.machines.commands.registered_commands();
         let commands = commands.map(|(name, help)| CommandInfo {
@@ -286,8 +289,8 @@ impl Node {
         commands.set_remote_commands(*member, names);
     }
 
-    /// Returns a member's first usable address and its free slots, or `None` if its bot info is
-    /// unknown or has no such address.
+    /// Returns a member's first usable address and its number of free link slots, or `None` if it
+    /// has advertised no such address.
     fn contact(&self, member: &BotId) -> Option<Contact> {
         let heads = &self.machines.heads;
         let (info, entry) = (heads.info(member)?, heads.get(member)?);

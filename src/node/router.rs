@@ -243,7 +243,8 @@ impl Node {
         Some(())
     }
 
-    /// Executes an action of the ledger, and passes committed blocks to the two sides of joining.
+    /// Executes an action of the membership ledger, and passes committed blocks to the applicant
+    /// and admission state machines.
     fn on_ledger_action(&mut self, action: LedgerAction) {
         match action {
             LedgerAction::HasMessages(link) => {
@@ -265,7 +266,7 @@ impl Node {
         }
     }
 
-    /// Executes an action of this bot's own application for membership.
+    /// Executes an action of the state machine that runs this bot's own application for membership.
     fn on_applicant_action(&mut self, Now { instant: now, wall }: Now, action: ApplicantAction) {
         let Some(applicant) = &mut self.machines.applicant else {
             return;
@@ -302,7 +303,8 @@ impl Node {
         }
     }
 
-    /// Executes an action of the state machine that serves applicants.
+    /// Executes an action of the state machine that handles other bots' applications for
+    /// membership.
     fn on_admission_action(&mut self, now: Instant, action: AdmissionAction) {
         match action {
             AdmissionAction::Send { link, message } => {
@@ -386,7 +388,7 @@ impl Node {
         }
     }
 
-    /// Executes an action of HEAD gossip.
+    /// Executes an action of the state machine that gossips status reports (HEADs).
     fn on_head_action(&mut self, now: Instant, action: HeadAction) {
         match action {
             HeadAction::HasMessages(link) => {
@@ -440,7 +442,8 @@ impl Node {
         }
     }
 
-    /// Executes an action of the command state machine, whose messages are sent in envelopes.
+    /// Executes an action of the remote command state machine, whose messages travel in signed,
+    /// routed envelopes.
     fn on_command_action(&mut self, now: Now, action: CommandAction) {
         match action {
             CommandAction::Send { to, message } => {

@@ -27,7 +27,7 @@ pub(super) struct StartContext<'a> {
     pub(super) identity: &'a Identity,
     pub(super) crypto: CryptoProviders,
     pub(super) now: Now,
-    /// The storage items that no state machine has claimed yet.
+    /// The restored storage items that no state machine has consumed yet during startup.
     pub(super) stored: StoredState,
     /// The host's random seed, from which each state machine derives its own.
     pub(super) seed: &'a Zeroizing<[u8; 32]>,

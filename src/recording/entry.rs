@@ -1,4 +1,5 @@
-//! The items of which a recording consists.
+//! The types stored in a node's flight recording: its start arguments, inputs, outputs and crypto
+//! results.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -22,9 +23,9 @@ pub(crate) enum RecordingEntry {
     Input(Instant, Input),
     /// A response of the crypto provider or random generator while an input was processed.
     Crypto(CryptoResponse),
-    /// The formatted return value or error of a fallible input.
+    /// The formatted return value or error of a recorded node method that can fail.
     Result(String),
-    /// A one-line summary of a polled output.
+    /// A one-line summary of an output that the host polled from the recorded node.
     Output(String),
 }
 
@@ -34,7 +35,8 @@ pub(crate) struct RecordedStart {
     pub(crate) node: BotId,
     pub(crate) now: Instant,
     pub(crate) config: Config,
-    /// A founder's genesis while it is detached from `config`, which it is in the file.
+    /// The genesis of a founding member's ledger, which the recording file stores separately from
+    /// `config`.
     ///
     /// Deserialising a `Config` verifies its genesis with the default provider. That would reject
     /// recordings of nodes with another provider, such as those of the simulator.
@@ -80,7 +82,8 @@ impl RecordedStart {
         }
     }
 
-    /// Moves a recorded genesis back into the configuration, without verifying its signatures.
+    /// Moves the recorded genesis block back into the node's configuration, without verifying its
+    /// signatures.
     pub(super) fn attach_genesis(&mut self) -> Result<(), GenesisError> {
         if let Some((bytes, journal)) = self.genesis.take() {
             let genesis = Box::new(Genesis::from_bytes(&bytes, &SkipVerification)?);

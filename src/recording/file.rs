@@ -17,7 +17,8 @@ use crate::identity::BotId;
 const MAGIC: &str = "interbot recording";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Writes and flushes the file header and the node's start.
+/// Writes and flushes the recording's file header and the arguments with which the node was
+/// started.
 pub(super) fn write_header(out: &mut Writer, start: &RecordedStart) -> io::Result<()> {
     write_item(out, &(MAGIC, SCHEMA, VERSION))?;
     write_item(out, start)?;
@@ -48,10 +49,10 @@ pub enum RecordingError {
         /// The version of this crate that wrote the recording.
         version: String,
     },
-    /// An item cannot be decoded, so the file is corrupted.
+    /// A CBOR item in the recording cannot be decoded, so the file is corrupted.
     #[error("malformed recording item at byte {offset}: {reason}")]
     Malformed {
-        /// The byte offset at which the item begins.
+        /// The byte offset in the recording file at which the undecodable CBOR item begins.
         offset: usize,
         /// The decoder's error message.
         reason: String,
@@ -109,8 +110,8 @@ impl Recording {
     }
 }
 
-/// Decodes the next item from `rest`, which is a suffix of `bytes`. Returns `None` if the input
-/// ends before the item does.
+/// Decodes the next CBOR item of a recording from `rest`, which is a suffix of `bytes`. Returns
+/// `None` if the input ends before the item does.
 fn read_item<T: DeserializeOwned>(
     bytes: &[u8],
     rest: &mut &[u8],

@@ -138,8 +138,8 @@ type Writer = BufWriter<Box<dyn Write + Send>>;
 struct RecorderInner {
     state: RecorderState,
     error: Option<RecorderError>,
-    /// `true` while the host reads the ledger between two inputs. Crypto requests are neither
-    /// recorded nor replayed during that time.
+    /// `true` while the host inspects the membership ledger between two inputs to the node. Crypto
+    /// operations are neither recorded nor replayed during that time.
     is_inspecting: bool,
 }
 
@@ -155,24 +155,27 @@ enum RecorderState {
     Stopped,
 }
 
-/// The replay state for one input.
+/// The state for replaying one recorded input: the crypto responses to supply, and the outcome.
 #[derive(Default)]
 struct Player {
     /// The recorded crypto responses that the node has not requested yet, in order.
     responses: VecDeque<CryptoResponse>,
-    /// The first request that did not match the recording.
+    /// The first crypto request of the replayed node that did not match the recording.
     mismatch: Option<ResponseMismatch>,
-    /// The formatted result of the input, if it is fallible.
+    /// The formatted return value or error of the replayed node method, if it can fail.
     result: Option<String>,
 }
 
 /// A difference between the crypto requests of a replayed node and those in the recording.
 pub(crate) struct ResponseMismatch {
-    /// A description of the next recorded response, or `None` if there was none left.
+    /// A description of the next crypto response in the recording, or `None` if there was none
+    /// left.
     pub(crate) recorded: Option<String>,
-    /// A description of the node's request. Empty if `has_unused_responses` is set.
+    /// A description of the crypto operation that the replayed node requested. Empty if
+    /// `has_unused_responses` is set.
     pub(crate) requested: String,
-    /// `true` if all requests matched, but the node made fewer than were recorded.
+    /// `true` if all crypto requests of the replayed node matched, but it made fewer than were
+    /// recorded.
     pub(crate) has_unused_responses: bool,
 }
 
@@ -211,7 +214,7 @@ impl Recorder {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the recorded response to a request whose output has `len` bytes.
+    /// Returns the recorded response to a crypto request whose output has `len` bytes.
     ///
     /// The outer `Option` is `None` if the recorder is not replaying or the request does not match.
     /// The inner one is `None` if the recorded operation failed.

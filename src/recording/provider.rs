@@ -95,7 +95,8 @@ impl Signer for RecordingSigner {
     }
 }
 
-/// An ephemeral key whose public half and agreement verdict are recorded or replayed.
+/// An ephemeral X25519 key whose public key, and the success of whose key agreement, are recorded
+/// or replayed.
 struct RecordingEphemeral {
     inner: Box<dyn Ephemeral>,
     public: [u8; 32],

@@ -8,7 +8,8 @@ use crate::protocol::join::{JoinMessage, Token};
 use crate::protocol::link::ChannelBinding;
 use crate::wire::{FrameKind, MessageKind};
 
-/// The first plaintext byte of a link record that carries a message.
+/// The type byte that starts the plaintext of an encrypted link frame if it carries a protocol
+/// message.
 const MESSAGE_RECORD_KIND: u8 = 16;
 /// The length of an Ed25519 signature.
 const SIGNATURE_LEN: usize = 64;

@@ -8,8 +8,8 @@ use crate::node::Node;
 use crate::protocol::link::ChannelBinding;
 use crate::time::UnixMillis;
 
-/// L-24: both dials are given the same 32 random characters. The first goes on to its ephemeral
-/// key, and the second asks for more random bytes.
+/// L-24: the random generator yields the same 32-character challenge for two handshakes. The first
+/// proceeds to generate its ephemeral key, and the second draws a new challenge.
 #[test]
 fn challenge_already_sent_to_another_server_is_regenerated() {
     let identity = |seed| Identity::from_seed([seed; 32]);

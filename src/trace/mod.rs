@@ -101,7 +101,7 @@ pub enum TraceKind {
     Dial,
     /// The host has reported that a dialled stream is open.
     Dialled,
-    /// An input has failed and changed nothing.
+    /// A call into the node has returned an error and changed nothing.
     Refused,
     /// Bytes were received on a link.
     BytesIn,
@@ -115,7 +115,7 @@ pub enum TraceKind {
     LinkUp,
     /// A link was closed or could not be established.
     LinkDown,
-    /// A local post is durable and is being sent.
+    /// A post by this bot has been persisted and is being broadcast.
     Published,
     /// The host is asked to write a storage item.
     Persist,
@@ -129,11 +129,11 @@ pub enum TraceKind {
     PublishReady,
     /// The host has shut the node down.
     ShutDown,
-    /// The ledger or an application for membership has changed.
+    /// The membership ledger or the state of an application for membership has changed.
     Ledger,
     /// The shared data or its sync state has changed.
     Data,
-    /// HEAD gossip has news about a member.
+    /// The gossip of signed status reports (HEADs) has brought news about a member.
     Head,
     /// A member has called a command of this bot, or responded to one of its calls.
     Command,

@@ -32,7 +32,7 @@ struct TracerState {
     node: Option<BotId>,
     now: Instant,
     wall: WallClock,
-    /// The latest input, which is named in the event if it fails.
+    /// The node's latest input, kept so that the trace event can name it if it fails.
     input: Option<Input>,
 }
 

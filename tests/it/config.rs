@@ -1,5 +1,5 @@
-//! Deserialising a `Config` verifies its genesis, whereas a recording accepts the genesis that its
-//! node was started with.
+//! Tests that deserialising a `Config` verifies the signatures of its genesis block, whereas
+//! reading a flight recording does not.
 
 use std::sync::Arc;
 

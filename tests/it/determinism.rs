@@ -90,8 +90,8 @@ fn traces() -> String {
     lines
 }
 
-/// Lets three founders admit a fourth bot. Returns the bots' stored state, events and recordings,
-/// as text with hashes.
+/// Simulates three founders that admit a fourth bot. Returns the bots' stored state, events and
+/// recordings, as text with hashes.
 fn admission() -> String {
     let files = Rc::<RefCell<Vec<MemoryFile>>>::default();
     let all_files = files.clone();

@@ -1,4 +1,4 @@
-//! Compares the sequence diagram of a shrunk failure with a golden file.
+//! Compares the sequence diagram of a minimised failing simulation with a golden file.
 
 use std::fs;
 use std::path::Path;

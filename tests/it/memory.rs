@@ -53,8 +53,8 @@ fn retained_bytes(attack: impl FnOnce(&mut Node)) -> i64 {
     counted.bytes_current
 }
 
-/// Polls until idle and returns the bytes sent on `link`, which are reported as written only if
-/// `reads` is set. Bytes on other links are always reported.
+/// Polls the node until it is idle, and returns the bytes that it sent on `link`. Unless `reads` is
+/// set, they are not reported as written, which simulates a peer that does not read.
 fn drain(node: &mut Node, now: Instant, link: LinkId, reads: bool) -> Vec<u8> {
     let mut sent = Vec::new();
     while let Output::Do(action) = node.poll() {
@@ -144,8 +144,8 @@ fn encoded_post(posts: &mut PostSequencer, body: &[u8]) -> Bytes {
     posts.publish(body).message().clone()
 }
 
-/// Asserts that `bytes` is at most `bound`, and more than a sixteenth of it so that the bound stays
-/// meaningful.
+/// Asserts that the measured heap usage `bytes` is at most `bound`, and more than a sixteenth of it
+/// so that the bound stays meaningful.
 fn assert_bound(name: &str, bytes: i64, bound: i64) {
     println!("{name}: {bytes} bytes, bound {bound}");
     assert!(
@@ -251,7 +251,8 @@ fn challenge_cache_of_member_is_bounded() {
     assert_bound("challenge strings", bytes, 2 * 8 * KIB + 32 * KIB);
 }
 
-/// Rule L-24: challenge strings are remembered for members only.
+/// Rule L-24: handshake challenges are cached for members only, so non-members cannot use up
+/// memory.
 #[test]
 fn authenticated_non_members_retain_no_memory() {
     let bytes = [4..=13, 4..=253].map(|non_members| {

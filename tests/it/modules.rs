@@ -205,8 +205,8 @@ fn declared_types(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Each file in `node/machines` may access only its own state machine. The two sides of joining may
-/// also read the ledger.
+/// Each file in `node/machines` may access only its own state machine. The applicant and admission
+/// files may also read the membership ledger.
 #[test]
 fn state_machines_interact_only_through_router() {
     let mut accesses = 0;

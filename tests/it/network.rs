@@ -719,7 +719,7 @@ fn paused_members_stay_in_head_table_and_become_fresh_again() {
     }
 }
 
-/// Creates `count` members without any links.
+/// Creates a simulated network of `count` members without any links.
 fn unlinked(seed: u64, count: usize) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
     let all = (0..count).map(|index| Network::identity_of(index).id());

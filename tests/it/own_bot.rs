@@ -4,10 +4,11 @@ use interbot::data::Value;
 use interbot::sim::{App, ChatWorkload, Network, Scenario};
 use interbot::{Instant, MergePolicy, Namespaces, Node, Quota, UnixMillis};
 
-/// Stores a fact on `learn tea = hot`, and replies with it on `what tea`.
+/// An example chat bot that stores a fact when it receives `learn tea = hot`, and replies with that
+/// fact to `what tea`.
 #[derive(Default)]
 struct Factoids {
-    /// Keys that were written but are not durable yet.
+    /// The keys of the facts that the bot has written but that are not durable yet.
     unconfirmed: Vec<String>,
 }
 
@@ -43,7 +44,7 @@ fn lookup(node: &Node, key: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&fact).into_owned())
 }
 
-/// Checks that every bot can recall each fact that any bot confirmed.
+/// Checks that every simulated bot can recall each fact that any bot has confirmed as stored.
 fn confirmed_facts_reach_all_bots(net: &mut Network) -> Result<(), String> {
     let confirmed: Vec<String> = net
         .bots()

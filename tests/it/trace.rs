@@ -155,7 +155,8 @@ fn link_lifecycle() -> Vec<TraceEvent> {
     pair.events.take()
 }
 
-/// Traces a restart from stored state, slow storage, and a peer that exceeds its rate limit.
+/// Returns the trace events of a scenario with a restart from stored state, slow storage, and a
+/// peer that exceeds its rate limit.
 fn backpressure() -> Vec<TraceEvent> {
     let (mut config, identities) = config();
     config.limits.max_unpersisted_posts = 1;

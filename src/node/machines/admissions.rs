@@ -13,7 +13,8 @@ use crate::protocol::ledger::{Application, GovernanceError, StatementId};
 
 use crate::time::Instant;
 
-/// Creates the state machine that serves applicants, and restores the open invitations.
+/// Creates the state machine that handles other bots' applications for membership, and restores the
+/// open invitations.
 pub(super) fn init(start: &mut StartContext<'_>) -> Result<Box<Admissions>, RestoreError> {
     let mut admissions = Admissions::new(start.identity.id(), start.crypto.links.clone());
     for (key, value) in start.stored.take(b"join/") {

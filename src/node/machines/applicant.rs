@@ -35,7 +35,7 @@ impl Node {
             .is_some_and(|applicant| applicant.is_uninvited())
     }
 
-    /// Adds the inviter as a dial target, if this bot is an applicant.
+    /// Schedules dials to the member that invited this bot, if this bot is applying for membership.
     pub(in crate::node) fn dial_inviter(&mut self, now: Instant) {
         let Some(applicant) = &self.machines.applicant else {
             return;
@@ -117,7 +117,7 @@ impl Node {
         }
     }
 
-    /// Closes the links on which this bot is applying to `inviter`.
+    /// Closes the links on which this bot is applying to `inviter` for membership.
     pub(in crate::node) fn close_applicant_links(&mut self, now: Instant, inviter: BotId) {
         let links = self.links.ids_where(|entry| entry.is_applying_to(inviter));
         for id in links {

@@ -12,7 +12,8 @@ use crate::protocol::data::store::WriteError;
 use crate::protocol::data::{EntryStore, LocalPolicy, Replica, ValueHash};
 use crate::time::{Instant, Now, UnixMillis};
 
-/// Creates the replica and restores its entries. Returns `None` if shared data is disabled.
+/// Creates the local replica of the shared key-value data and restores it from storage. Returns
+/// `None` if shared data is disabled.
 pub(super) fn init(config: &mut Config, start: &mut StartContext<'_>) -> Option<Box<Replica>> {
     let (namespaces, community) = (config.namespaces.take()?, config.community);
     let (seed, items) = (start.seed("data"), start.stored.take(b"data/"));
@@ -103,8 +104,8 @@ impl Node {
         self.settle(now);
     }
 
-    /// Returns the number of blobs that this bot wrote in the last 30 s and that no neighbour has
-    /// fetched yet.
+    /// Returns the number of blobs (large values) that this bot wrote in the last 30 s and that no
+    /// neighbour has fetched yet.
     ///
     /// Returns 0 if no neighbour replicates data. Wait a few seconds for the count to reach 0
     /// before calling [`Node::shut_down`]; otherwise the blobs are unavailable until this bot is
@@ -203,7 +204,8 @@ impl Node {
         Some(self.machines.data.as_mut()?.status())
     }
 
-    /// Calls `input` with the replica and both clocks. Returns `None` if shared data is disabled.
+    /// Calls `input` with the data replica and the current monotonic and wall clock times. Returns
+    /// `None` if shared data is disabled.
     fn with_replica<R>(
         &mut self,
         now: Instant,

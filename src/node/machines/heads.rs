@@ -48,7 +48,8 @@ impl Node {
         self.finish_input(now, result)
     }
 
-    /// Sets the capabilities and free link slots for this bot's first HEAD.
+    /// Sets the capability flags and the number of free link slots for this bot's first status
+    /// report (HEAD).
     pub(in crate::node) fn publish_capabilities(&mut self, now: Instant) {
         let clocks = self.clocks(now);
         // A HEAD has room for only the low byte of the capabilities.

@@ -51,8 +51,8 @@ impl MachineId {
 
 /// The protocol state machines of a node, except for its links.
 pub(super) struct Machines {
-    /// The membership ledger. `None` if the member list is fixed, or while an applicant fetches the
-    /// genesis.
+    /// The membership ledger. `None` if the member list is fixed, or while this bot is applying and
+    /// still fetching the genesis block.
     pub(super) ledger: Option<Box<Ledger>>,
     /// This bot's own application for membership. `None` if it is not applying.
     pub(super) applicant: Option<Box<Applicant>>,
@@ -60,7 +60,8 @@ pub(super) struct Machines {
     pub(super) admissions: Box<Admissions>,
     pub(super) broadcast: Box<Broadcast>,
     pub(super) heads: Box<Heads>,
-    /// Neighbour selection. `None` if the overlay is disabled.
+    /// The overlay state machine, which selects this bot's neighbours. `None` if the overlay is
+    /// disabled.
     pub(super) overlay: Option<Box<Overlay>>,
     pub(super) commands: Box<Commands>,
     /// The replica of the shared data. `None` if shared data is disabled.

@@ -14,13 +14,14 @@ use crate::identity::BotId;
 pub struct DeliveryCursors(BTreeMap<BotId, PostId>);
 
 impl DeliveryCursors {
-    /// Returns the cursor of `author`, or `None` if no post of that author was accepted.
+    /// Returns the id of the last post accepted from `author`, or `None` if there was none.
     #[must_use]
     pub fn get(&self, author: &BotId) -> Option<PostId> {
         self.0.get(author).copied()
     }
 
-    /// Moves the cursor of `id.author` forward to `id`.
+    /// Advances the delivery cursor of `id.author`, so that `id` is that author's last accepted
+    /// post.
     ///
     /// Returns `false` and changes nothing if the cursor is already at or beyond `id`.
     pub fn advance(&mut self, id: PostId) -> bool {
@@ -31,7 +32,7 @@ impl DeliveryCursors {
         is_newer
     }
 
-    /// Iterates over all cursors, ordered by author id.
+    /// Iterates over the id of each author's last accepted post, ordered by author id.
     pub fn iter(&self) -> impl Iterator<Item = PostId> {
         self.0.values().copied()
     }

@@ -11,7 +11,8 @@ use crate::time::Instant;
 use crate::util::replay_window::ReplayWindow;
 use crate::util::token_bucket::{Rate, TokenBucket};
 
-/// Rate limit for one author's envelopes to all members (S-7.6).
+/// Rate limit for the envelopes (signed command messages) that one author addresses to all members
+/// (S-7.6).
 ///
 /// The limit is low because each such envelope is a call to which every member responds.
 const BROADCAST_RATE: Rate = Rate {
@@ -42,8 +43,8 @@ pub(super) struct EnvelopeState {
     /// Number of envelopes that this bot has signed since startup.
     sent_count: u32,
     authors: BTreeMap<BotId, AuthorState>,
-    /// Truncated hash of recipient and body, and retransmission count, of recent envelopes. Newest
-    /// first.
+    /// The recently sent envelopes, newest first: a truncated hash of recipient and body, and the
+    /// number of retransmissions.
     recent_sends: VecDeque<([u8; 8], usize)>,
 }
 
@@ -91,7 +92,8 @@ impl EnvelopeState {
         (envelope, to.map_or(0, |to| self.count_retries(&to, body)))
     }
 
-    /// Registers a send of `body` to `to`, and returns the number of identical earlier sends.
+    /// Registers that an envelope with `body` is being sent to `to`, and returns the number of
+    /// identical earlier sends.
     fn count_retries(&mut self, to: &BotId, body: &[u8]) -> usize {
         let hash = sha256(&[to.as_bytes(), body])
             .first_chunk()

@@ -34,7 +34,8 @@ const POST_KIND: SignedKind = SignedKind {
 pub struct PostId {
     /// The member that signed the post.
     pub author: BotId,
-    /// The run of the author in which the post was signed.
+    /// The author's incarnation number when it signed the post, which identifies one run between
+    /// restarts.
     ///
     /// This is the author's start time in Unix seconds, or its previous incarnation plus one if
     /// that is greater. It increases with every restart, even if the author's stored state was
@@ -150,15 +151,17 @@ const ENVELOPE_KIND: SignedKind = SignedKind {
 /// envelopes without relying on a clock (S-7.2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EnvelopeSeq {
-    /// The incarnation of the author's latest HEAD.
+    /// The incarnation number in the latest status report (HEAD) of the envelope's author.
     pub incarnation: u64,
-    /// The sequence number of the author's latest HEAD.
+    /// The sequence number of the latest status report (HEAD) of the envelope's author.
     pub head_seq: u32,
-    /// Number of the envelope since the author's start. A retransmission gets a new number.
+    /// Counter of the envelopes that the author has signed since it started. A retransmission gets
+    /// a new value.
     pub count: u32,
 }
 
-/// A signed message that carries a command message to one member or to all members.
+/// A signed wrapper that carries a remote command request or response to one member or to all
+/// members.
 ///
 /// The payload is `author ‖ incarnation ‖ head_seq ‖ count ‖ recipient ‖ body`, with a `recipient`
 /// of zeros for all members.
@@ -261,7 +264,7 @@ redacted_debug!(Envelope: author(), recipient(), seq());
 
 /// The encoding parameters in which posts and envelopes differ.
 struct SignedKind {
-    /// Message number, the first item of the CBOR array.
+    /// The number that identifies the message type, encoded as the first element of the CBOR array.
     number: u64,
     /// Domain separation string that precedes the community id in the signed bytes.
     domain: &'static [u8],

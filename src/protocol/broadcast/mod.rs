@@ -51,7 +51,8 @@ use crate::protocol::link::PeerError;
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now};
 
-/// Maximum number of HEADs that an envelope may lag behind its author's latest HEAD (S-7.2).
+/// Maximum number of status reports (HEADs) that an author may have published since signing an
+/// envelope. Older envelopes are dropped (S-7.2).
 ///
 /// Six HEADs take about half an hour, or a few seconds if the author's state changes constantly.
 const MAX_HEAD_LAG: u32 = 6;
@@ -75,7 +76,7 @@ pub enum BroadcastAction {
         /// Value of the storage item.
         value: Bytes,
     },
-    /// The sequence number of a local post is durable, and the post is now being broadcast.
+    /// A post by this bot is now being broadcast, because its sequence number has been persisted.
     Published(PostId),
     /// Deliver another member's post to the application. Includes the link on which the post
     /// arrived.
@@ -129,8 +130,8 @@ pub enum PublishError {
 /// Broadcast state of an open link to a member.
 struct MemberLink {
     peer: BotId,
-    /// Sequence number of the last backlog post that [`Broadcast::next_message`] returned for this
-    /// link.
+    /// Sequence number of the last of this bot's old, unsent posts that [`Broadcast::next_message`]
+    /// returned for this link.
     last_backlog_seq: u64,
 }
 
@@ -141,12 +142,13 @@ pub struct Broadcast {
     plumtree: Plumtree,
     envelopes: EnvelopeState,
     author_rates: AuthorRates,
-    /// Maximum cost of one author's messages per [`RATE_WINDOW`] (P-15).
+    /// Rate limit for one author per [`RATE_WINDOW`], where a message costs 1 plus 1 per KiB
+    /// (P-15).
     author_rate_limit: usize,
     links: BTreeMap<LinkId, MemberLink>,
     outgoing: OutgoingPosts,
-    /// Id of the in-flight write of delivery cursors. Received posts are delivered once it is
-    /// durable.
+    /// Id of the in-flight storage write of delivery cursors (each author's last accepted post).
+    /// Received posts are delivered once it is durable.
     cursor_write: Option<u64>,
     last_write: u64,
     stats: BroadcastStats,
@@ -428,7 +430,8 @@ impl Broadcast {
             .or_else(|| self.plumtree.poll().map(BroadcastAction::Plumtree))
     }
 
-    /// Returns the next backlog post to send on `link`, or `None` if there is none.
+    /// Returns the next of this bot's old, unsent posts to send on `link`, or `None` if there is
+    /// none.
     ///
     /// Backlog posts are local posts that were never sent and are too old to be announced by IHAVE,
     /// so no neighbour would request them (P-5).
@@ -481,7 +484,8 @@ impl Broadcast {
         id
     }
 
-    /// Pushes local posts that have so far only been announced to all neighbours (S-2.3).
+    /// Sends this bot's posts in full to all neighbours that have so far received only their ids
+    /// (S-2.3).
     ///
     /// Call this before shutdown, because a stopped bot cannot serve GRAFT requests.
     pub fn flush_own_posts(&mut self) {
@@ -550,7 +554,8 @@ impl Broadcast {
         }
     }
 
-    /// Returns the sequencer, which holds the local post counter and the delivery cursors.
+    /// Returns the post sequencer, which numbers this bot's posts and tracks the last post accepted
+    /// from each author.
     #[must_use]
     pub const fn sequencer(&self) -> &PostSequencer {
         &self.sequencer
@@ -664,8 +669,8 @@ impl AuthorRates {
         *usage
     }
 
-    /// Returns the end of the current window if `author` has reached `limit` in it, and `None`
-    /// otherwise.
+    /// Returns the end of the current rate limit window if `author` has reached `limit` in it, and
+    /// `None` otherwise.
     fn limited_until(&self, now: Instant, author: &BotId, limit: usize) -> Option<Instant> {
         let is_full =
             now < self.window_end && self.usage.get(author).is_some_and(|usage| *usage >= limit);
@@ -673,8 +678,8 @@ impl AuthorRates {
     }
 }
 
-/// Returns `true` if `from` is a member and its envelope is at most [`MAX_HEAD_LAG`] HEADs old
-/// (S-7.2).
+/// Returns `true` if `from` is a member and has published at most [`MAX_HEAD_LAG`] status reports
+/// (HEADs) since signing the envelope (S-7.2).
 fn is_current(heads: &Heads, from: BotId, envelope_seq: EnvelopeSeq) -> bool {
     let latest = heads
         .get(&from)

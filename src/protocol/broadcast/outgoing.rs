@@ -12,7 +12,7 @@ const MAX_UNSENT: usize = 8_192;
 /// Maximum total body size of unsent local posts: half the capacity of a link's send queue.
 const MAX_UNSENT_BYTES: usize = 512 * 1024;
 
-/// Local posts between publication and their first transmission.
+/// The queues that hold this bot's posts between publication and their first transmission.
 #[derive(Default)]
 pub(super) struct OutgoingPosts {
     /// Posts whose sequence number is not durable yet, each with the id of the write that it waits
@@ -65,8 +65,8 @@ impl OutgoingPosts {
         }
     }
 
-    /// Returns the first unsent post after `after_seq` that is too old to be announced on a new
-    /// link (P-5).
+    /// Returns the first unsent post after `after_seq` that is too old for Plumtree to announce on
+    /// a new link, and must therefore be sent directly (P-5).
     pub(super) fn next_backlog(&self, now: Instant, after_seq: u64) -> Option<&Post> {
         self.unsent
             .range(after_seq + 1..)

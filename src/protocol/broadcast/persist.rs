@@ -14,7 +14,8 @@ use crate::wire::{DecodeError, FixedReader};
 
 /// Storage key of the local [`PostCounter`].
 const COUNTER_KEY: &[u8] = b"posts/counter";
-/// Storage key prefix of delivery cursors. The first 16 bytes of the author's id follow it.
+/// Storage key prefix for the id of each author's last accepted post. The first 16 bytes of the
+/// author's id follow it.
 const CURSOR_PREFIX: &str = "posts/cursor/";
 
 /// The key and value of a storage item.

@@ -12,14 +12,16 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::time::Instant;
 
-/// Limit for one author's out-of-order posts. Above it, the author's oldest gap is skipped.
+/// Limit for one author's buffered out-of-order posts. Above it, the buffer stops waiting for that
+/// author's oldest missing posts.
 ///
 /// The count matches the ids announced on a new link, and the size is half of Plumtree's cache.
 const MAX_BUFFERED_PER_AUTHOR: Usage = Usage {
     posts: 512,
     bytes: 2 << 20,
 };
-/// Limit for the out-of-order posts of all authors together. Above it, gaps are skipped.
+/// Limit for the buffered out-of-order posts of all authors together. Above it, the buffer stops
+/// waiting for missing posts.
 const MAX_BUFFERED_TOTAL: Usage = Usage {
     posts: 4_096,
     bytes: 8 << 20,
@@ -63,7 +65,8 @@ struct ReceivedPost {
 
 /// State of an author that has out-of-order posts in the reorder buffer.
 struct AuthorGap {
-    /// When the gap opened, or when a post last arrived that precedes a buffered one.
+    /// When the gap in an author's post sequence opened, or when a post last arrived that precedes
+    /// a buffered one.
     progress_at: Instant,
     buffered: Usage,
 }
@@ -78,10 +81,10 @@ pub struct ReorderBuffer {
     out_of_order: BTreeMap<PostId, ReceivedPost>,
     gaps: BTreeMap<BotId, AuthorGap>,
     out_of_order_usage: Usage,
-    /// In-order posts that are waiting for their delivery cursors to be persisted.
+    /// In-order posts that are held back until storage has durably marked them as delivered.
     ready: VecDeque<ReceivedPost>,
     ready_usage: Usage,
-    /// Number of posts at the front of `ready` that the in-flight cursor write covers.
+    /// Number of posts at the front of `ready` that the in-flight storage write marks as delivered.
     in_flight: usize,
 }
 
@@ -104,8 +107,8 @@ impl ReorderBuffer {
         }
     }
 
-    /// Returns `true` if `id` is buffered, is at or below its author's cursor, or has the invalid
-    /// sequence number 0.
+    /// Returns `true` if the post `id` is already buffered, is not newer than its author's last
+    /// accepted post, or has the invalid sequence number 0.
     pub(super) fn is_seen(&self, id: &PostId) -> bool {
         id.seq == 0
             || self.cursors.get(&id.author).is_some_and(|last| *id <= last)
@@ -144,7 +147,8 @@ impl ReorderBuffer {
         self.release(now, author);
     }
 
-    /// Skips the gaps whose reorder timeout has expired. Early or repeated calls are harmless.
+    /// Stops waiting for missing posts whose reorder timeout has expired. Early or repeated calls
+    /// are harmless.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.wake_at().is_some_and(|at| at <= now) {
             let authors: Vec<BotId> = self.gaps.keys().copied().collect();
@@ -164,8 +168,8 @@ impl ReorderBuffer {
             .min()
     }
 
-    /// Starts a cursor write that covers all in-order posts, and returns the delivery cursors to
-    /// persist.
+    /// Starts a storage write that marks all in-order posts as delivered, and returns the id of
+    /// each author's last such post to persist.
     ///
     /// Returns an empty list if no post is ready or a write is already in flight. The next write
     /// then covers all posts that arrived in the meantime.
@@ -230,15 +234,15 @@ impl ReorderBuffer {
             .map(|(id, _)| id)
     }
 
-    /// Returns when to stop waiting for the predecessors of `first`, an author's lowest buffered
-    /// post.
+    /// Returns when to stop waiting for the posts that precede `first`, an author's earliest post
+    /// in the reorder buffer.
     fn deadline(&self, first: &PostId, gap: &AuthorGap) -> Option<Instant> {
         let received_at = self.out_of_order.get(first)?.received_at;
         Some(received_at.max(gap.progress_at) + Self::REORDER_TIMEOUT)
     }
 
-    /// Marks the buffered posts of `author` as ready while they are in order, timed out or above a
-    /// buffer limit.
+    /// Moves the buffered posts of `author` to the delivery queue, as long as the next one is in
+    /// order, has timed out or exceeds a buffer limit.
     fn release(&mut self, now: Instant, author: BotId) {
         while let Some(gap) = self.gaps.get(&author) {
             let Some(first) = self.buffered_ids(&author).next().copied() else {
@@ -265,7 +269,8 @@ impl ReorderBuffer {
         }
     }
 
-    /// Advances the author's cursor to a post, and queues the post for the next cursor write.
+    /// Makes a post its author's last accepted post, and queues it for delivery after the next
+    /// storage write.
     fn mark_ready(&mut self, received: ReceivedPost) {
         self.cursors.advance(received.post.id());
         self.ready_usage.add(&received.post);

@@ -15,7 +15,8 @@ use crate::macros::redacted_debug;
 /// The persistent state that keeps this bot from signing two posts with the same id (P-4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PostCounter {
-    /// The incarnation with which new posts are signed. See [`PostId::incarnation`].
+    /// The incarnation number, which increases with every restart, that this bot puts in new posts.
+    /// See [`PostId::incarnation`].
     pub incarnation: u64,
     /// The sequence number of the next local post.
     pub next_seq: u64,
@@ -44,7 +45,8 @@ impl PostCounter {
 pub enum PostVerdict {
     /// The post is valid and new. [Insert](ReorderBuffer::insert) it for delivery and forward it.
     New,
-    /// The post was already accepted, is below its author's delivery cursor, or is this bot's own.
+    /// The post was already accepted, is older than its author's last accepted post, or is this
+    /// bot's own.
     Duplicate,
     /// The post's author is not a known member.
     NonMember,
@@ -66,8 +68,8 @@ pub struct PostSequencer {
 }
 
 impl PostSequencer {
-    /// Creates a sequencer that accepts posts from `members`, with a new or restored counter and
-    /// delivery cursors.
+    /// Creates a post sequencer that accepts posts from `members`, given the local post counter and
+    /// the last accepted post of each author.
     #[must_use]
     pub fn new(
         crypto: Arc<dyn CryptoProvider>,

@@ -46,7 +46,8 @@ const fn at(second: u64) -> Instant {
     Instant::from_millis(second * 1_000)
 }
 
-/// Completes all cursor writes, and returns the bodies of the posts that are then delivered.
+/// Completes all pending storage writes, and returns the bodies of the posts that are then
+/// delivered.
 fn delivered(sequencer: &mut PostSequencer) -> Vec<Bytes> {
     let mut all = Vec::new();
     while !sequencer.reorder.begin_write().is_empty() {

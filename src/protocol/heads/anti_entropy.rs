@@ -13,8 +13,8 @@ use super::message::{DigestParams, HeadMessage, HeadSummary, MAX_REQUESTED, MAX_
 use super::table::{self, MemberIndex};
 use crate::ids::LinkId;
 
-/// Seconds by which a digest's cutoff lags the wall clock, which gives pushed HEADs time to arrive
-/// (H-10.1).
+/// Minimum age in seconds of the status reports (HEADs) that an anti-entropy digest covers, which
+/// gives pushed ones time to arrive (H-10.1).
 const CUTOFF_LAG_SECS: u64 = 5;
 /// Interval between anti-entropy rounds on a lazy link, before ± 20 % of jitter (H-15.2).
 const LAZY_DIGEST_INTERVAL: Duration = Duration::from_secs(10);
@@ -42,7 +42,8 @@ impl Heads {
         }
     }
 
-    /// Sends DIGEST on `link`, and schedules the next round if this bot dialled the link.
+    /// Starts an anti-entropy round by sending a digest of the HEAD table on `link`, and schedules
+    /// the next round if this bot dialled the link.
     fn send_digest(&mut self, link: LinkId) {
         let cutoff = u32::try_from((self.now.wall.0 / 1000).saturating_sub(CUTOFF_LAG_SECS))
             .unwrap_or(u32::MAX);
@@ -82,8 +83,8 @@ impl Heads {
         }
     }
 
-    /// Handles DIGEST. If the local digest differs, responds with BUCKETS and returns `true`
-    /// (H-11.1).
+    /// Handles a peer's digest of its HEAD table. If the local digest differs, responds with
+    /// per-bucket digests and returns `true` (H-11.1).
     pub(super) fn handle_digest(
         &mut self,
         from: LinkId,
@@ -103,8 +104,8 @@ impl Heads {
         differs
     }
 
-    /// Handles BUCKETS by sending SUMMARIES of the local HEADs in the buckets whose digests differ
-    /// (H-11.2).
+    /// Handles a peer's per-bucket digests of its HEAD table, by sending summaries of the local
+    /// HEADs in the buckets that differ (H-11.2).
     pub(super) fn handle_buckets(&mut self, from: LinkId, params: DigestParams, remote: &[u32]) {
         let bits = remote.len().trailing_zeros() as u8;
         let local = self.table.bucket_digests(params, bits);
@@ -211,7 +212,7 @@ impl Heads {
         self.send_heads(from, to_send);
     }
 
-    /// Queues the HEADs of the members at `indices` on the link `to`.
+    /// Queues the status reports (HEADs) of the members at `indices` for sending on the link `to`.
     ///
     /// Above [`MAX_HEADS_PER_RESPONSE`], queues a random subset followed by DIGEST (H-11.3).
     pub(super) fn send_heads(&mut self, to: LinkId, mut indices: Vec<MemberIndex>) {

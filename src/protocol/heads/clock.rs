@@ -10,9 +10,10 @@ use crate::time::Instant;
 ///
 /// Other members defer shared-data entries that are dated further in the future (E-6).
 const MAX_SKEW_SECS: i64 = 600;
-/// Delay between receiving a HEAD and the clock check, so that more HEADs can contribute.
+/// Delay between receiving a status report (HEAD) and checking for local clock skew, so that the
+/// timestamps of more reports can contribute.
 const CHECK_DELAY: Duration = Duration::from_secs(2);
-/// Minimum interval between two checks of the local clock.
+/// Minimum interval between two checks for skew of the local wall clock.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Schedule and state of the check for local clock skew.
@@ -25,7 +26,8 @@ pub(super) struct ClockCheck {
 }
 
 impl ClockCheck {
-    /// Schedules a clock check because a new HEAD has arrived, unless one is already pending.
+    /// Schedules a check for local clock skew because a new timestamped status report (HEAD) has
+    /// arrived, unless one is already pending.
     pub(super) fn schedule(&mut self, now: Instant) {
         let next = self
             .last_check_at
@@ -34,7 +36,7 @@ impl ClockCheck {
         self.check_at.get_or_insert(next);
     }
 
-    /// Returns when the next clock check is due, or `None` if none is pending.
+    /// Returns when the next check for local clock skew is due, or `None` if none is pending.
     pub(super) const fn wake_at(&self) -> Option<Instant> {
         self.check_at
     }

@@ -45,7 +45,7 @@ pub enum HeadEvent {
     Appeared {
         /// The member that came online.
         member: BotId,
-        /// Age of the member's HEAD on arrival.
+        /// Age of the member's status report (HEAD) on arrival.
         age: Duration,
         /// Number of bots that relayed the HEAD, according to an unsigned hint.
         hops: u8,
@@ -62,7 +62,8 @@ pub enum HeadEvent {
     MembershipMismatch {
         /// The member whose member list differs.
         member: BotId,
-        /// The membership epoch that the member reports.
+        /// The ledger height and hash prefix that identify the member list which the other member
+        /// reports.
         epoch: Epoch,
     },
     /// A member's key has signed two different HEADs with the same version (H-9).
@@ -79,7 +80,8 @@ pub enum HeadEvent {
     /// A neighbour holds a HEAD that this bot signed but that its stored state does not account
     /// for. The bot therefore does not know which posts it has already delivered.
     RollbackDetected {
-        /// The HEAD from an earlier run of this bot that revealed the rollback.
+        /// The status report (HEAD) from an earlier run of this bot that revealed the rollback of
+        /// its stored state.
         head: Box<Head>,
     },
     /// Another running process is using this bot's key (H-8). Stop one of the two, or give it its
@@ -88,7 +90,7 @@ pub enum HeadEvent {
     /// Other members accept only the HEADs of the process that started last. This bot resumes
     /// publishing once the other process's newest HEAD is ten minutes old.
     DuplicateIdentity {
-        /// The HEAD that the other process signed.
+        /// The status report (HEAD) that another process signed with this bot's key.
         head: Box<Head>,
     },
     /// This bot's wall clock differs from the median of the other members' clocks by more than ten
@@ -151,7 +153,7 @@ pub enum Freshness {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HeadEntry {
-    /// The member's newest HEAD.
+    /// The member's newest signed status report (HEAD).
     pub head: Head,
     /// Estimated time since the author sent the HEAD, in whole seconds.
     pub age: Duration,
@@ -178,9 +180,9 @@ impl HeadEntry {
 /// Counts of the new and duplicate HEADs in one received message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReceiveStats {
-    /// Number of HEADs that were accepted as newer than the stored ones.
+    /// Number of received status reports (HEADs) that were accepted as newer than the stored ones.
     pub new: usize,
-    /// Number of HEADs with the same version as the stored ones.
+    /// Number of received status reports (HEADs) that had the same version as the stored ones.
     pub duplicates: usize,
 }
 

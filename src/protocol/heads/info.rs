@@ -27,7 +27,8 @@ hash_id! {
 }
 
 impl BotInfoHash {
-    /// The all-zero hash, which a HEAD contains if its author has no bot info.
+    /// The all-zero hash, which a status report (HEAD) contains if its author publishes no
+    /// metadata.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) const NONE: Self = Self([0; 16]);
 

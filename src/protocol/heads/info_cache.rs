@@ -14,19 +14,24 @@ use crate::time::Instant;
 /// Time to wait for requested bot info before asking on another link. Doubles with each attempt
 /// (H-12.3).
 const INFO_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of requests for one bot info hash. The author's next HEAD restarts the attempts.
+/// Maximum number of attempts to fetch a member's metadata (bot info) by its hash. The member's
+/// next HEAD restarts the attempts.
 const MAX_ATTEMPTS: u32 = 8;
 
-/// State of the request for bot info that a HEAD references but that is not cached.
+/// State of the request for a member's metadata (bot info) whose hash appears in a HEAD but is not
+/// cached.
 struct PendingInfo {
-    /// The link on which the referencing HEAD arrived, until the first request has been sent.
+    /// The link on which to request missing bot info first, because the HEAD with its hash arrived
+    /// there. `None` after the first request.
     first_source: Option<LinkId>,
     attempts: u32,
-    /// When the bot info is next requested on another link.
+    /// When the request for a member's missing metadata (bot info) is retried on another link.
     retry_at: Instant,
-    /// Members whose HEADs reference this bot info. Usually there is one.
+    /// Members whose status reports (HEADs) contain the hash of the requested metadata. Usually
+    /// there is one.
     authors: Vec<BotId>,
-    /// Links whose peers requested this bot info in the meantime.
+    /// Links whose peers requested a member's metadata (bot info) while this bot was still fetching
+    /// it.
     waiting: Vec<LinkId>,
 }
 
@@ -46,8 +51,8 @@ impl InfoCache {
         self.known.insert(BotInfoHash::of(&info), info);
     }
 
-    /// Schedules a request for the bot info that the HEAD of `member` references, first on the link
-    /// `from`, unless it is cached.
+    /// Schedules a request for the metadata (bot info) of `member` with this hash, unless it is
+    /// cached. The first request goes to the link `from`.
     pub(super) fn request(&mut self, now: Instant, hash: BotInfoHash, from: LinkId, member: BotId) {
         if hash == BotInfoHash::NONE || self.known.contains_key(&hash) {
             return;

@@ -16,7 +16,8 @@ use crate::wire::{CborError, CborReader, CborWriter};
 pub const MAX_HEADS_PER_MESSAGE: usize = 64;
 /// Maximum number of HEAD summaries in one SUMMARIES message.
 pub const MAX_SUMMARIES: usize = 512;
-/// Maximum number of id prefixes in one GET_HEADS, and of hashes in one GET_INFO.
+/// Maximum number of members that one request for HEADs (GET_HEADS) may name, and of hashes in one
+/// request for bot info (GET_INFO).
 pub const MAX_REQUESTED: usize = 64;
 /// Maximum number of buckets into which anti-entropy divides the HEAD table.
 pub const MAX_BUCKETS: usize = 1_024;
@@ -35,22 +36,22 @@ pub struct RelayedHead {
 /// The parameters with which both peers compute digests of their HEAD tables (H-10).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DigestParams {
-    /// Random value mixed into each digest, so that an attacker cannot precompute HEADs that cancel
-    /// out.
+    /// Random salt for an anti-entropy digest, so that an attacker cannot precompute HEADs whose
+    /// hashes cancel out in it.
     pub salt: u32,
-    /// Unix time in seconds. HEADs signed shortly after it may be in flight and are left out of the
-    /// digest.
+    /// Cutoff time of an anti-entropy digest, in Unix seconds. HEADs signed shortly after it may be
+    /// in flight and are left out of the digest.
     pub cutoff: u32,
 }
 
-/// Identifies a stored HEAD in a SUMMARIES message.
+/// The author, version and hash of a stored status report (HEAD), as listed during anti-entropy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadSummary {
     /// Prefix of the id of the HEAD's author.
     pub prefix: [u8; PREFIX_LEN],
-    /// Version of the summarised HEAD.
+    /// The incarnation and sequence number of the status report (HEAD) that this summary describes.
     pub version: HeadVersion,
-    /// Truncated hash of the HEAD's body. Different tags for the same version indicate
+    /// Truncated hash of the HEAD's body. Different hashes for the same author and version indicate
     /// equivocation.
     pub tag: u32,
 }
@@ -63,25 +64,30 @@ pub enum HeadMessage {
     Heads(Vec<RelayedHead>),
     /// DIGEST: starts an anti-entropy round. The receiver responds only if its own digest differs.
     Digest {
-        /// Salt and cutoff with which the digest was computed.
+        /// The salt and cutoff time with which the anti-entropy digest was computed.
         params: DigestParams,
         /// Digest of the sender's whole HEAD table.
         digest: u64,
     },
     /// BUCKETS: responds to a mismatching DIGEST with one digest per bucket of the HEAD table.
     Buckets {
-        /// Salt and cutoff, copied from the DIGEST.
+        /// The salt and cutoff time of the anti-entropy round, copied from the DIGEST message that
+        /// started it.
         params: DigestParams,
-        /// The low 32 bits of each bucket's digest. The number of buckets is a power of two.
+        /// The low 32 bits of the anti-entropy digest of each bucket of the HEAD table. The number
+        /// of buckets is a power of two.
         digests: Vec<u32>,
     },
     /// SUMMARIES: responds to BUCKETS by listing the sender's HEADs in the buckets that differ.
     Summaries {
-        /// Base-2 logarithm of the total number of buckets.
+        /// Base-2 logarithm of the number of buckets into which anti-entropy divides the HEAD
+        /// table.
         bits: u8,
-        /// Indices of the differing buckets, in ascending order.
+        /// Indices of the HEAD table buckets whose digests differ between the two peers, in
+        /// ascending order.
         buckets: Vec<u16>,
-        /// A summary of each HEAD that the sender holds in those buckets.
+        /// The author, version and hash of each HEAD that the sender holds in the buckets whose
+        /// digests differ.
         summaries: Vec<HeadSummary>,
     },
     /// GET_HEADS: requests the HEADs of the members with these id prefixes.
@@ -94,7 +100,8 @@ pub enum HeadMessage {
     Info(Bytes),
 }
 
-/// Length in bytes of an encoded [`HeadSummary`]: prefix, incarnation, sequence number and tag.
+/// Length in bytes of an encoded [`HeadSummary`]: author id prefix, incarnation, sequence number
+/// and truncated hash.
 const SUMMARY_LEN: usize = PREFIX_LEN + 16;
 /// Number of CBOR array items in a full HEADS message: the message number and three per HEAD.
 const MAX_HEADS_ITEMS: u64 = 1 + 3 * MAX_HEADS_PER_MESSAGE as u64;

@@ -201,8 +201,8 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Replaces the member list and its epoch. `members` must be sorted and should include this
-    /// bot.
+    /// Replaces the member list and the epoch (ledger height and hash) that identifies it.
+    /// `members` must be sorted and should include this bot.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn set_members(&mut self, now: Now, epoch: Epoch, members: Arc<[BotId]>) {
         self.advance_time(now);
@@ -222,7 +222,8 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Sets whether other members' HEADs are relayed on `link` (H-7.1). A new link is eager.
+    /// Enables or disables the relaying of other members' HEADs on `link` (H-7.1). It is enabled on
+    /// a new link.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn set_eager(&mut self, now: Now, link: LinkId, is_eager: bool) {
         self.advance_time(now);
@@ -247,8 +248,8 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Sets the number of further links that this bot accepts. Only a change to or from zero
-    /// triggers a HEAD (H-3.1).
+    /// Sets the number of further links that this bot accepts. Only a change to or from zero makes
+    /// it publish a new status report (H-3.1).
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn set_free_slots(&mut self, now: Now, free: u8) {
         self.advance_time(now);
@@ -280,7 +281,7 @@ impl Heads {
         Ok(())
     }
 
-    /// Replaces this bot's published bot info with an already encoded one.
+    /// Replaces the metadata (bot info) that this bot publishes, given in encoded form.
     pub(crate) fn set_info_bytes(&mut self, now: Now, info: Bytes) {
         self.advance_time(now);
         self.local
@@ -368,7 +369,8 @@ impl Heads {
         &self.local.state
     }
 
-    /// Converts a table entry to its public form, with the age as of the last input.
+    /// Converts an entry of the HEAD table to its public type, computing the HEAD's age at the time
+    /// of the last input.
     fn to_entry(&self, entry: &TableEntry) -> HeadEntry {
         let age = Duration::from_secs(entry.age_at(self.now.instant).into());
         HeadEntry {
@@ -423,7 +425,8 @@ impl Heads {
         }
     }
 
-    /// Evicts the bot info that neither a stored HEAD nor the local state references.
+    /// Evicts the cached member metadata (bot info) whose hash appears neither in a stored HEAD nor
+    /// in this bot's own state.
     fn evict_unreferenced_info(&mut self) {
         let mut referenced: BTreeSet<BotInfoHash> = self
             .table

@@ -11,10 +11,10 @@ use crate::identity::BotId;
 use crate::macros::debug;
 use crate::time::Instant;
 
-/// Maximum number of queued messages per link, not counting HEADS and INFO. A responsive peer needs
-/// one or two.
+/// Maximum number of HEAD gossip control messages queued per link, which excludes HEADS and INFO. A
+/// responsive peer needs one or two.
 const MAX_QUEUED_MESSAGES: usize = 32;
-/// Maximum number of queued INFO responses per link.
+/// Maximum number of responses with member metadata (INFO) that are queued per link.
 const MAX_QUEUED_INFO: usize = 1_024;
 
 /// HEAD gossip state of one open link.
@@ -24,14 +24,15 @@ pub(super) struct HeadPeer {
     /// Members whose newest HEAD is ready to be sent. The HEAD is looked up once the link has
     /// capacity.
     pub(super) due: BTreeSet<MemberIndex>,
-    /// Members whose newest HEAD is waiting for the relay delay, after which they move to `due`.
+    /// Members whose newest HEAD is being held back briefly, to be relayed on this link in a batch.
     pub(super) delayed: BTreeSet<MemberIndex>,
     /// `true` if this bot dialled the link and therefore starts the periodic anti-entropy rounds
     /// (H-15.2).
     pub(super) is_initiator: bool,
-    /// When the next DIGEST is due on this link, or `None` if none is scheduled.
+    /// When the next anti-entropy round is due on this link, or `None` if none is scheduled.
     pub(super) digest_at: Option<Instant>,
-    /// `true` until a DIGEST has been sent on this link in eager mode.
+    /// `true` until the first anti-entropy digest has been sent on this link while it is an eager
+    /// Plumtree link.
     pub(super) is_first_round: bool,
     /// Number of consecutive anti-entropy rounds with a mismatch. Determines the retry backoff
     /// (H-15.3).

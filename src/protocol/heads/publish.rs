@@ -29,8 +29,8 @@ const AGE_ERROR_SECS: u64 = 3;
 /// By then neighbours have reported this bot's previous HEAD, and no longer announce broadcasts
 /// from before its start.
 const ROLLBACK_DETECTION_PERIOD: Duration = Duration::from_secs(130);
-/// Maximum number of version ranges tracked for rollback detection. Each restart without a link
-/// adds one.
+/// Maximum number of ranges of HEAD versions that are tracked to detect a rollback of this bot's
+/// stored state. Each restart without a link adds one.
 const MAX_UNKNOWN_RANGES: usize = 4;
 /// Length in bytes of a stored [`HeadVersion`]: 8 for the incarnation and 4 for the sequence
 /// number.
@@ -40,7 +40,7 @@ const VERSION_LEN: usize = 12;
 /// detection.
 pub(super) struct LocalHead {
     pub(super) state: HeadState,
-    /// The state that the last published HEAD reported.
+    /// The status that this bot reported in its last published HEAD.
     pub(super) published: HeadState,
     pub(super) version: HeadVersion,
     /// `true` once the incarnation is persisted, so that a restart cannot reuse it (H-2.2).
@@ -51,17 +51,20 @@ pub(super) struct LocalHead {
     /// A valid HEAD in one of them proves a rollback. The ranges are persisted so that the
     /// detection survives a run without any link (H-13.2).
     unknown_ranges: Vec<Range<HeadVersion>>,
-    /// When `unknown_ranges` is cleared, or `None` if no neighbour has sent a message yet.
+    /// When this bot stops checking for a rollback of its stored state, or `None` if no neighbour
+    /// has sent a message yet.
     detection_ends_at: Option<Instant>,
-    /// `true` if a neighbour has reported a HEAD in `unknown_ranges`, in this run or shortly before
-    /// it.
+    /// `true` if, in this run or shortly before it, a neighbour has sent a HEAD of this bot that
+    /// its stored state does not account for, which proves a rollback.
     pub(super) rollback_detected: bool,
-    /// `true` if the state has changed in a way that triggers a new HEAD (H-3.1).
+    /// `true` if this bot's status has changed in a way that requires publishing a new HEAD
+    /// (H-3.1).
     pub(super) is_changed: bool,
     publish_at: Instant,
     /// The earliest time at which the next HEAD may be published (H-3.3).
     rate_limited_until: Instant,
-    /// Incarnation of the other process that was last reported as using this bot's key, or 0.
+    /// Incarnation number of the last other process that was reported for using this bot's identity
+    /// key, or 0 if there was none.
     reported_duplicate: u64,
 }
 
@@ -286,8 +289,8 @@ impl Heads {
         Ok(())
     }
 
-    /// Switches to the incarnation after `incarnation`, so that this bot's HEADs supersede those
-    /// signed in it.
+    /// Raises this bot's incarnation number above `incarnation`, so that its new HEADs supersede
+    /// those signed with that number.
     fn start_incarnation_after(&mut self, incarnation: u64) {
         self.local.version = HeadVersion {
             incarnation: incarnation.saturating_add(1),

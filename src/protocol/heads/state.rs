@@ -26,10 +26,10 @@ const DOMAIN: &[u8] = b"interbot head 1\0";
 /// `incarnation`, then by `seq` (H-1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HeadVersion {
-    /// The author's start time in Unix seconds, or its previous incarnation plus one if that is
-    /// greater (H-2).
+    /// The incarnation number of the HEAD's author: its start time in Unix seconds, or its previous
+    /// incarnation plus one if that is greater (H-2).
     pub incarnation: u64,
-    /// Number of the HEAD within the incarnation, starting at 1.
+    /// Sequence number of the status report (HEAD) since its author's last restart, starting at 1.
     pub seq: u32,
 }
 
@@ -37,7 +37,7 @@ pub struct HeadVersion {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Epoch {
-    /// Height of the author's ledger, or 0 without a ledger.
+    /// Block height of the membership ledger of the HEAD's author, or 0 if it has no ledger.
     pub height: u32,
     /// Prefix of the id of the ledger block at `height`. Without a ledger, prefix of a hash of all
     /// member ids.
@@ -66,7 +66,8 @@ impl Epoch {
 /// The status that a member reports about itself in its HEAD.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HeadState {
-    /// The member list that the member is using.
+    /// The ledger height and hash prefix that identify the member list which the reporting member
+    /// uses.
     pub epoch: Epoch,
     /// Prefix of the Merkle root of the member's shared data, or zeros if it shares none.
     pub data_root: [u8; 16],
@@ -176,7 +177,8 @@ impl Head {
         &self.bytes[..BODY_LEN]
     }
 
-    /// Decodes the state and the signing time, which follow the author prefix and the version.
+    /// Decodes the reported status and the signing time of a HEAD, which follow the author's id
+    /// prefix and the version.
     fn decode_body(&self) -> Result<(HeadState, UnixMillis), DecodeError> {
         let mut r = FixedReader::new(&self.bytes[PREFIX_LEN + 12..BODY_LEN]);
         let epoch = Epoch {
@@ -248,8 +250,8 @@ impl RawHead {
         core::array::from_fn(|offset| self.0[offset])
     }
 
-    /// Attaches the full id of the author, which the caller has resolved from the prefix. Does not
-    /// verify the signature.
+    /// Attaches the author's full id to a received HEAD, which contains only a prefix of it. Does
+    /// not verify the signature.
     pub(super) const fn with_author(self, author: BotId) -> Head {
         Head {
             author,

@@ -10,8 +10,8 @@ use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::time::Instant;
 
-/// Length in seconds of the period after a digest's cutoff whose HEADs are left out of the digest
-/// (H-10.2).
+/// An anti-entropy digest leaves out the HEADs that were signed up to this many seconds after its
+/// cutoff time (H-10.2).
 ///
 /// A HEAD dated even later comes from a wrong clock, and is included regardless of its time.
 const MAX_AHEAD_SECS: u32 = 60;
@@ -40,8 +40,8 @@ pub(super) struct TableEntry {
     pub(super) has_equivocated: bool,
     /// First 8 bytes of the hash of the HEAD's body.
     tag: u64,
-    /// Tag and signing time of the author's previous HEAD, for digests whose cutoff excludes the
-    /// current one.
+    /// Truncated hash and signing time of the author's previous HEAD, which an anti-entropy digest
+    /// uses if the current HEAD is too recent.
     previous: Option<(u64, u32)>,
 }
 
@@ -72,8 +72,8 @@ impl TableEntry {
         signed_at_secs(&self.head)
     }
 
-    /// Returns the tag that this member contributes to a digest, or 0 if it contributes none
-    /// (H-10.2, H-10.3).
+    /// Returns the truncated HEAD hash that this member contributes to an anti-entropy digest, or 0
+    /// if it contributes none (H-10.2, H-10.3).
     fn digest_tag(&self, params: DigestParams) -> u64 {
         let is_included = |time: u32| {
             time <= params.cutoff || time > params.cutoff.saturating_add(MAX_AHEAD_SECS)
@@ -132,8 +132,8 @@ fn tag(head: &Head) -> u64 {
         .fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
-/// Mixes a tag with the salt non-linearly, using the SplitMix64 finaliser, so that tags cannot be
-/// chosen to cancel in a sum.
+/// Mixes a HEAD's truncated hash with the salt, using the non-linear SplitMix64 finaliser, so that
+/// hashes cannot be chosen to cancel out in a sum.
 const fn mix(tag: u64, salt: u32) -> u64 {
     let mut z = tag ^ (salt as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -212,7 +212,7 @@ impl HeadTable {
     }
 
     /// Stores a newer HEAD for the member at `index`, carrying over the rate limiter state and the
-    /// previous tag.
+    /// hash of the previous HEAD.
     pub(super) fn set(&mut self, index: MemberIndex, mut entry: TableEntry) {
         let Some(slot) = self.entries.get_mut(index as usize) else {
             return;
@@ -254,8 +254,8 @@ impl HeadTable {
         digests
     }
 
-    /// Returns the base-2 logarithm of the number of buckets to use for the current number of
-    /// members.
+    /// Returns the base-2 logarithm of the number of anti-entropy buckets to use for the current
+    /// number of members.
     pub(super) fn bucket_bits(&self) -> u8 {
         let buckets = (self.members.len() / MEMBERS_PER_BUCKET)
             .clamp(1, MAX_BUCKETS)

@@ -17,7 +17,8 @@ use crate::util::head_order::{HeadOrder, compare_heads};
 
 /// Maximum number of stored equivocation proofs, with at most one per author (H-9.4).
 const MAX_PROOFS: usize = 64;
-/// Average interval at which new HEADs of one author are accepted (H-6.4).
+/// Rate limit for one author's status reports (HEADs): the average interval at which new ones are
+/// accepted (H-6.4).
 const ACCEPT_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of new HEADs of one author that are accepted in a burst (H-6.4).
 const ACCEPT_BURST: u32 = 5;
@@ -141,7 +142,8 @@ impl Heads {
         Ok(stats)
     }
 
-    /// Returns `true` if the member at `index` may have another HEAD accepted now (H-6.4).
+    /// Returns `true` if the rate limit allows accepting another HEAD from the member at `index`
+    /// now (H-6.4).
     ///
     /// Only verified HEADs count towards the limit, so forgeries cannot silence a member.
     fn is_within_rate_limit(&self, index: MemberIndex) -> bool {
@@ -216,8 +218,8 @@ impl Heads {
         Ok(())
     }
 
-    /// Emits the events that follow from replacing `previous` by the HEAD in `entry`, and requests
-    /// its bot info if necessary.
+    /// Emits the events that follow from replacing a member's `previous` HEAD by the one in
+    /// `entry`, and requests the member's metadata if necessary.
     fn handle_head_change(
         &mut self,
         from: LinkId,
@@ -345,7 +347,7 @@ impl Heads {
         }
     }
 
-    /// Queues the bot info with this hash on the link `to`.
+    /// Queues the member metadata (bot info) with this hash for sending on the link `to`.
     fn send_info(&mut self, to: LinkId, hash: BotInfoHash) {
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.queue_info(hash);

@@ -24,7 +24,8 @@ const MIN_REDIAL_DELAY: Duration = Duration::from_secs(1);
 const MAX_REDIAL_DELAY: Duration = Duration::from_secs(600);
 /// Number of consecutive failed dials after which an unverified address is evicted first.
 const EVICTION_FAILURES: u8 = 3;
-/// Maximum number of verified addresses, at which this bot has reached the member itself.
+/// Maximum number of addresses that are marked as verified, meaning that this bot has dialled them
+/// and reached the expected member.
 ///
 /// Other members' claims cannot displace a verified address, so the bot can reconnect even if the
 /// rest of the address book is poisoned.
@@ -69,7 +70,8 @@ impl AddressEntry {
         }
     }
 
-    /// Converts the entry to a contact, or returns `None` if its id prefix matches no member.
+    /// Converts an address book entry to a contact with the full member id, or returns `None` if
+    /// its id prefix matches no member.
     fn contact(&self, members: &BTreeSet<BotId>) -> Option<Contact> {
         Some(Contact {
             id: self.id.resolve(members)?,
@@ -88,7 +90,7 @@ pub(super) struct AddressBook {
 }
 
 impl AddressBook {
-    /// Adds or updates a contact that the member `source` reported.
+    /// Adds or updates a member's address in the address book, as reported by the member `source`.
     ///
     /// A known address is replaced only if the member itself reports a new one, or if it is
     /// unverified and has failed. In a full address book, a new contact replaces an unreachable
@@ -131,7 +133,8 @@ impl AddressBook {
             .retain(|entry| entry.id.resolve(members).is_some());
     }
 
-    /// Returns the highest-ranked contact that may be dialled at `now`, breaking ties at random.
+    /// Returns the highest-ranked address book contact that may be dialled at `now`, breaking ties
+    /// at random.
     ///
     /// `rank` receives an entry's id, whether it has a free slot, and its earliest dial time, and
     /// returns `None` to skip the entry. The chosen entry is blocked for [`MIN_REDIAL_DELAY`].

@@ -1,5 +1,5 @@
-//! Dials members to fill the neighbour set (N-3, N-4), and opens discovery links to merge
-//! partitions (N-6).
+//! Dials members to fill the neighbour set (N-3, N-4), and opens short-lived discovery links to
+//! random members to merge partitions (N-6).
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -18,44 +18,46 @@ use crate::time::Instant;
 const MIN_OUTBOUND_MESH_LINKS: usize = 2;
 /// Number of mesh neighbours below which a bot dials for more (N-4).
 pub(super) const MIN_MESH_DEGREE: usize = 4;
-/// Number of standby parents that a bot maintains in hub mode (N-3.4).
+/// Number of standby parents that a bot maintains in hub mode, so that it can replace its parent in
+/// the spanning tree at once (N-3.4).
 pub(super) const STANDBY_PARENTS: usize = 3;
 /// Maximum number of dials that the overlay has in progress at once.
 pub(super) const MAX_CONCURRENT_DIALS: usize = 3;
-/// Interval between discovery links after startup or the loss of a neighbour. Doubles with each one
-/// (N-6.3).
+/// Initial interval between dials for peer discovery, after startup or the loss of a neighbour.
+/// Doubles with each dial (N-6.3).
 const MIN_DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
-/// Upper bound of the interval between discovery links (N-6.3).
+/// Upper bound of the exponential backoff between dials for peer discovery (N-6.3).
 const MAX_DISCOVERY_INTERVAL: Duration = Duration::from_secs(240);
-/// Interval between discovery links while the bot is probing for an eclipse attack (N-7).
+/// Interval between dials for peer discovery while the bot is probing for an eclipse attack (N-7).
 const ECLIPSE_PROBE_INTERVAL: Duration = Duration::from_secs(3);
-/// Time after a discovery link during which the same member is not dialled again.
+/// Time for which a member is not dialled again after a short-lived peer discovery link with it.
 const REDISCOVERY_DELAY: Duration = Duration::from_secs(60);
-/// Number of discovery links without a new neighbour after which a bot that has a parent stops
-/// dialling for standby parents.
+/// Number of peer discovery attempts without a new neighbour after which a bot that has a parent in
+/// the spanning tree stops looking for standby parents.
 ///
 /// There may be no candidate at all, because all other members can be its descendants.
 const MAX_STANDBY_ATTEMPTS: u8 = 8;
-/// Maximum lifetime of a discovery link (N-6.1).
+/// Maximum lifetime of a link that was opened only for peer discovery (N-6.1).
 const DISCOVERY_LINK_TIMEOUT: Duration = Duration::from_secs(20);
-/// Number of regular dials per additional dial to a member whose HEAD is at least an hour old
-/// (N-6.6).
+/// After this many regular dials, the overlay also dials one member that has sent no status report
+/// (HEAD) for an hour (N-6.6).
 const SILENT_DIAL_RATIO: usize = 4;
 /// Time after which a dial without a reported result no longer counts as in progress.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Dials in progress, and the schedule of discovery links.
+/// The overlay's dials in progress, and the schedule of its periodic dials for peer discovery.
 #[derive(Debug)]
 pub(super) struct Discovery {
     /// Members being dialled, each with the time at which its dial is abandoned.
     dialling: Vec<(BotId, Instant)>,
-    /// When the next discovery link is due.
+    /// When the next periodic dial for peer discovery is due.
     discover_at: Instant,
-    /// Interval, before jitter, between the next discovery link and the one after it.
+    /// Current backoff, before jitter, between periodic dials for peer discovery.
     interval: Duration,
-    /// Number of discovery links that yielded no neighbour since the backoff was last reset.
+    /// Number of peer discovery attempts that yielded no neighbour since the backoff was last
+    /// reset.
     failures: u8,
-    /// Total number of dials, wrapping on overflow.
+    /// Total number of dials that the overlay has started, wrapping on overflow.
     dials: usize,
     /// Round-robin counter that selects which long-silent member to dial.
     silent_rotation: usize,
@@ -83,8 +85,8 @@ impl Discovery {
         self.dialling.retain(|(other, _)| other != peer);
     }
 
-    /// Schedules the next discovery link by exponential backoff with ± 20 % jitter, or after
-    /// [`ECLIPSE_PROBE_INTERVAL`] while probing.
+    /// Schedules the next dial for peer discovery by exponential backoff with ± 20 % jitter, or
+    /// after [`ECLIPSE_PROBE_INTERVAL`] while probing for an eclipse attack.
     pub(super) fn schedule_next(&mut self, now: Instant, is_probing: bool, random: &mut Random) {
         if is_probing {
             self.discover_at = now + ECLIPSE_PROBE_INTERVAL;
@@ -95,7 +97,7 @@ impl Discovery {
         self.interval = (2 * self.interval).min(MAX_DISCOVERY_INTERVAL);
     }
 
-    /// Makes the next discovery link due immediately.
+    /// Makes the next dial for peer discovery due immediately.
     pub(super) fn discover_now(&mut self, now: Instant) {
         self.discover_at = self.discover_at.min(now);
     }

@@ -7,22 +7,27 @@ use core::time::Duration;
 
 use crate::time::Instant;
 
-/// Shortest gap between broadcasts that can trigger eclipse probing (N-7).
+/// Shortest time without a broadcast that makes the bot probe other members for signs of an eclipse
+/// attack (N-7).
 const MIN_SILENCE: Duration = Duration::from_secs(10);
-/// Longest gap between broadcasts at which eclipse probing is still scheduled (N-7.2).
+/// Upper limit on the silence threshold for eclipse detection. If broadcasts are so rare that the
+/// threshold exceeds it, no probes are scheduled (N-7.2).
 ///
 /// Peers announce a message for only two minutes, so later probes would be inconclusive.
 const MAX_SILENCE: Duration = Duration::from_secs(60);
 /// Time without eclipse probing after other members have confirmed that the community is idle
 /// (N-7.1).
 const PROBE_COOLDOWN: Duration = Duration::from_secs(240);
-/// Multiple of the mean gap between broadcasts at which a gap triggers eclipse probing (N-7).
+/// The bot probes for an eclipse attack once no broadcast has arrived for this multiple of the mean
+/// gap between broadcasts (N-7).
 const SILENCE_FACTOR: u32 = 4;
 /// Time after the last received broadcast at which eclipse probing stops (N-7.1).
 const PROBE_TIMEOUT: Duration = Duration::from_secs(180);
-/// Number of probed members without new messages that confirm that the community is idle (N-7.1).
+/// Number of probed members that must have no new broadcasts before the bot concludes that the
+/// community is idle and that it is not eclipsed (N-7.1).
 const CONFIRMATIONS_NEEDED: u8 = 5;
-/// Maximum number of eclipse probes per gap: one every 3 s for [`PROBE_TIMEOUT`].
+/// Maximum number of members probed for an eclipse attack during one gap between broadcasts: one
+/// every 3 s for [`PROBE_TIMEOUT`].
 const MAX_PROBES: u8 = 60;
 
 /// Tracks the gaps between received broadcasts, and decides when to probe for an eclipse attack.
@@ -33,16 +38,20 @@ pub(super) struct EclipseDetector {
     mean_gap: Duration,
     /// Until this time, no eclipse probing starts, because the last probing was a false alarm.
     cooldown_until: Instant,
-    /// `true` if the current gap has already exceeded the threshold.
+    /// `true` if the current gap between broadcasts has already triggered probing for an eclipse
+    /// attack.
     is_triggered: bool,
-    /// Number of eclipse probes that may still be made for the current gap.
+    /// Number of members that may still be probed for an eclipse attack during the current gap
+    /// between broadcasts.
     probes_left: u8,
-    /// Number of probed members that had no new message during the current gap.
+    /// Number of members that were probed for an eclipse attack since the last broadcast and had no
+    /// new message either.
     confirmations: u8,
 }
 
 impl EclipseDetector {
-    /// Handles a broadcast from another member by updating the mean gap and ending any probing.
+    /// Handles a broadcast from another member by updating the mean gap between broadcasts and
+    /// ending any probing for an eclipse attack.
     pub(super) fn handle_broadcast(&mut self, now: Instant) {
         let gap = self
             .last_received_at
@@ -58,8 +67,8 @@ impl EclipseDetector {
         self.confirmations = 0;
     }
 
-    /// Returns when the current gap between broadcasts triggers probing, or `None` if it will not
-    /// or already has.
+    /// Returns when the current gap between broadcasts triggers probing for an eclipse attack, or
+    /// `None` if it will not or already has.
     pub(super) fn due_at(&self) -> Option<Instant> {
         let last_received_at = self.last_received_at.filter(|_| !self.is_triggered)?;
         let threshold = (self.mean_gap * SILENCE_FACTOR).max(MIN_SILENCE);
@@ -68,7 +77,7 @@ impl EclipseDetector {
     }
 
     /// Returns `true`, at most once per gap, if the gap between broadcasts has become long enough
-    /// to start probing.
+    /// to start probing for an eclipse attack.
     pub(super) fn check_timeout(&mut self, now: Instant) -> bool {
         let is_due = self.due_at().is_some_and(|at| at <= now);
         let is_late = self
@@ -81,7 +90,8 @@ impl EclipseDetector {
         is_due && !is_late
     }
 
-    /// Consumes one eclipse probe, and returns `true` if probing is active and one was left.
+    /// Returns `true` if another member may be probed for an eclipse attack now, and counts that
+    /// probe against the limit.
     pub(super) fn next_probe(&mut self, now: Instant) -> bool {
         if self
             .last_received_at
@@ -94,8 +104,8 @@ impl EclipseDetector {
         has_probes
     }
 
-    /// Counts a probed member that announced only known messages, and stops probing after
-    /// [`CONFIRMATIONS_NEEDED`] of them.
+    /// Counts a probed member that announced only known broadcasts, and stops probing for an
+    /// eclipse attack after [`CONFIRMATIONS_NEEDED`] such members.
     pub(super) fn confirm_silence(&mut self, now: Instant) {
         if self.probes_left > 0 {
             self.confirmations += 1;

@@ -1,4 +1,5 @@
-//! Signs this bot's root heartbeats and verifies those of other roots (N-1.3).
+//! Signs and verifies the heartbeats of the overlay root, the elected leader of a network partition
+//! (N-1.3).
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -7,12 +8,13 @@ use super::message::{OverlayMessage, RootHeartbeat};
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 
-/// Signs and verifies root heartbeats, caching the last one of each kind to avoid repeated work.
+/// Signs and verifies the heartbeats of overlay roots (partition leaders), caching the last signed
+/// and the last verified one to avoid repeated work.
 pub(super) struct HeartbeatAuth {
     community: CommunityId,
     crypto: Arc<dyn CryptoProvider>,
     signer: Box<dyn Signer>,
-    /// The last heartbeat that this bot signed as root.
+    /// The last heartbeat that this bot signed as the overlay root (partition leader).
     last_signed: Option<RootHeartbeat>,
     /// The last received heartbeat that had a valid signature.
     last_verified: Option<RootHeartbeat>,
@@ -34,8 +36,8 @@ impl HeartbeatAuth {
         }
     }
 
-    /// Signs the heartbeat in an outgoing POSITION if this bot is the root. Leaves other messages
-    /// unchanged.
+    /// Signs the heartbeat in an outgoing POSITION message if this bot is the overlay root
+    /// (partition leader). Leaves other messages unchanged.
     pub(super) fn sign(&mut self, local_id: &BotId, message: &mut OverlayMessage) {
         let OverlayMessage::Position(position) = message else {
             return;

@@ -7,11 +7,12 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::time::Instant;
 
-/// How long a discovery link stays open so that announced messages can be requested and received
-/// (N-6.4).
+/// How long a short-lived peer discovery link stays open so that the broadcasts which the peer
+/// announced can be fetched (N-6.4).
 const BACKLOG_WAIT: Duration = Duration::from_secs(3);
 
-/// A directly linked peer in the overlay, and the roles that the two ends have for each other.
+/// A directly linked peer in the overlay, and the role (such as parent or mesh neighbour) that each
+/// end has for the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Neighbour {
@@ -36,13 +37,14 @@ pub(super) struct OverlayLink {
     pub(super) is_outbound: bool,
     /// `true` if the host requested this link explicitly. The overlay never closes such a link.
     pub(super) is_pinned: bool,
-    /// The role that the peer has for this bot.
+    /// The overlay role that the peer has for this bot, such as parent or mesh neighbour.
     pub(super) role: Role,
-    /// The role that this bot has for the peer.
+    /// The overlay role that this bot has for the peer, such as parent or mesh neighbour.
     pub(super) local_role: Role,
-    /// The peer's last reported position. `None` before its first POSITION and after a REFUSE.
+    /// The peer's last reported position in the overlay (partition, tree path and free capacity).
+    /// `None` before its first report and after it has refused a role.
     pub(super) position: Option<Position>,
-    /// `true` once the peer has sent CONTACTS.
+    /// `true` once the peer has sent its list of member addresses (CONTACTS).
     pub(super) has_contacts: bool,
     /// `true` if this discovery link is being kept open to fetch messages that this bot lacks
     /// (N-6.4).
@@ -59,18 +61,20 @@ pub(super) struct OverlayLink {
 }
 
 impl OverlayLink {
-    /// Returns `true` if the link is pinned or either end has a role, so that it is not a discovery
-    /// link.
+    /// Returns `true` if the link is meant to stay open, because the host requested it or either
+    /// end has an overlay role. Other links serve only peer discovery.
     pub(super) fn is_neighbour(&self) -> bool {
         self.is_pinned || self.role != Role::Discovery || self.local_role != Role::Discovery
     }
 
-    /// Returns `true` if this bot dialled the link and has received the peer's CONTACTS.
+    /// Returns `true` if this bot dialled the link and has received the peer's list of member
+    /// addresses (CONTACTS).
     pub(super) const fn is_discovery_done(&self) -> bool {
         self.is_outbound && self.has_contacts
     }
 
-    /// Returns when to close this discovery link once the peer's CONTACTS has arrived.
+    /// Returns when to close this peer discovery link, once the peer's list of member addresses has
+    /// arrived.
     pub(super) fn close_at(&self) -> Instant {
         if self.awaits_backlog {
             self.since + BACKLOG_WAIT
@@ -79,12 +83,13 @@ impl OverlayLink {
         }
     }
 
-    /// Returns `true` if this bot is the peer's parent.
+    /// Returns `true` if this bot is the peer's parent in the overlay's spanning tree.
     pub(super) fn is_child(&self) -> bool {
         self.local_role == Role::Parent
     }
 
-    /// Returns `true` if the path from the root to the peer passes through this bot.
+    /// Returns `true` if the path from the root of the spanning tree to the peer passes through
+    /// this bot.
     pub(super) fn is_descendant(&self, local_id: ShortId) -> bool {
         self.is_child()
             || self

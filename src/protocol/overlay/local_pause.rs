@@ -13,12 +13,15 @@ const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 /// Time after a local pause in which incoming messages are processed but no overlay timer runs.
 const PAUSE_GRACE: Duration = Duration::from_secs(2);
 
-/// Holds the overlay's next deadline, and starts a grace period if that deadline is missed.
+/// Detects that the local process was paused from a missed timer deadline, and then suspends the
+/// overlay's timers for a grace period.
 #[derive(Debug, Default)]
 pub(super) struct LocalPauseDetector {
-    /// End of the current or last grace period.
+    /// End of the current or last grace period, in which overlay timers are suspended after a pause
+    /// of the local process.
     grace_until: Instant,
-    /// `true` if no wake-up has been punctual since the last grace period.
+    /// `true` if no timer has fired on time since the last grace period after a pause of the local
+    /// process.
     ///
     /// No new grace period starts in that state, because timers would otherwise never run on a host
     /// that is always late.
@@ -28,7 +31,8 @@ pub(super) struct LocalPauseDetector {
 }
 
 impl LocalPauseDetector {
-    /// Starts a grace period if `now` is more than [`PAUSE_THRESHOLD`] past the expected wake-up.
+    /// Assumes that the process was paused, and suspends the overlay's timers briefly, if `now` is
+    /// more than [`PAUSE_THRESHOLD`] past the expected wake-up.
     pub(super) fn observe_time(&mut self, now: Instant) {
         let is_late = now > self.due_at + PAUSE_THRESHOLD && self.due_at > Instant::ZERO;
         if is_late && !self.grace_used {
@@ -45,13 +49,14 @@ impl LocalPauseDetector {
         now < self.grace_until
     }
 
-    /// Sets the next wake-up to `at`, but no earlier than the end of the grace period or 5 ms from
-    /// `now`.
+    /// Sets the overlay's next wake-up to `at`, but no earlier than 5 ms from `now` or the end of
+    /// the grace period after a process pause.
     pub(super) fn set_deadline(&mut self, now: Instant, at: Instant) {
         self.due_at = at.max(self.grace_until).max(now + Duration::from_millis(5));
     }
 
-    /// Brings the next wake-up forward to `at`, but not into the grace period.
+    /// Brings the overlay's next wake-up forward to `at`, but not into the grace period after a
+    /// process pause.
     pub(super) fn advance_deadline(&mut self, at: Instant) {
         self.due_at = self.due_at.min(at.max(self.grace_until));
     }

@@ -13,15 +13,15 @@ use crate::macros::redacted_debug;
 use crate::wire::number::overlay::{CONTACTS, POSITION, REFUSE, ROLE};
 use crate::wire::{CborError, CborReader, CborWriter};
 
-/// Maximum number of members on a path from the root, including both ends. Far above the depth of a
-/// tree with fan-out 8.
+/// Maximum number of members on a path from the root of the spanning tree, including both ends. Far
+/// above the depth of a tree with fan-out 8.
 pub const MAX_PATH_LEN: usize = 32;
-/// Maximum number of contacts in one CONTACTS message.
+/// Maximum number of member addresses in one CONTACTS message.
 pub const MAX_CONTACTS: usize = 8;
 /// Maximum length of an address in bytes, enough for the longest DNS name and a port.
 pub const MAX_ADDRESS_LEN: usize = 260;
 
-/// Domain separation string of root heartbeat signatures.
+/// Domain separation string for the signatures on overlay root heartbeats.
 const DOMAIN: &[u8] = b"interbot heartbeat 1\0";
 
 /// The first 8 bytes of a bot id, used in tree paths and in the address book to save space.
@@ -56,7 +56,8 @@ impl fmt::Debug for ShortId {
 /// The role that one end of an overlay link has for the other end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// No role. A link on which neither end has a role is a short-lived discovery link.
+    /// No overlay role. A link on which neither end has a role is short-lived and serves only peer
+    /// discovery.
     #[default]
     Discovery,
     /// In hub mode, a standby parent that can replace the parent immediately.
@@ -68,26 +69,27 @@ pub enum Role {
 }
 
 impl Role {
-    /// All roles, indexed by their number in a ROLE message.
+    /// All overlay link roles, indexed by their number on the wire.
     const ALL: [Self; 4] = [Self::Discovery, Self::Standby, Self::Mesh, Self::Parent];
 }
 
-/// Signed evidence that the root of a partition is alive (N-1).
+/// Signed evidence that the overlay root, the elected leader of a network partition, is alive
+/// (N-1).
 ///
 /// Only the root can sign its heartbeat, so other members can neither keep a failed root alive nor
 /// supersede a live one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct RootHeartbeat {
-    /// The member that is the root of the partition.
+    /// The member that is the overlay root (elected leader) of the network partition.
     pub root: BotId,
-    /// Counter that the root increases every minute. 0 for a root without neighbours, in which case
-    /// the heartbeat is unsigned.
+    /// Heartbeat counter, which the overlay root (partition leader) increases every minute. 0 if
+    /// the root has no neighbours, in which case the heartbeat is unsigned.
     pub count: u32,
     signature: [u8; 64],
 }
 
 impl RootHeartbeat {
-    /// Creates an unsigned root heartbeat.
+    /// Creates an unsigned heartbeat of the overlay root (partition leader) `root`.
     #[must_use]
     pub const fn new(root: BotId, count: u32) -> Self {
         Self {
@@ -97,7 +99,8 @@ impl RootHeartbeat {
         }
     }
 
-    /// Returns this heartbeat with a signature by `signer`, which must hold the root's key.
+    /// Returns this heartbeat with a signature by `signer`, which must hold the key of the overlay
+    /// root that issues it.
     #[must_use]
     pub fn signed(self, community: &CommunityId, signer: &dyn Signer) -> Self {
         Self {
@@ -106,8 +109,8 @@ impl RootHeartbeat {
         }
     }
 
-    /// Returns `true` if the heartbeat carries a valid signature of its root, or has count 0 and
-    /// needs none.
+    /// Returns `true` if the heartbeat carries a valid signature of the overlay root that it names,
+    /// or has count 0 and needs none.
     #[must_use]
     pub fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
         self.count == 0
@@ -125,22 +128,22 @@ impl RootHeartbeat {
 
 redacted_debug!(RootHeartbeat: root, count);
 
-/// A bot's position in the overlay: its partition, its path from the root and its free capacity
-/// (N-2).
+/// A bot's position in the overlay: its network partition, its path from the root of the spanning
+/// tree, and its free capacity (N-2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The latest heartbeat of the root of the sender's partition.
+    /// The latest heartbeat of the overlay root (elected leader) of the sender's network partition.
     pub heartbeat: RootHeartbeat,
-    /// The members from the root to the sender, inclusive: at most [`MAX_PATH_LEN`]. Empty in p2p
-    /// mode.
+    /// The members on the spanning tree path from the root to the sender, inclusive: at most
+    /// [`MAX_PATH_LEN`]. Empty in p2p mode.
     pub path: Vec<ShortId>,
     /// Number of further children or mesh neighbours that the sender accepts.
     pub free_slots: u8,
 }
 
 impl Position {
-    /// Returns `true` if both positions have the same heartbeat and path, regardless of their free
-    /// slots.
+    /// Returns `true` if two overlay positions have the same root heartbeat and tree path,
+    /// regardless of their free link slots.
     pub(super) fn has_same_route(&self, other: &Self) -> bool {
         self.heartbeat == other.heartbeat && self.path == other.path
     }
@@ -161,11 +164,14 @@ pub struct Contact {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OverlayMessage {
-    /// POSITION: reports the sender's position when a link opens and whenever the position changes.
+    /// POSITION: reports the sender's partition, tree path and free capacity when a link opens and
+    /// whenever they change.
     Position(Position),
-    /// ROLE: assigns the role that the receiver has for the sender from now on.
+    /// ROLE: asks the receiver to act in this overlay role, such as parent or mesh neighbour, for
+    /// the sender from now on.
     Role(Role),
-    /// REFUSE: rejects the role that the receiver last assigned to the sender.
+    /// REFUSE: declines the overlay role, such as parent, that the receiver last asked the sender
+    /// to take.
     Refuse,
     /// CONTACTS: lists member addresses, starting with the sender's own if it has one.
     Contacts(Vec<Contact>),
@@ -247,7 +253,8 @@ impl OverlayMessage {
     }
 }
 
-/// Decodes a root heartbeat, whose signature must be empty exactly if its count is 0.
+/// Decodes the heartbeat of an overlay root, whose signature must be empty if and only if its
+/// counter is 0.
 fn read_heartbeat(r: &mut CborReader<'_>) -> Result<RootHeartbeat, CborError> {
     let (root, count) = (BotId::from_bytes_unchecked(*r.byte_array()?), r.uint()?);
     let signature = match (count, r.bytes()?) {

@@ -59,8 +59,8 @@ use crate::util::token_bucket::{Rate, TokenBucket};
 const FIRST_PERSIST_DELAY: Duration = Duration::from_secs(5);
 /// Minimum interval between later writes of the address book.
 const PERSIST_INTERVAL: Duration = Duration::from_secs(600);
-/// Rate limit for announcing a changed position, so that a flapping ancestor cannot flood the tree
-/// (N-2.4).
+/// Rate limit for announcing changes of this bot's overlay position, so that a flapping ancestor
+/// cannot flood the spanning tree (N-2.4).
 const POSITION_RATE: Rate = Rate {
     per_second: 1,
     burst: 8,
@@ -114,7 +114,7 @@ impl OverlayConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DisconnectReason {
-    /// A discovery link has served its purpose or timed out (N-6.1).
+    /// A link that was opened only for peer discovery has served its purpose or timed out (N-6.1).
     DiscoveryDone,
     /// The bot has too many neighbours, or needs the slot for another peer (N-5).
     Full,
@@ -134,8 +134,8 @@ pub enum OverlayAction {
         /// The member's address, which may have been supplied by an untrusted peer.
         address: String,
     },
-    /// Dial a member whose newest HEAD is at least an hour old, at an address from its bot info
-    /// (N-6.6).
+    /// Dial a member that has sent no status report (HEAD) for an hour, at an address that it
+    /// advertised, to repair a possible partition (N-6.6).
     ///
     /// The address book evicts unreachable members, so this is what merges partitions after a long
     /// separation.
@@ -190,11 +190,13 @@ pub struct Overlay {
     position_limit: TokenBucket,
     /// When this bot last sent or received a new broadcast message.
     last_broadcast_at: Option<Instant>,
-    /// When to send a POSITION that the rate limit deferred, or `None` if none is pending.
+    /// When to send the announcement of this bot's overlay position that the rate limit deferred,
+    /// or `None` if none is pending.
     announce_at: Option<Instant>,
     persist_at: Instant,
     outbox: VecDeque<OverlayAction>,
-    /// Signs and verifies root heartbeats. `None` disables both, which speeds up large simulations.
+    /// Signs and verifies the heartbeats of overlay roots (partition leaders). `None` disables
+    /// both, which speeds up large simulations.
     heartbeat_auth: Option<HeartbeatAuth>,
 }
 
@@ -234,7 +236,8 @@ impl Overlay {
         }
     }
 
-    /// Enables the signing and verification of root heartbeats (N-1.3).
+    /// Enables the signing and verification of the heartbeats that overlay roots (partition
+    /// leaders) issue (N-1.3).
     #[must_use]
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn with_signing(
@@ -258,7 +261,8 @@ impl Overlay {
         }
     }
 
-    /// Initialises the root heartbeat counter to the Unix time in minutes (N-1.2).
+    /// Initialises the counter for the heartbeats that this bot issues as overlay root to the Unix
+    /// time in minutes (N-1.2).
     ///
     /// The counter then exceeds those of earlier incarnations, which peers may have marked as
     /// expired.
@@ -268,8 +272,8 @@ impl Overlay {
             .raise_counter(u32::try_from(wall.0 / 60_000).unwrap_or_default());
     }
 
-    /// Handles a newly opened link to the member `peer`, and sends POSITION and CONTACTS on it
-    /// (N-2.1).
+    /// Handles a newly opened link to the member `peer`, and sends it this bot's overlay position
+    /// and a list of member addresses (N-2.1).
     ///
     /// `is_outbound` is `true` if this bot dialled. `is_pinned` is `true` if the host requested the
     /// link, in which case the overlay never closes it.
@@ -342,7 +346,8 @@ impl Overlay {
         }
     }
 
-    /// Handles the closing of a link, and replaces the parent if the link led to it (N-3.5).
+    /// Handles the closing of a link, and selects a new parent in the spanning tree if the link led
+    /// to the current one (N-3.5).
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn handle_link_down(&mut self, now: Instant, link: LinkId) {
         self.advance_time(now);
@@ -370,8 +375,8 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Returns `false` if `message` contains a root heartbeat with an invalid signature. The caller
-    /// must then close the link (N-1.3).
+    /// Returns `false` if `message` contains an overlay root's heartbeat with an invalid signature.
+    /// The caller must then close the link (N-1.3).
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn verify(&mut self, message: &OverlayMessage) -> bool {
         self.heartbeat_auth
@@ -493,7 +498,8 @@ impl Overlay {
         self.local_id
     }
 
-    /// Returns the root member that identifies this bot's partition.
+    /// Returns the overlay root: the elected leader whose id identifies this bot's network
+    /// partition.
     ///
     /// Two bots with the same root are connected, or were within the last few minutes.
     #[must_use]
@@ -547,15 +553,16 @@ impl Overlay {
         self.address_book.is_dirty.then(|| self.storage_item())
     }
 
-    /// Adds a contact that `source` reported to the address book, if it describes another member.
+    /// Adds an address that `source` reported to the address book, if it belongs to a member other
+    /// than this bot.
     fn insert_contact(&mut self, contact: Contact, source: &BotId) {
         if contact.id != self.local_id && self.members.contains(&contact.id) {
             self.address_book.insert(contact, source, &mut self.random);
         }
     }
 
-    /// Returns the CONTACTS for a new link: this bot's own address and, if `with_others` is set, a
-    /// sample of other members (N-2.3).
+    /// Returns the member addresses to send on a new link: this bot's own and, if `with_others` is
+    /// set, a sample of other members' (N-2.3).
     fn contacts(&mut self, peer: &BotId, with_others: bool) -> Vec<Contact> {
         let (id, free_slots) = (self.local_id, self.free_slots());
         let local_contact = self.config.address.clone().map(|address| Contact {

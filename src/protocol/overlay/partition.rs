@@ -1,4 +1,5 @@
-//! Tracks the root that identifies this bot's partition, and the root's heartbeat (N-1).
+//! Tracks the overlay root, the elected leader that identifies this bot's network partition, and
+//! its heartbeat (N-1).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
@@ -7,27 +8,29 @@ use super::message::RootHeartbeat;
 use crate::identity::BotId;
 use crate::time::Instant;
 
-/// Interval at which a root issues a new heartbeat (N-1.1).
+/// Interval at which the overlay root (partition leader) issues a new heartbeat (N-1.1).
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
-/// Time without a new heartbeat, a little over three intervals, after which a root expires (N-1.4).
+/// Time without a new heartbeat, a little over three heartbeat intervals, after which the overlay
+/// root (partition leader) is presumed dead (N-1.4).
 const ROOT_TIMEOUT: Duration = Duration::from_secs(200);
 
-/// This bot's view of its partition: the current root's latest heartbeat, and the roots that have
-/// expired.
+/// This bot's view of its network partition: the latest heartbeat of the current overlay root
+/// (partition leader), and the former roots that have timed out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Partition {
     pub(super) heartbeat: RootHeartbeat,
-    /// When the current heartbeat was received or issued.
+    /// When the latest heartbeat of the overlay root (partition leader) was received or issued.
     updated_at: Instant,
-    /// The highest heartbeat counter that this bot may have used as root.
+    /// The highest heartbeat counter that this bot may have used as the overlay root (partition
+    /// leader).
     local_count: u32,
-    /// The last heartbeat counter of each expired root. Only a greater counter revives the root, so
-    /// replays cannot.
+    /// The last heartbeat counter of each overlay root (partition leader) that has timed out. Only
+    /// a greater counter revives such a root, so replayed heartbeats cannot.
     expired_roots: BTreeMap<BotId, u32>,
 }
 
 impl Partition {
-    /// Creates a partition that consists of this bot alone.
+    /// Creates the state of a network partition that consists of this bot alone.
     pub(super) const fn new(local_id: BotId, now: Instant) -> Self {
         Self {
             heartbeat: RootHeartbeat::new(local_id, 0),
@@ -37,22 +40,24 @@ impl Partition {
         }
     }
 
-    /// Returns `true` if the root of `heartbeat` is preferable to the current root (N-1.5).
+    /// Returns `true` if the issuer of `heartbeat` wins the leader election against the current
+    /// overlay root (N-1.5).
     ///
     /// A root with neighbours beats one without. Otherwise the lower id wins.
     pub(super) fn prefers(&self, heartbeat: &RootHeartbeat) -> bool {
         (heartbeat.count == 0, heartbeat.root) < (self.heartbeat.count == 0, self.heartbeat.root)
     }
 
-    /// Returns `true` unless the root of `heartbeat` has already expired at this or a later counter
-    /// (N-1.4).
+    /// Returns `true` unless the overlay root (partition leader) that issued `heartbeat` has
+    /// already timed out at this or a later heartbeat counter (N-1.4).
     pub(super) fn is_root_alive(&self, heartbeat: &RootHeartbeat) -> bool {
         self.expired_roots
             .get(&heartbeat.root)
             .is_none_or(|last| heartbeat.count > *last)
     }
 
-    /// Adopts `heartbeat` if it is from a different root, or is a newer one from the current root.
+    /// Adopts `heartbeat` if it is from a different overlay root (partition leader), or is a newer
+    /// one from the current root.
     pub(super) fn follow(&mut self, now: Instant, heartbeat: RootHeartbeat) {
         if heartbeat.root != self.heartbeat.root || heartbeat.count > self.heartbeat.count {
             self.heartbeat = heartbeat;
@@ -60,19 +65,21 @@ impl Partition {
         }
     }
 
-    /// Marks the current root as expired at its latest heartbeat counter.
+    /// Marks the current overlay root (partition leader) as timed out, and remembers its latest
+    /// heartbeat counter.
     pub(super) fn expire_root(&mut self) {
         self.expired_roots
             .insert(self.heartbeat.root, self.heartbeat.count);
     }
 
-    /// Discards the expired roots that are not in `members`.
+    /// Forgets the timed-out overlay roots (former partition leaders) that are no longer in
+    /// `members`.
     pub(super) fn retain_members(&mut self, members: &BTreeSet<BotId>) {
         self.expired_roots.retain(|root, _| members.contains(root));
     }
 
-    /// Makes this bot the root and issues its next heartbeat, which is 0 if it has no neighbours
-    /// (N-1.1).
+    /// Makes this bot the overlay root (partition leader) and issues its next heartbeat, whose
+    /// counter is 0 if it has no neighbours (N-1.1).
     pub(super) fn become_root(&mut self, now: Instant, local_id: BotId, is_alone: bool) {
         if !is_alone {
             self.local_count = self.local_count.saturating_add(1);
@@ -81,14 +88,14 @@ impl Partition {
         self.updated_at = now;
     }
 
-    /// Ensures that this bot's next heartbeat exceeds `count`, which an earlier incarnation may
-    /// have used (N-1.2).
+    /// Ensures that the counter of this bot's next heartbeat exceeds `count`, which it may have
+    /// used before a restart (N-1.2).
     pub(super) fn raise_counter(&mut self, count: u32) {
         self.local_count = self.local_count.max(count);
     }
 
-    /// Returns when the next heartbeat is due if this bot is the root, and otherwise when the root
-    /// expires.
+    /// Returns when the next heartbeat is due if this bot is the overlay root (partition leader),
+    /// and otherwise when the current root times out.
     pub(super) fn due_at(&self, local_id: &BotId) -> Instant {
         if self.heartbeat.root == *local_id {
             self.updated_at + HEARTBEAT_INTERVAL

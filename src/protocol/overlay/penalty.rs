@@ -17,9 +17,11 @@ use crate::time::Instant;
 /// Number of withheld messages at which a link is closed (S-6.2). A single offence may be a false
 /// positive.
 const MAX_OFFENCES: u8 = 3;
-/// How long a peer that withheld a message is avoided as a parent (S-6.1).
+/// How long a peer that withheld a broadcast message is avoided as a parent in the spanning tree
+/// (S-6.1).
 const PENALTY_DURATION: Duration = Duration::from_secs(3_600);
-/// Maximum number of penalized peers. Above it, the oldest penalty is dropped.
+/// Maximum number of peers that are penalized for withholding broadcasts. Above it, the oldest
+/// penalty is dropped.
 const MAX_PENALIZED: usize = 16;
 
 /// The peers that withheld messages, each with the end of its penalty, oldest first.
@@ -27,14 +29,15 @@ const MAX_PENALIZED: usize = 16;
 pub(super) struct PenalizedPeers(Vec<(ShortId, Instant)>);
 
 impl PenalizedPeers {
-    /// Returns `true` if `peer` has a penalty that is still in effect at `now`.
+    /// Returns `true` if `peer` is still penalized at `now` for withholding broadcasts.
     pub(super) fn contains(&self, now: Instant, peer: &BotId) -> bool {
         self.0
             .iter()
             .any(|(penalized, until)| now < *until && *penalized == ShortId::from(peer))
     }
 
-    /// Penalizes `peer` until `until`, replacing any earlier penalty.
+    /// Penalizes `peer` for withholding broadcasts until the time `until`, replacing any earlier
+    /// penalty.
     fn insert(&mut self, peer: &BotId, until: Instant) {
         let peer = ShortId::from(peer);
         self.0.retain(|(penalized, _)| *penalized != peer);
@@ -89,8 +92,8 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Handles a comparison of recent messages with the peer on a new link. `has_missing` is `true`
-    /// if the peer has some that this bot lacks.
+    /// Handles the announcement of recent broadcast messages by the peer on a new link.
+    /// `has_missing` is `true` if this bot lacks some of them.
     ///
     /// If so, an outbound discovery link stays open to fetch them (N-6.4), unless this bot has no
     /// neighbours yet. If not, the peer confirms that the community is idle (N-7.1).

@@ -1,5 +1,5 @@
-//! Assigns and accepts link roles, selects the parent, and propagates the root's heartbeat (N-1 to
-//! N-5).
+//! Assigns and accepts overlay link roles, selects the parent in the spanning tree, and propagates
+//! the heartbeat of the overlay root (N-1 to N-5).
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -13,14 +13,16 @@ use crate::macros::debug;
 
 /// Maximum number of mesh neighbours, except while partitions merge (N-4).
 pub(super) const MAX_MESH_DEGREE: usize = 6;
-/// Time without a broadcast after which eager links are no longer spared from pruning (N-5.5).
+/// Time without a broadcast after which the overlay no longer spares eager Plumtree links when it
+/// closes excess links (N-5.5).
 const BROADCAST_IDLE_TIMEOUT: Duration = Duration::from_secs(180);
-/// Maximum number of bots for which this bot is a standby parent. Each bot needs three, so four
-/// leaves spare capacity (N-3.4).
+/// Maximum number of bots for which this bot is a standby parent in the spanning tree. Each bot
+/// needs three standby parents, so four leaves spare capacity (N-3.4).
 const MAX_STANDBY_CHILDREN: usize = 4;
 
 impl Overlay {
-    /// Handles a POSITION from the peer at `index` in `links`.
+    /// Handles a POSITION message, in which the peer at `index` in `links` reports its partition,
+    /// tree path and free capacity.
     pub(super) fn handle_position(&mut self, index: usize, position: Position) {
         // N-1.3: the root must be a current member.
         if position.heartbeat.root != self.local_id
@@ -49,7 +51,8 @@ impl Overlay {
         }
     }
 
-    /// Handles a ROLE from the peer at `index`, and responds with REFUSE or POSITION (N-5.1).
+    /// Handles a request from the peer at `index` that this bot take an overlay role, such as
+    /// parent, and responds with REFUSE or POSITION (N-5.1).
     pub(super) fn handle_role(&mut self, index: usize, role: Role) {
         let is_refused = match role {
             Role::Discovery => false,
@@ -92,8 +95,8 @@ impl Overlay {
         }
     }
 
-    /// Handles a REFUSE from the peer at `index` by withdrawing the role that this bot assigned to
-    /// it.
+    /// Handles the refusal by the peer at `index` of an overlay role, such as parent, by
+    /// withdrawing that role.
     pub(super) fn handle_refuse(&mut self, index: usize) {
         let state = &mut self.links[index];
         let previous_role = core::mem::take(&mut state.role);
@@ -106,7 +109,8 @@ impl Overlay {
         }
     }
 
-    /// Returns this bot's current position in the overlay (N-2.2).
+    /// Returns this bot's current position in the overlay: its partition, tree path and free
+    /// capacity (N-2.2).
     pub(super) fn position(&self) -> Position {
         let path = match self.config.topology {
             Topology::PeerToPeer => Vec::new(),
@@ -138,8 +142,8 @@ impl Overlay {
         u8::try_from(self.capacity().saturating_sub(self.used_slots())).unwrap_or(u8::MAX)
     }
 
-    /// Issues a heartbeat if this bot is the root and one is due, or replaces a root whose
-    /// heartbeats have stopped (N-1).
+    /// Issues a heartbeat if this bot is the overlay root (partition leader) and one is due, or
+    /// replaces a root whose heartbeats have stopped (N-1).
     pub(super) fn check_heartbeat(&mut self) {
         let is_alone = !self.links.iter().any(OverlayLink::is_neighbour);
         let is_root = self.partition.heartbeat.root == self.local_id;
@@ -172,7 +176,8 @@ impl Overlay {
         self.announce_position(None);
     }
 
-    /// Makes the peer at `index` a mesh neighbour or a standby parent, and sends it ROLE.
+    /// Makes the peer at `index` a mesh neighbour or a standby parent, and notifies it with a ROLE
+    /// message.
     pub(super) fn assign_role(&mut self, index: usize, role: Role) {
         let state = &mut self.links[index];
         state.role = role;
@@ -190,8 +195,8 @@ impl Overlay {
         }
     }
 
-    /// Replaces a lost parent with the best candidate, or makes this bot a root if there is none
-    /// (N-3.5).
+    /// Replaces this bot's lost parent in the spanning tree with the best candidate, or makes this
+    /// bot the root of its own tree if there is none (N-3.5).
     pub(super) fn replace_parent(&mut self) {
         if let Some(index) = self.best_standby() {
             return self.adopt_parent(index);
@@ -202,8 +207,8 @@ impl Overlay {
         self.announce_position(None);
     }
 
-    /// Returns the index of the neighbour that is best suited as a parent, or `None` if none
-    /// qualifies.
+    /// Returns the index of the neighbour that is best suited as this bot's parent in the spanning
+    /// tree, or `None` if none qualifies.
     ///
     /// Prefers peers without a penalty, then pinned links, then the better root (N-1.5), then the
     /// shorter path.
@@ -222,8 +227,8 @@ impl Overlay {
         ranked.max().map(|(_, index)| index)
     }
 
-    /// Returns `true` if the peer at `index` is a neighbour with a live root that would not form a
-    /// cycle as parent (N-3.2).
+    /// Returns `true` if the peer at `index` can become this bot's parent in the spanning tree: it
+    /// is a neighbour, its tree's root is alive, and no cycle would form (N-3.2).
     fn is_parent_candidate(&self, index: usize) -> bool {
         let state = &self.links[index];
         let is_descendant = state.is_descendant(ShortId::from(&self.local_id));
@@ -233,16 +238,16 @@ impl Overlay {
         state.is_neighbour() && !is_descendant && state.position.as_ref().is_some_and(is_usable)
     }
 
-    /// Returns `true` if the root in a peer's position has not expired, or is that peer itself
-    /// (N-1.4).
+    /// Returns `true` if the overlay root (partition leader) that a peer reports has not timed out,
+    /// or is that peer itself (N-1.4).
     ///
     /// Without the second case, bots that have expired each other as roots would never reconnect.
     fn has_live_root(&self, state: &OverlayLink, position: &Position) -> bool {
         position.heartbeat.root == state.peer || self.partition.is_root_alive(&position.heartbeat)
     }
 
-    /// Handles a peer's new position in p2p mode: adopts the peer as a neighbour if needed, and
-    /// propagates a better or newer heartbeat.
+    /// Handles a peer's new overlay position in p2p mode: adopts the peer as a mesh neighbour if
+    /// needed, and propagates its heartbeat if that is newer or from a preferred partition leader.
     fn handle_mesh_position(&mut self, index: usize) {
         let is_other_partition =
             self.is_other_partition(index) && self.used_slots() < 2 * MAX_MESH_DEGREE;
@@ -317,8 +322,8 @@ impl Overlay {
         }
     }
 
-    /// Handles a peer's new position in hub mode: follows or drops the parent, or adopts the peer
-    /// as parent or standby parent (N-3).
+    /// Handles a peer's new position in the spanning tree: follows or drops the peer if it is this
+    /// bot's parent, and otherwise may adopt it as parent or standby parent (N-3).
     fn handle_tree_position(&mut self, index: usize) {
         let local_id = ShortId::from(&self.local_id);
         let state = &self.links[index];
@@ -361,7 +366,8 @@ impl Overlay {
         }
     }
 
-    /// Makes the peer at `index` the parent, and demotes the previous parent to standby (N-3.1).
+    /// Makes the peer at `index` this bot's parent in the spanning tree, and demotes the previous
+    /// parent to standby (N-3.1).
     pub(super) fn adopt_parent(&mut self, index: usize) {
         if let Some(old) = self
             .links
@@ -396,8 +402,8 @@ impl Overlay {
         self.position().path.contains(&ShortId::from(&state.peer))
     }
 
-    /// Returns `true` if the peer at `index` can have a slot. If none is free, tries to close an
-    /// inbound link of lower weight (N-5.3).
+    /// Returns `true` if there is room for the peer at `index` as a neighbour. If all link slots
+    /// are in use, tries to close an inbound link of lower priority (N-5.3).
     fn make_room(&mut self, index: usize) -> bool {
         let state = &self.links[index];
         if self.capacity() == 0 {
@@ -431,8 +437,8 @@ impl Overlay {
         true
     }
 
-    /// Returns a peer's priority for a slot: 1 for a member, plus 2 if it is preferred, as in
-    /// Duniter's WS2P (N-5.3).
+    /// Returns a peer's priority when peers compete for link slots: 1 for a member, plus 2 if it is
+    /// configured as preferred, as in Duniter's WS2P protocol (N-5.3).
     fn weight(&self, state: &OverlayLink) -> u8 {
         u8::from(self.members.contains(&state.peer))
             + 2 * u8::from(self.config.preferred.contains(&state.peer))
@@ -462,7 +468,8 @@ impl Overlay {
         }
     }
 
-    /// Returns the number of children and mesh neighbours.
+    /// Returns the number of this bot's tree children and mesh neighbours, which occupy its link
+    /// slots.
     fn used_slots(&self) -> usize {
         self.links
             .iter()
@@ -470,7 +477,8 @@ impl Overlay {
             .count()
     }
 
-    /// Sends POSITION to all neighbours except the parent and the link at index `except` (N-2.4).
+    /// Announces this bot's overlay position to all neighbours except its parent and the link at
+    /// index `except` (N-2.4).
     ///
     /// If the rate limit is exhausted, defers the announcement until it allows one.
     pub(super) fn announce_position(&mut self, except: Option<usize>) {

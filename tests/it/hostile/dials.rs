@@ -110,7 +110,8 @@ fn authenticated_retry_after_is_honoured() {
     assert_eq!(retry_at(&drain(&mut node, T0)), at(120_000));
 }
 
-/// Rules L-29 and L-58: a cleartext KO can be forged, so its retry-after hint is capped.
+/// Rules L-29 and L-58: a cleartext handshake rejection (KO) can be forged, so its retry-after hint
+/// is capped.
 #[test]
 fn unauthenticated_retry_after_is_capped_at_one_minute() {
     for (seconds, obeyed) in [(45, 45_000), (3_600, 60_000)] {

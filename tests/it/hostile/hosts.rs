@@ -1,4 +1,4 @@
-//! Hosts that misuse the API or have faulty clocks.
+//! Tests of a node whose host misuses the API or has a faulty clock.
 
 use super::*;
 

@@ -201,7 +201,7 @@ fn non_members_and_applicants_are_refused_without_ledger() {
     }
 }
 
-/// Rule L-24.
+/// Rule L-24: a client that reuses a handshake challenge is disconnected without a response.
 #[test]
 fn reused_challenge_closes_link_without_response() {
     let mut node = node();
@@ -262,7 +262,8 @@ fn duplicate_link_gets_already_connected_even_when_full() {
     );
 }
 
-/// Rule L-54.
+/// Rule L-54: of two links between the same bots, the one that the bot with the lower id dialled is
+/// kept.
 #[test]
 fn link_dialled_by_higher_id_is_closed_as_replaced() {
     assert!(id(2) < id(1), "the peer must have the lower id");

@@ -52,7 +52,7 @@ fn node_with(change: impl FnOnce(&mut Config)) -> Node {
     started(config, 1, 9)
 }
 
-/// Starts a node and confirms its initial writes.
+/// Starts a node and reports its initial storage writes as durable.
 fn started(config: Config, bot: u8, seed: u8) -> Node {
     let mut node = Node::new(config, &identity(bot), [seed; 32], T0);
     drain(&mut node, T0);
@@ -179,8 +179,8 @@ fn exchange(
     }
 }
 
-/// Connects the bot with identity `seed` to the node. Returns the peer, the node's actions and the
-/// peer's link steps.
+/// Connects a scripted peer to the node. Returns the peer, the node's actions, and the events on
+/// the peer's end of the link.
 fn connect_at(
     node: &mut Node,
     seed: u8,
@@ -205,7 +205,8 @@ fn connect(node: &mut Node, seed: u8) -> ScriptedPeer {
     scripted
 }
 
-/// Returns `true` if `steps` show that a link opened and then received only messages.
+/// Returns `true` if the link events in `steps` show that the handshake completed and only ordinary
+/// messages followed.
 fn has_opened(steps: &[LinkStep]) -> bool {
     steps.first() == Some(&LinkStep::Open)
         && steps[1..]

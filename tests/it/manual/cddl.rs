@@ -13,7 +13,8 @@ use serde_json::Value as Json;
 const ENVELOPE_BODY: &str = "command-message";
 const MESSAGE: &str = "message";
 
-/// The message vectors: file name, list of valid messages, list of invalid messages, and CDDL rule.
+/// The test vector files to check against the CDDL schema: file name, JSON keys of the valid and
+/// the invalid messages, and CDDL rule.
 const VECTORS: [(&str, &str, &str, &str); 8] = [
     ("posts", "posts", "refused", MESSAGE),
     ("network", "envelopes", "", MESSAGE),
@@ -30,8 +31,8 @@ const VECTORS: [(&str, &str, &str, &str); 8] = [
     ("command-messages", "messages", "refused", ENVELOPE_BODY),
 ];
 
-/// Invalid vectors that the schema accepts, because they violate only a comment in it or the layout
-/// inside a byte string.
+/// Names of invalid test vectors that the CDDL schema accepts, because they violate only a comment
+/// in it or the layout inside a byte string.
 const NOT_EXPRESSIBLE_IN_CDDL: [&str; 17] = [
     "IHAVE with a truncated id",
     "CONTACTS with invalid UTF-8 in an address",
@@ -52,7 +53,8 @@ const NOT_EXPRESSIBLE_IN_CDDL: [&str; 17] = [
     "STATUS failed with a line break in its text",
 ];
 
-/// Integer fields without an upper bound, as message number and array index.
+/// Integer fields that have no upper bound in the CDDL schema, each as message type number and
+/// index in the CBOR array.
 const UNBOUNDED_INTEGERS: [(u64, usize); 5] = [(16, 1), (17, 1), (18, 1), (52, 2), (70, 3)];
 
 pub(crate) fn manual() -> PathBuf {
@@ -77,8 +79,8 @@ impl Schema {
         validate_cbor(&self.0.rules[rule], message, &self.0).map_err(|error| error.to_string())
     }
 
-    /// Validates an encoded message canonicalst `rule`, and checks that its encoding is canonical
-    /// (P-1).
+    /// Validates an encoded message against the CDDL rule `rule`, and checks that its encoding is
+    /// canonical (P-1).
     fn validate_bytes(&self, rule: &str, bytes: &[u8]) -> Result<(), String> {
         let message: Value = ciborium::from_reader(bytes).map_err(|error| error.to_string())?;
         let mut canonical = Vec::new();
@@ -91,7 +93,7 @@ impl Schema {
     }
 }
 
-/// Returns the name and the bytes of each message in `list` of a vector file.
+/// Returns the name and the bytes of each message under the JSON key `list` of a test vector file.
 fn vectors(file: &str, list: &str) -> Vec<(String, Vec<u8>)> {
     let path = format!("{}/tests/vectors/{file}.json", crate::ROOT);
     let all: Json =

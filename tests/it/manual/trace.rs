@@ -16,13 +16,15 @@ use interbot::protocol::link::{
 use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 use zeroize::Zeroizing;
 
-/// The secrets and plaintexts of one side, which are not visible on the wire.
+/// The secrets and plaintexts of one end of a link, captured because they are not visible on the
+/// wire.
 #[derive(Debug, Default)]
 struct Captured {
     ephemeral_secret: Vec<u8>,
-    /// The payload of the latest signature.
+    /// The bytes that this end of the link most recently signed.
     signed: Vec<u8>,
-    /// The key, counter and plaintext of each encryption that is not on the page yet.
+    /// The key, nonce counter and plaintext of each encryption that has not been written to the
+    /// generated manual page yet.
     sealed: Vec<([u8; 32], u64, Vec<u8>)>,
 }
 
@@ -94,7 +96,7 @@ impl Aead for CapturingKey<dyn Aead> {
     }
 }
 
-/// The length in bytes and the label of a field.
+/// The length in bytes and the label of one field in an annotated hex dump.
 type Field<'a> = (usize, &'a str);
 
 const HEADER: [Field; 2] = [(4, "frame length"), (1, "frame kind")];
@@ -107,7 +109,7 @@ const PROOF: [Field; 6] = [
     (64, "signature"),
 ];
 
-/// The Markdown text of the page so far.
+/// The Markdown text generated so far for the manual's annotated wire trace.
 struct Page(String);
 
 impl Page {
@@ -137,7 +139,8 @@ impl Page {
         assert!(rest.is_empty(), "{} bytes have no label", rest.len());
     }
 
-    /// Appends an encrypted frame with the cleartext fields `clear`, followed by its plaintext.
+    /// Appends the hex dump of an encrypted frame with the cleartext fields `clear` to the manual
+    /// page, followed by that of its plaintext.
     fn sealed(
         &mut self,
         frame: &[u8],
@@ -156,7 +159,8 @@ impl Page {
         self.fields(&text, inside);
     }
 
-    /// Appends the payload of a side's latest signature, which has the domain string `text`.
+    /// Appends the bytes that one end of the link most recently signed to the manual page. They
+    /// must start with the domain separation string `text`.
     fn signed(&mut self, by: &CapturingCrypto, text: &str) {
         let signed = by.0.lock().expect("mutex is not poisoned").signed.clone();
         let hash = signed
@@ -176,7 +180,8 @@ fn hex(bytes: &[u8]) -> String {
         .fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
 }
 
-/// Passes `bytes` to `link`, and checks that one step consumes them.
+/// Passes `bytes` to the link state machine, and checks that a single call of its `step` consumes
+/// them all.
 fn step(link: &mut Link, now: Instant, bytes: &Bytes) -> LinkStep {
     let mut input = &bytes[..];
     let step = link.step(now, &mut input);

@@ -35,7 +35,8 @@ pub(crate) fn record(
     file.bytes()
 }
 
-/// An inbound link, posts in both directions, a keepalive and a graceful shutdown.
+/// Runs the scenario for a golden recording: an inbound link, posts in both directions, a keepalive
+/// and a graceful shutdown.
 pub(crate) fn handshake_and_posts(harness: &mut Harness) {
     harness.connect_from(2);
     harness.exchange(64);
@@ -69,7 +70,8 @@ fn bad_message(harness: &mut Harness) {
     harness.exchange(4096);
 }
 
-/// Two dials with TLS channel binding, one of them to an unreachable address.
+/// Runs the scenario for a golden recording: two dials with TLS channel binding, one of them to an
+/// unreachable address.
 fn dials(harness: &mut Harness) {
     harness.binding = TLS;
     harness

@@ -24,7 +24,7 @@ use crate::membership::{VotingNetwork, id, identity, rules};
 /// The body of the post that bot 0 publishes in the scenario.
 const POST: &[u8] = b"a members-only post body";
 
-/// The recording of one incarnation of a bot.
+/// The flight recording of one run of a simulated bot, from its start until it stops.
 struct RecordedRun {
     bot: usize,
     file: MemoryFile,
@@ -52,7 +52,8 @@ fn recorded_network(founders: usize) -> (VotingNetwork, RecordedRuns) {
     )
 }
 
-/// Finished recordings, one per incarnation, each with the index of its bot.
+/// Finished flight recordings, one per run between restarts, each with the index of its simulated
+/// bot.
 type BotRecordings = Vec<(usize, Vec<u8>)>;
 
 fn finish_recordings(network: VotingNetwork, runs: &RecordedRuns) -> BotRecordings {
@@ -64,7 +65,7 @@ fn finish_recordings(network: VotingNetwork, runs: &RecordedRuns) -> BotRecordin
 
 struct MembershipScenario {
     recordings: BotRecordings,
-    /// An invitation that was used, and one that is still valid.
+    /// Two invitations from the test scenario: one that was used, and one that is still valid.
     invitations: [Invitation; 2],
     proposal: StatementId,
     /// The community's description in the genesis.
@@ -151,7 +152,7 @@ fn run_scenario() -> MembershipScenario {
 static SCENARIO: LazyLock<MembershipScenario> = LazyLock::new(run_scenario);
 
 impl MembershipScenario {
-    /// Returns the recording of a bot's first incarnation.
+    /// Returns the flight recording of a simulated bot's first run, before any restart.
     fn recording(&self, bot: usize) -> &[u8] {
         &self
             .recordings

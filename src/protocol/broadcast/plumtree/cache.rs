@@ -22,7 +22,8 @@ const MIN_EVICTION_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum total size of cached messages in bytes (S-5.2). Above it, the oldest are reduced to
 /// their ids.
 pub(super) const MAX_CACHE_BYTES: usize = 4 << 20;
-/// Maximum number of cache entries: about as many 500-byte messages as fit in [`MAX_CACHE_BYTES`].
+/// Maximum number of messages in the Plumtree cache: about as many 500-byte messages as fit in
+/// [`MAX_CACHE_BYTES`].
 const MAX_CACHE_ENTRIES: usize = 8_192;
 
 /// A set of peers, stored as a bit mask of their slots in [`PeerSlots`](super::peer::PeerSlots).
@@ -30,7 +31,7 @@ const MAX_CACHE_ENTRIES: usize = 8_192;
 pub(super) struct PeerSet(u128);
 
 impl PeerSet {
-    /// Returns the set that contains only the peer in `slot`.
+    /// Returns the peer set that contains only the peer at index `slot` of the peer table.
     ///
     /// Slots from 128 upwards yield the empty set, so such peers are never tracked and may receive
     /// redundant messages.
@@ -43,7 +44,7 @@ impl PeerSet {
         )
     }
 
-    /// Returns the lowest slot in the set, or `None` if the set is empty.
+    /// Returns the lowest peer table index in the set, or `None` if the set is empty.
     pub(super) fn first(self) -> Option<usize> {
         usize::try_from(self.0.trailing_zeros())
             .ok()
@@ -85,18 +86,18 @@ impl CacheEntry {
 /// A FIFO cache of broadcast messages, bounded by age, count and total size.
 #[derive(Debug, Default)]
 pub(super) struct MessageCache {
-    /// Message ids in order of acceptance, parallel to `entries`.
+    /// Ids of the cached messages in order of acceptance, parallel to `entries`.
     ///
     /// The ids are stored separately so that a lookup scans only a few cache lines.
     ids: VecDeque<MessageId>,
     entries: VecDeque<CacheEntry>,
-    /// Number of entries, counted from the newest, that may still have to be announced on lazy
-    /// links.
+    /// Number of cached messages, counted from the newest, whose ids may still have to be announced
+    /// on lazy links.
     pub(super) unannounced: usize,
     /// Total size of the cached messages in bytes.
     bytes: usize,
-    /// Number of entries, counted from the oldest, whose bytes were evicted to respect
-    /// [`MAX_CACHE_BYTES`].
+    /// Number of cached messages, counted from the oldest, that were reduced to their ids to
+    /// respect [`MAX_CACHE_BYTES`].
     stripped: usize,
     evict_at: Option<Instant>,
 }
@@ -149,7 +150,8 @@ impl MessageCache {
         index.is_some()
     }
 
-    /// Returns the ids of those of the newest `count` entries that match `filter`, oldest first.
+    /// Returns the ids of the cached messages that are among the newest `count` and match `filter`,
+    /// oldest first.
     ///
     /// Entries without message bytes are skipped, because they cannot be served.
     pub(super) fn newest(
@@ -164,7 +166,8 @@ impl MessageCache {
             .map(|(message_id, _)| *message_id)
     }
 
-    /// Removes the peers in `slot` from the holders of all entries, so that the slot can be reused.
+    /// Forgets which cached messages the peers in `slot` have, so that their index in the peer
+    /// table can be reused.
     pub(super) fn remove_holder(&mut self, slot: PeerSet) {
         for entry in &mut self.entries {
             entry.holders.remove(slot);

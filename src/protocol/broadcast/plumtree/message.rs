@@ -50,14 +50,16 @@ pub struct ModeVersion(pub u32);
 pub enum PlumtreeMessage {
     /// GRAFT: makes the link eager and requests missing messages.
     Graft {
-        /// The link's mode version after the GRAFT.
+        /// The version counter of the link's eager or lazy mode after this GRAFT, which orders
+        /// concurrent changes.
         version: ModeVersion,
         /// Ids of the requested messages: at most [`MAX_IDS`], possibly none.
         ids: Vec<MessageId>,
     },
     /// PRUNE: makes the link lazy.
     Prune {
-        /// The link's mode version after the PRUNE.
+        /// The version counter of the link's eager or lazy mode after this PRUNE, which orders
+        /// concurrent changes.
         version: ModeVersion,
         /// Id of the duplicate that caused the PRUNE, if the sender had also sent that message on
         /// this link.

@@ -11,8 +11,8 @@ use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::time::Instant;
 
-/// Maximum number of missing messages per first announcer. Further new ids from that peer are
-/// ignored.
+/// Maximum number of announced but unreceived messages that are tracked for the peer that announced
+/// them first. Further new ids from that peer are ignored.
 const MAX_OUTSTANDING: u16 = 512;
 /// Minimum interval between batches of GRAFTs, which keeps them within the peers' rate limit
 /// (S-5.1).
@@ -23,7 +23,7 @@ const MIN_GRAFT_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct MissingMessage {
     /// When the message was first announced.
     pub(super) announced_at: Instant,
-    /// Slot of the peer that announced the message first.
+    /// Index in the peer table of the peer that announced the missing message first.
     pub(super) first_announcer: usize,
     /// Peers that announced the message.
     pub(super) holders: PeerSet,
@@ -88,7 +88,8 @@ impl MissingSet {
         self.entries.contains_key(&message_id)
     }
 
-    /// Removes a message that has arrived, and returns its entry, or `None` if it was not missing.
+    /// Stops tracking a missing message that has arrived, and returns its request state, or `None`
+    /// if it was not missing.
     pub(super) fn remove(
         &mut self,
         message_id: MessageId,
@@ -106,7 +107,8 @@ impl MissingSet {
         Some(missing)
     }
 
-    /// Abandons all missing messages without counting them as missed.
+    /// Stops waiting for all announced but unreceived messages, without counting them as lost in
+    /// the statistics.
     pub(super) fn clear(&mut self, peers: &mut PeerSlots) {
         self.entries.clear();
         self.request_at = None;
@@ -161,7 +163,7 @@ impl MissingSet {
         requests
     }
 
-    /// Removes the peer in `slot` as an announcer.
+    /// Removes the peer in `slot` from the peers that can supply each missing message.
     ///
     /// Messages that only this peer announced are abandoned. Those that it announced first pass to
     /// another announcer.
@@ -193,8 +195,8 @@ impl MissingSet {
 }
 
 impl MissingMessage {
-    /// Returns the link of the only announcer, if that link is new and at least one other link is
-    /// not.
+    /// Returns the link of the only peer that announced this missing message, if that link opened
+    /// recently and at least one other link did not.
     ///
     /// In that case all established neighbours lack the
     /// message or are withholding it (N-6.5).
@@ -208,8 +210,8 @@ impl MissingMessage {
             .map(|(_, peer)| peer.id)
     }
 
-    /// Returns the slot of the peer to ask next: the first announcer, then the unasked one with the
-    /// lowest GRAFT timeout.
+    /// Returns the index of the next peer from which to request a missing message: first the peer
+    /// that announced it first, then the unasked announcer with the lowest GRAFT timeout.
     fn next_candidate(&self, peers: &PeerSlots) -> Option<usize> {
         if self.requested_at.is_none() {
             return Some(self.first_announcer);

@@ -42,14 +42,15 @@ use crate::time::Instant;
 /// Minimum interval between batches of IHAVEs. The first id after a pause is announced immediately
 /// (S-2.2).
 const IHAVE_INTERVAL: Duration = Duration::from_millis(50);
-/// Lead of an IHAVE over its message above which the lazy link replaces the eager one (S-10).
+/// If an IHAVE on a lazy link arrives this much earlier than the full message on an eager link, the
+/// lazy link replaces the eager one in the tree (S-10).
 const OPTIMIZATION_THRESHOLD: Duration = Duration::from_millis(50);
 /// Size at which the response to one GRAFT stops, to limit amplification. The remaining ids are
 /// announced again (S-3.4).
 const MAX_GRAFT_RESPONSE_BYTES: usize = 64 * 1024;
 
-/// Maximum number of ids announced on a new link (S-1.2). Equals the number that a peer tracks per
-/// announcer.
+/// Maximum number of message ids announced on a new link (S-1.2). Equals the number of missing
+/// messages that the receiver tracks per peer.
 const MAX_INITIAL_IDS: usize = 512;
 
 /// An output of [`Plumtree`]. The enum is exhaustive because the caller must handle every variant.
@@ -70,8 +71,8 @@ pub enum PlumtreeAction {
         /// The GRAFT, PRUNE or IHAVE to send.
         message: PlumtreeMessage,
     },
-    /// A link became eager or lazy. HEAD gossip follows eager links, and the overlay avoids closing
-    /// them.
+    /// A Plumtree link became eager (full messages) or lazy (ids only). Status gossip is relayed on
+    /// eager links, and the overlay avoids closing them.
     ModeChanged {
         /// The link whose mode changed.
         link: LinkId,
@@ -112,7 +113,8 @@ pub struct Plumtree {
     missing: MissingSet,
     /// When the last batch of IHAVEs was sent.
     last_ihave_at: Option<Instant>,
-    /// Until this time, ids announced on new links are not requested (S-9).
+    /// Until this time, messages that peers announce on new links are not requested, because they
+    /// may predate this bot's start (S-9).
     skip_backlog_until: Instant,
     outbox: VecDeque<PlumtreeAction>,
 }
@@ -369,7 +371,8 @@ impl Plumtree {
         }
     }
 
-    /// Marks a message as known without forwarding it, so that it is neither requested nor served.
+    /// Marks a broadcast message as known without forwarding it, so that it is neither requested
+    /// from peers nor sent to them.
     pub fn ignore(&mut self, now: Instant, message_id: MessageId) {
         self.advance_time(now);
         self.missing.remove(message_id, &mut self.peers);
@@ -460,8 +463,8 @@ impl Plumtree {
         }
     }
 
-    /// Updates the tree after a previously announced message has arrived from the peer in slot
-    /// `from`.
+    /// Optimises the broadcast tree after a previously announced message has arrived from the peer
+    /// at index `from`.
     ///
     /// A response to GRAFT yields a round-trip sample. An unrequested message that arrived well
     /// after its IHAVE makes the two links swap modes (S-10).

@@ -8,15 +8,17 @@ use super::message::{MessageId, ModeVersion};
 use crate::ids::LinkId;
 use crate::time::Instant;
 
-/// Maximum number of ids that a peer may announce per second (S-5.1).
+/// Maximum number of message ids that a peer may announce with IHAVE per second (S-5.1).
 const MAX_IDS_PER_SECOND: u16 = 1_000;
 /// Maximum number of GRAFTs with requests that are served per peer and second (S-5.1).
 const MAX_GRAFTS_PER_SECOND: u16 = 20;
-/// How long a peer is exempt from withholding detection after it sent a premature message (S-6.3).
+/// How long a peer is not suspected of withholding broadcasts after it sent a message that this bot
+/// could not accept yet (S-6.3).
 ///
 /// This exceeds the two minutes for which other peers announce that message.
 const EXEMPTION_PERIOD: Duration = Duration::from_secs(180);
-/// How long a link counts as new. Most discovery links are closed within this period.
+/// How long a link counts as newly opened. Most short-lived links for peer discovery are closed
+/// within this period.
 const NEW_LINK_PERIOD: Duration = Duration::from_secs(10);
 /// Lower and upper bound of the wait between an IHAVE and the GRAFT for its message (S-3.2).
 const GRAFT_TIMEOUT_BOUNDS: (Duration, Duration) =
@@ -30,8 +32,8 @@ pub(super) struct PlumtreePeer {
     pub(super) id: LinkId,
     opened_at: Instant,
     counters: RateCounters,
-    /// The link's mode version and whether the link is eager. Both ends converge to the greatest
-    /// pair (S-4).
+    /// The Plumtree mode of the link, as a version counter and an "is eager" flag. Both ends
+    /// converge to the greatest pair (S-4).
     mode: (ModeVersion, bool),
     /// `true` once the peer has sent a Plumtree control message. Until then the link stays eager
     /// (S-1.3).
@@ -43,21 +45,22 @@ pub(super) struct PlumtreePeer {
 #[derive(Debug, Default)]
 pub(super) struct PeerScore {
     pub(super) rtt: RttEstimator,
-    /// Number of missing messages that this peer announced first.
+    /// Number of messages that this peer was the first to announce and that have not arrived yet.
     pub(super) outstanding: u16,
-    /// The last message that was forwarded to this peer after this bot had to request it elsewhere.
+    /// The broadcast message that this peer is suspected of withholding: the last one forwarded to
+    /// it after this bot had to request it elsewhere.
     ///
     /// Links are FIFO, so a PRUNE that cites this message without a preceding copy proves that the
     /// peer withheld it (S-6).
     suspected: Option<MessageId>,
-    /// Until this time, the peer is not suspected of withholding (S-6.3).
+    /// Until this time, the peer is not suspected of withholding broadcast messages (S-6.3).
     exempt_until: Instant,
     /// Number of times that the peer was caught withholding a message.
     offences: u8,
 }
 
-/// A peer's announced ids and GRAFTs in the current second. Much smaller than a pair of token
-/// buckets.
+/// Counts of the message ids and GRAFTs that a peer has sent in the current second, for rate
+/// limiting. Much smaller than a pair of token buckets.
 #[derive(Debug, Default)]
 struct RateCounters {
     second: u32,
@@ -79,8 +82,8 @@ impl PlumtreePeer {
         }
     }
 
-    /// Notes that a message which had to be requested elsewhere is being forwarded to this peer,
-    /// unless the peer is exempt.
+    /// Suspects the peer of withholding a message that this bot had to request elsewhere and is now
+    /// forwarding to it. Does nothing if the peer is exempt.
     pub(super) fn suspect(&mut self, now: Instant, message_id: MessageId) {
         if now >= self.score.exempt_until {
             self.score.suspected = Some(message_id);
@@ -160,7 +163,8 @@ impl PlumtreePeer {
         self.mode.0
     }
 
-    /// Changes the link's mode locally, and returns the new mode version to send to the peer.
+    /// Makes the link eager or lazy locally, and returns the incremented mode version to send to
+    /// the peer.
     pub(super) fn set_mode(&mut self, is_eager: bool) -> ModeVersion {
         let version = ModeVersion(self.mode.0.0.saturating_add(1));
         self.mode = (version, is_eager);
@@ -172,7 +176,8 @@ impl PlumtreePeer {
         self.score.rtt.graft_timeout()
     }
 
-    /// Applies a mode change from the peer unless a later change supersedes it (S-4).
+    /// Applies the peer's switch of the link to eager or lazy, unless a later change supersedes it
+    /// (S-4).
     ///
     /// Returns `true` if the link switched between eager and lazy.
     pub(super) fn merge_mode(&mut self, version: ModeVersion, is_eager: bool) -> bool {
@@ -183,7 +188,7 @@ impl PlumtreePeer {
     }
 }
 
-/// The Plumtree peers, each in a slot that is stable while its link is open.
+/// The table of Plumtree peers. Each peer keeps its index (slot) while its link is open.
 ///
 /// Slots are the bit positions of [`PeerSet`](super::cache::PeerSet), so the lowest free one is
 /// always reused.

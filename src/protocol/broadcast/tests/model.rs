@@ -15,7 +15,7 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
     enum Step {
         Post(usize),
         Durable,
-        /// The reorder timeout elapses.
+        /// The model step in which the receiver's timeout for missing earlier posts elapses.
         ReorderTimeout,
         CrashBeforeWrite,
         CrashAfterWrite,

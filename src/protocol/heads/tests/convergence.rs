@@ -301,8 +301,8 @@ fn run_random_faults(seed: u64, steps: &[(u8, usize, usize)]) -> (usize, Vec<Vec
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
-    /// Versions never decrease, tables converge once the faults stop, and a second
-    /// run gives the same result.
+    /// Under random faults, HEAD versions never decrease, all bots' HEAD tables converge once the
+    /// faults stop, and a second run gives the same result.
     #[test]
     fn head_tables_converge_under_random_faults(
         seed: u64,

@@ -23,7 +23,7 @@ pub(super) fn id(bot: usize) -> BotId {
     IDS[bot]
 }
 
-/// Returns the sorted ids of `bots`.
+/// Returns the sorted ids of the simulated bots whose indices are in `bots`.
 pub(super) fn members(bots: core::ops::Range<usize>) -> Arc<[BotId]> {
     let mut members: Vec<BotId> = bots.map(id).collect();
     members.sort_unstable();
@@ -66,7 +66,7 @@ fn heads_in(message: &HeadMessage) -> impl Iterator<Item = [u8; HEAD_LEN]> {
 }
 
 pub(super) struct Bot {
-    /// `None` while the bot is down.
+    /// The simulated bot's HEAD gossip state machine, or `None` while the bot is down.
     pub(super) heads: Option<Heads>,
     /// The member list with which the bot starts.
     pub(super) members: Arc<[BotId]>,
@@ -77,7 +77,7 @@ pub(super) struct Bot {
 pub(super) struct HeadsSim {
     pub(super) net: TestNetwork<Bytes>,
     pub(super) bots: Vec<Bot>,
-    /// The new and duplicate HEADs that all bots together have received.
+    /// The numbers of new and duplicate HEADs that all simulated bots together have received.
     pub(super) received: ReceiveStats,
     /// How often a bot sent a HEAD over a link on which it had already sent or received that HEAD.
     pub(super) redundant_sends: usize,
@@ -145,7 +145,7 @@ impl Simulation for HeadsSim {
 }
 
 impl HeadsSim {
-    /// Starts `bots` members without links.
+    /// Starts a simulation of `bots` members that have no links yet.
     pub(super) fn new(bots: usize, seed: u64) -> Self {
         let members = members(0..bots);
         let new_bot = |_| Bot {
@@ -196,7 +196,7 @@ impl HeadsSim {
         entries.map(|entry| *entry.head.as_bytes()).collect()
     }
 
-    /// Returns `true` if all running bots have the same table, with HEADs of `members` authors.
+    /// Returns `true` if all running bots have the same HEAD table, and it has `members` entries.
     pub(super) fn tables_agree(&self, members: usize) -> bool {
         let running = (0..self.bots.len()).filter(|bot| self.net.is_up(*bot));
         let mut tables = running.map(|bot| self.table(bot));

@@ -17,8 +17,8 @@ fn now(ms: u64) -> Now {
     }
 }
 
-/// Creates bot 0 of eight members, linked to bots 1 and 2 by links 1 and 2, with its initial output
-/// drained.
+/// Creates the HEAD gossip state machine of bot 0 in a community of eight, linked to bots 1 and 2
+/// by links 1 and 2, with its initial output drained.
 fn bot() -> (Heads, Arc<CountingCrypto>) {
     let crypto = Arc::new(CountingCrypto::default());
     let mut heads = Heads::new(

@@ -11,7 +11,7 @@ use crate::protocol::broadcast::PlumtreeMessage;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Crashes `count` different bots of 40.
+/// Crashes `count` distinct bots in a simulated overlay of 40.
 fn crash_bots(sim: &mut OverlaySim, count: usize, seed: u64) {
     for index in 0..count {
         sim.crash((index * 7 + seed as usize) % 40);
@@ -94,12 +94,13 @@ fn idle_overlay_sends_few_messages() {
     assert!(rate <= 8, "{rate} events per bot and minute");
 }
 
-/// Returns which of 30 bots publishes the post with this number.
+/// Returns the index of the simulated bot, out of 30, that publishes the post with this number.
 const fn author(number: u64) -> usize {
     (number * 7 % 30) as usize
 }
 
-/// Publishes a post every ten seconds, and returns the bots that were accused of withholding.
+/// Publishes a post every ten seconds, and returns the simulated bots that were reported for
+/// withholding posts.
 fn publish_posts(sim: &mut OverlaySim, numbers: RangeInclusive<u64>) -> BTreeSet<usize> {
     for number in numbers {
         sim.publish(author(number), number);

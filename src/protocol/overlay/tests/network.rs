@@ -14,7 +14,7 @@ const FAILURE_DETECTION: Duration = Duration::from_secs(2);
 pub(super) enum Message {
     Overlay(OverlayMessage),
     Plumtree(PlumtreeMessage),
-    /// A post, identified by its number.
+    /// A simulated broadcast message, identified by its number.
     Post(u64),
 }
 
@@ -144,7 +144,7 @@ impl OverlaySim {
         self.flush(bot);
     }
 
-    /// Publishes the post with this number, unless `bot` has crashed.
+    /// Makes the simulated `bot` broadcast the post with this number, unless it has crashed.
     pub(super) fn publish(&mut self, bot: usize, number: u64) {
         if self.net.is_up(bot) {
             self.handle_post(bot, None, number);
@@ -180,7 +180,8 @@ impl OverlaySim {
         components
     }
 
-    /// Returns the number of bots without a running parent, or `None` if the parents form a cycle.
+    /// Returns the number of spanning tree roots, which are the simulated bots without a running
+    /// parent, or `None` if the parents form a cycle.
     pub(super) fn roots(&self) -> Option<usize> {
         let running: BTreeMap<BotId, usize> =
             self.running().map(|(bot, _)| (id(bot), bot)).collect();

@@ -22,7 +22,8 @@ fn send(link: LinkId, message: OverlayMessage) -> OverlayAction {
     OverlayAction::Send { link, message }
 }
 
-/// Returns the hub-mode position of member `index` as a root without neighbours.
+/// Returns the overlay position that member `index` reports in hub mode while it has no neighbours
+/// and is the root of its own tree.
 fn alone(index: usize, free_slots: u8) -> Position {
     Position {
         heartbeat: RootHeartbeat::new(id(index), 0),
@@ -573,7 +574,8 @@ fn removed_root_is_no_longer_followed() {
     assert_eq!(ann.root(), id(0));
 }
 
-/// Creates an overlay whose parent is Bob, in the partition that `heartbeat` identifies.
+/// Creates an overlay state machine whose parent in the spanning tree is the test member Bob, in
+/// the partition that `heartbeat` identifies.
 fn child_of_bob(index: usize, members: &Arc<BTreeSet<BotId>>, heartbeat: RootHeartbeat) -> Overlay {
     let mut ann = machine(index, Topology::Hub, members, 0);
     ann.handle_link_up(secs(1), BOB, id(1), true, false);

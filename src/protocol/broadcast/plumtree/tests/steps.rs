@@ -64,7 +64,7 @@ fn broadcast(plumtree: &mut Plumtree, at: u64, from: Option<LinkId>, number: u64
     plumtree.broadcast(ms(at), from, id, &bytes);
 }
 
-/// Creates a Plumtree with eager links whose peers all support lazy push.
+/// Creates a Plumtree state machine with the given eager links, whose peers all support lazy push.
 fn linked(links: &[LinkId]) -> Plumtree {
     let mut plumtree = Plumtree::default();
     for link in links {
