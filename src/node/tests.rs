@@ -66,7 +66,7 @@ fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
 }
 
 #[test]
-fn mixed_order_key_is_not_reported_as_peer_id() {
+fn mixed_order_ed25519_key_is_not_reported_as_peer_id() {
     let [prime_order, mixed_order] = [0, 4].map(|torsion| {
         BotId::from_bytes_unchecked(
             (ED25519_BASEPOINT_POINT + EIGHT_TORSION[torsion])

@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_is_documented_in_exactly_one_row() {
+    fn every_trace_event_kind_has_exactly_one_row_in_docs() {
         let source = include_str!("mod.rs");
         let (_, kinds) = source
             .split_once("pub enum TraceKind {\n")

@@ -92,7 +92,7 @@ fn config_with_genesis_of_other_community_fails_to_deserialise() {
 }
 
 #[test]
-fn genesis_from_insecure_provider_replays_but_fails_to_deserialise() {
+fn genesis_signed_with_insecure_crypto_replays_but_fails_to_deserialise() {
     let mut config = config(genesis(1, &InsecureCrypto));
     assert!(decode::<Config>(&encode(&config)).is_err());
 

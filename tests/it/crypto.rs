@@ -58,7 +58,7 @@ fn small_order_encodings() -> Vec<[u8; 32]> {
 }
 
 #[test]
-fn weak_key_or_weak_r_is_rejected() {
+fn signature_with_small_order_key_or_r_point_is_rejected() {
     let identity = Identity::from_seed([1; 32]);
     let good = *identity.id().as_bytes();
     let signature = RustCrypto.signer(&[1; 32]).sign(b"message");
@@ -100,7 +100,7 @@ fn add_group_order(mut signature: [u8; 64]) -> [u8; 64] {
 }
 
 #[test]
-fn non_canonical_scalar_is_rejected() {
+fn signature_with_non_canonical_scalar_is_rejected() {
     let key = *Identity::from_seed([1; 32]).id().as_bytes();
     let signature = RustCrypto.signer(&[1; 32]).sign(b"message");
     let malleated = add_group_order(signature);
@@ -140,7 +140,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn verify_matches_strict_reference(seed: [u8; 32], message in proptest::collection::vec(any::<u8>(), 0..200), bit in 0usize..1024) {
+    fn signature_verification_matches_strict_reference_implementation(seed: [u8; 32], message in proptest::collection::vec(any::<u8>(), 0..200), bit in 0usize..1024) {
         let key = *Identity::from_seed(seed).id().as_bytes();
         let signature = RustCrypto.signer(&seed).sign(&message);
         let (mut key, mut changed) = (key, signature);

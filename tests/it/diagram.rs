@@ -7,7 +7,8 @@ use interbot::Instant;
 use interbot::sim::Scenario;
 
 #[test]
-fn shrunk_failure_is_drawn_as_mermaid_diagram() -> Result<(), Box<dyn std::error::Error>> {
+fn shrunk_simulation_failure_is_drawn_as_mermaid_diagram() -> Result<(), Box<dyn std::error::Error>>
+{
     let root = Path::new(crate::ROOT);
     let json = fs::read_to_string(root.join("examples/simulator/scenarios/injected_bug.json"))?;
     let scenario: Scenario = serde_json::from_str(&json)?;

@@ -159,7 +159,7 @@ fn assert_bound(name: &str, bytes: i64, bound: i64) {
 }
 
 #[test]
-fn half_open_flood_retains_memory_of_256_links() {
+fn half_open_flood_retains_memory_for_at_most_256_links() {
     let hello = dial_as(2, 1).take_output();
     let bytes = retained_bytes(|node| {
         for n in 0..10_000u64 {
@@ -177,7 +177,7 @@ fn half_open_flood_retains_memory_of_256_links() {
 }
 
 #[test]
-fn stalled_peer_retains_at_most_window_and_queue() {
+fn memory_for_stalled_peer_is_bounded_by_send_window_and_queue() {
     let limits = Limits::default();
     let bound = i64::try_from(limits.send_window_bytes + limits.queue_max_bytes)
         .expect("the size fits an i64");
@@ -214,7 +214,7 @@ fn stalled_peer_retains_at_most_window_and_queue() {
 }
 
 #[test]
-fn incarnation_flood_retains_constant_memory() {
+fn posts_with_ever_new_incarnation_numbers_use_constant_memory() {
     let mut bytes = [0; 2];
     for (index, incarnations) in [1_000, 20_000].into_iter().enumerate() {
         bytes[index] = retained_bytes(|node| {
@@ -238,7 +238,7 @@ fn incarnation_flood_retains_constant_memory() {
 }
 
 #[test]
-fn challenge_cache_of_member_is_bounded() {
+fn handshake_challenge_cache_per_member_is_bounded() {
     // The cache holds 1,024 hashes of 8 bytes, in a buffer that grows by doubling.
     let bytes = retained_bytes(|node| {
         for n in 0..3_000 {

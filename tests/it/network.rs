@@ -101,7 +101,7 @@ fn broadcast_in_cycle_terminates() {
 }
 
 #[test]
-fn transcript_is_deterministic_despite_early_timeouts() {
+fn simulation_output_is_deterministic_despite_early_timer_calls() {
     let run = |seed, early: Option<u64>| {
         let mut net = Network::new(seed);
         if let Some(early) = early {
@@ -216,7 +216,7 @@ fn post_ids_stay_unique_across_crashes() {
 }
 
 #[test]
-fn restart_after_shutdown_keeps_cursors_and_sequence_number() {
+fn restart_after_shutdown_keeps_delivery_cursors_and_post_counter() {
     let mut net = Network::new(20);
     let config = Config::new(
         CommunityId::from_name("test"),
@@ -480,7 +480,7 @@ fn bursty_reader_does_not_time_out() {
 }
 
 #[test]
-fn saturated_slow_path_does_not_time_out() {
+fn link_on_saturated_slow_network_does_not_time_out() {
     for capacity_bytes in [16 * 1024, 128 * 1024] {
         let mut net = Network::new(5);
         let bots = net.add_members("slow path", 2);
@@ -860,7 +860,7 @@ fn pending_posts_counts_posts_not_yet_written_to_any_link() {
 }
 
 #[test]
-fn head_age_advances_without_traffic() {
+fn age_of_status_report_advances_without_traffic() {
     let (mut net, bots) = unlinked(9, 2);
     net.dial(bots[1], bots[0]);
     net.run_for(10 * SECOND);
@@ -958,7 +958,7 @@ fn ping(target: CallTarget) -> CallRequest {
 }
 
 #[test]
-fn restarted_bot_receives_each_cached_post_at_most_once_more() {
+fn restarted_bot_receives_at_most_one_duplicate_of_each_recent_post() {
     let (mut net, bots) = unlinked(5, 5);
     let dial_all = |net: &mut Network| {
         for index in 0..4 {
@@ -990,7 +990,7 @@ fn restarted_bot_receives_each_cached_post_at_most_once_more() {
 }
 
 #[test]
-fn call_completes_although_relay_withholds_envelopes() {
+fn command_call_completes_although_relay_drops_its_messages() {
     let (mut net, bots) = unlinked(6, 4);
     // There are two paths from bot 0 to bot 3. HEADs arrive over the faster one, through bot 1.
     for (from, to, millis) in [(0, 1, 5), (1, 3, 5), (0, 2, 80), (2, 3, 80)] {
@@ -1061,7 +1061,7 @@ fn command_events(net: &Network, bot: BotRef) -> impl Iterator<Item = &CommandEv
 }
 
 #[test]
-fn broadcast_calls_are_rate_limited_at_first_hop() {
+fn broadcast_command_calls_are_rate_limited_at_first_hop() {
     let (mut net, bots) = unlinked(7, 3);
     for index in 1..3 {
         net.dial(bots[index], bots[0]);

@@ -60,7 +60,7 @@ fn pair(seed: u64) -> (Network, Vec<BotRef>) {
 }
 
 #[test]
-fn crash_happens_at_fault_point() {
+fn simulated_crash_happens_at_requested_fault_point() {
     for (point, next) in [
         (FaultPoint::Now, 2),
         // The lost post was never durable or sent, so its sequence number is reused.
@@ -89,7 +89,7 @@ fn crash_happens_at_fault_point() {
 }
 
 #[test]
-fn torn_write_is_detected_and_starts_new_post_stream() {
+fn torn_write_is_detected_and_restarts_post_numbering() {
     let (mut net, bots) = pair(2);
     let before = net.publish(bots[1], b"first").expect("publish succeeds");
     net.run_for(SECOND);
@@ -172,7 +172,7 @@ fn wall_clock_is_set_on_restart_and_resume() {
 }
 
 #[test]
-fn blocked_direction_delivers_after_unblock() {
+fn one_way_network_block_delays_delivery_until_lifted() {
     let (mut net, bots) = pair(3);
     net.set_blocked(bots[0], bots[1], true);
     net.publish(bots[0], b"waits").expect("publish succeeds");
@@ -186,7 +186,7 @@ fn blocked_direction_delivers_after_unblock() {
 }
 
 #[test]
-fn paused_host_keeps_links_only_after_short_pause() {
+fn links_survive_short_host_pause_but_not_long_one() {
     let (mut net, bots) = pair(4);
     net.pause(bots[1], 20 * SECOND);
     net.publish(bots[0], b"meanwhile")
@@ -298,7 +298,7 @@ fn slow_loris_hits_handshake_timeout() {
 }
 
 #[test]
-fn replayer_and_fast_clock_do_not_affect_honest_bots() {
+fn replay_and_fast_clock_attacks_do_not_affect_honest_bots() {
     for attack in [Attack::Replayer, Attack::FastClock] {
         let (mut net, bots) = star(10, 4, attack);
         for n in 0..10u8 {
@@ -372,7 +372,7 @@ fn flooder_is_rate_limited() {
 }
 
 #[test]
-fn scripted_adversary_sends_arbitrary_record() {
+fn scripted_adversary_sends_arbitrary_link_layer_record() {
     let (mut net, bots) = star(13, 3, Attack::Scripted);
     let sent = net.with_adversary(bots[2], |adversary, now| {
         let (link, _) = adversary.links().next().expect("an open link");
@@ -787,7 +787,7 @@ fn duplicate_identity_is_reported_to_original_bot() {
 }
 
 #[test]
-fn idle_tree_opens_few_links() {
+fn idle_tree_overlay_opens_few_links() {
     let mut quiet = Scenario::new(25);
     quiet.topology = SimTopology::Hub;
     quiet.seconds = 7_200;
@@ -846,7 +846,7 @@ fn flooder_in_overlay_does_not_prevent_delivery() {
 }
 
 #[test]
-fn withholding_parent_is_penalized_and_replaced() {
+fn tree_parent_that_withholds_posts_is_penalized_and_replaced() {
     for drops_one_in in [1, 2] {
         let run = run_overlay_scenario(
             SimTopology::Hub,
@@ -1022,7 +1022,7 @@ fn json_type_error_names_key_and_expected_type() {
 }
 
 #[test]
-fn vacuous_scenario_is_rejected() {
+fn vacuous_simulation_scenario_is_rejected() {
     let error_for = |change: fn(&mut Scenario)| {
         let mut scenario = Scenario::new(3);
         change(&mut scenario);
@@ -1047,7 +1047,7 @@ fn vacuous_scenario_is_rejected() {
 }
 
 #[test]
-fn out_of_range_step_is_rejected() {
+fn scenario_step_with_out_of_range_value_is_rejected() {
     let error_for = |step: ScheduleStep| {
         let mut scenario = Scenario::new(3);
         scenario.schedule.steps.push(TimedStep { at_ms: 1, step });
@@ -1132,7 +1132,7 @@ fn out_of_range_step_is_rejected() {
 }
 
 #[test]
-fn panic_is_reported_as_violation_and_shrinks() {
+fn panic_in_simulation_is_reported_as_violation_and_shrunk() {
     let mut json = serde_json::to_value(Scenario::new(3)).expect("scenario serialises");
     json["injected_bug"] = "panic".into();
     let scenario: Scenario = json::parse(&json.to_string()).expect("scenario parses");
@@ -1158,7 +1158,7 @@ fn panic_is_reported_as_violation_and_shrinks() {
 }
 
 #[test]
-fn overlapping_pauses_end_at_latest_deadline() {
+fn overlapping_host_pauses_end_at_latest_deadline() {
     let (mut net, bots) = pair(3);
     net.pause(bots[1], 5 * SECOND);
     net.run_for(SECOND);

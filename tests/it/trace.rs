@@ -390,7 +390,7 @@ fn kinds() -> impl Iterator<Item = &'static str> {
 }
 
 #[test]
-fn golden_traces_match_and_cover_every_kind() {
+fn golden_traces_match_and_cover_every_event_kind() {
     let all = golden("link_lifecycle.jsonl", &lines(&link_lifecycle()))
         + &golden("backpressure.jsonl", &lines(&backpressure()))
         + &golden("membership.jsonl", &lines(&membership()))

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn counter_and_cursors_round_trip() {
+    fn post_counter_and_delivery_cursors_round_trip_through_storage() {
         let [local_id, other] = ids();
         let counter = PostCounter {
             incarnation: 7,
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn out_of_range_counter_is_rejected() {
+    fn stored_post_counter_out_of_range_is_rejected() {
         let [local_id, _] = ids();
         for (next_seq, is_accepted) in [
             (0, false),
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn corrupted_or_foreign_item_is_rejected() {
+    fn corrupted_or_foreign_storage_item_is_rejected() {
         let [local_id, other] = ids();
         let (key, value) = counter_item(
             &local_id,

@@ -212,7 +212,7 @@ fn post_from_other_community_fails_verification() {
 }
 
 #[test]
-fn flooding_terminates_in_cycle_of_three() {
+fn flooding_terminates_in_cycle_of_three_bots() {
     let mut sequencers = [
         sequencer(1, &[1, 2, 3]),
         sequencer(2, &[1, 2, 3]),
@@ -235,7 +235,7 @@ fn flooding_terminates_in_cycle_of_three() {
 }
 
 #[test]
-fn delivery_waits_for_batched_cursor_write() {
+fn post_delivery_waits_until_delivery_cursors_are_persisted() {
     let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
     let posts = publish_many(&mut ann, 100);
     receive(&mut bob, 0, &posts[0]);
@@ -303,7 +303,7 @@ fn out_of_order_post_is_buffered_until_reorder_timeout() {
 }
 
 #[test]
-fn sequence_gaps_delay_only_their_author() {
+fn sequence_gap_delays_only_posts_of_same_author() {
     let (mut eve, mut bob) = (sequencer(1, &[1, 2, 3]), sequencer(2, &[1, 2, 3]));
     for n in 1..=2_000 {
         eve.counter.next_seq = 2 * n;
@@ -365,7 +365,7 @@ fn post_ids_stay_unique_after_restart_or_rollback() {
 }
 
 #[test]
-fn cursors_distinguish_authors_with_common_prefix() {
+fn delivery_cursors_distinguish_authors_with_common_id_prefix() {
     // The ids form two groups of 100 that differ only in their last byte.
     let author = |n: u8| {
         BotId::from_bytes_unchecked(core::array::from_fn(
@@ -421,7 +421,7 @@ fn post_decode_rejects_malformed_input() {
 }
 
 #[test]
-fn largest_post_fits_in_one_record() {
+fn largest_post_fits_in_one_link_layer_record() {
     let post = sequencer(1, &[1]).publish(&[0; MAX_POST_BODY]);
     assert!(post.message().len() < crate::wire::MAX_PLAINTEXT);
     assert_eq!(Post::decode(post.message()), Ok(post));

@@ -154,7 +154,7 @@ fn forged_signature_bans_peer_for_ten_then_twenty_minutes() {
 }
 
 #[test]
-fn publish_is_rate_limited_until_publish_ready() {
+fn rate_limited_publish_fails_until_publish_ready_event() {
     let mut node = node_with(|config| config.limits.max_author_posts = 100);
     let mut send_posts = |now, body: &[u8]| {
         let outputs = (0..100)
@@ -329,7 +329,7 @@ fn slow_reader_is_kept_while_it_makes_progress() {
 
 /// Rule P-10: reading resumes when the congested send queue falls below 8 KiB.
 #[test]
-fn reading_resumes_only_below_low_watermark() {
+fn reading_resumes_only_when_send_queue_is_below_low_watermark() {
     const POSTS: usize = 100;
     let mut node = node();
     let (slow, mut sender) = (connect(&mut node, 2), connect(&mut node, 3));

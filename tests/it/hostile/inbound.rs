@@ -252,7 +252,7 @@ fn duplicate_link_is_refused_and_existing_link_is_probed() {
 
 /// Rule L-23: the duplicate check precedes the check for a free slot.
 #[test]
-fn duplicate_link_gets_already_connected_even_when_full() {
+fn duplicate_link_is_refused_as_already_connected_even_without_free_slots() {
     let mut node = node_with(|config| config.limits.max_inbound_links = 1);
     connect(&mut node, 2);
     let (_, drained, _) = connect_at(&mut node, 2, 99, T0);
@@ -265,7 +265,7 @@ fn duplicate_link_gets_already_connected_even_when_full() {
 /// Rule L-54: of two links between the same bots, the one that the bot with the lower id dialled is
 /// kept.
 #[test]
-fn link_dialled_by_higher_id_is_closed_as_replaced() {
+fn duplicate_link_dialled_by_higher_id_is_closed_as_replaced() {
     assert!(id(2) < id(1), "the peer must have the lower id");
     let mut node = node();
     node.dial(T0, id(2), "somewhere")

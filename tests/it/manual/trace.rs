@@ -389,7 +389,7 @@ fn page() -> String {
 }
 
 #[test]
-fn trace_page_matches_real_link() {
+fn wire_trace_in_manual_matches_real_link() {
     let (path, page) = (super::cddl::manual().join("trace.md"), page());
     if std::env::var_os("INTERBOT_WRITE_GOLDEN").is_some() {
         std::fs::write(&path, &page).expect("the manual can be written");

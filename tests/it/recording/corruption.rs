@@ -43,7 +43,7 @@ pub(crate) fn is_kind(entry: &Value, kind: &str) -> bool {
 }
 
 #[test]
-fn altered_output_line_causes_divergence() {
+fn altered_output_in_recording_makes_replay_diverge() {
     let mut all = items(&recorded());
     assert_eq!(joined(&all), recorded());
     let text = |entry: &Value| Some(entry.as_map()?[0].1.as_text()?.to_string());
@@ -76,7 +76,7 @@ fn altered_output_line_causes_divergence() {
 }
 
 #[test]
-fn missing_extra_or_wrong_crypto_response_causes_divergence() {
+fn missing_extra_or_wrong_crypto_response_makes_replay_diverge() {
     let all = items(&recorded());
     // Skip the last input, where a missing response looks like a crash of the host.
     let last = all
@@ -136,7 +136,7 @@ fn truncated_recording_replays_up_to_truncation() {
 }
 
 #[test]
-fn foreign_file_and_other_schema_are_reported() {
+fn reading_recording_reports_wrong_file_type_or_schema_version() {
     let error = |bytes: &[u8]| {
         Recording::read(bytes)
             .expect_err("the bytes are rejected")
@@ -159,7 +159,7 @@ fn foreign_file_and_other_schema_are_reported() {
 }
 
 #[test]
-fn invalid_entry_is_reported_as_malformed() {
+fn invalid_recording_entry_is_reported_as_malformed() {
     let all = items(&recorded());
     for invalid in [
         all[0].clone(),

@@ -185,7 +185,7 @@ fn membership_scenario_replays_identically_for_every_bot() {
 }
 
 #[test]
-fn replayed_ledger_explains_decisions() {
+fn ledger_of_replayed_node_explains_outcome_of_vote() {
     let mut replay = Replay::new(read(SCENARIO.recording(0)));
     let half = Instant::from_nanos(5 * 1_000_000_000);
     let _ = replay.run_until(half);
@@ -304,7 +304,7 @@ fn origin(config: &mut Config) -> &mut Origin {
 }
 
 #[test]
-fn replay_with_other_rules_or_clock_diverges_at_persist() {
+fn replay_with_other_voting_rules_or_clock_diverges_at_storage_write() {
     let other = diverges(SCENARIO.recording(0), |config| {
         let Origin::Genesis { genesis, .. } = origin(config) else {
             panic!("the bot is a founder")
@@ -348,7 +348,7 @@ fn replay_with_other_rules_or_clock_diverges_at_persist() {
 }
 
 #[test]
-fn replay_without_applicant_slots_diverges_at_applicant_link() {
+fn replay_with_zero_applicant_limit_diverges_when_applicant_connects() {
     let divergence = diverges(SCENARIO.recording(0), |config| {
         config.limits.max_applicant_links = 0
     });
@@ -365,7 +365,7 @@ fn replay_without_applicant_slots_diverges_at_applicant_link() {
 }
 
 #[test]
-fn replay_with_lost_signing_history_diverges_at_persist() {
+fn replay_with_lost_signing_history_diverges_at_storage_write() {
     let divergence = diverges(SCENARIO.recording(1), |config| {
         let Origin::Genesis { journal, .. } = origin(config) else {
             panic!("the bot is a founder")
@@ -393,7 +393,7 @@ fn replay_with_lost_signing_history_diverges_at_persist() {
 }
 
 #[test]
-fn altered_or_missing_signature_causes_divergence() {
+fn altered_or_missing_signature_makes_replay_diverge() {
     let all = items(SCENARIO.recording(1));
     let response = |entry: &Value| {
         entry

@@ -14,7 +14,7 @@ use super::harness::MemoryFile;
 use crate::membership::{VotingNetwork, address, id, rules};
 
 #[test]
-fn overlay_heads_and_commands_replay_identically() {
+fn recorded_overlay_gossip_and_commands_replay_identically() {
     let files = Rc::<RefCell<Vec<MemoryFile>>>::default();
     let keep = files.clone();
     let configure = move |bot, config: &mut Config| {

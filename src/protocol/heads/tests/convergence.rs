@@ -25,7 +25,7 @@ fn duplicate_identity_events(sim: &HeadsSim, bot: usize) -> usize {
 }
 
 #[test]
-fn head_update_reaches_all_bots_within_a_second() {
+fn gossiped_head_update_reaches_all_bots_within_a_second() {
     let mut sim = tree(31, 1);
     sim.run_for(SECOND * 10);
     assert!(sim.tables_agree(31));
@@ -49,7 +49,7 @@ fn head_update_reaches_all_bots_within_a_second() {
 }
 
 #[test]
-fn tree_delivers_and_verifies_each_head_once() {
+fn gossip_in_tree_delivers_and_verifies_each_head_once() {
     let mut sim = tree(63, 2);
     sim.run_for(SECOND * 20);
     let (verifications, traffic) = (sim.verifications(), sim.net.stats);
@@ -66,7 +66,7 @@ fn tree_delivers_and_verifies_each_head_once() {
 }
 
 #[test]
-fn head_crosses_each_link_once_and_is_not_echoed() {
+fn gossiped_head_crosses_each_link_once_and_is_not_echoed() {
     // A ring with chords, so that each HEAD reaches a bot on several links.
     let mut sim = HeadsSim::new(20, 8);
     for bot in 0..20 {
@@ -131,7 +131,7 @@ fn head_tables_of_two_partitions_merge() {
 }
 
 #[test]
-fn head_of_offline_member_keeps_its_age_when_relayed() {
+fn status_report_of_offline_member_keeps_its_age_when_relayed() {
     let mut sim = tree(7, 4);
     sim.run_for(SECOND * 5);
     sim.crash(6);
@@ -160,7 +160,7 @@ fn head_of_offline_member_keeps_its_age_when_relayed() {
 }
 
 #[test]
-fn restarted_bot_supersedes_its_old_head_despite_clock_skew() {
+fn restarted_bot_supersedes_its_old_status_report_despite_clock_skew() {
     let mut sim = tree(7, 5);
     sim.run_for(SECOND * 700);
     let version_at_root = |sim: &mut HeadsSim| sim.heads(0).get(&id(6)).unwrap().head.version();

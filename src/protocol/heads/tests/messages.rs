@@ -90,7 +90,7 @@ proptest! {
     }
 
     #[test]
-    fn info_round_trips_and_ignores_trailing_bytes(
+    fn bot_info_round_trips_and_ignores_trailing_bytes(
         software in ".{0,20}",
         endpoints in prop::collection::vec("[a-z.]{1,30}:[0-9]{1,5}", 0..5),
         commands in prop::collection::vec(("[a-z]{1,9}", ".{0,20}"), 0..9),
@@ -108,7 +108,7 @@ proptest! {
 }
 
 #[test]
-fn oversized_info_fails_to_encode() {
+fn oversized_bot_info_fails_to_encode() {
     let long = |texts: usize| BotInfo {
         endpoints: (0..texts).map(|_| "x".repeat(200)).collect(),
         ..BotInfo::default()

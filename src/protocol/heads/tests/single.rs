@@ -120,7 +120,7 @@ fn new_head_is_relayed_after_delay_except_to_sender_and_author() {
 }
 
 #[test]
-fn slow_link_receives_only_newest_head() {
+fn slow_link_receives_only_newest_status_report_of_member() {
     let (mut heads, _) = bot();
     let [old, new] = [1, 2].map(|seq| head(3, (INCARNATION, seq), &default_state(), START));
     for (ms, head) in [(100, old), (200, new)] {
@@ -138,7 +138,7 @@ fn slow_link_receives_only_newest_head() {
 }
 
 #[test]
-fn lazy_link_receives_only_local_head() {
+fn lazy_link_carries_own_status_report_but_no_relayed_ones() {
     let (mut heads, _) = bot();
     heads.set_eager(now(0), LinkId(1), false);
     receive(
@@ -156,7 +156,7 @@ fn lazy_link_receives_only_local_head() {
 }
 
 #[test]
-fn duplicate_with_fewer_hops_updates_entry_without_relay() {
+fn duplicate_head_with_fewer_hops_updates_table_but_is_not_relayed() {
     let (mut heads, crypto) = bot();
     let third = head(3, (INCARNATION, 1), &default_state(), START);
     let distant = HeadMessage::Heads(vec![RelayedHead {
@@ -210,7 +210,7 @@ fn stale_or_non_member_head_is_dropped_before_verification() {
 }
 
 #[test]
-fn forged_head_is_rejected_without_charging_claimed_author() {
+fn forged_head_is_rejected_without_using_rate_limit_of_claimed_author() {
     let (mut heads, _) = bot();
     for round in 0..50 {
         let mut forged =
@@ -241,7 +241,7 @@ fn forged_head_is_rejected_without_charging_claimed_author() {
 }
 
 #[test]
-fn flooding_author_is_limited_to_one_head_per_second() {
+fn flooding_author_is_limited_to_one_status_report_per_second() {
     let (mut heads, _) = bot();
     let mut accepted = 0;
     for number in 0..1000 {
@@ -320,7 +320,7 @@ fn equivocation_yields_same_proof_in_any_order() {
 }
 
 #[test]
-fn invalid_proof_is_ignored_or_rejected() {
+fn invalid_equivocation_proof_is_ignored_or_rejected() {
     let (mut heads, _) = bot();
     let raw = |head: Head| RawHead(*head.as_bytes());
     let [one, next] = [4, 5].map(|seq| raw(head(3, (INCARNATION, seq), &default_state(), START)));
@@ -339,7 +339,7 @@ fn invalid_proof_is_ignored_or_rejected() {
 }
 
 #[test]
-fn head_is_not_sent_before_incarnation_is_durable() {
+fn status_report_is_not_sent_before_incarnation_number_is_durable() {
     let mut heads = Heads::new(
         Arc::new(CountingCrypto::default()),
         &identity(0),
@@ -367,7 +367,7 @@ fn head_is_not_sent_before_incarnation_is_durable() {
 }
 
 #[test]
-fn own_head_with_unknown_version_reveals_rollback() {
+fn own_status_report_with_unknown_version_reveals_storage_rollback() {
     let stored = |incarnation: u64, seq: u32| {
         crate::storage::encode_item(
             &id(0),
@@ -408,7 +408,7 @@ fn own_head_with_unknown_version_reveals_rollback() {
 }
 
 #[test]
-fn rollback_is_detected_after_isolated_restart() {
+fn storage_rollback_is_detected_after_restart_without_links() {
     let begin = |ms, stored: Option<&Bytes>| {
         let crypto = Arc::new(CountingCrypto::default());
         let mut heads = Heads::new(crypto, &identity(0), community(), [1; 32], now(ms), stored);
@@ -442,7 +442,7 @@ fn rollback_is_detected_after_isolated_restart() {
 }
 
 #[test]
-fn new_peer_receives_its_own_latest_head() {
+fn newly_linked_peer_is_sent_its_own_last_known_status_report() {
     let (mut heads, _) = bot();
     let third = head(3, (INCARNATION, 7), &default_state(), START);
     receive(&mut heads, 0, 1, &[third]).expect("valid signature");
@@ -455,7 +455,7 @@ fn new_peer_receives_its_own_latest_head() {
 }
 
 #[test]
-fn info_is_requested_once_and_forwarded_to_waiting_peers() {
+fn bot_info_is_requested_once_and_forwarded_to_waiting_peers() {
     let (mut heads, _) = bot();
     let info = BotInfo {
         software: "heron".into(),
@@ -509,7 +509,7 @@ fn info_is_requested_once_and_forwarded_to_waiting_peers() {
 }
 
 #[test]
-fn info_request_is_retried_on_other_links_with_backoff() {
+fn bot_info_request_is_retried_on_other_links_with_backoff() {
     let (mut heads, _) = bot();
     let state = HeadState {
         info_hash: BotInfoHash([7; 16]),
@@ -551,7 +551,7 @@ proptest! {
     /// The HEAD table does not depend on the order, duplication or hop counts of received HEADs,
     /// and each accepted HEAD is verified exactly once.
     #[test]
-    fn table_converges_regardless_of_delivery_order(
+    fn head_table_converges_regardless_of_delivery_order(
         sent in prop::collection::vec((1_usize..8, 0_u64..3, 1_u32..4), 1..12),
         order in prop::collection::vec((any::<prop::sample::Index>(), 1_u64..3, 0_u8..20), 0..40),
     ) {

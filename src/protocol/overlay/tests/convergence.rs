@@ -127,7 +127,7 @@ fn topology_for(seed: u64) -> Topology {
 }
 
 #[test]
-fn withholding_parent_is_abandoned_without_losing_posts() {
+fn tree_parent_that_withholds_posts_is_abandoned_without_loss() {
     let children = |sim: &OverlaySim, parent: usize| {
         sim.running()
             .filter(|(_, overlay)| overlay.parent() == Some(id(parent)))

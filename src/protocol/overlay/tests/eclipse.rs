@@ -49,7 +49,7 @@ fn discovery_times(has_missing: Option<bool>) -> Vec<u64> {
 }
 
 #[test]
-fn eclipse_probing_stops_after_five_confirmations() {
+fn eclipse_probing_stops_after_five_peers_have_no_new_messages() {
     let all = discovery_times(Some(false));
     assert!(
         all[..5].iter().all(|at| (10..30).contains(at))

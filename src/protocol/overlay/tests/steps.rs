@@ -33,7 +33,7 @@ fn alone(index: usize, free_slots: u8) -> Position {
 }
 
 #[test]
-fn new_member_dials_contact_and_becomes_child() {
+fn new_member_dials_known_address_and_joins_tree_as_child() {
     let mut ann = machine(0, Topology::Hub, &members(3), 0);
     assert_eq!(actions(&mut ann), []);
     ann.add_contact(secs(1), contact(1, 1));
@@ -89,7 +89,7 @@ fn redial_proceeds_when_timers_always_fire_late() {
 }
 
 #[test]
-fn restarted_root_heartbeat_exceeds_previous_incarnation() {
+fn heartbeat_counter_of_overlay_root_increases_across_restart() {
     let mut ann = machine(0, Topology::Hub, &members(3), 0);
     ann.init_heartbeat_counter(UnixMillis(1_000 * 60_000));
     ann.handle_link_up(secs(1), BOB, id(1), false, false);
@@ -107,7 +107,7 @@ fn restarted_root_heartbeat_exceeds_previous_incarnation() {
 }
 
 #[test]
-fn expired_root_is_accepted_again_on_direct_link() {
+fn timed_out_overlay_root_is_accepted_again_on_direct_link() {
     let mut ann = machine(0, Topology::Hub, &members(3), 0);
     ann.handle_link_up(secs(1), BOB, id(1), true, false);
     let bob = Position {
@@ -153,7 +153,7 @@ fn pending_dial_does_not_cause_busy_wakeups() {
 }
 
 #[test]
-fn full_member_sends_contacts_and_refuses_role() {
+fn member_without_free_slots_sends_addresses_and_refuses_neighbour() {
     let mut bob = machine(1, Topology::PeerToPeer, &members(20), 0);
     for index in 2..8 {
         bob.handle_link_up(secs(1), LinkId(index as u64), id(index), false, false);
@@ -258,7 +258,7 @@ fn excess_links_are_pruned_oldest_lazy_first() {
 }
 
 #[test]
-fn root_keeps_all_accepted_children() {
+fn spanning_tree_root_keeps_all_accepted_children() {
     let mut ann = machine(0, Topology::Hub, &members(10), 0);
     for index in 1..9 {
         ann.handle_link_up(secs(1), LinkId(index), id(index as usize), false, false);
@@ -297,7 +297,7 @@ fn inbound_link_does_not_evict_outbound_link() {
 }
 
 #[test]
-fn standby_replaces_lost_parent_immediately() {
+fn standby_replaces_lost_tree_parent_immediately() {
     let mut ann = machine(9, Topology::Hub, &members(10), 0);
     let mut all: Vec<usize> = (0..9).collect();
     all.sort_by_key(|index| id(*index));
@@ -394,7 +394,7 @@ fn preferred_member_evicts_other_neighbour() {
 }
 
 #[test]
-fn parent_is_dropped_when_path_forms_cycle() {
+fn tree_parent_is_dropped_when_path_to_root_forms_cycle() {
     let mut ann = machine(0, Topology::Hub, &members(3), 0);
     ann.handle_link_up(secs(1), BOB, id(1), true, false);
     ann.handle_message(
@@ -420,7 +420,7 @@ fn parent_is_dropped_when_path_forms_cycle() {
 }
 
 #[test]
-fn bot_without_address_refuses_children() {
+fn bot_without_listen_address_refuses_tree_children() {
     let config = OverlayConfig {
         children: 8,
         ..OverlayConfig::default()
@@ -503,7 +503,7 @@ fn peer_without_overlay_support_becomes_child_after_timeout() {
 }
 
 #[test]
-fn position_announcements_are_rate_limited() {
+fn overlay_position_announcements_are_rate_limited() {
     let mut ann = machine(0, Topology::Hub, &members(9), 0);
     ann.handle_link_up(secs(1), BOB, id(1), true, false);
     ann.handle_message(
@@ -553,7 +553,7 @@ fn position_announcements_are_rate_limited() {
 }
 
 #[test]
-fn removed_root_is_no_longer_followed() {
+fn overlay_root_is_abandoned_when_removed_from_members() {
     let mut ann = machine(0, Topology::Hub, &members(3), 0);
     ann.handle_link_up(secs(2), BOB, id(1), true, false);
     let path = vec![ShortId::from(&id(2)), ShortId::from(&id(1))];
@@ -592,7 +592,7 @@ fn child_of_bob(index: usize, members: &Arc<BTreeSet<BotId>>, heartbeat: RootHea
 }
 
 #[test]
-fn expired_roots_cannot_be_revived_by_replay() {
+fn timed_out_overlay_roots_cannot_be_revived_by_replayed_heartbeats() {
     let all = members(9);
     let mut sorted: Vec<BotId> = all
         .iter()

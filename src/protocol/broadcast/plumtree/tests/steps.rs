@@ -105,7 +105,7 @@ fn new_message_is_forwarded_to_all_peers_except_sender() {
 }
 
 #[test]
-fn duplicate_prunes_link_once() {
+fn duplicate_broadcast_prunes_link_once() {
     let mut plumtree = linked(&[ANN, BOB]);
     plumtree.handle_duplicate(ms(1), BOB, message_id(2));
     assert_eq!(
@@ -127,7 +127,7 @@ fn duplicate_prunes_link_once() {
 }
 
 #[test]
-fn burst_is_announced_in_one_ihave() {
+fn message_burst_is_announced_in_one_ihave() {
     let mut plumtree = lazy(&[BOB], &[BOB]);
     broadcast(&mut plumtree, 10, None, 1);
     assert_eq!(actions(&mut plumtree), [send(BOB, ihave(&[1]))]);
@@ -147,7 +147,7 @@ fn burst_is_announced_in_one_ihave() {
 }
 
 #[test]
-fn announcer_receives_neither_message_nor_ihave() {
+fn peer_that_announced_message_is_sent_neither_it_nor_ihave() {
     let mut plumtree = lazy(&[ANN, BOB, EVE], &[BOB]);
     plumtree.handle_message(ms(1), BOB, ihave(&[7]));
     plumtree.handle_message(ms(1), EVE, ihave(&[7]));
@@ -239,7 +239,7 @@ fn ignored_message_is_neither_requested_nor_announced() {
 }
 
 #[test]
-fn unanswered_graft_counts_as_missed() {
+fn message_counts_as_missed_if_graft_is_unanswered() {
     let mut plumtree = lazy(&[ANN, BOB], &[ANN, BOB]);
     plumtree.handle_message(ms(1), ANN, ihave(&[7, 8]));
     for second in 1..10 {
@@ -261,7 +261,7 @@ fn peer_without_lazy_push_stays_eager() {
 }
 
 #[test]
-fn local_or_remote_mode_change_is_reported_once() {
+fn switch_between_eager_and_lazy_is_reported_once() {
     let mut plumtree = linked(&[ANN, BOB]);
     plumtree.set_eager(ms(1), BOB, false);
     plumtree.set_eager(ms(1), BOB, false);
@@ -319,7 +319,7 @@ fn graft_response_stops_after_64_kib() {
 }
 
 #[test]
-fn ihave_flood_leaves_missing_set_bounded() {
+fn ihave_flood_leaves_set_of_missing_messages_bounded() {
     let mut plumtree = lazy(&[ANN, BOB], &[BOB]);
     for at in 0..10_000 {
         let numbers: Vec<u64> = (at * 64..at * 64 + 64).collect();
@@ -395,7 +395,7 @@ fn withholding_peer_is_detected_but_slow_peer_is_not() {
 }
 
 #[test]
-fn sender_of_premature_message_is_not_suspected() {
+fn sender_of_not_yet_acceptable_message_is_not_suspected_of_withholding() {
     let mut plumtree = linked(&[ANN, BOB]);
     for number in 1..10 {
         let at = number * 10_000;
@@ -423,7 +423,7 @@ fn sender_of_premature_message_is_not_suspected() {
 }
 
 #[test]
-fn prune_cites_duplicate_only_if_sent_on_that_link() {
+fn prune_includes_duplicate_id_only_if_message_was_sent_on_that_link() {
     let mut plumtree = linked(&[ANN, BOB]);
     broadcast(&mut plumtree, 1, Some(ANN), 7);
     plumtree.handle_duplicate(ms(2), BOB, message_id(7));
@@ -455,7 +455,7 @@ fn prune_cites_duplicate_only_if_sent_on_that_link() {
 }
 
 #[test]
-fn prune_does_not_cite_ignored_message() {
+fn prune_omits_id_of_ignored_message() {
     let mut bob = linked(&[ANN]);
     bob.ignore(ms(1), message_id(7));
     bob.handle_duplicate(ms(2), ANN, message_id(7));
@@ -472,7 +472,7 @@ fn prune_does_not_cite_ignored_message() {
 }
 
 #[test]
-fn sole_source_is_reported_only_for_new_link() {
+fn only_supplier_of_message_is_reported_only_if_its_link_is_new() {
     let is_sole_source = |opened_at: u64, announcers: &[LinkId], from: LinkId| {
         let mut plumtree = linked(&[ANN, BOB]);
         plumtree.handle_link_up(ms(opened_at), EVE, Duration::from_millis(100));
@@ -502,7 +502,7 @@ fn sole_source_is_reported_only_for_new_link() {
 }
 
 #[test]
-fn ihave_on_new_link_reports_backlog() {
+fn ihave_on_new_link_reports_whether_messages_are_missing() {
     let mut plumtree = linked(&[ANN]);
     broadcast(&mut plumtree, 1, None, 7);
     actions(&mut plumtree);
