@@ -38,14 +38,15 @@ pub struct BotId([u8; 32]);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdError {
-    /// The text has the wrong length. It was probably truncated when it was copied.
+    /// The text form of the id or key has the wrong length. It was probably truncated when it was
+    /// copied.
     #[error("{what} must have {expected} characters, found {found}")]
     InvalidLength {
         /// A description of the value that was being parsed, such as "a bot id".
         what: &'static str,
-        /// The required number of characters.
+        /// The number of characters that the text form of the id or key must have.
         expected: usize,
-        /// The number of characters in the input.
+        /// The number of characters in the text that failed to parse.
         found: usize,
     },
     /// The text does not start with the required Bech32m prefix.
@@ -56,7 +57,7 @@ pub enum IdError {
         /// The required Bech32m prefix, without the separator `1`.
         prefix: &'static str,
     },
-    /// The text has a wrong checksum or an invalid character. It was probably mistyped.
+    /// The Bech32m text has a wrong checksum or an invalid character. It was probably mistyped.
     #[error("invalid character or checksum in {what}")]
     InvalidChecksum {
         /// A description of the value that was being parsed, such as "a bot id".

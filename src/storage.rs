@@ -20,22 +20,23 @@ use crate::identity::BotId;
 /// The version of the storage format. A host must not modify stored state with a higher version.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) const FORMAT_VERSION: u8 = 1;
-/// Length in bytes of an item's header: the format version and the bot id.
+/// Length in bytes of the header of a stored value: the format version and the bot id.
 const HEADER_LEN: usize = 33;
-/// Length in bytes of an item's checksum. It detects accidental corruption, not tampering.
+/// Length in bytes of the checksum of a stored value. It detects accidental corruption, not
+/// tampering.
 const CHECKSUM_LEN: usize = 8;
 
 /// An error from decoding the value of a storage item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) enum ItemError {
-    /// The value is truncated or modified, or was written under a different key.
+    /// The stored value is truncated or modified, or was written under a different storage key.
     Corrupted,
-    /// The item was written by the bot with this id, not by the local bot.
+    /// The storage item was written by the bot with this id, not by the local bot.
     WrongIdentity(BotId),
 }
 
-/// Hashes an item's key and contents. The checksum is a prefix of the result.
+/// Hashes a storage item's key and contents. The item's checksum is a prefix of the result.
 fn checksum(key: &[u8], contents: &[u8]) -> [u8; 32] {
     sha256(&[b"interbot storage item\0", key, &[0], contents])
 }
@@ -140,7 +141,8 @@ impl StoredState {
         matching.into_iter().collect()
     }
 
-    /// Returns a copy of all remaining storage items.
+    /// Returns a copy of the storage items that were loaded at startup and have not been taken out
+    /// yet.
     pub(crate) fn to_vec(&self) -> Vec<StorageItem> {
         self.0
             .iter()

@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 use super::rust_crypto::verify_with_key;
 use super::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 
-/// Maximum number of cached keys. A full cache takes about 6 KiB.
+/// Maximum number of cached Ed25519 public keys. A full cache takes about 6 KiB.
 const CAPACITY: usize = 32;
 
 /// [`RustCrypto`] with a cache of the 32 most recently added Ed25519 public keys.
@@ -20,7 +20,7 @@ const CAPACITY: usize = 32;
 /// point decompression of the key. The result of a verification never depends on the cache.
 #[derive(Default)]
 pub struct CachingRustCrypto {
-    /// Keys that have verified at least one signature, oldest first.
+    /// The cached public keys, oldest first. Each has verified at least one signature.
     keys: Mutex<VecDeque<VerifyingKey>>,
 }
 

@@ -2,7 +2,8 @@
 
 use curve25519_dalek::Scalar;
 
-/// The y-coordinates of the eight points of small order: 0, 1, −1 and the two values of order 8.
+/// The y-coordinates of the eight Ed25519 points of small order: 0, 1, −1 and the two values of
+/// order 8.
 const SMALL_ORDER: [[u8; 32]; 5] = [
     [0; 32],
     [

@@ -102,12 +102,14 @@ pub trait CryptoProvider: fmt::Debug + Send + Sync {
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool;
     /// Creates an AEAD cipher of the given suite with the given key.
     fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead>;
-    /// Receives random or derived bytes that are not secret, and may overwrite them.
+    /// A hook for record and replay: receives random or derived bytes that are not secret, and may
+    /// overwrite them.
     ///
     /// The flight recorder logs these bytes, and a replay restores them without knowing the secret
     /// seed. Other providers should keep the default, which does nothing.
     fn observe_random(&self, _bytes: &mut [u8]) {}
-    /// Receives the result of a comparison that involves a secret, and returns the result to use.
+    /// A hook for record and replay: receives the result of a comparison that involves a secret,
+    /// and returns the result to use.
     ///
     /// The flight recorder logs the result, and a replay restores it without knowing the secret.
     /// Other providers must keep the default, which returns `is_equal`.
@@ -119,14 +121,15 @@ pub trait CryptoProvider: fmt::Debug + Send + Sync {
 /// The crypto providers of one node, split by purpose so that a recorder can wrap them separately.
 #[derive(Clone, Debug)]
 pub struct CryptoProviders {
-    /// The provider for link handshakes, records and posts.
+    /// The crypto provider for link handshakes, link encryption and broadcast posts.
     pub links: Arc<dyn CryptoProvider>,
-    /// The provider for all signatures other than those of links and posts.
+    /// The crypto provider for all signatures other than those of link handshakes and broadcast
+    /// posts.
     pub other: Arc<dyn CryptoProvider>,
 }
 
 impl CryptoProviders {
-    /// Uses `crypto` for all purposes.
+    /// Creates a set of crypto providers that uses `crypto` for all purposes.
     pub fn new(crypto: Arc<dyn CryptoProvider>) -> Self {
         Self {
             links: crypto.clone(),
@@ -167,7 +170,7 @@ pub trait Aead: Send {
     ) -> Option<&'a mut [u8]>;
 }
 
-/// Returns the AEAD nonce for a record counter.
+/// Returns the AEAD nonce for the encrypted record with this sequence number.
 fn nonce(counter: u64) -> [u8; 12] {
     let mut nonce = [0; 12];
     nonce[4..].copy_from_slice(&counter.to_be_bytes());
@@ -210,12 +213,12 @@ pub(crate) fn expand(prk: &[u8; 32], info: &[&[u8]], out: &mut [u8]) {
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) struct Random {
     stream: ChaCha20Rng,
-    /// The provider that is shown all non-secret output, for recording and replay.
+    /// The crypto provider that is shown all non-secret random output, for recording and replay.
     observer: Option<Arc<dyn CryptoProvider>>,
 }
 
 impl Random {
-    /// Derives an independent generator for `purpose` from `seed`.
+    /// Derives an independent random number generator for `purpose` from `seed`.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn derive(seed: &[u8; 32], purpose: &str) -> Self {
         let mut key = Zeroizing::new([0; 32]);
@@ -227,7 +230,7 @@ impl Random {
         Self::from_seed(&key)
     }
 
-    /// Creates a generator that is keyed directly with `seed`.
+    /// Creates a random number generator that is keyed directly with `seed`.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn from_seed(seed: &[u8; 32]) -> Self {
         Self {
@@ -236,7 +239,8 @@ impl Random {
         }
     }
 
-    /// Passes all further non-secret output to [`CryptoProvider::observe_random`] of `crypto`.
+    /// Passes all further non-secret random output to [`CryptoProvider::observe_random`] of
+    /// `crypto`.
     pub(crate) fn observed_by(self, crypto: &Arc<dyn CryptoProvider>) -> Self {
         Self {
             observer: Some(crypto.clone()),

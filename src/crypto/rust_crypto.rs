@@ -40,7 +40,7 @@ impl CryptoProvider for RustCrypto {
     }
 }
 
-/// Verifies a signature by rule L-9, with a key that is already decompressed.
+/// Verifies an Ed25519 signature strictly (rule L-9), with a key that is already decompressed.
 pub(super) fn verify_with_key(key: &VerifyingKey, message: &[u8], signature: &[u8; 64]) -> bool {
     // `verify` evaluates the cofactorless equation and compares the encoding of R.
     passes_strict_checks(key.as_bytes(), signature)

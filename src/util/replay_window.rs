@@ -7,7 +7,8 @@
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ReplayWindow {
     highest: u64,
-    /// Bit k is set if `highest - k` was accepted. The least significant word comes first.
+    /// Bit k is set if the sequence number `highest - k` was accepted. The least significant word
+    /// comes first.
     bitmap: [u64; WORDS],
 }
 
@@ -107,7 +108,8 @@ mod tests {
     /// A model in which sequence numbers arrive in any order and any number of times.
     struct WindowModel;
 
-    /// Sequence numbers near the edges of the window.
+    /// Sequence numbers near the edges of the anti-replay window, which the model checker delivers
+    /// in every order.
     const SEQS: [u64; 8] = [0, 1, W - 1, W, W + 1, 2 * W - 1, 2 * W, u64::MAX];
     const W: u64 = ReplayWindow::WIDTH;
 

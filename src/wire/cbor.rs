@@ -10,10 +10,10 @@ use bytes::{BufMut, BytesMut};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CborError {
-    /// The input ends in the middle of an item.
+    /// The input ends in the middle of a CBOR item.
     #[error("unexpected end of CBOR input")]
     UnexpectedEnd,
-    /// An item has a different major type than expected.
+    /// A CBOR item has a different major type than expected.
     #[error("unexpected CBOR type")]
     TypeMismatch,
     /// An integer or length is not in its shortest form, or a length is indefinite.

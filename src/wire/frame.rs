@@ -7,11 +7,11 @@ use bytes::{BufMut, BytesMut};
 /// Length in bytes of a frame header: a `u32` length and a `u8` kind.
 pub const HEADER_LEN: usize = 5;
 
-/// Maximum length in bytes of the plaintext of a record.
+/// Maximum length in bytes of the plaintext in one encrypted record on a link.
 pub const MAX_PLAINTEXT: usize = 64 * 1024;
 
-/// The read buffer is reused only if its capacity is at most twice the body length plus this many
-/// bytes.
+/// The number of bytes by which a read buffer's capacity may exceed twice the frame's body length
+/// and still be reused.
 const MAX_SLACK: usize = 1024;
 
 /// The type of a frame. The discriminant is its number on the wire.

@@ -37,13 +37,14 @@ macro_rules! table {
 }
 
 table! {
-    /// A signed post.
+    /// A post: a signed application message that is broadcast to all members.
     Post post { POST = 1 }
-    /// An envelope for one member or for all members.
+    /// An envelope: a signed wrapper that routes a message to one member or to all members.
     Envelope envelope { ENVELOPE = 2 }
     /// A message of the membership ledger.
     Ledger ledger { HERE = 16 ASK = 17 HAVE = 18 WANT = 19 STATEMENTS = 20 PART = 21 }
-    /// An application to join, which an applicant sends to its sponsor.
+    /// An application to join the community, which the applicant sends to the member that sponsors
+    /// it.
     Apply apply { APPLY = 22 }
     /// The status of an application to join, which the sponsor sends to the applicant.
     Receipt receipt { RECEIPT = 23 }
@@ -52,16 +53,17 @@ table! {
         STATUS = 41 ENTRY = 42 ROOT_QUERY = 43 ROOT_REPORT = 44
         SYNC_REQUEST = 45 SYNC_RESPONSE = 46 BLOB_REQUEST = 47 BLOB_FRAGMENT = 48
     }
-    /// HEAD gossip, including anti-entropy and bot info.
+    /// Gossip of HEADs (the members' signed status reports), including anti-entropy and bot info.
     Head head {
         HEADS = 51 DIGEST = 52 BUCKETS = 53 SUMMARIES = 54 GET_HEADS = 55 PROOF = 56
         GET_INFO = 57 INFO = 58
     }
     /// Plumtree control messages.
     Plumtree plumtree { GRAFT = 60 PRUNE = 61 IHAVE = 62 }
-    /// Overlay maintenance.
+    /// Messages that maintain the overlay network, which determines the bots that link to each
+    /// other.
     Overlay overlay { POSITION = 63 ROLE = 64 REFUSE = 65 CONTACTS = 66 }
-    /// Commands: these are the bodies of letters.
+    /// Remote command calls and their responses, which travel inside envelopes.
     Command command { CALL = 70 READY = 71 STATUS = 72 QUERY = 73 }
     /// The cluster protocol of `interbot-cluster`. It uses links of its own, so a node rejects
     /// these messages.

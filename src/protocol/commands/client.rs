@@ -1,4 +1,5 @@
-//! The calling side: selects callees, retransmits with backoff, and collects statuses (K-4, K-6).
+//! The calling side of remote commands: selects callees, retransmits with backoff, and collects
+//! statuses (K-4, K-6).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -13,10 +14,10 @@ use crate::identity::BotId;
 use crate::macros::trace;
 use crate::time::Instant;
 
-/// Maximum number of outgoing calls that can be in progress at the same time.
+/// Maximum number of outgoing remote command calls that can be in progress at the same time.
 pub const MAX_CALLS: usize = 256;
 
-/// The delay before the first retransmission. It doubles with each further attempt.
+/// The delay before a command call is first retransmitted. It doubles with each further attempt.
 const INITIAL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Caps the retransmission interval at 32 seconds.
 const MAX_BACKOFF_EXPONENT: u8 = 4;
@@ -24,32 +25,34 @@ const MAX_BACKOFF_EXPONENT: u8 = 4;
 const NEXT_CANDIDATE_DELAY: Duration = Duration::from_secs(1);
 /// Spaces out the retransmissions of a [`CallTarget::All`] call to avoid a burst.
 const BROADCAST_RETRY_STAGGER: Duration = Duration::from_millis(10);
-/// How many READY messages from one callee trigger an immediate retransmission. After that the
-/// normal backoff applies, so that a callee cannot make us retransmit in a tight loop.
+/// How many READY messages (cookie challenges) from one callee trigger an immediate retransmission
+/// of the call. After that the normal backoff applies, so that a callee cannot make us retransmit
+/// in a tight loop.
 const MAX_IMMEDIATE_COOKIE_RETRIES: u8 = 8;
 
-/// The state of an outgoing call with respect to one member.
+/// The state of an outgoing command call with respect to one of the members that it addresses.
 #[derive(Clone, Debug)]
 struct Callee {
-    /// The latest status that the member reported.
+    /// The latest status that this callee reported for the call, or `None` if it has reported none.
     status: Option<CallStatus>,
-    /// The latest cookie that the member issued.
+    /// The latest freshness cookie that this callee issued, which retransmissions of the call echo.
     cookie: Option<Cookie>,
     cookie_retries: u8,
-    /// The number of messages sent to this member alone.
+    /// The number of unicast messages sent to this callee for the call, which determines the
+    /// backoff.
     attempts: u8,
-    /// When the next message to this member is due.
+    /// When the call is next sent or retransmitted to this callee.
     send_at: Instant,
 }
 
 impl Callee {
-    /// Returns `true` until the member has reported a final status.
+    /// Returns `true` until this callee has reported a final status for the call.
     fn is_pending(&self) -> bool {
         !self.status.as_ref().is_some_and(CallStatus::is_final)
     }
 }
 
-/// An outgoing call that has not ended.
+/// An outgoing remote command call that has neither completed nor timed out.
 #[derive(Clone, Debug)]
 pub(super) struct OpenCall {
     call: Call,
@@ -60,7 +63,7 @@ pub(super) struct OpenCall {
     deadline: Instant,
     /// `true` until a [`CallTarget::All`] call has been broadcast.
     needs_broadcast: bool,
-    /// When the call must be processed next.
+    /// When the outgoing call next needs attention, to be retransmitted or ended.
     due_at: Instant,
 }
 
@@ -93,7 +96,8 @@ impl OpenCall {
 }
 
 impl Commands {
-    /// Validates `request` and registers the call. `process_due_calls` sends it.
+    /// Validates `request` and registers it as an outgoing call, which `process_due_calls` then
+    /// sends.
     pub(super) fn open_call(&mut self, request: CallRequest) -> Result<CallId, CallError> {
         let timeout_ms = u64::try_from(request.timeout.as_millis()).unwrap_or(u64::MAX);
         if request.arguments.len() > MAX_PAYLOAD {
@@ -177,7 +181,8 @@ impl Commands {
         callees
     }
 
-    /// Handles READY by scheduling a retransmission of the call with `cookie` (K-3).
+    /// Handles a callee's READY message by scheduling a retransmission of the call that echoes
+    /// `cookie` (K-3).
     pub(super) fn handle_ready(&mut self, from: BotId, id: CallId, cookie: Cookie) {
         let now = self.now.instant;
         let Some(open) = self.calls.get_mut(&id) else {
@@ -215,7 +220,8 @@ impl Commands {
         open.update_due_at(self.now.instant);
     }
 
-    /// Handles STATUS, and emits an event if it advances the call's state at that callee.
+    /// Handles a callee's STATUS message, and emits an event if it advances the call's state at
+    /// that callee.
     pub(super) fn handle_status(&mut self, from: BotId, id: CallId, status: CallStatus) {
         let now = self.now.instant;
         let Some(open) = self.calls.get_mut(&id) else {

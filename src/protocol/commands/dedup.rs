@@ -13,17 +13,20 @@ use super::message::{Call, CallId, CallStatus, MAX_PAYLOAD};
 use crate::identity::BotId;
 use crate::time::UnixMillis;
 
-/// The size limit for one caller: about 2,000 entries without a result, or 30 with the largest.
+/// The deduplication table's size limit in bytes for one caller: about 2,000 calls without a
+/// result, or 30 with results of maximum size.
 const MAX_BYTES_PER_CALLER: usize = 512 * 1024;
-/// The size limit for all callers together, which 32 callers at their own limit reach.
+/// The deduplication table's size limit in bytes for all callers together. It equals 32 times the
+/// per-caller limit.
 const MAX_TOTAL_BYTES: usize = 16 * 1024 * 1024;
-/// Even if the table is full, each caller may use the total limit divided by this number. That is
-/// enough for one running invocation.
+/// Even if the deduplication table is full, each caller may use the table's total size limit
+/// divided by this number. That is enough for one running command.
 const GUARANTEED_SHARE_DIVISOR: usize = 512;
-/// The size that is accounted for an entry in addition to its result, in memory and on disk.
+/// The bytes that each call in the deduplication table is charged in addition to its result, to
+/// cover its overhead in memory and on disk.
 const ENTRY_OVERHEAD: usize = 256;
 
-/// The stored state of one incoming call.
+/// What the deduplication table stores about one incoming command call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DedupEntry {
     pub(super) created_at: UnixMillis,
@@ -41,7 +44,8 @@ impl DedupEntry {
         }
     }
 
-    /// Returns the number of bytes that the entry counts towards the limits.
+    /// Returns the number of bytes that this call counts towards the deduplication table's size
+    /// limits.
     fn size(&self) -> usize {
         if self.status.is_final() {
             ENTRY_OVERHEAD + self.status.to_parts().1.len()
@@ -56,11 +60,12 @@ impl DedupEntry {
 struct CallerEntries {
     horizon: UnixMillis,
     calls: BTreeMap<CallId, DedupEntry>,
-    /// The total size of `calls`.
+    /// The number of bytes that this caller's calls occupy in the deduplication table.
     size: usize,
 }
 
-/// The calls of one caller that were evicted together, and the caller's new horizon.
+/// The calls of one caller that were evicted from the deduplication table together, and the
+/// caller's new horizon: the latest expiry time among its evicted calls.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Eviction {
     pub(super) caller: BotId,
@@ -73,8 +78,8 @@ pub(super) struct Eviction {
 pub(super) struct DedupTable {
     pub(super) max_bytes_per_caller: usize,
     pub(super) max_total_bytes: usize,
-    /// Callers are never removed. Their number is bounded by the number of bots that were ever
-    /// members.
+    /// The deduplication state of each caller. Callers are never removed; their number is bounded
+    /// by the number of bots that were ever members.
     callers: BTreeMap<BotId, CallerEntries>,
 }
 
@@ -93,7 +98,8 @@ impl DedupTable {
         self.callers.get(caller)?.calls.get(call)
     }
 
-    /// Returns the horizon of `caller`. A call that expires at or before it must not start.
+    /// Returns the latest expiry time among the evicted calls of `caller`. A call that expires at
+    /// or before it may be a replay, and must not start.
     pub(super) fn horizon(&self, caller: &BotId) -> UnixMillis {
         self.callers
             .get(caller)
@@ -104,7 +110,8 @@ impl DedupTable {
         self.callers.values().map(|entries| entries.size).sum()
     }
 
-    /// Returns `true` if `entry` can be inserted for `caller` within the size limits.
+    /// Returns `true` if `entry` can be inserted for `caller` within the deduplication table's size
+    /// limits.
     pub(super) fn has_capacity(&self, caller: &BotId, entry: &DedupEntry) -> bool {
         let size = entry.size();
         let caller_size = self.callers.get(caller).map_or(0, |entries| entries.size) + size;
@@ -113,7 +120,7 @@ impl DedupTable {
             && (self.size() + size <= self.max_total_bytes || caller_size <= guaranteed_share)
     }
 
-    /// Inserts or replaces the entry of a call, without checking the size limits.
+    /// Inserts or replaces a call in the deduplication table, without checking the size limits.
     pub(super) fn insert(&mut self, caller: BotId, call: CallId, entry: DedupEntry) {
         let entries = self.callers.entry(caller).or_default();
         entries.size += entry.size();
@@ -122,7 +129,8 @@ impl DedupTable {
         }
     }
 
-    /// Evicts expired entries to make room for `entry`, a new call from `caller`.
+    /// Evicts expired calls from the deduplication table to make room for `entry`, a new call from
+    /// `caller`.
     ///
     /// The creation time of a call shows that its caller no longer waits for calls that expired
     /// before then. If evicting those is not enough for the total limit, the entries of all callers
@@ -176,7 +184,8 @@ impl DedupTable {
             .collect()
     }
 
-    /// Raises the horizon of `caller` to at least `horizon`, when restoring stored state.
+    /// Raises the time up to which calls of `caller` are rejected as expired to at least `horizon`,
+    /// when restoring stored state.
     pub(super) fn raise_horizon(&mut self, caller: BotId, horizon: UnixMillis) {
         let entries = self.callers.entry(caller).or_default();
         entries.horizon = entries.horizon.max(horizon);

@@ -25,11 +25,11 @@ pub enum CommandAction {
     /// Make a storage item durable, then call
     /// [`Commands::handle_persisted`](super::Commands::handle_persisted).
     Persist {
-        /// The number of this write. Numbers increase.
+        /// The sequence number of this storage write. It increases with every write.
         write: u64,
-        /// The item's key: at most 64 bytes of lower-case letters, digits and `/`.
+        /// The storage key: at most 64 bytes of lower-case letters, digits and `/`.
         key: Bytes,
-        /// The item's new value, at most 17 kB. An empty value deletes the item.
+        /// The value to store, at most 17 kB. An empty value deletes the storage item.
         value: Bytes,
     },
     /// Pass an event to the application.
@@ -48,9 +48,9 @@ pub enum CommandEvent {
     Invocation(Invocation),
     /// A callee reported a new status for one of this bot's calls.
     Status {
-        /// The id of the call.
+        /// The id of the command call whose status changed.
         call: CallId,
-        /// The callee.
+        /// The member that was called and reported the status.
         from: BotId,
         /// The status that the callee reported.
         status: CallStatus,
@@ -58,7 +58,7 @@ pub enum CommandEvent {
     /// One of this bot's calls has ended, because all callees reported a final status or because
     /// it timed out. This is the last event for the call.
     Ended {
-        /// The id of the call.
+        /// The id of the command call that has ended.
         call: CallId,
         /// The callees that reported no final status, each with its latest status if there is one.
         /// The command may have run on them, or may still run.
@@ -92,20 +92,20 @@ impl CommandEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct InvocationId {
-    /// The member that made the call.
+    /// The member that called the command.
     pub caller: BotId,
-    /// The id that the caller gave the call.
+    /// The id that the caller chose for its command call.
     pub call: CallId,
 }
 
-/// An incoming call that the application should execute.
+/// An incoming command call from another member, which the application should execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Invocation {
-    /// The id to respond with.
+    /// The id that identifies this incoming call when the application responds to it.
     pub id: InvocationId,
-    /// The name of the command.
+    /// The name of the command that the application should execute.
     pub name: CommandName,
     /// The caller's arguments. The library does not interpret or validate them.
     pub arguments: Bytes,
@@ -145,11 +145,11 @@ pub enum RespondError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum CallTarget {
-    /// The given member, which must not be this bot.
+    /// Call the command on the given member, which must not be this bot.
     One(BotId),
-    /// All members except this bot.
+    /// Call the command on all members except this bot.
     All,
-    /// At most one of the other members that advertise the command, chosen at random.
+    /// Call the command on at most one of the other members that advertise it, chosen at random.
     Any,
 }
 
@@ -160,16 +160,16 @@ pub enum CallTarget {
 pub struct CallRequest {
     /// The members on which the command is called.
     pub target: CallTarget,
-    /// The name of the command.
+    /// The name of the remote command to call.
     pub name: CommandName,
-    /// The arguments, at most 16 KiB. By convention they are one CBOR value.
+    /// The command's arguments, at most 16 KiB. By convention they are one CBOR value.
     pub arguments: Bytes,
     /// How long to wait for results, from 1 millisecond to 24 hours.
     pub timeout: Duration,
 }
 
 impl CallRequest {
-    /// Creates a request with a timeout of 30 seconds.
+    /// Creates a request to call a remote command, with a timeout of 30 seconds.
     pub fn new(target: CallTarget, name: CommandName, arguments: impl Into<Bytes>) -> Self {
         Self {
             target,
@@ -184,7 +184,7 @@ impl CallRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The arguments exceed 16 KiB.
+    /// The command's arguments exceed 16 KiB.
     #[error("call arguments exceed 16 KiB")]
     ArgumentsTooLarge,
     /// The timeout is shorter than 1 millisecond or longer than 24 hours.
@@ -203,18 +203,18 @@ pub enum CallError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Principal {
-    /// Every current and future member.
+    /// The permission applies to every current and future member.
     AnyMember,
-    /// The given member.
+    /// The permission applies only to the given member.
     Member(BotId),
 }
 
-/// The commands that a grant covers.
+/// The commands that an access control grant allows a member to call.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum CommandScope {
-    /// All registered commands, including those that are registered later.
+    /// The permission covers all registered commands, including those that are registered later.
     All,
-    /// The command with the given name.
+    /// The permission covers only the command with the given name.
     Named(CommandName),
 }

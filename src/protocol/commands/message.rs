@@ -33,7 +33,7 @@ pub struct CallId(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cookie(pub [u8; 24]);
 
-/// The content of a CALL message.
+/// The content of a CALL message, which asks another member to run a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
     /// The id of the call, which is the same in all retransmissions.
@@ -45,14 +45,14 @@ pub struct Call {
     /// How many milliseconds after `created_at` the call expires, from 1 to
     /// [`MAX_CALL_TIMEOUT_MS`].
     pub timeout_ms: u64,
-    /// If `true`, the call runs only with a valid cookie. This lets the caller select one of
-    /// several candidates (K-4).
+    /// If `true`, the callee runs the command only after the caller has echoed a cookie from it.
+    /// This lets the caller select one of several candidate callees (K-4).
     pub needs_cookie: bool,
-    /// The name of the command.
+    /// The name of the command that the callee is asked to run.
     pub name: CommandName,
-    /// The arguments, at most [`MAX_PAYLOAD`] bytes.
+    /// The command's arguments, at most [`MAX_PAYLOAD`] bytes.
     pub arguments: Bytes,
-    /// The latest cookie that the recipient issued for this call, if any.
+    /// The latest freshness cookie that the callee issued for this call, if any.
     pub cookie: Option<Cookie>,
 }
 
@@ -142,16 +142,16 @@ pub enum CommandMessage {
     Call(Call),
     /// READY: the callee will run the call if the caller retransmits it with this cookie.
     Ready {
-        /// The id of the call.
+        /// The id of the command call for which the cookie was issued.
         call: CallId,
-        /// The cookie to echo.
+        /// The freshness cookie that the caller must include when it retransmits the call.
         cookie: Cookie,
     },
     /// STATUS: the callee reports the status of a call.
     Status {
-        /// The id of the call.
+        /// The id of the command call whose status is reported.
         call: CallId,
-        /// The status at the callee.
+        /// The progress or result of the command call at the callee.
         status: CallStatus,
     },
     /// QUERY: the caller requests the status of a call that the callee has accepted.

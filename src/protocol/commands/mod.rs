@@ -57,8 +57,8 @@ pub const MAX_COMMANDS_PER_MEMBER: usize = 256;
 
 /// How often expired entries are evicted from the deduplication table.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
-/// How long the periodic sweep keeps an entry after its call expired. The expiry time comes from
-/// the caller's clock, which may differ from ours by this much.
+/// How long the deduplication table keeps a call after it expired, in milliseconds. The expiry time
+/// comes from the caller's clock, which may differ from ours by this much.
 const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// The state machine that makes this bot's calls and serves the calls of other members.
@@ -110,7 +110,8 @@ const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 pub struct Commands {
     local_id: BotId,
     random: Random,
-    /// The key that authenticates cookies. It changes at every start.
+    /// The secret key that authenticates the freshness cookies issued to callers. It changes at
+    /// every start.
     cookie_secret: Zeroizing<[u8; 32]>,
     now: Now,
     members: BTreeSet<BotId>,
@@ -122,7 +123,7 @@ pub struct Commands {
     grants: BTreeSet<(Principal, CommandScope)>,
     dedup: DedupTable,
     rate_limits: BTreeMap<BotId, RateLimits>,
-    /// This bot's calls that have not ended.
+    /// This bot's outgoing command calls that are still in progress, by call id.
     calls: BTreeMap<CallId, OpenCall>,
     /// Actions that are released once the given write is durable (persist-before-send).
     awaiting_durability: VecDeque<(u64, CommandAction)>,
@@ -135,7 +136,7 @@ pub struct Commands {
 }
 
 impl Commands {
-    /// Creates the state machine without stored state.
+    /// Creates the state machine for remote commands, without stored state.
     ///
     /// `seed` must be 32 random bytes that are generated anew at every start.
     #[must_use]
@@ -191,7 +192,8 @@ impl Commands {
         (commands, corrupted)
     }
 
-    /// Handles a message. The caller must have verified that `from` signed it for this community.
+    /// Handles a message of the command protocol. The caller must have verified that `from` signed
+    /// it for this community.
     pub fn handle_message(&mut self, now: Now, from: BotId, message: CommandMessage) {
         self.update_clock(now);
         if self.admit_message(from) {
@@ -219,7 +221,7 @@ impl Commands {
         self.process_due();
     }
 
-    /// Replaces the set of members. Only members can call and be called.
+    /// Replaces the set of community members. Only members can call commands and be called.
     pub fn set_members(&mut self, now: Now, members: impl IntoIterator<Item = BotId>) {
         self.update_clock(now);
         self.members = members.into_iter().collect();
@@ -230,7 +232,8 @@ impl Commands {
         self.process_due();
     }
 
-    /// Replaces the commands that `member` advertises, which [`CallTarget::Any`] selects by.
+    /// Replaces the commands that `member` advertises. [`CallTarget::Any`] calls go only to members
+    /// that advertise the command.
     ///
     /// Only the first [`MAX_COMMANDS_PER_MEMBER`] names are kept. Does nothing for a non-member.
     pub fn set_remote_commands(
@@ -275,7 +278,8 @@ impl Commands {
         Ok(id)
     }
 
-    /// Completes an invocation. The result is sent to the caller once it is durable.
+    /// Completes an incoming command call with its result, which is sent to the caller once it is
+    /// durable.
     ///
     /// # Errors
     ///
@@ -312,7 +316,7 @@ impl Commands {
         self.grants.insert((principal, scope));
     }
 
-    /// Removes the grant that was made with the same arguments.
+    /// Revokes a permission to call commands that was granted with the same arguments.
     ///
     /// This does not deny access: a member can still call a command that another grant covers.
     pub fn revoke(&mut self, principal: Principal, scope: CommandScope) {
@@ -361,7 +365,8 @@ impl Commands {
         }
     }
 
-    /// Returns `true` if `action` announces the start of an invocation that has already ended.
+    /// Returns `true` if `action` would announce the start of an incoming command call that has
+    /// already ended.
     fn is_stale(&self, action: &CommandAction) -> bool {
         let id = match action {
             CommandAction::Notify(CommandEvent::Invocation(invocation)) => invocation.id,
@@ -425,7 +430,8 @@ impl Commands {
     }
 }
 
-/// Command messages travel in envelopes, so the link callbacks keep their empty defaults.
+/// Command messages are routed in signed envelopes and not tied to a link, so this state machine
+/// ignores link events.
 impl StateMachine for Commands {
     fn wake_at(&self, _: Now) -> Option<Instant> {
         Some(self.wake_at())

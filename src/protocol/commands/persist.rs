@@ -1,4 +1,5 @@
-//! Persistence of the deduplication table: one storage item per call, and one per horizon.
+//! Persistence of the deduplication table: one storage item per incoming call, and one per caller
+//! for its horizon (the latest expiry time among its evicted calls).
 //!
 //! The body of a call item is the caller's id (32 bytes), the call id (16), the creation and expiry
 //! times (8 each, big-endian), the status code (1) and the status detail. The body of a horizon
@@ -17,9 +18,10 @@ use crate::storage;
 use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
-/// The key prefix of the items that store incoming calls.
+/// The key prefix of the storage items that hold incoming command calls, for deduplication.
 const CALL_PREFIX: &str = "command/call/";
-/// The key prefix of the items that store horizons.
+/// The key prefix of the storage items that hold each caller's horizon: the latest expiry time
+/// among its calls that were evicted from the deduplication table.
 const HORIZON_PREFIX: &str = "command/horizon/";
 
 /// Returns `prefix` followed by a hash of `parts`, truncated so that the key fits in 64 bytes.
@@ -94,7 +96,8 @@ impl Commands {
         self.dedup.insert(caller, call, entry);
     }
 
-    /// Persists the new horizons, and deletes the items of the evicted calls.
+    /// Persists evictions from the deduplication table: stores each caller's new horizon (its
+    /// latest evicted expiry time), and deletes the evicted calls from storage.
     pub(super) fn persist_evictions(&mut self, evictions: Vec<Eviction>) {
         for eviction in evictions {
             let caller = eviction.caller;

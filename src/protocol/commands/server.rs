@@ -27,19 +27,22 @@ const MESSAGE_RATE: Rate = Rate {
     per_second: 20,
     burst: 400,
 };
-/// Maximum number of concurrent invocations from one caller, which leaves room for other callers.
+/// Maximum number of commands that run concurrently for one caller, which leaves room for other
+/// callers.
 const MAX_RUNNING_PER_CALLER: usize = 8;
 /// Maximum number of concurrent invocations from all callers, which bounds the handlers' load.
 const MAX_RUNNING: usize = 64;
-/// How far ahead of our clock a call may be dated and still run without a cookie.
+/// How far ahead of our clock a command call may be dated, in milliseconds, and still run without a
+/// cookie exchange to prove its freshness.
 const MAX_FRESH_SKEW_MS: u64 = 60_000;
-/// How far ahead of our clock a call may be dated at all. This limits how far a caller whose clock
-/// is temporarily wrong can raise its own horizon.
+/// How far ahead of our clock a command call may be dated at all, in milliseconds. This limits how
+/// long a caller whose clock was temporarily wrong can have its later calls rejected as expired.
 const MAX_CLOCK_SKEW_MS: u64 = 24 * 60 * 60 * 1000;
-/// How long a cookie is valid. This exceeds a caller's longest retransmission interval.
+/// How long a freshness cookie that was issued to a caller stays valid. This exceeds a caller's
+/// longest retransmission interval.
 const COOKIE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// The token buckets of one member.
+/// The token buckets that limit one member's command calls and command messages.
 #[derive(Clone, Debug)]
 pub(super) struct RateLimits {
     calls: TokenBucket,
@@ -74,7 +77,7 @@ impl Commands {
         is_admitted
     }
 
-    /// Handles CALL.
+    /// Handles a CALL message, in which another member asks this bot to run a command.
     pub(super) fn handle_call(&mut self, from: BotId, call: Call) {
         if call.to.is_some_and(|to| to != self.local_id) {
             // K-8
@@ -189,7 +192,7 @@ impl Commands {
         self.dedup.has_capacity(caller, entry)
     }
 
-    /// Handles QUERY.
+    /// Handles a QUERY message, in which a caller asks for the status of its earlier call.
     pub(super) fn handle_query(&mut self, from: BotId, call: CallId) {
         if self.dedup.get(&from, &call).is_some() {
             self.send_stored_status(from, call);

@@ -6,17 +6,18 @@
 use super::ids::EntryVersion;
 use crate::time::UnixMillis;
 
-/// Maximum time by which an entry may be ahead of the local wall clock, in milliseconds (10
-/// minutes).
+/// Maximum time by which the timestamp of a data entry may be ahead of the local wall clock, in
+/// milliseconds (10 minutes).
 ///
 /// Entries further ahead are deferred (E-6). The limit allows for a computer without NTP, whose
 /// clock drifts by minutes per month.
 pub(crate) const MAX_AHEAD_MS: u64 = 10 * 60 * 1000;
 
-/// Exclusive upper bound for versions. The top bit is reserved (E-5).
+/// Exclusive upper bound for the 64-bit versions of data entries. The top bit is reserved (E-5).
 pub(super) const VERSION_LIMIT: EntryVersion = EntryVersion(1 << 63);
 
-/// Returns the version for a new entry: one more than the maximum of `now` and `seen` (E-5).
+/// Returns the hybrid logical clock timestamp for a new write: one more than the maximum of `now`
+/// and `seen` (E-5).
 ///
 /// Future versions in `seen` are ignored. Otherwise one wrong clock would push all later versions
 /// into the future.

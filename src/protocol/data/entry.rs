@@ -1,4 +1,5 @@
-//! Signed entries, their canonical encoding (E-1), and the derivation of their tree keys.
+//! Signed entries of the replicated key-value store, their canonical encoding (E-1), and the
+//! derivation of their Merkle tree keys.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -14,19 +15,20 @@ use crate::wire::{DecodeError, FixedReader};
 
 /// Maximum length of a namespace name, in bytes.
 const MAX_NAMESPACE_LEN: usize = 32;
-/// Maximum length of a key, in bytes.
+/// Maximum length of a key in the replicated key-value store, in bytes.
 pub const MAX_KEY_LEN: usize = 128;
-/// Maximum length of an inline value, in bytes. It equals the length of the hash that would replace
-/// the value.
+/// Maximum length in bytes of a value that is stored inline in its signed entry. It equals the
+/// length of the hash that would replace the value.
 pub const MAX_INLINE_LEN: usize = 32;
-/// Maximum length of a value, in bytes (65,024). A value and its signed entry together fit in 64
-/// KiB.
+/// Maximum length of a value in the replicated key-value store, in bytes (65,024). A value and its
+/// signed entry together fit in 64 KiB.
 pub const MAX_VALUE_LEN: usize = 64 * 1024 - 512;
 /// Maximum length of an encoded [`SignedEntry`], in bytes.
 const MAX_ENTRY_LEN: usize =
     FIXED_FIELDS_LEN + 2 + MAX_NAMESPACE_LEN + MAX_KEY_LEN + 4 + 32 + SIGNATURE_LEN;
 
-/// Total length of the fields `flags`, `author`, `version`, `since` and `expiry`.
+/// Total length in bytes of a signed entry's fixed-size fields `flags`, `author`, `version`,
+/// `since` and `expiry`.
 const FIXED_FIELDS_LEN: usize = 1 + 32 + 8 + 8 + 8;
 const SIGNATURE_LEN: usize = 64;
 
@@ -87,12 +89,13 @@ impl Value {
     }
 }
 
-/// The fields of an entry before signing.
+/// The fields of a key-value write before its author signs it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UnsignedEntry<'a> {
     pub(crate) author: BotId,
     pub(crate) version: EntryVersion,
-    /// Version of the original write. Equal to `version` unless this is a renewal (E-8).
+    /// Version of the original write. Equal to `version` unless the author has re-signed the entry
+    /// to keep it from being garbage-collected (E-8).
     pub(crate) since: EntryVersion,
     pub(crate) expiry: Option<UnixMillis>,
     pub(crate) namespace: &'a str,
@@ -102,7 +105,7 @@ pub(crate) struct UnsignedEntry<'a> {
 }
 
 impl UnsignedEntry<'_> {
-    /// Encodes the entry and signs it for `community`.
+    /// Encodes the key-value entry and signs it for `community`.
     pub(crate) fn sign(&self, community: &CommunityId, signer: &dyn Signer) -> SignedEntry {
         let mut out = Vec::with_capacity(MAX_ENTRY_LEN);
         let flags = match self.value {
@@ -164,7 +167,7 @@ impl SignedEntry {
         }
     }
 
-    /// Decodes the first of several concatenated entries, copying its bytes.
+    /// Decodes the first of several concatenated signed entries, copying its bytes.
     ///
     /// # Errors
     ///
@@ -221,7 +224,7 @@ impl SignedEntry {
         &self.0
     }
 
-    /// Returns the id of the bot that wrote the entry.
+    /// Returns the id of the bot that wrote and signed this key-value entry.
     #[must_use]
     pub fn author(&self) -> BotId {
         BotId::from_bytes_unchecked(self.array(1))
@@ -329,12 +332,13 @@ impl SignedEntry {
         )
     }
 
-    /// Returns the length of the inline value or blob, or 0 for a tombstone.
+    /// Returns the length in bytes of the entry's value, whether inline or stored separately, or 0
+    /// for a tombstone.
     pub(super) fn value_length(&self) -> u64 {
         self.value().map_or(0, |value| value.length() as u64)
     }
 
-    /// Returns `true` if the entry is a deletion.
+    /// Returns `true` if the entry is a tombstone, which marks its key as deleted.
     pub(super) fn is_tombstone(&self) -> bool {
         self.0[0] == FLAG_TOMBSTONE
     }
@@ -401,7 +405,7 @@ pub fn is_valid_key(key: &str) -> bool {
 pub struct TreeKeyHasher([u8; 32]);
 
 impl TreeKeyHasher {
-    /// Creates the hasher for `community`.
+    /// Creates the hasher that derives Merkle tree keys for the entries of `community`.
     #[must_use]
     pub fn new(community: &CommunityId) -> Self {
         Self(blake3::derive_key(
@@ -410,7 +414,7 @@ impl TreeKeyHasher {
         ))
     }
 
-    /// Returns the tree key of `author`'s entry for `key` in `namespace`.
+    /// Returns the Merkle tree key of `author`'s entry for `key` in `namespace`.
     #[must_use]
     pub fn tree_key(&self, namespace: &str, author: &BotId, key: &str) -> TreeKey {
         let mut hash = blake3::Hasher::new_keyed(&self.0);
@@ -420,7 +424,7 @@ impl TreeKeyHasher {
         TreeKey(*hash.finalize().as_bytes())
     }
 
-    /// Returns the tree key of a signed entry.
+    /// Returns the key under which a signed entry is stored in the Merkle tree.
     #[must_use]
     pub fn tree_key_of(&self, signed: &SignedEntry) -> TreeKey {
         self.tree_key(signed.namespace(), &signed.author(), signed.key())

@@ -1,4 +1,4 @@
-//! Identifiers and versions of entries.
+//! Identifiers and versions of entries in the replicated key-value store.
 
 use core::fmt;
 
@@ -30,13 +30,14 @@ hash_id! {
 pub struct EntryVersion(pub u64);
 
 impl EntryVersion {
-    /// Returns the smallest version in the millisecond `time`, with counter 0.
+    /// Returns the smallest hybrid logical clock timestamp in the millisecond `time`, with counter
+    /// 0.
     #[must_use]
     pub const fn at(time: UnixMillis) -> Self {
         Self(time.0 << 16)
     }
 
-    /// Returns the wall-clock component.
+    /// Returns the wall-clock component of this hybrid logical clock timestamp.
     #[must_use]
     pub const fn time(self) -> UnixMillis {
         UnixMillis(self.0 >> 16)

@@ -16,7 +16,8 @@ pub enum MergePolicy {
     PerAuthor,
     /// The most recent write or deletion by any member wins. Ties go to the greater author id.
     LastWriterWins,
-    /// A value is effective once at least this many current members have written it.
+    /// A value takes effect once at least this many current members have written that same value
+    /// under the key.
     ///
     /// If several values qualify, the one with the most authors wins, and then the one with the
     /// smallest hash.
@@ -32,11 +33,12 @@ pub enum MergePolicy {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Quota {
-    /// Maximum number of keys that have a value. Defaults to 10,000.
+    /// Maximum number of keys for which one member may have a value in the namespace. Defaults to
+    /// 10,000.
     pub entries: u32,
-    /// Maximum total length of all values, in bytes. Defaults to 10 MiB.
+    /// Maximum total length of one member's values in the namespace, in bytes. Defaults to 10 MiB.
     pub bytes: u64,
-    /// Maximum number of writes per hour. Defaults to 10,000.
+    /// Maximum number of writes per hour by one member in the namespace. Defaults to 10,000.
     pub writes_per_hour: u32,
 }
 
@@ -66,16 +68,19 @@ impl Default for Quota {
     }
 }
 
-/// How the local bot treats a namespace. The policy is not replicated and does not affect the root.
+/// How the local bot reacts to changes in a namespace of the shared data. The policy is not
+/// replicated and does not affect the Merkle root.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum LocalPolicy {
-    /// Emit change events, and mark effective values as ones to act on automatically.
+    /// Emit change events for the namespace, and mark its values as ones that the bot should act on
+    /// automatically.
     #[default]
     Apply,
-    /// Emit change events, but leave it to the owner to act on the values.
+    /// Emit change events for the namespace, but leave it to the bot's owner to act on the values.
     Notify,
-    /// Replicate the entries for other members, but emit no change events and store no blobs.
+    /// Replicate the namespace's entries for other members, but emit no change events and do not
+    /// store its large values (blobs).
     Ignore,
 }
 
@@ -83,10 +88,10 @@ pub enum LocalPolicy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NamespaceError {
-    /// The name is not 1 to 32 lower-case ASCII letters, digits and `-`.
+    /// The namespace name is not 1 to 32 lower-case ASCII letters, digits and `-`.
     #[error("invalid namespace name: expected 1 to 32 lower-case letters, digits or `-`")]
     InvalidName,
-    /// The name is already declared, or is the reserved name `floor`.
+    /// The namespace name is already declared, or is the reserved name `floor`.
     #[error("namespace is already declared or reserved")]
     AlreadyDeclared,
     /// The limit of 200 namespaces has been reached.
@@ -133,7 +138,8 @@ pub(super) struct NamespaceId(pub(super) u8);
 )]
 pub struct Namespaces(Vec<NamespaceConfig>);
 
-/// Reserved namespace for GC floors. Its keys are the names of the other namespaces.
+/// Reserved namespace in which each author publishes its garbage collection floors: the versions up
+/// to which its entries are void. Its keys are the names of the other namespaces.
 pub(super) const FLOOR_NAMESPACE: &str = "floor";
 
 /// Maximum number of declared namespaces. A [`NamespaceId`] must fit in one byte.
@@ -267,9 +273,10 @@ impl Namespaces {
 pub enum AuthorStatus {
     /// The author is a current member.
     Member,
-    /// The author was removed. Its entries are accepted if dated at most one day after `until`.
+    /// The author was removed from the community. Its entries are accepted if dated at most one day
+    /// after `until`.
     Former {
-        /// The date of the block that removed the author.
+        /// The timestamp of the membership ledger block that removed the author from the community.
         until: UnixMillis,
     },
     /// The author is neither a current nor a former member. Its entries are rejected.

@@ -10,7 +10,7 @@ use super::key_schedule::short_hash;
 pub struct ChallengeCache(VecDeque<u64>);
 
 impl ChallengeCache {
-    /// The number of challenge strings that one cache remembers (rule L-24).
+    /// The number of handshake challenge strings that one replay cache remembers (rule L-24).
     pub const CAPACITY: usize = 1024;
 
     /// Adds a challenge string to the cache. Returns `false` if it is already present.

@@ -2,21 +2,25 @@
 
 use core::time::Duration;
 
-/// The reason for refusing or closing a link, as sent to the peer in a KO or CLOSE.
+/// The reason for refusing or closing a link, as sent to the peer in a KO (handshake refusal) or
+/// CLOSE message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum CloseCode {
-    /// The link exceeded a time limit, such as the lifetime of an applicant link.
+    /// The link exceeded a time limit, such as the maximum lifetime of a link from a bot that is
+    /// applying to join.
     #[error("link exceeded its time limit")]
     Timeout,
     /// No link slot is free, or a rate limit is exceeded. The peer may retry later.
     #[error("no capacity for another link")]
     Full,
-    /// The link's slot is needed for a peer with a higher priority.
+    /// The bot has reached its connection limit, and needs the capacity for a peer with a higher
+    /// priority.
     #[error("link slot is needed for a peer with higher priority")]
     LowerPriority,
-    /// The peer belongs to another branch of the overlay tree, or a discovery link has ended.
+    /// The peer belongs to another branch of the overlay's spanning tree, or a temporary link for
+    /// peer discovery has ended.
     #[error("peer is not needed as an overlay neighbour")]
     OtherBranch,
     /// The peer's key does not belong to a member of the community.
@@ -93,8 +97,8 @@ pub enum PeerError {
     /// disagree about the channel binding, for example because only one of them uses TLS.
     #[error("wrong community or channel binding")]
     BadTag,
-    /// There is no acceptable cipher suite, or the server selected a version or suite that is not
-    /// allowed.
+    /// The handshake found no acceptable cipher suite, or the server selected a protocol version or
+    /// suite that is not allowed.
     #[error("version or cipher suite negotiation failed")]
     BadOffer,
     /// An identity proof or record failed AEAD authentication. It was modified, replayed or
@@ -113,8 +117,8 @@ pub enum PeerError {
     /// The peer presented the local bot's own id.
     #[error("peer has our own id")]
     SelfConnection,
-    /// The challenge string is empty, too long, not UTF-8, a palindrome or reused, or the server
-    /// did not return it reversed.
+    /// The handshake's challenge string is empty, too long, not UTF-8, a palindrome or reused, or
+    /// the server did not return it reversed.
     #[error("invalid challenge string")]
     BadChallenge,
     /// An ECHO does not match the oldest outstanding PING.
@@ -161,14 +165,15 @@ pub enum CloseReason {
         /// The minimum delay that the peer requests before the next dial, capped at one hour.
         retry_after: Duration,
     },
-    /// The server refused the link with a cleartext KO.
+    /// The server refused the link with a cleartext, unauthenticated KO (refusal) frame.
     ///
     /// An on-path attacker can forge this, so it is only a hint for when to redial (rule L-29).
     #[error("refused without authentication: {code}")]
     UnauthenticatedReject {
-        /// The close code in the cleartext KO.
+        /// The reason that the server gave in its unauthenticated refusal.
         code: CloseCode,
-        /// The minimum delay that the KO requests before the next dial, capped at one minute.
+        /// The minimum delay before the next dial that the unauthenticated refusal requests, capped
+        /// at one minute.
         retry_after: Duration,
     },
     /// The peer violated the protocol or timed out.

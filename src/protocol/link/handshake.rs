@@ -157,13 +157,15 @@ pub struct AuthenticatedPeer {
     pub peer: BotId,
     /// The role of the local end of the link.
     pub side: Side,
-    /// Whether the client connected as a member or as an applicant. Both signatures cover this.
+    /// Whether the client connected as a member or as an applicant for membership. Both handshake
+    /// signatures cover this.
     pub kind: LinkKind,
     /// The negotiated cipher suite.
     pub suite: CipherSuite,
     /// `true` if the link is bound to an underlying TLS session.
     pub channel_bound: bool,
-    /// The parameters that the peer advertised and signed.
+    /// The capabilities, ledger position and credentials that the peer advertised and signed in the
+    /// handshake.
     pub params: PeerParams,
     /// The final transcript hash, `th4`. It is equal at both ends and unique to the link.
     pub transcript: [u8; 32],
@@ -353,14 +355,15 @@ impl WaitConnectAck {
         })
     }
 
-    /// Returns `true` if the server may select `suite`. AES requires that the client prefers it
-    /// (rule L-36).
+    /// Returns `true` if the server may select the cipher suite `suite`. AES requires that the
+    /// client prefers it (rule L-36).
     fn is_suite_allowed(&self, config: &HandshakeConfig, suite: CipherSuite) -> bool {
         suite == CipherSuite::ChaCha20Poly1305 || config.suites.first() == Some(&suite)
     }
 }
 
-/// Client state: ACK and the challenge string were sent, and OK or KO is expected.
+/// Client handshake state: ACK and the challenge string were sent, and the server's OK (admission)
+/// or KO (refusal) is expected.
 pub(super) struct WaitVerdict {
     authenticated: AuthenticatedPeer,
     records: RecordLayer,
@@ -380,7 +383,8 @@ impl WaitVerdict {
         self.records.sealer.seal_with(now, out, write);
     }
 
-    /// Processes the server's OK or KO, and returns the state for the open link after a valid OK.
+    /// Processes the server's admission (OK) or refusal (KO), and returns the state for the open
+    /// link after a valid OK.
     pub(super) fn handle_verdict(
         mut self,
         header: &[u8; HEADER_LEN],
@@ -416,7 +420,8 @@ pub(super) struct ConnectReceived {
 }
 
 impl ConnectReceived {
-    /// Validates CONNECT without any public-key operation (rule L-17).
+    /// Validates the client's first handshake message, CONNECT, without any public-key operation
+    /// (rule L-17).
     ///
     /// After an outer error the server closes silently. After an inner error it sends a cleartext
     /// KO with that code, because the client has shown that it knows the community id.
@@ -448,7 +453,8 @@ impl ConnectReceived {
         }))
     }
 
-    /// Writes CONNECT+ACK to `out`. This costs one X25519 exchange and one signature.
+    /// Writes the server's handshake response, CONNECT+ACK, to `out`. This costs one X25519
+    /// exchange and one signature.
     pub(super) fn send_connect_ack(
         self,
         config: &HandshakeConfig,
@@ -494,14 +500,15 @@ impl ConnectReceived {
     }
 }
 
-/// Writes a cleartext KO frame to `out`. `retry_after` is in seconds.
+/// Writes an unencrypted handshake refusal (KO frame) to `out`. `retry_after` is in seconds.
 pub(super) fn write_cleartext_ko(code: CloseCode, retry_after: u32, out: &mut BytesMut) {
     put_header(out, FrameKind::CleartextKo, 5);
     out.put_u8(code.to_wire());
     out.put_u32(retry_after);
 }
 
-/// Decodes the body of a cleartext KO into its close code and its capped retry-after.
+/// Decodes an unencrypted handshake refusal (KO frame) into its close code and its capped retry
+/// delay.
 pub(super) fn read_cleartext_ko(body: &[u8]) -> Result<(CloseCode, Duration), PeerError> {
     let &[code, ref retry_after_secs @ ..] = body else {
         return Err(PeerError::BadFrame);
@@ -577,7 +584,8 @@ pub(super) struct WaitChallenge {
 }
 
 impl WaitChallenge {
-    /// Processes the CHALLENGE record. The caller checks separately that the string is not reused.
+    /// Processes the client's encrypted challenge string. The caller checks separately that the
+    /// string is not reused.
     pub(super) fn handle_challenge(
         mut self,
         header: &[u8; HEADER_LEN],
@@ -621,7 +629,7 @@ impl PeerAuthenticated {
         (self.authenticated, self.records)
     }
 
-    /// Writes an encrypted KO to `out`. `retry_after` is in seconds.
+    /// Writes an encrypted handshake refusal (KO record) to `out`. `retry_after` is in seconds.
     pub(super) fn refuse(
         mut self,
         now: Instant,

@@ -25,8 +25,8 @@ pub struct KeepaliveConfig {
     pub max_missed: u8,
     /// Time without receiving a record after which the client closes the link. Defaults to 35 s.
     pub client_idle_timeout: Duration,
-    /// Time to wait for any record after a [probe](super::Link::probe) before closing. Defaults to
-    /// 10 s.
+    /// Time to wait for any record after an on-demand [liveness probe](super::Link::probe) before
+    /// closing the link. Defaults to 10 s.
     pub probe_timeout: Duration,
 }
 
@@ -77,8 +77,9 @@ pub(super) struct Keepalive {
     probe_deadline: Option<Instant>,
     /// `true` while timeouts are suspended, because reading is paused or messages are queued.
     paused: bool,
-    /// `true` if a late timer was ignored since the last activity. Only one is ignored, so that a
-    /// host whose timers are always late still detects a dead peer.
+    /// `true` if a keepalive timeout was ignored since the last activity because its timer fired
+    /// late. Only one is ignored, so that a host whose timers are always late still detects a dead
+    /// peer.
     late_timer_ignored: bool,
 }
 
@@ -116,7 +117,8 @@ impl Keepalive {
         self.outstanding.push_back(nonce);
     }
 
-    /// Starts a probe (rule L-48). Returns `false` if one is already in progress (rule L-56).
+    /// Starts an on-demand liveness probe of the peer (rule L-48). Returns `false` if one is
+    /// already in progress (rule L-56).
     pub(super) fn start_probe(&mut self, now: Instant) -> bool {
         if self.probe_deadline.is_some() {
             return false;
@@ -201,7 +203,8 @@ impl Keepalive {
         }
     }
 
-    /// Restarts all timers at `now`, after a delay that the peer did not cause.
+    /// Restarts all keepalive timers at `now`, after a local delay for which the peer is not to
+    /// blame.
     fn restart_timers(&mut self, now: Instant) {
         self.last_received = now;
         self.last_sent = now;

@@ -179,13 +179,14 @@ impl HandshakeKeys {
     }
 }
 
-/// The initial record keys of a link, named after the side that encrypts with each.
+/// The initial traffic keys of a link, one per direction, each named after the side that encrypts
+/// with it.
 pub(super) struct ApplicationKeys {
     pub(super) client: RecordKey,
     pub(super) server: RecordKey,
 }
 
-/// Derives the record key that follows `key` after a REKEY.
+/// Derives the next traffic key from `key`, when one direction of a link is rekeyed.
 pub(super) fn ratchet(key: &[u8; 32], suite: CipherSuite) -> Zeroizing<[u8; 32]> {
     let mut out = Zeroizing::new([0; 32]);
     expand(

@@ -31,7 +31,8 @@ const CONNECT_ACK_HEADER_LEN: usize = 66;
 pub enum LinkKind {
     /// The client connects as a member of the community.
     Member = 0,
-    /// The client is applying to join, and may only exchange join and ledger messages (rule L-18).
+    /// The client is applying to join the community, and may only exchange messages about its
+    /// application and the membership ledger (rule L-18).
     Applicant = 1,
 }
 
@@ -45,8 +46,8 @@ impl Capabilities {
     pub const NONE: Self = Self(0);
     /// The bot does not accept inbound links.
     pub const CLIENT_ONLY: Self = Self(1);
-    /// Wake-ups are expensive for the bot, so its links use tripled keepalive intervals (rule
-    /// L-44).
+    /// Wake-ups are expensive for the bot, as on a mobile device, so its links use tripled
+    /// keepalive intervals (rule L-44).
     pub const MOBILE: Self = Self(2);
 
     /// All capability bits that this version defines.
@@ -90,9 +91,10 @@ impl Capabilities {
 pub struct PeerParams {
     /// The bot's capability flags.
     pub capabilities: Capabilities,
-    /// The height of the bot's latest ledger block, or 0 without a ledger.
+    /// The height of the latest membership ledger block that the bot has, or 0 without a ledger.
     pub epoch_height: u32,
-    /// The id of the bot's latest ledger block, or all zeros without a ledger.
+    /// The id of the latest membership ledger block that the bot has, or all zeros without a
+    /// ledger.
     pub epoch_id: [u8; 32],
     /// The hash of an applicant's invitation token, or empty. At most 1,024 bytes.
     pub credentials: Bytes,

@@ -109,14 +109,16 @@ use crate::wire::{FrameKind, FrameReader, HEADER_LEN, MAX_PLAINTEXT};
 /// Maximum length in bytes of a message, which is a record's plaintext without its type byte.
 pub const MAX_MESSAGE_LEN: usize = MAX_PLAINTEXT - 1;
 
-/// Upper bound on the retry-after of an authenticated KO or CLOSE (rule L-58).
+/// Upper bound on the retry delay that a peer can request when it refuses or closes a link with an
+/// authenticated message (rule L-58).
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
-/// Upper bound on the retry-after of a cleartext KO, which an on-path attacker can forge (rule
-/// L-29).
+/// Upper bound on the retry delay in an unencrypted handshake refusal (KO), which an on-path
+/// attacker can forge (rule L-29).
 const MAX_UNAUTHENTICATED_RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// Converts the retry-after of an authenticated KO or CLOSE, applying [`MAX_RETRY_AFTER`].
+/// Converts the retry delay in a peer's authenticated refusal or CLOSE from seconds to a duration,
+/// capped at [`MAX_RETRY_AFTER`].
 fn retry_after(seconds: u32) -> Duration {
     Duration::from_secs(u64::from(seconds)).min(MAX_RETRY_AFTER)
 }
@@ -424,7 +426,7 @@ impl Link {
         }
     }
 
-    /// Refuses the client with a KO and closes the link.
+    /// Refuses the client's handshake with a KO message and closes the link.
     ///
     /// After [`LinkStep::ConnectReceived`] the KO is cleartext, and `code` must be
     /// [`CloseCode::Full`] or [`CloseCode::Version`]. After [`LinkStep::PeerAuthenticated`] it is
@@ -559,8 +561,8 @@ impl Link {
         self.config.id()
     }
 
-    /// Returns the authenticated peer, or `None` if the handshake is not far enough or the link is
-    /// closed.
+    /// Returns the authenticated peer, or `None` if the handshake has not authenticated it yet or
+    /// the link is closed.
     ///
     /// A server has it from [`LinkStep::PeerAuthenticated`], and a client from [`LinkStep::Open`].
     #[must_use]
@@ -585,7 +587,8 @@ impl Link {
         }
     }
 
-    /// Returns the link kind in the client's CONNECT, which is not authenticated yet.
+    /// Returns whether the client's CONNECT claims to come from a member or an applicant. The claim
+    /// is not authenticated yet.
     ///
     /// Returns `None` unless the last step was [`LinkStep::ConnectReceived`] and is still
     /// unanswered.

@@ -33,7 +33,8 @@ pub(super) struct RecordKey {
     material: Box<KeyMaterial>,
 }
 
-/// The inputs for deriving the next record key. Boxed, because only rekeying accesses them.
+/// The inputs for deriving the link's next encryption key. Boxed, because only rekeying accesses
+/// them.
 struct KeyMaterial {
     crypto: Arc<dyn CryptoProvider>,
     suite: CipherSuite,
@@ -54,7 +55,8 @@ impl RecordKey {
         }
     }
 
-    /// Replaces the key with the next one and resets the counter.
+    /// Replaces the encryption key with the next one in the key ratchet, and resets the record
+    /// counter.
     fn ratchet(&mut self) {
         let KeyMaterial { crypto, suite, key } = &mut *self.material;
         *key = ratchet(key, *suite);
@@ -143,7 +145,7 @@ impl Sealer {
     }
 }
 
-/// Decrypts incoming records.
+/// Decrypts and authenticates the records that arrive on a link.
 #[derive(Debug)]
 pub(super) struct Opener(RecordKey);
 
@@ -177,14 +179,14 @@ impl Opener {
     }
 }
 
-/// Padded length in bytes of OK and KO after the type byte, so that their size does not distinguish
-/// them.
+/// Length in bytes, after the type byte, to which the server's admission (OK) and refusal (KO) are
+/// padded, so that their size does not distinguish them.
 const VERDICT_LEN: usize = 2 + MAX_CHALLENGE_LEN;
 
 /// Maximum body length in bytes of the first record in either direction (CHALLENGE, OK or KO).
 pub(super) const MAX_FIRST_RECORD: usize = 1 + VERDICT_LEN + TAG_LEN;
 
-/// The decoded plaintext of a record.
+/// The decoded plaintext of one encrypted record on a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Plaintext<'a> {
     /// The challenge string, which is the client's first record.

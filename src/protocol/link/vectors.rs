@@ -132,7 +132,7 @@ fn cases() -> Vec<HandshakeCase> {
     .into()
 }
 
-/// Runs one handshake and returns its vector, with all intermediate values.
+/// Runs one handshake and returns its JSON test vector, with all intermediate values.
 fn handshake(index: u8, case: HandshakeCase) -> Value {
     let HandshakeCase {
         name,
@@ -437,7 +437,7 @@ fn records_match_vectors() {
 
 // ---- strings.json ----
 
-/// Returns the server's step after a client sends `plaintext` as its first record.
+/// Returns how the server reacts when a client sends `plaintext` as its first encrypted record.
 fn server_on_first_record(plaintext: &[u8]) -> LinkStep {
     let mut client = default_client();
     let mut server = Link::accept(
@@ -537,7 +537,8 @@ fn text_of(prefix: &str, data: &[u8]) -> String {
         .expect("within the size limit")
 }
 
-/// Verifies and returns the edge-case signatures for rule L-9 in the committed vector file.
+/// Verifies and returns the Ed25519 edge-case signatures (rule L-9) in the committed test vector
+/// file.
 ///
 /// They were crafted with direct access to scalars and torsion points, so they are not regenerated.
 fn signatures() -> Vec<Value> {
@@ -690,7 +691,7 @@ fn ids_and_signatures_match_vectors() {
     );
 }
 
-/// Encodes an id with a valid checksum but with its four padding bits set.
+/// Encodes a bot id as Bech32m with a valid checksum, but with its four padding bits wrongly set.
 fn padded_text(id: &[u8; 32]) -> String {
     use bech32::primitives::iter::{ByteIterExt as _, Fe32IterExt as _};
     let hrp = bech32::Hrp::parse("bot").expect("a prefix");

@@ -40,33 +40,40 @@ pub(crate) struct LinkEntry {
     pub(crate) dialled: Option<BotId>,
     /// The authenticated peer. It remains available after the link has closed.
     pub(crate) authenticated: Option<BotId>,
-    /// The byte counts and deadlines of an applicant link, or `None` for a link between members.
+    /// The byte counts and deadlines that limit a link with a bot applying to join, or `None` for a
+    /// link between members.
     pub(crate) applicant: Option<Box<ApplicantLink>>,
 }
 
-/// The byte counts and deadlines of a link between an applicant and its sponsor, at either end.
+/// The byte counts and deadlines that limit a link between a bot applying to join and the member
+/// that sponsors it, at either end.
 pub(crate) struct ApplicantLink {
-    /// Bytes that the sponsor has received from the applicant since its CONNECT.
+    /// Bytes that the sponsoring member has received from the applicant since the applicant's first
+    /// handshake message.
     pub(crate) received_bytes: usize,
-    /// Bytes of messages that the sponsor has sent to the applicant.
+    /// Bytes of messages that the sponsoring member has sent to the bot that is applying to join.
     pub(crate) sent_bytes: usize,
-    /// When the link expires. At the applicant's end, each received message extends this.
+    /// When the link between an applicant and its sponsor expires. At the applicant's end, each
+    /// received message extends this.
     deadline: Instant,
-    /// The upper bound on `deadline`.
+    /// The time beyond which received messages cannot extend the link's `deadline`.
     hard_deadline: Instant,
 }
 
 impl ApplicantLink {
-    /// Maximum number of bytes that a sponsor accepts from an applicant on one link.
+    /// Maximum number of bytes that a member accepts on one link from a bot that is applying to
+    /// join.
     pub(crate) const MAX_RECEIVED_BYTES: usize = 64 * 1024;
-    /// Maximum number of message bytes that a sponsor sends to an applicant on one link.
+    /// Maximum number of message bytes that a member sends on one link to a bot that is applying to
+    /// join.
     pub(crate) const MAX_SENT_BYTES: usize = 1024 * 1024;
-    /// Maximum lifetime of an applicant link at the sponsor.
+    /// Maximum time for which a member keeps open a link from a bot that is applying to join.
     const MAX_LIFETIME: Duration = Duration::from_secs(120);
-    /// Time without a message from the sponsor after which an applicant closes the link.
+    /// Time without a message from its sponsoring member after which a bot that is applying to join
+    /// closes the link.
     const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// Creates the state for the sponsor's end of an applicant link.
+    /// Creates the limits for an inbound link from a bot that is applying to join.
     pub(crate) fn accepted(now: Instant) -> Box<Self> {
         let deadline = now + Self::MAX_LIFETIME;
         Box::new(Self {
@@ -77,8 +84,8 @@ impl ApplicantLink {
         })
     }
 
-    /// Creates the state for the applicant's end, allowing `handshake` for the handshake to
-    /// complete.
+    /// Creates the limits for the link on which this bot applies to join, allowing `handshake` for
+    /// the handshake to complete.
     pub(crate) fn dialled(now: Instant, handshake: Duration) -> Box<Self> {
         Box::new(Self {
             received_bytes: 0,
@@ -88,8 +95,8 @@ impl ApplicantLink {
         })
     }
 
-    /// Counts a message of `bytes` bytes from the sponsor, and extends the applicant's idle
-    /// deadline.
+    /// Counts a message of `bytes` bytes from the sponsoring member, and extends the idle deadline
+    /// of the link on which this bot applies to join.
     pub(crate) fn handle_progress(&mut self, now: Instant, bytes: usize) {
         self.sent_bytes += bytes;
         self.deadline = (now + Self::IDLE_TIMEOUT).min(self.hard_deadline);
@@ -143,7 +150,8 @@ impl LinkEntry {
         self.authenticated.or(self.dialled)
     }
 
-    /// Returns `true` if this is the link on which the local bot applies to `inviter`.
+    /// Returns `true` if this is the link on which the local bot applies to `inviter` to join its
+    /// community.
     pub(crate) fn is_applying_to(&self, inviter: BotId) -> bool {
         self.applicant.is_some() && self.dialled == Some(inviter)
     }
@@ -178,8 +186,8 @@ impl LinkEntry {
         }
     }
 
-    /// Handles the host's report that `bytes` bytes were written. Returns `true` if messages were
-    /// queued.
+    /// Handles the host's report that `bytes` bytes were written to the stream. Returns `true` if
+    /// messages were waiting in the send queue.
     pub(crate) fn handle_written(&mut self, now: Instant, bytes: usize, limits: &Limits) -> bool {
         let link = match &mut self.stage {
             LinkStage::Connected(link) => Some(link),
@@ -188,8 +196,8 @@ impl LinkEntry {
         self.send_queue.handle_written(now, link, bytes, limits)
     }
 
-    /// Returns `true` if the unwritten bytes, including ECHO records, exceed the limit of rule
-    /// P-11.
+    /// Returns `true` if the link's unwritten bytes, including keepalive responses, exceed the
+    /// maximum send queue size (rule P-11).
     pub(crate) fn is_queue_overflowing(&self, limits: &Limits) -> bool {
         let unwritten = self.send_queue.queued_bytes
             + self.send_queue.in_flight

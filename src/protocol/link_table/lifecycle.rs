@@ -108,7 +108,8 @@ impl LinkTable {
         self.insert(LinkEntry::new(stage, Some(peer), limits, random, now))
     }
 
-    /// Makes `id` the link of its peer's dial target, regardless of which side dialled.
+    /// Makes `id` the link that keeps the node connected to its peer, so that no redial is needed,
+    /// regardless of which side dialled.
     ///
     /// The target's previous link can then close without causing a redial.
     pub(crate) fn bind_target(&mut self, id: LinkId) {
@@ -136,7 +137,8 @@ impl LinkTable {
         }
     }
 
-    /// Counts `bytes` received on an inbound applicant link, including keepalive records.
+    /// Counts `bytes` received from a bot that is applying to join, including keepalives, against
+    /// the link's byte limit.
     ///
     /// Returns `true` if the applicant has exceeded [`ApplicantLink::MAX_RECEIVED_BYTES`].
     pub(crate) fn charge_applicant(&mut self, id: LinkId, bytes: usize) -> bool {

@@ -28,7 +28,8 @@ pub struct Limits {
     /// With the overlay enabled, the limit is raised to at least twice the overlay's number of
     /// children plus 32, to leave room for standby and discovery links.
     pub max_inbound_links: usize,
-    /// Maximum number of open links from applicants. Defaults to 8.
+    /// Maximum number of open links from bots that are applying to join the community. Defaults to
+    /// 8.
     ///
     /// Each lasts at most 120 s, and carries at most 64 KiB from the applicant and 1 MiB to it. Set
     /// this to 0 to refuse all applicants.
@@ -90,15 +91,16 @@ pub struct Limits {
     /// [`PublishError::Busy`](crate::PublishError::Busy). All members must use the same
     /// value.
     pub max_author_posts: usize,
-    /// Maximum number of local posts that await persistence, beyond which publishing fails.
-    /// Defaults to 1,024.
+    /// Maximum number of locally published posts that may wait to be persisted, beyond which
+    /// publishing fails. Defaults to 1,024.
     pub max_unpersisted_posts: usize,
     /// Maximum total body size in bytes of local posts that await persistence, beyond which
     /// publishing fails. Defaults to 256 KiB.
     ///
     /// These posts are sent together when the write completes, so they must fit in the send queues.
     pub max_unpersisted_bytes: usize,
-    /// Maximum number of outputs that wait to be polled. Defaults to 65,536.
+    /// Maximum number of actions and events that may wait in the node's output queue for the host
+    /// to poll them. Defaults to 65,536.
     ///
     /// Above it the node rejects input with [`OutputQueueFull`](super::OutputQueueFull).
     pub max_queued_outputs: usize,

@@ -35,7 +35,7 @@ use crate::util::timers::Deadlines;
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct LinkInfo {
-    /// The id of the link.
+    /// The id by which the node and its host refer to this connection.
     pub link: LinkId,
     /// The authenticated peer, or the expected peer while dialling. `None` if the peer is not known
     /// yet.
@@ -55,7 +55,8 @@ enum Touched {
     #[default]
     None,
     One(LinkId),
-    /// Several links. All links are then updated, which is harmless for unmodified ones.
+    /// More than one link was modified. Flow control is then updated for all links, which is
+    /// harmless for unmodified ones.
     All,
 }
 
@@ -71,11 +72,13 @@ pub(crate) struct LinkTable {
     touched: Touched,
     /// The number of congested links as of the last call to [`Self::take_touched`].
     congested: usize,
-    /// Whether storage was backlogged at the last call to [`Self::take_touched`].
+    /// Whether storage writes were backlogged at the last flow control update
+    /// ([`Self::take_touched`]).
     storage_backlogged: bool,
     /// The peers to which the host has asked the node to keep a link.
     pub(crate) targets: BTreeMap<BotId, DialTarget>,
-    /// When each member last disconnected, timed out or announced its shutdown.
+    /// For each member that has gone away, the time at which it last disconnected, timed out or
+    /// announced its shutdown.
     pub(crate) departed: BTreeMap<BotId, Instant>,
     pub(crate) penalties: Penalties,
     /// The total number of encrypted bytes that were passed to the host for sending.
@@ -211,7 +214,8 @@ impl LinkTable {
             .count()
     }
 
-    /// Returns the inbound applicant links whose handshake has not completed, oldest first.
+    /// Returns the inbound links from bots applying to join whose handshake has not completed,
+    /// oldest first.
     pub(crate) fn pending_applicants(&self) -> impl Iterator<Item = LinkId> {
         let is_pending =
             |entry: &LinkEntry| entry.applicant.is_some() && entry.is_pending_handshake();
@@ -240,7 +244,8 @@ impl LinkTable {
             .map(|(id, _)| id)
     }
 
-    /// Returns a member link to `peer` other than `of`, with its local role (rules L-54 and L-55).
+    /// Finds a duplicate connection: a link to the member `peer` other than `of`, with this bot's
+    /// role on it (rules L-54 and L-55).
     ///
     /// An open inbound link takes precedence over an outbound link whose stream is connected.
     pub(crate) fn find_duplicate(&self, of: LinkId, peer: BotId) -> Option<(LinkId, Side)> {

@@ -21,18 +21,21 @@ pub(crate) struct SendQueue {
     /// Plaintext messages that wait for space in the send window.
     queue: VecDeque<Bytes>,
     pub(crate) queued_bytes: usize,
-    /// The start of the current stall period, or `None` if the queue is empty.
+    /// The start of the current interval in which the send queue must make progress, or `None` if
+    /// the queue is empty.
     queued_since: Option<Instant>,
-    /// Bytes written in the current stall period.
+    /// Bytes written to the stream in the current stall detection interval.
     written_since_check: usize,
-    /// The length of a stall period for this link, including its random jitter.
+    /// The interval in which this link's send queue must make progress to not count as stalled,
+    /// including random jitter.
     stall_timeout: Duration,
-    /// `true` if a late stall timer was ignored since the queue last made progress. Only one is
-    /// ignored, so that a host whose timers are always late still detects a stall.
+    /// `true` if a stall timeout was ignored since the send queue last made progress because its
+    /// timer fired late. Only one is ignored, so that a host whose timers are always late still
+    /// detects a stall.
     late_timer_ignored: bool,
     /// `true` if the queue has exceeded the high watermark, which pauses reading from other links.
     pub(crate) congested: bool,
-    /// The value of `congested` that the link table's count of congested links includes.
+    /// Whether the link table currently includes this link in its count of congested links.
     pub(super) counted_as_congested: bool,
     /// `true` if the host was asked to pause reading from this link.
     pub(crate) paused: bool,
@@ -110,7 +113,8 @@ impl SendQueue {
         had_backlog
     }
 
-    /// Removes and returns the sequence number of the next local post that is completely written.
+    /// Removes and returns the sequence number of this bot's next post that has been completely
+    /// written to the stream.
     pub(crate) fn pop_written_post(&mut self) -> Option<u64> {
         let (seq, _) = *self
             .own_posts
@@ -120,7 +124,8 @@ impl SendQueue {
         Some(seq)
     }
 
-    /// Returns `true` if a stall period has ended with too little progress (rule P-11).
+    /// Returns `true` if the peer read too few bytes from the send queue during a whole stall
+    /// detection interval (rule P-11).
     ///
     /// Starts the next period if the current one has ended.
     pub(crate) fn is_stalled(&mut self, now: Instant, limits: &Limits) -> bool {
@@ -147,7 +152,7 @@ impl SendQueue {
         self.queued_since.is_some()
     }
 
-    /// Returns the end of the current stall period, or `None` if the queue is empty.
+    /// Returns when the send queue is next checked for a stall, or `None` if the queue is empty.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
         self.queued_since.map(|since| since + self.stall_timeout)
     }

@@ -18,16 +18,16 @@ pub(crate) struct DialTarget {
     pub(crate) failures: u32,
 }
 
-/// Whether a dial target has a link or is waiting to be dialled.
+/// Whether a peer that the node must stay connected to has a link or is waiting to be dialled.
 pub(crate) enum DialState {
-    /// The target has no link, and will be dialled at this time.
+    /// The peer has no link, and will be dialled at this time.
     Waiting(Instant),
-    /// The target has this link, which is being established or is open, in either direction.
+    /// The peer has this link, inbound or outbound, which is being established or is open.
     Linked(LinkId),
 }
 
 impl DialTarget {
-    /// Returns when the target is to be dialled, or `None` if it has a link.
+    /// Returns when the peer is to be dialled next, or `None` if it already has a link.
     pub(crate) fn dial_at(&self) -> Option<Instant> {
         match self.state {
             DialState::Waiting(at) => Some(at),

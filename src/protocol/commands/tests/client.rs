@@ -1,4 +1,4 @@
-//! Tests of the calling side.
+//! Tests of the calling side of remote commands.
 
 use super::*;
 
@@ -33,7 +33,7 @@ fn sent(actions: &[CommandAction]) -> Vec<(Option<BotId>, bool)> {
     actions.iter().filter_map(sent).collect()
 }
 
-/// Returns members 1 to 3 in the order in which `bot` first contacts them.
+/// Returns the test members 1 to 3 in the order in which `bot` first sends each a command call.
 fn contact_order(bot: &mut Commands) -> Vec<u8> {
     let mut order = Vec::new();
     for ms in [0, 1_000, 2_000] {

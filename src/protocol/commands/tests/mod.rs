@@ -22,7 +22,7 @@ fn id(seed: u8) -> BotId {
     Identity::numbered(seed + 1).id()
 }
 
-/// Returns the time `ms` milliseconds after the start.
+/// Returns the simulated time `ms` milliseconds after the start of the test.
 fn now(ms: u64) -> Now {
     Now {
         instant: Instant::from_millis(ms),
@@ -34,7 +34,8 @@ fn name(name: &str) -> CommandName {
     CommandName::new(name).unwrap()
 }
 
-/// Returns one of four members. The other three advertise the command `say`.
+/// Returns the command state machine of one of four test members. The other three advertise the
+/// command `say`.
 fn bot(seed: u8) -> Commands {
     let mut bot = Commands::new(id(seed), [seed; 32], now(0));
     bot.set_members(now(0), (0..4).map(id));
@@ -44,7 +45,7 @@ fn bot(seed: u8) -> Commands {
     bot
 }
 
-/// Returns a bot on which any member may call `say`.
+/// Returns a test bot on which any member may call the command `say`.
 fn server() -> Commands {
     let mut bot = bot(0);
     bot.register_command(name("say"), "help");
@@ -56,7 +57,8 @@ fn drain(bot: &mut Commands) -> Vec<CommandAction> {
     core::iter::from_fn(|| bot.poll()).collect()
 }
 
-/// Confirms all writes immediately, and returns the other actions.
+/// Drains the bot's actions, confirming each storage write immediately, and returns the other
+/// actions.
 fn drain_and_persist(bot: &mut Commands, now: Now) -> Vec<CommandAction> {
     let mut rest = Vec::new();
     while let Some(action) = bot.poll() {
@@ -79,7 +81,8 @@ fn status_message(call: CallId, status: CallStatus) -> CommandMessage {
     CommandMessage::Status { call, status }
 }
 
-/// Returns a call of `say` on all members, made at the start of the test, with `number` as its id.
+/// Returns a call of the command `say` on all members, made at the start of the test, with `number`
+/// as its id.
 fn call(number: u64) -> Call {
     let mut id = [0; 16];
     id[..8].copy_from_slice(&number.to_be_bytes());

@@ -12,13 +12,13 @@ use super::*;
 
 struct Bot {
     commands: Commands,
-    /// The invocations to which the application has not responded.
+    /// The incoming command calls to which the simulated application has not responded yet.
     running: Vec<Invocation>,
-    /// The bot's calls that have not ended.
+    /// The simulated bot's outgoing command calls that are still in progress.
     open_calls: Vec<CallId>,
 }
 
-/// What happened on all bots, as a global observer sees it.
+/// The history of command calls on all simulated bots, as a global observer sees it.
 #[derive(Default)]
 struct History {
     targets: BTreeMap<InvocationId, CallTarget>,
@@ -28,7 +28,7 @@ struct History {
     statuses: Vec<(usize, InvocationId, CallStatus)>,
     /// Every message that was sent, with its sender and recipient.
     sent: Vec<(usize, usize, Bytes)>,
-    /// The number of responses, which makes each result unique.
+    /// A counter of the handlers' responses so far, used to give each command call a unique result.
     responses: u64,
 }
 
@@ -72,7 +72,8 @@ impl Simulation for CommandSim {
         }
     }
 
-    /// Does nothing, because the schedule decides when actions are executed and timers fire.
+    /// Does nothing, because the test's random schedule decides when actions are executed and
+    /// timers fire.
     fn poll(&mut self, _bot: usize) -> Option<Duration> {
         None
     }
@@ -249,7 +250,8 @@ impl CommandSim {
         true
     }
 
-    /// Responds to the latest invocation of `bot`, if there is one.
+    /// Makes the simulated application on `bot` respond to its latest incoming command call, if
+    /// there is one.
     fn respond(&mut self, bot: usize, response: Response) {
         let Some(invocation) = self.bots[bot].running.pop() else {
             return;
@@ -286,7 +288,8 @@ impl CommandSim {
         }
     }
 
-    /// Runs [`Step::Round`]. Returns `false` if there was no action and no message.
+    /// Executes all actions, syncs all disks and delivers all messages once. Returns `false` if
+    /// there was no action and no message.
     fn run_round(&mut self) -> bool {
         let mut made_progress = false;
         for bot in 0..BOTS {
@@ -315,7 +318,8 @@ impl CommandSim {
 }
 
 impl History {
-    /// Asserts that no `Any` call ran on two bots, and that every received status is true.
+    /// Asserts that no call addressed to any one member ran on two bots, and that every status that
+    /// a caller received matches what happened.
     fn assert_consistent(&self) {
         for (id, target) in &self.targets {
             if *target == CallTarget::Any {

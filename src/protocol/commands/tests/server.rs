@@ -1,14 +1,14 @@
-//! Tests of the serving side.
+//! Tests of the serving side of remote commands.
 
 use super::*;
 
-/// Passes a CALL to `bot`, confirms its writes, and returns its other actions.
+/// Passes a CALL message to `bot`, confirms its storage writes, and returns its other actions.
 fn receive_call(bot: &mut Commands, now: Now, from: u8, call: &Call) -> Vec<CommandAction> {
     bot.handle_message(now, id(from), CommandMessage::Call(call.clone()));
     drain_and_persist(bot, now)
 }
 
-/// Returns the statuses that `actions` send.
+/// Returns the call statuses in the STATUS messages that `actions` send.
 fn statuses(actions: &[CommandAction]) -> Vec<&CallStatus> {
     let mut statuses = Vec::new();
     for action in actions {
@@ -23,7 +23,8 @@ fn statuses(actions: &[CommandAction]) -> Vec<&CallStatus> {
     statuses
 }
 
-/// Returns the cookie if `actions` is exactly one READY message.
+/// Returns the freshness cookie in a READY message, if `actions` consists of sending exactly that
+/// message.
 fn ready_cookie(actions: &[CommandAction]) -> Option<Cookie> {
     match actions {
         [

@@ -10,10 +10,11 @@ pub(super) const COMMANDS: [&str; 2] = ["uptime", "say"];
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// One step of a schedule. `command` is an index into [`COMMANDS`].
+/// One step of a randomised test schedule. `command` is an index into [`COMMANDS`].
 #[derive(Clone, Debug)]
 pub(super) enum Step {
-    /// Makes a call. A `target` below [`BOTS`] is that bot, `BOTS` is all, and above that is any.
+    /// Makes a bot call a command. A `target` below [`BOTS`] addresses that bot, `BOTS` addresses
+    /// all bots, and a greater value addresses any one.
     Call {
         bot: usize,
         target: usize,
@@ -26,11 +27,11 @@ pub(super) enum Step {
     Deliver(Index),
     /// Drops a message that is in flight.
     Drop(Index),
-    /// Delivers any message that was ever sent to the given bot.
+    /// Replays a previously sent message, whatever its original recipient, to the given bot.
     Replay(Index, usize),
     /// Makes a bot's pending writes durable.
     SyncDisk(usize),
-    /// Responds to a bot's latest invocation.
+    /// Makes a bot's application respond to its latest incoming command call.
     Respond { bot: usize, response: Response },
     /// Advances time, and then fires all timers.
     Wait { ms: u64 },
@@ -38,7 +39,7 @@ pub(super) enum Step {
     JumpClock { bot: usize, by_ms: i64 },
     /// Restarts a bot. Bit `n` of `survivors` is set if its `n`th pending write reaches the disk.
     Restart { bot: usize, survivors: u64 },
-    /// Grants or revokes permission for all members.
+    /// Grants or revokes the permission of all members to call a command on one bot.
     SetGranted {
         bot: usize,
         command: usize,
@@ -54,7 +55,7 @@ pub(super) enum Step {
     Round,
 }
 
-/// The kind of result with which a handler responds.
+/// The kind of result with which a simulated command handler responds to a call.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Response {
     Done,

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::*;
 use crate::wire::{CborWriter, MessageKind};
 
-/// Returns valid messages of every kind and status, each with a description.
+/// Returns valid command messages of every kind and call status, each with a description.
 fn examples() -> Vec<(&'static str, CommandMessage)> {
     let to_all = call(1);
     let to_one = Call {

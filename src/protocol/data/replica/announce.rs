@@ -1,4 +1,4 @@
-//! Root announcements between neighbours.
+//! Announcements of Merkle roots between neighbours.
 //!
 //! Neighbours exchange STATUS messages with their Merkle root at a cutoff, and schedule a sync
 //! session if the roots differ.
@@ -20,7 +20,7 @@ use crate::protocol::data::{EntryVersion, Root, SignedEntry};
 use crate::time::UnixMillis;
 use crate::util::token_bucket::Rate;
 
-/// Rate at which entries from sync sessions are pushed to the other neighbours.
+/// Rate limit on forwarding entries that were received in sync sessions to the other neighbours.
 ///
 /// It covers what a bot wrote while it was offline. Beyond it, the neighbours run their own
 /// sessions, which is cheaper if they already have most of the entries.
@@ -28,28 +28,34 @@ pub(super) const SYNCED_PUSH_RATE: Rate = Rate {
     per_second: 8,
     burst: 64,
 };
-/// Interval at which a changed root is announced.
+/// Interval at which a changed Merkle root is announced to the neighbours.
 const STATUS_INTERVAL: Duration = Duration::from_secs(60);
-/// Delay before announcing the root after a bulk merge, so that one STATUS covers many entries.
+/// Delay before announcing the Merkle root after a bulk merge, so that one STATUS message covers
+/// many entries.
 const STATUS_DEBOUNCE: Duration = Duration::from_millis(200);
-/// Time that the neighbour gets to start a session if it should be the initiator.
+/// How long this bot waits for a neighbour to start a sync session, if the neighbour should be the
+/// initiator.
 const INITIATOR_WAIT: Duration = Duration::from_secs(5);
-/// Minimum interval between sessions that one neighbour's STATUS messages trigger.
+/// Minimum interval between the sync sessions that one neighbour's Merkle root announcements
+/// trigger.
 const MIN_SESSION_INTERVAL: Duration = Duration::from_secs(5);
-/// Base of the exponential backoff after unproductive sessions, capped at
-/// [`MAX_SESSION_BACKOFF`].
+/// Base of the exponential backoff after sync sessions that neither delivered entries nor converged
+/// capped at [`MAX_SESSION_BACKOFF`].
 const SESSION_BACKOFF: Duration = Duration::from_secs(20);
 const MAX_SESSION_BACKOFF: Duration = Duration::from_secs(3_600);
-/// Time for which roots must differ before [`DataEvent::Diverged`] is emitted.
+/// Time for which a neighbour's Merkle root must differ from the local one before
+/// [`DataEvent::Diverged`] is emitted.
 const DIVERGENCE_REPORT_DELAY: Duration = Duration::from_secs(300);
 
-/// Maximum time by which a cutoff may be ahead of the wall clock.
+/// Maximum time in milliseconds by which a cutoff, the timestamp as of which Merkle roots are
+/// compared, may be ahead of the wall clock.
 ///
 /// Entries further ahead are already accepted by some bots and still deferred by others.
 const MAX_CUTOFF_AHEAD_MS: u64 = crate::protocol::data::MAX_AHEAD_MS / 2;
 
 impl MergeReport {
-    /// Adds one merged entry to the counter for its outcome.
+    /// Counts one entry from a sync session as added, replaced, deferred or rejected, according to
+    /// `outcome`.
     pub(super) fn count(&mut self, outcome: &MergeOutcome) {
         match outcome {
             MergeOutcome::New => self.added += 1,
@@ -62,7 +68,8 @@ impl MergeReport {
 }
 
 impl Replica {
-    /// Returns the summary of the local replica at `cutoff`.
+    /// Returns the local replica's Merkle root as of the version `cutoff`, with its entry count and
+    /// sync state.
     pub(super) fn root_summary(&mut self, cutoff: EntryVersion) -> RootSummary {
         RootSummary {
             cutoff,
@@ -74,14 +81,16 @@ impl Replica {
         }
     }
 
-    /// Returns the latest cutoff at which bots can agree despite a few minutes of clock skew.
+    /// Returns the latest timestamp as of which bots can compare Merkle roots despite a few minutes
+    /// of clock skew.
     fn max_cutoff(&self) -> EntryVersion {
         EntryVersion::at(UnixMillis(
             self.now.wall.0.saturating_add(MAX_CUTOFF_AHEAD_MS),
         ))
     }
 
-    /// Returns the cutoff for root queries and periodic announcements.
+    /// Returns the version as of which Merkle roots are computed for queries and periodic
+    /// announcements.
     pub(super) fn cutoff(&self) -> EntryVersion {
         self.watermark.cutoff().min(self.max_cutoff())
     }
@@ -94,20 +103,22 @@ impl Replica {
             .min(EntryVersion::at(self.now.wall))
     }
 
-    /// Returns `true` if a neighbour has sent STATUS, which shows that it replicates data.
+    /// Returns `true` if some neighbour has announced a Merkle root, which shows that it replicates
+    /// data.
     pub(super) fn has_data_peer(&self) -> bool {
         self.peers.values().any(|peer| peer.summary.is_some())
     }
 
-    /// Returns `true` if `summary` has a recent cutoff, and the same root as the local replica at
-    /// that cutoff.
+    /// Returns `true` if `summary` is as of a recent version, and its Merkle root equals that of
+    /// the local replica as of the same version.
     pub(super) fn matches_local_root(&mut self, summary: &RootSummary) -> bool {
         summary.cutoff >= self.settled_version()
             && summary.root.is_some()
             && summary.root == self.root_at(summary.cutoff)
     }
 
-    /// Returns the local root at `cutoff`, or `None` if the undo log does not reach back that far.
+    /// Returns the local Merkle root as of the version `cutoff`, or `None` if the undo log does not
+    /// reach back that far.
     pub(super) fn root_at(&mut self, cutoff: EntryVersion) -> Option<Root> {
         if cutoff >= self.store.newest() {
             Some(self.store.root())
@@ -116,13 +127,14 @@ impl Replica {
         }
     }
 
-    /// Sends STATUS with the latest possible cutoff, for when no entries are in flight to this
-    /// neighbour.
+    /// Announces the Merkle root as of the latest possible version, for when no entries are in
+    /// flight to this neighbour.
     pub(super) fn send_status(&mut self, link: LinkId) {
         self.send_status_at(link, self.max_cutoff());
     }
 
-    /// Sends a STATUS with the local root at `cutoff`, and remembers which root was announced.
+    /// Sends a STATUS message with the local Merkle root as of `cutoff`, and remembers which root
+    /// was announced.
     fn send_status_at(&mut self, link: LinkId, cutoff: EntryVersion) {
         let summary = self.root_summary(cutoff);
         if let Some(peer) = self.peers.get_mut(&link) {
@@ -131,7 +143,8 @@ impl Replica {
         self.send(link, DataMessage::Status(summary));
     }
 
-    /// Sends STATUS to each neighbour to which a different root was last announced.
+    /// Announces the local Merkle root to each neighbour that was last sent a different one
+    ///
     fn announce_status(&mut self) {
         let summary = self.root_summary(self.cutoff());
         let others = self
@@ -143,7 +156,8 @@ impl Replica {
         }
     }
 
-    /// Handles a neighbour's STATUS, and schedules a sync session if its root differs.
+    /// Handles a neighbour's STATUS message, and schedules a sync session if its Merkle root
+    /// differs.
     pub(super) fn handle_status(&mut self, link: LinkId, summary: RootSummary) {
         let roots_match = self.matches_local_root(&summary);
         let is_behind = summary.cutoff < self.settled_version() || !summary.is_synchronised;
@@ -193,8 +207,8 @@ impl Replica {
         }
     }
 
-    /// Starts the scheduled session that is most overdue, unless a round or another session is in
-    /// progress.
+    /// Starts the scheduled sync session that is most overdue, unless another session or a
+    /// community-wide root comparison is in progress.
     pub(super) fn start_due_session(&mut self) {
         let now = self.now.instant;
         if !self.is_idle() || self.session.is_some() {
@@ -225,8 +239,8 @@ impl Replica {
         }
     }
 
-    /// Sends the announcements that are due, and reports neighbours whose root keeps differing
-    ///
+    /// Sends the Merkle root announcements that are due, and reports neighbours whose root keeps
+    /// differing.
     pub(super) fn handle_status_timers(&mut self) {
         let now = self.now.instant;
         if self.next_status_at <= now && self.session.is_none() {

@@ -26,27 +26,27 @@ pub(super) const BLOB_PREFIX: &str = "data/blob/";
 /// limit.
 const BLOB_ID_LEN: usize = 24;
 
-/// Maximum number of blobs requested from one neighbour at a time. It fills a link without
-/// starving other traffic.
+/// Maximum number of blobs requested from one neighbour at a time. This many saturate a link
+/// without starving other traffic.
 const MAX_REQUESTED_BLOBS: usize = 16;
 /// Maximum total length of the blobs requested from one neighbour. It fits two of maximum size.
 const MAX_REQUESTED_BYTES: usize = 128 * 1024;
-/// Maximum number of pending requests from one neighbour, twice what an honest one sends.
+/// Maximum number of pending blob requests from one neighbour, twice what an honest one sends.
 const MAX_INBOUND_REQUESTS: usize = 2 * MAX_REQUESTED_BLOBS;
-/// Maximum bytes of blobs held in memory for one neighbour. It must cover an honest neighbour's
-/// whole window, or the rest would stall until the next input.
+/// Maximum bytes of blobs held in memory for sending to one neighbour. It must cover everything
+/// that an honest neighbour requests at once, or the rest would stall until the next input.
 const MAX_OUTGOING_BYTES: usize = 2 * MAX_REQUESTED_BYTES;
 /// Maximum number of missing blobs that are tracked. Further ones are found by scanning the store
 /// again.
 const MAX_MISSING: usize = 4_096;
-/// Time to wait for the next fragment. The slowest supported link delivers one in this
-/// time.
+/// Time to wait for the next fragment of a requested blob. The slowest supported link
+/// delivers one in this time.
 const BLOB_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for which an own blob counts as pending. A neighbour that already has the blob never
-/// requests it.
+/// How long a blob that this bot wrote is reported as awaiting its first transfer. A limit is
+/// needed because a neighbour that already has the blob never requests it.
 const PENDING_BLOB_TIMEOUT: Duration = Duration::from_secs(30);
-/// Number of failed attempts with all neighbours after which untracked missing blobs get their turn
-/// (about half a minute).
+/// Number of times that fetching every tracked missing blob must fail at all neighbours (about half
+/// a minute) before the full tracking table is refilled with other missing blobs.
 const MAX_FAILED_ROUNDS: u32 = 3;
 /// Delay before retrying a blob that no neighbour had. It doubles each time, up to
 /// [`MAX_FETCH_BACKOFF`].
@@ -99,7 +99,8 @@ type BlobRef = (ValueHash, u32);
 #[derive(Debug)]
 struct MissingBlob {
     entry: TreeKey,
-    /// The link on which the entry arrived, which is tried first.
+    /// The link on which the entry that refers to this missing blob arrived. The blob is requested
+    /// there first.
     source: Option<LinkId>,
     /// Number of neighbours that failed to deliver the blob in the current attempt.
     peers_tried: usize,
@@ -115,16 +116,18 @@ pub(super) struct BlobIndex {
     missing: BTreeMap<BlobRef, MissingBlob>,
     /// Missing blobs that can be requested now.
     ready: VecDeque<BlobRef>,
-    /// Set if more blobs are missing than `missing` can hold.
+    /// Set if more blobs are missing than the bounded table `missing` can track.
     missing_overflowed: bool,
-    /// Tree key at which the next scan for missing blobs starts.
+    /// Merkle tree key at which the next scan of the store for missing blobs starts.
     scan_from: Option<TreeKey>,
-    /// Number of changes since the last sweep that may have orphaned a blob.
+    /// Number of store changes since the last blob garbage collection that may have left a blob
+    /// unreferenced.
     maybe_orphaned: usize,
-    /// Own blobs that have not been sent to any neighbour, with the time at which they were
-    /// written.
+    /// Blobs that this bot wrote and has not sent to any neighbour yet, each with the time of the
+    /// write.
     pending: BTreeMap<BlobRef, Instant>,
-    /// Time at which expired items are next removed from `pending`.
+    /// When timed-out blobs are next removed from `pending`, the list of locally written blobs not
+    /// yet sent.
     prune_pending_at: Instant,
     /// Blobs that the application is waiting for.
     awaited: BTreeSet<ValueHash>,
@@ -133,7 +136,8 @@ pub(super) struct BlobIndex {
 }
 
 impl BlobIndex {
-    /// Indexes a storage item if it is a blob. Returns `false` for any other item.
+    /// Adds a storage item to the index of stored blobs at startup. Returns `false` if the item is
+    /// not a blob.
     pub(super) fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
         match parse_storage_key(key) {
             Some(id) if !value.is_empty() => {
@@ -153,7 +157,8 @@ impl BlobIndex {
         self.missing.len()
     }
 
-    /// Iterates over the missing blobs with this hash, one for each declared length.
+    /// Iterates over the missing blobs with this hash. There can be several, because entries may
+    /// declare different lengths for one hash.
     fn missing_of(
         &mut self,
         hash: &ValueHash,
@@ -188,7 +193,8 @@ impl BlobIndex {
             .count()
     }
 
-    /// Returns when the earliest backoff ends.
+    /// Returns the earliest time at which the fetch of a missing blob is retried, if any is
+    /// waiting.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         self.missing
             .values()
@@ -204,7 +210,7 @@ pub(super) struct BlobTransfers {
     requested: VecDeque<BlobRef>,
     /// The blob that is being received, and its bytes so far.
     incoming: Option<(ValueHash, BytesMut)>,
-    /// Deadline for the neighbour's next fragment.
+    /// Deadline for the neighbour to send the next fragment of a requested blob.
     deadline: Option<Instant>,
     inbound_requests: Vec<InboundRequest>,
     /// Blobs being sent to the neighbour. `sent` bytes of the first one have been sent.
@@ -217,7 +223,8 @@ pub(super) struct BlobTransfers {
 struct InboundRequest {
     hash: ValueHash,
     length: u32,
-    /// Time at which the neighbour is sent an empty fragment if the blob is still missing.
+    /// When the neighbour is notified that this bot cannot supply the requested blob, if it is
+    /// still missing by then.
     deadline: Instant,
 }
 
@@ -226,7 +233,7 @@ impl BlobTransfers {
         !self.outgoing.is_empty()
     }
 
-    /// Returns the next fragment to send.
+    /// Returns the next blob fragment to send to this neighbour, or `None` if there is none.
     pub(super) fn next(&mut self) -> Option<DataMessage> {
         let (value, bytes) = self.outgoing.front()?.clone();
         let offset = self.sent;
@@ -250,7 +257,7 @@ impl BlobTransfers {
             .min()
     }
 
-    /// Removes the request at `index`, and restarts the timeout if others remain.
+    /// Removes the outstanding blob request at `index`, and restarts the timeout if others remain.
     fn complete_request(&mut self, index: usize, now: Instant) {
         if let Some((closed, _)) = self.requested.remove(index)
             && matches!(&self.incoming, Some((hash, _)) if *hash == closed)
@@ -278,7 +285,8 @@ impl BlobTransfers {
         bytes + length <= MAX_OUTGOING_BYTES
     }
 
-    /// Returns `true` if the request window has room for a blob of `length` bytes.
+    /// Returns `true` if requesting another blob of `length` bytes stays within the limits on
+    /// outstanding requests to this neighbour.
     fn can_request(&self, length: u32) -> bool {
         let bytes: usize = self
             .requested
@@ -342,8 +350,8 @@ impl Replica {
         }
     }
 
-    /// Counts `count` changes that may have orphaned a blob, and sweeps once enough have
-    /// accumulated.
+    /// Counts `count` store changes that may have left a blob unreferenced, and garbage-collects
+    /// blobs once enough have accumulated.
     pub(super) fn note_orphan_candidates(&mut self, count: usize) {
         if self.blobs.stored.is_empty() {
             return;
@@ -480,7 +488,7 @@ impl Replica {
         );
     }
 
-    /// Handles a blob fragment.
+    /// Handles a received fragment of a blob that this bot requested from a neighbour.
     pub(super) fn handle_blob_fragment(
         &mut self,
         link: LinkId,
@@ -674,14 +682,14 @@ impl Replica {
         }
     }
 
-    /// Moves the outstanding requests of a closed link to other neighbours.
+    /// Moves the outstanding blob requests of a closed link to other neighbours.
     pub(super) fn reassign_requests(&mut self, transfers: BlobTransfers) {
         for blob in transfers.requested {
             self.try_next_peer(blob);
         }
     }
 
-    /// Stops counting an own blob as pending if `message` carries its last byte.
+    /// Marks a locally written blob as sent to a neighbour if `message` carries its last byte.
     pub(super) fn update_pending_blobs(&mut self, message: &DataMessage) {
         if self.blobs.pending.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! Actions, events and status reports of the replica.
+//! Actions, events and status reports of the local replica of the shared key-value store.
 
 use alloc::boxed::Box;
 
@@ -37,18 +37,20 @@ pub enum DataAction {
     Notify(DataEvent),
 }
 
-/// An event about the shared data.
+/// An event about the key-value data that the community replicates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum DataEvent {
-    /// An entry was changed, deferred, released, expired or purged.
+    /// An entry of the replicated store changed or expired, was deferred or applied because of its
+    /// future date, or was purged.
     Store(StoreEvent),
-    /// The synchronisation state changed.
+    /// The local replica's synchronisation state changed, for example from fetching to
+    /// synchronised.
     State(SyncState),
     /// Progress of a long sync session, emitted about every 1,000 entries.
     Progress {
-        /// Number of entries received so far.
+        /// Number of entries received so far in the sync session.
         done: u64,
         /// Estimated total number of entries that the session will deliver.
         expected: u64,
@@ -65,8 +67,8 @@ pub enum DataEvent {
         /// The blob, or `None` if neither this bot nor a neighbour has it.
         value: Option<Bytes>,
     },
-    /// A neighbour's root has differed from the local root for 5 minutes, and sync sessions do not
-    /// resolve it.
+    /// A neighbour's Merkle root has differed from the local one for 5 minutes, and sync sessions
+    /// do not resolve the difference.
     ///
     /// One of the two bots is faulty or Byzantine, or they declare different namespaces.
     Diverged(Box<ReplicaDivergence>),
@@ -94,18 +96,20 @@ impl DataEvent {
 pub enum SyncState {
     /// No linked peer replicates data.
     NoPeers,
-    /// The bot has sent a root query to all members and is waiting for their reports.
+    /// The bot has asked all members for their Merkle roots and is waiting for their responses.
     Querying,
     /// The bot is running a sync session to fetch the entries that it lacks.
     Fetching {
-        /// The neighbour that is the responder of the session.
+        /// The neighbour from which the missing entries are being fetched.
         from: BotId,
     },
-    /// The bot has sent another root query to check that the other members have the same root.
+    /// The bot has asked the other members for their Merkle roots again, to confirm that they now
+    /// match its own.
     Confirming,
-    /// Reachable members have confirmed the local root. New entries now arrive by push.
+    /// Reachable members have confirmed the local Merkle root. Neighbours now push new entries as
+    /// they are written.
     Synchronised {
-        /// Number of other members that confirmed the root.
+        /// Number of other members that reported the same Merkle root as this bot.
         ///
         /// If it is 1, the only confirmation may be from the neighbour that supplied the data. It
         /// is 0 if the community has no other member.
@@ -132,29 +136,31 @@ impl SyncState {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct MergeReport {
-    /// Entries for which the store had no earlier version.
+    /// Number of synced entries for which the local store had no earlier version.
     pub added: u64,
-    /// Entries that replaced an older version.
+    /// Number of synced entries that replaced an older local version.
     pub replaced: u64,
-    /// Entries that were deferred because they are dated more than 10 minutes in the future.
+    /// Number of synced entries that were deferred because they are dated more than 10 minutes in
+    /// the future.
     pub deferred: u64,
-    /// Entries that were rejected, for example because of an unknown author or an exceeded quota.
+    /// Number of synced entries that were rejected, for example because of an unknown author or an
+    /// exceeded quota.
     pub rejected: u64,
 }
 
-/// Details of a persistent root mismatch with a neighbour.
+/// Details of a persistent mismatch between the local Merkle root and a neighbour's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct ReplicaDivergence {
-    /// The neighbour whose root differs.
+    /// The neighbour whose Merkle root differs from the local one.
     pub peer: BotId,
     /// Merkle root of the local replica.
     pub local_root: Root,
     /// Merkle root that the neighbour last announced.
     pub remote_root: Root,
-    /// Tree key of the first entry in the latest session that the local store rejected or deferred,
-    /// if any.
+    /// Merkle tree key of the first entry in the latest sync session that the local store rejected
+    /// or deferred, if any.
     pub first_rejected: Option<TreeKey>,
 }
 
@@ -163,14 +169,14 @@ pub struct ReplicaDivergence {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct DataStatus {
-    /// The synchronisation state.
+    /// How far the local replica is in synchronising with the other members.
     pub state: SyncState,
-    /// Merkle root of all entries.
+    /// Merkle root over all entries of the local replica.
     pub root: Root,
-    /// Number of entries, including tombstones.
+    /// Number of entries in the local replica, including tombstones.
     pub entries: u64,
     /// Number of blobs that are known to be missing. At most 4,096 are tracked at a time.
     pub missing_blobs: u64,
-    /// Number of members that did not confirm the local root in the last round.
+    /// Number of members that did not confirm the local Merkle root when roots were last compared.
     pub mismatches: u32,
 }

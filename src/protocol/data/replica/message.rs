@@ -11,39 +11,40 @@ use crate::wire::number::data::{
 };
 use crate::wire::{CborError, CborReader, CborWriter, DecodeError, FixedReader};
 
-/// Maximum length of an encoded message (16 KiB). It keeps a blob on a slow link from delaying
-/// posts for long.
+/// Maximum length of an encoded data replication message (16 KiB). It keeps a large value on a slow
+/// link from delaying broadcast posts for long.
 pub const MAX_DATA_MESSAGE_LEN: usize = 16 * 1024;
 /// Maximum length of a message's variable-size content, leaving room for the CBOR framing.
 pub(super) const MAX_PAYLOAD_LEN: usize = MAX_DATA_MESSAGE_LEN - 256;
 
-/// A message of the data protocol, exchanged between neighbours.
+/// A message of the protocol that replicates the shared key-value store between neighbours.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DataMessage {
-    /// Announces the sender's root, when a link opens and after the root has changed.
+    /// Announces the sender's Merkle root, when a link opens and after the root has changed.
     Status(RootSummary),
-    /// Pushes a new entry.
+    /// Pushes a newly written key-value entry to a neighbour.
     Entry {
         /// The encoded [`SignedEntry`](crate::protocol::data::SignedEntry).
         signed: Bytes,
-        /// The entry's blob. Empty if the entry has none, or if the receiver must request it
-        /// separately.
+        /// The entry's value, if it is too long to be inline. Empty otherwise, or if the receiver
+        /// must request it separately.
         value: Bytes,
     },
-    /// Asks all members for their roots. It is flooded.
+    /// A flooded query that asks all members for their Merkle roots.
     RootQuery(RootQuery),
-    /// Responds to a root query. It is routed along the query's reverse path.
+    /// Reports a member's Merkle root in response to a flooded query. It is routed along the
+    /// query's reverse path.
     RootReport(RootReport),
-    /// A request of a sync session in which the receiver is the responder.
+    /// An encoded request from the initiator of a Merkle-tree sync session to the responder.
     SyncRequest(Bytes),
-    /// A response of a sync session in which the receiver is the initiator.
+    /// An encoded response from the responder of a Merkle-tree sync session to the initiator.
     SyncResponse(Bytes),
-    /// Requests the blob of an entry.
+    /// Requests an entry's blob: a value that is too long to be stored inline.
     BlobRequest {
-        /// Tree key of the entry that refers to the blob.
+        /// Merkle tree key of the entry that refers to the requested blob.
         entry: TreeKey,
-        /// Hash of the blob.
+        /// BLAKE3 hash of the requested blob.
         value: ValueHash,
     },
     /// Carries one fragment of a requested blob. Fragments are sent in order from offset 0.
@@ -52,7 +53,7 @@ pub enum DataMessage {
         value: ValueHash,
         /// Byte offset of this fragment in the blob.
         offset: u32,
-        /// The fragment, or empty if the sender does not have the blob.
+        /// The bytes of this blob fragment, or empty if the sender does not have the blob.
         bytes: Bytes,
     },
 }

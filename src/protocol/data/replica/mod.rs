@@ -92,7 +92,7 @@ pub struct Replica {
     peers: BTreeMap<LinkId, DataPeer>,
     /// New entries that have not been pushed to all neighbours yet.
     push_queue: PushQueue,
-    /// Rate limit for the pushed entries of each author.
+    /// Rate limit on the new entries of each author that this bot accepts by push.
     author_rate: Rate,
     author_buckets: BTreeMap<BotId, TokenBucket>,
     query_router: QueryRouter,
@@ -100,18 +100,21 @@ pub struct Replica {
     session: Option<SyncSession>,
     watermark: Watermark,
     blobs: BlobIndex,
-    /// Limits how many entries from sync sessions are pushed on.
+    /// Token bucket that limits how many entries received in sync sessions are forwarded to other
+    /// neighbours.
     synced_push_bucket: TokenBucket,
-    /// Time of the next periodic STATUS.
+    /// When the local Merkle root is next announced to the neighbours, if it has changed.
     next_status_at: Instant,
     report: MergeReport,
-    /// The state in the last [`DataEvent::State`].
+    /// The synchronisation state that was last reported to the application in [`DataEvent::State`].
     reported_state: SyncState,
-    /// The blob of the `put` in progress, to be attached to its entry in the push queue.
+    /// The large value of the local write in progress, kept so that it can be pushed together with
+    /// its entry.
     new_blob: Option<(ValueHash, Bytes)>,
     last_write: u64,
     durable: u64,
-    /// Storage write of the newest own entry. Messages queued after it wait until it is durable.
+    /// Sequence number of the storage write that persists this bot's newest entry. Messages queued
+    /// after it wait until it is durable.
     last_own_write: u64,
     outbox: VecDeque<DataAction>,
 }
@@ -364,7 +367,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Sets the local policy of a namespace, and fetches or deletes its blobs accordingly.
+    /// Sets how this bot treats a namespace, and fetches or deletes the namespace's large values
+    /// (blobs) accordingly.
     pub fn set_local_policy(&mut self, now: Now, namespace: &str, policy: LocalPolicy) {
         self.update_time(now);
         self.store.set_local_policy(namespace, policy);
@@ -410,7 +414,8 @@ impl Replica {
         self.drive();
     }
 
-    /// Starts a synchronisation round now, unless one is in progress.
+    /// Starts comparing Merkle roots with all members and fetching any differences, unless that is
+    /// already in progress.
     pub fn sync(&mut self, now: Now) {
         self.update_time(now);
         self.schedule_round(Duration::ZERO);
@@ -445,8 +450,8 @@ impl Replica {
         }
     }
 
-    /// Returns a snapshot of the replica's state. Takes `&mut self` because the root is computed
-    /// lazily.
+    /// Returns a snapshot of the replica's state. Takes `&mut self` because the Merkle root is
+    /// computed lazily.
     pub fn status(&mut self) -> DataStatus {
         DataStatus {
             state: self.state(),
@@ -468,7 +473,7 @@ impl Replica {
         self.watermark.advance(instant, self.store.newest());
     }
 
-    /// Charges a message to the neighbour's work limit, and passes it to its handler.
+    /// Charges a message against the sending neighbour's rate limit, and passes it to its handler.
     fn dispatch_message(
         &mut self,
         link: LinkId,
@@ -518,7 +523,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Handles a pushed entry, and forwards it if the store accepts it.
+    /// Handles a key-value entry that a neighbour pushed, and forwards it if the store accepts it
+    ///
     fn handle_entry(
         &mut self,
         link: LinkId,

@@ -1,4 +1,5 @@
-//! Per-neighbour state: send queues, the work limit, and the neighbour's last known root.
+//! Per-neighbour replication state: send queues, a rate limit on the work that it causes, and its
+//! last known Merkle root.
 
 use alloc::collections::VecDeque;
 
@@ -15,28 +16,29 @@ use crate::protocol::data::{Root, TreeKey};
 use crate::time::Instant;
 use crate::util::token_bucket::{Rate, TokenBucket};
 
-/// Work that one neighbour may cause: 2,000 entries per second, with a burst of ten seconds' worth.
-/// Verifying that many signatures takes about a tenth of a core.
+/// Rate limit on the work that one neighbour may cause: 2,000 entries per second, with a burst of
+/// ten seconds' worth. Verifying that many signatures takes about a tenth of a core.
 const PEER_WORK_RATE: Rate = Rate {
     per_second: 2_000,
     burst: 20_000,
 };
-/// Tokens charged for responding to one sync request.
+/// Tokens deducted from a neighbour's rate limit for responding to one of its sync requests.
 const RESPONSE_COST: u32 = 4;
-/// Entries that a neighbour may upload beyond its work limit. This covers those in flight when
-/// throttling starts.
+/// Number of entries that a neighbour may upload in excess of its rate limit. This covers those in
+/// flight when throttling starts.
 const MAX_UPLOAD_DEBT: u64 = 10_000;
-/// Maximum number of queued control messages, enough for the root queries and reports of 1,000 bots
-/// that start at once. Further messages are dropped.
+/// Maximum number of control messages queued for one neighbour, enough for the Merkle root queries
+/// and reports of 1,000 bots that start at once. Further messages are dropped.
 const MAX_CONTROL_MESSAGES: usize = 2_048;
-/// Bytes of queued sync responses at which further requests wait. It fits two responses of maximum
-/// size.
+/// Size in bytes of the unsent sync responses to a neighbour at which its further requests must
+/// wait. It fits two responses of maximum size.
 const MAX_RESPONSE_BACKLOG: usize = 32 * 1024;
 /// Maximum number of a neighbour's queued sync requests, twice what an honest initiator has
 /// outstanding.
 const MAX_QUEUED_REQUESTS: usize = 128;
 
-/// A queued message other than a pushed entry, a sync response or a blob fragment.
+/// A queued control message of data replication: any message other than a pushed entry, a sync
+/// response or a blob fragment.
 ///
 /// It is ordered among the pushed entries, so that a root is never sent before the entries that it
 /// covers.
@@ -47,43 +49,47 @@ struct ControlMessage {
     message: DataMessage,
 }
 
-/// The replica's state for one link.
+/// The data replication state that this bot keeps for one neighbour.
 #[derive(Debug)]
 pub(super) struct DataPeer {
     pub(super) id: BotId,
-    /// The neighbour's position in the shared [`PushQueue`].
+    /// The position of the next entry to send to this neighbour in the shared [`PushQueue`].
     pub(super) cursor: u64,
     control: VecDeque<ControlMessage>,
     requests: VecDeque<Bytes>,
     responses: VecDeque<(u64, Bytes)>,
     response_bytes: usize,
-    /// Time until which its sync requests wait because it has exceeded its work limit.
+    /// Time until which the neighbour's sync requests wait because it has exceeded its rate limit.
     throttled_until: Option<Instant>,
     pub(super) transfers: BlobTransfers,
-    /// The queue that was served last: 0 entries and control messages, 1 sync responses, 2 blobs.
+    /// The send queue that the round-robin scheduler served last: 0 for entries and control
+    /// messages, 1 for sync responses, 2 for blobs.
     round_robin: u8,
-    /// Set from emitting `HasMessages` for this link until its queues are drained.
+    /// `true` from when the host is notified that this link has messages to send until its queues
+    /// are drained.
     host_notified: bool,
     pub(super) work_bucket: TokenBucket,
-    /// The root summary in its latest STATUS.
+    /// The Merkle root and replica state that the neighbour last announced.
     pub(super) summary: Option<RootSummary>,
-    /// Time at which to start a sync session because its root differs.
+    /// When to start a sync session with the neighbour because its Merkle root differs.
     pub(super) sync_at: Option<Instant>,
-    /// Start time of the last session that this bot initiated with it.
+    /// Start time of the last sync session that this bot initiated with the neighbour.
     pub(super) last_session_at: Option<Instant>,
-    /// Time of its last sync request.
+    /// When the neighbour last sent a sync request.
     pub(super) last_request_at: Option<Instant>,
-    /// Time since which its root has differed from the local root.
+    /// Time since which the neighbour's Merkle root has differed from the local one.
     pub(super) diverged_since: Option<Instant>,
     /// Set once `DataEvent::Diverged` has been emitted for the current divergence.
     pub(super) divergence_reported: bool,
-    /// Consecutive sessions that neither delivered entries nor converged.
+    /// Number of consecutive sync sessions with the neighbour that neither delivered entries nor
+    /// converged.
     pub(super) unproductive_sessions: u32,
-    /// Consecutive sessions that were aborted.
+    /// Number of consecutive sync sessions with the neighbour that were aborted.
     pub(super) aborted_sessions: u32,
-    /// First of its entries that the store rejected or deferred since the latest session started.
+    /// Merkle tree key of the neighbour's first entry that the local store rejected or deferred
+    /// since the latest sync session started.
     pub(super) first_rejected: Option<TreeKey>,
-    /// The root in the last STATUS that was sent to it.
+    /// The Merkle root that this bot last announced to the neighbour.
     pub(super) announced_root: Option<Root>,
 }
 
@@ -114,8 +120,8 @@ impl DataPeer {
         }
     }
 
-    /// Queues a control message, to be sent after the entries before `after_cursor` and once
-    /// `needs_write` is durable.
+    /// Queues a control message, to be sent after the pushed entries before position `after_cursor`
+    /// and once the storage write `needs_write` is durable.
     ///
     /// A STATUS replaces any STATUS that is still queued.
     pub(super) fn enqueue(&mut self, message: DataMessage, after_cursor: u64, needs_write: u64) {
@@ -177,8 +183,8 @@ impl DataPeer {
             .filter(|_| !self.requests.is_empty() && !self.host_notified)
     }
 
-    /// Charges the neighbour for uploading `entries` entries. Returns `false` if the upload must be
-    /// dropped.
+    /// Charges an upload of `entries` entries against the neighbour's rate limit. Returns `false`
+    /// if the upload must be dropped.
     pub(super) fn charge_upload(&mut self, now: Instant, entries: usize) -> bool {
         self.work_bucket
             .consume(now, u32::try_from(entries).unwrap_or(u32::MAX));

@@ -9,10 +9,10 @@ use super::message::{DataMessage, MAX_PAYLOAD_LEN};
 use crate::ids::LinkId;
 use crate::protocol::data::SignedEntry;
 
-/// Maximum number of queued entries, a few seconds' worth in a busy community. A neighbour that
-/// falls further behind has to sync.
+/// Maximum number of entries queued for pushing to neighbours, a few seconds' worth in a busy
+/// community. A neighbour that falls further behind needs a sync session.
 const MAX_QUEUED_ENTRIES: usize = 4_096;
-/// Maximum total size of the queued entries and their blobs.
+/// Maximum total size in bytes of the entries and values that are queued for pushing to neighbours.
 const MAX_QUEUED_BYTES: usize = 4 * 1024 * 1024;
 
 #[derive(Debug)]
@@ -30,28 +30,29 @@ impl QueuedEntry {
     }
 }
 
-/// Recently accepted entries, in order of acceptance.
+/// The queue of recently accepted entries that are to be pushed to the neighbours, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct PushQueue {
-    /// Cursor value of the first item.
+    /// Absolute position of the oldest entry in the push queue. The neighbours' cursors use the
+    /// same numbering.
     first: u64,
     items: VecDeque<QueuedEntry>,
     bytes: usize,
 }
 
-/// The result of asking for a neighbour's next message.
+/// The result of polling for the next message to send to a neighbour.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outgoing {
     Message(DataMessage),
     /// No message is ready to be sent.
     Idle,
-    /// Entries were evicted before the neighbour received them. It must be sent STATUS instead
-    ///
+    /// Entries were evicted from the push queue before the neighbour received them. It must be sent
+    /// the Merkle root instead, so that it syncs.
     Lagged,
 }
 
 impl PushQueue {
-    /// Queues an entry for all neighbours except `from`.
+    /// Queues a new key-value entry for pushing to all neighbours except `from`.
     ///
     /// The blob is omitted if it does not fit in the same message. The receiver then requests it.
     pub(super) fn push(
@@ -75,12 +76,12 @@ impl PushQueue {
         }
     }
 
-    /// Returns the cursor value after the last queued entry.
+    /// Returns the position just past the newest entry in the push queue.
     pub(super) fn end(&self) -> u64 {
         self.first + self.items.len() as u64
     }
 
-    /// Returns the next entry for the neighbour on `link`, and advances `cursor` past it.
+    /// Returns the next entry to push to the neighbour on `link`, and advances `cursor` past it.
     pub(super) fn next(&self, cursor: &mut u64, link: LinkId, durable: u64) -> Outgoing {
         if *cursor < self.first {
             *cursor = self.first;
@@ -102,7 +103,7 @@ impl PushQueue {
         Outgoing::Idle
     }
 
-    /// Removes all entries before `cursor`.
+    /// Removes all entries before the position `cursor` from the push queue.
     pub(super) fn truncate_before(&mut self, cursor: u64) {
         while self.first < cursor && !self.items.is_empty() {
             self.drop_first();

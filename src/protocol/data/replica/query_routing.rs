@@ -1,5 +1,5 @@
-//! Deduplication and rate limiting of flooded root queries, and reverse-path routing of their
-//! reports.
+//! Deduplication and rate limiting of flooded queries for Merkle roots, and reverse-path routing of
+//! the responses.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::time::Duration;
@@ -10,43 +10,47 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::time::{Instant, Now};
 
-/// Lifetime of a query's reverse path. It is longer than any requester waits for reports.
+/// How long the reverse path of a flooded query is remembered. It is longer than any requester
+/// waits for responses.
 const ROUTE_LIFETIME: Duration = Duration::from_secs(60);
-/// Maximum number of reverse paths, enough for 1,000 bots that start within a minute.
+/// Maximum number of flooded queries whose reverse path is remembered, enough for 1,000 bots that
+/// start within a minute.
 const MAX_ROUTES: usize = 2_048;
-/// Window in which a requester may send two queries: one to find differences and one to confirm the
-/// result.
+/// Time window in which a member may flood two queries for Merkle roots: one to find differences
+/// and one to confirm the result.
 const QUERY_RATE_WINDOW: Duration = Duration::from_secs(10);
 /// Maximum difference from the local wall clock for a query to count as fresh instead of as a
 /// possible replay.
 const MAX_FRESH_SKEW_MS: u64 = 10 * 60 * 1000;
-/// Community size above which only a random sample of the members responds to a query.
+/// Community size above which only a random sample of the members responds to a query for Merkle
+/// roots.
 pub(super) const SAMPLING_THRESHOLD: usize = 32;
-/// Expected sample size. It is three quarters of the smallest sampled community, and large enough
-/// that a Byzantine third rarely forms the majority of a sample.
+/// Expected number of members that are sampled to respond to a Merkle root query in a large
+/// community. It is large enough that a Byzantine third rarely forms the majority of a sample.
 const SAMPLE_SIZE: u64 = 24;
 
 #[derive(Debug)]
-/// The reverse path of one root query.
+/// The reverse path of one flooded query for Merkle roots, along which the responses are routed.
 struct QueryRoute {
     requester: BotId,
     /// The link on which the query arrived, or `None` for this bot's own query.
     upstream: Option<LinkId>,
-    /// Members whose report for this query has been seen.
+    /// Members whose response to this flooded query has been seen, for dropping duplicates.
     reporters: BTreeSet<BotId>,
 }
 
 #[derive(Debug)]
-/// The newest root query and the rate limit state of one member.
+/// One member's newest query for Merkle roots, and the state of its query rate limit.
 struct Requester {
     newest: RootQuery,
-    /// Arrival times of the last two fresh queries. Stale ones are counted separately, so that
-    /// replaying old queries cannot exhaust the requester's rate limit.
+    /// Arrival times of the member's last two queries with a current timestamp. Stale ones are
+    /// counted separately, so that replaying old queries cannot exhaust its rate limit.
     fresh: [Option<Instant>; 2],
     stale: [Option<Instant>; 2],
 }
 
-/// Routing table of recent root queries, and rate limits of their requesters.
+/// Reverse-path routing table of recently flooded queries for Merkle roots, with a rate limit per
+/// requester.
 #[derive(Debug, Default)]
 pub(super) struct QueryRouter {
     routes: BTreeMap<RootQueryId, QueryRoute>,
@@ -61,8 +65,8 @@ pub(super) enum QueryCheck {
     New,
     /// The query has already arrived by another path.
     Duplicate,
-    /// The requester has signed this later query. Sending it back lets a requester whose clock went
-    /// backwards choose a greater timestamp.
+    /// The received query is older than this one from the same requester. Sending this one back
+    /// lets a requester whose clock went backwards choose a greater timestamp.
     Superseded(RootQuery),
     /// The requester has exceeded its rate limit.
     RateLimited,
@@ -73,7 +77,8 @@ fn is_fresh(now: Now, query: &RootQuery) -> bool {
 }
 
 impl QueryRouter {
-    /// Runs the checks on a received query, without changing any state.
+    /// Checks whether a received query for Merkle roots is a duplicate, outdated or over its rate
+    /// limit, without changing any state.
     pub(super) fn check(&self, now: Now, query: &RootQuery) -> QueryCheck {
         let requester = self.requesters.get(&query.requester);
         if self.routes.contains_key(&query.id())
@@ -128,14 +133,14 @@ impl QueryRouter {
         self.order.push_back((now.instant, id));
     }
 
-    /// Returns the newest known query of `requester`.
+    /// Returns the newest Merkle root query that this bot has seen from `requester`.
     pub(super) fn newest(&self, requester: &BotId) -> Option<&RootQuery> {
         self.requesters
             .get(requester)
             .map(|requester| &requester.newest)
     }
 
-    /// Returns the next hop for `member`'s report.
+    /// Returns the next hop on the reverse path for `member`'s response to a flooded query.
     ///
     /// Returns `None` if the query is unknown, or if `member` is its requester or has already
     /// reported.
@@ -171,14 +176,16 @@ impl QueryRouter {
     }
 }
 
-/// The destination of a root report: this bot, or the link on which the query arrived.
+/// Where a response to a flooded query goes next: to this bot, or to the link on which the query
+/// arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NextHop {
     Local,
     Link(LinkId),
 }
 
-/// Returns `true` if `member` is in the query's sample, in a community of `members` members.
+/// Returns `true` if `member` is in the pseudo-random sample that must respond to the query, in a
+/// community of `members` members.
 ///
 /// The requester's neighbours report even if they are not sampled.
 pub(super) fn is_sampled(query: &RootQueryId, member: &BotId, members: usize) -> bool {

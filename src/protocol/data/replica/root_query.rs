@@ -17,23 +17,26 @@ const IS_SYNCHRONISED: u8 = 1;
 const HAS_ROOT: u8 = 2;
 const HAS_NEWER_ENTRIES: u8 = 4;
 
-/// The state of a replica at a cutoff, as carried in STATUS and in root reports.
+/// A replica's Merkle root as of a cutoff version, with its size and sync state, as announced to
+/// other members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RootSummary {
     /// The version at which [`root`](Self::root) was computed. Newer entries may still be in flight
     /// and are excluded.
     pub cutoff: EntryVersion,
-    /// Merkle root at the cutoff, or `None` if the sender's undo log no longer reaches back that
-    /// far.
+    /// Merkle root as of the cutoff version, or `None` if the sender's undo log no longer reaches
+    /// back that far.
     pub root: Option<Root>,
-    /// Current number of entries, regardless of the cutoff.
+    /// Current number of entries in the sender's replica, including those too recent to be covered
+    /// by the reported Merkle root.
     pub entries: u64,
-    /// Newest version in the replica, regardless of the cutoff.
+    /// Newest entry version in the sender's replica, even if it is too recent to be covered by the
+    /// reported Merkle root.
     pub newest: EntryVersion,
     /// `true` unless the sender knows that it is missing entries and is catching up.
     pub is_synchronised: bool,
-    /// `true` if the sender has held entries newer than the cutoff for over six seconds, so a
-    /// requester with that cutoff is behind.
+    /// `true` if the sender has held entries newer than the requested cutoff version for over six
+    /// seconds, which shows that the requester is behind.
     pub has_newer_entries: bool,
 }
 
@@ -57,7 +60,7 @@ impl RootSummary {
         out
     }
 
-    /// Decodes a summary, rejecting non-canonical encodings.
+    /// Decodes a replica's Merkle root summary, rejecting non-canonical encodings.
     pub(super) fn decode(r: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
         let (flags, root) = (r.u8()?, *r.array()?);
         let summary = Self {
@@ -79,19 +82,20 @@ impl RootSummary {
 }
 
 hash_id! {
-    /// Identifies a root query: the first 16 bytes of its hash.
+    /// Identifies a flooded query for Merkle roots: the first 16 bytes of the query's hash.
     RootQueryId, 16
 }
 
-/// A request for the roots of all members. It is signed, so that it cannot be sent in another
-/// member's name.
+/// A request for the Merkle roots of all members. It is signed, so that it cannot be sent in
+/// another member's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RootQuery {
-    /// The member that sent the query.
+    /// The member that is asking for the others' Merkle roots.
     pub requester: BotId,
     /// The requester's wall-clock time. It increases strictly from one query to the next.
     pub timestamp: UnixMillis,
-    /// The version at which the roots are to be computed.
+    /// The entry version as of which members must compute their Merkle roots, ignoring newer
+    /// writes.
     pub cutoff: EntryVersion,
     /// Random bytes that make the query id unique.
     pub nonce: [u8; 8],
@@ -171,9 +175,10 @@ impl RootQuery {
 pub struct RootReport {
     /// Id of the query to which this report responds.
     pub query: RootQueryId,
-    /// The member that sent the report.
+    /// The member whose Merkle root is reported, and that signed the report.
     pub member: BotId,
-    /// The member's root summary at the query's cutoff.
+    /// The member's Merkle root as of the version that the query specified, with its size and sync
+    /// state.
     pub summary: RootSummary,
     signature: [u8; 64],
 }

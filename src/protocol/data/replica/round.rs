@@ -1,4 +1,5 @@
-//! Synchronisation rounds.
+//! Synchronisation rounds, in which a bot compares Merkle roots with all members and fetches what
+//! it lacks.
 //!
 //! A round queries all members for their roots, runs sync sessions with neighbours, and queries
 //! again to confirm the result. A neighbour that reports a different root but delivers no entries
@@ -20,59 +21,68 @@ use crate::protocol::data::EntryVersion;
 use crate::protocol::data::sync::SyncOutcome;
 use crate::time::{Instant, UnixMillis};
 
-/// Maximum time to wait for root reports.
+/// Maximum time to wait for the members to respond to a query for their Merkle roots.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time to wait for further reports once all neighbours have reported. It allows for ten hops.
+/// Time to wait for the Merkle roots of more distant members once all neighbours have reported
+/// theirs. It allows for ten hops.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time to wait for a neighbour that is syncing from this bot, before initiating a session
 /// with it.
 const MAX_SERVING_WAIT: Duration = Duration::from_secs(60);
-/// Time for exchanged entries to propagate before the confirming query is sent.
+/// Time allowed for synced entries to propagate before the members are asked for their Merkle roots
+/// again.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(3);
-/// Minimum interval between a query and the next but one. Other bots forward only two in ten
-/// seconds.
+/// Minimum time between a bot's Merkle root query and its second-next one, because other bots
+/// forward only two in ten seconds.
 const QUERY_PAIR_INTERVAL: Duration = Duration::from_millis(10_500);
-/// Interval between the rounds of a synchronised bot, plus up to 25 % jitter. It bounds how
-/// long a gap can last that no neighbour knows about.
+/// Interval at which a synchronised bot compares Merkle roots with all members, plus up to 25 %
+/// jitter. It bounds how long entries can be missing unnoticed by any neighbour.
 const ROUND_INTERVAL: Duration = Duration::from_secs(3_600);
-/// Delay after an unconfirmed round. It doubles each time, up to 256 times this value.
+/// Delay before retrying a synchronisation round in which the members did not confirm the local
+/// Merkle root. It doubles each time, up to 256 times this value.
 const ROUND_BACKOFF: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// No round is in progress. The next one starts at `until`.
+    /// No synchronisation round is in progress. The next one starts at `until`.
     Idle { until: Instant },
-    /// A round is in progress, and its next query is sent at `until`.
+    /// A synchronisation round is in progress, and its next query for Merkle roots is sent at
+    /// `until`.
     QueryScheduled { until: Instant },
-    /// Waiting for root reports until `until`.
+    /// The bot is waiting until `until` for the members to report their Merkle roots.
     Querying { until: Instant },
-    /// Running sync sessions.
+    /// The bot is running sync sessions with its neighbours to exchange differing entries.
     Syncing,
 }
 
-/// Number of unconfirmed rounds after which one matching member suffices, even against a majority
-/// . By then the neighbours have delivered nothing for over a minute.
+/// Number of failed synchronisation rounds after which one member with the same Merkle root
+/// suffices as confirmation, even against a majority. By then the neighbours have
+/// delivered nothing for over a minute.
 const MAX_UNCONFIRMED_ROUNDS: u32 = 3;
 
-/// The members' reports and session outcomes in one round, counted by result.
+/// How many members agreed with the local Merkle root in one synchronisation round, disagreed, or
+/// were inconclusive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct RoundTally {
-    /// Members whose root equals the local root.
+    /// Number of members whose Merkle root equals the local one.
     matching: u32,
-    /// Members that reported a different root and may have entries that this bot lacks.
+    /// Number of members that reported a different Merkle root and may have entries that this bot
+    /// lacks.
     mismatching: u32,
-    /// Members whose session did not converge, or that could not compute a root at the cutoff.
+    /// Number of members whose sync session did not converge, or that could not compute their
+    /// Merkle root as of the requested version.
     inconclusive: u32,
 }
 
 impl RoundTally {
-    /// Returns `true` if more members match than mismatch, and the data's source is not the only
-    /// match while others responded.
+    /// Returns `true` if more members confirm the local Merkle root than contradict it. A single
+    /// confirmation counts only if no other member was inconclusive.
     fn is_confirmed(self) -> bool {
         self.matching > self.mismatching && (self.matching > 1 || self.inconclusive == 0)
     }
 
-    /// Returns `true` if some member matches and at least as many match as mismatch.
+    /// Returns `true` if at least one member confirms the local Merkle root, and no more contradict
+    /// it than confirm it.
     ///
     /// This suffices once all neighbours have had a session, so that one Byzantine member cannot
     /// block confirmation.
@@ -85,24 +95,31 @@ impl RoundTally {
 #[derive(Debug)]
 pub(super) struct SyncRound {
     phase: Phase,
-    /// Number of queries sent in this round.
+    /// Number of queries for Merkle roots that this bot has sent in the current synchronisation
+    /// round.
     queries_sent: u32,
-    /// Send times of the last two queries, oldest first.
+    /// When this bot sent its last two queries for Merkle roots, oldest first, for rate limiting.
     query_times: [Option<Instant>; 2],
-    /// Id and cutoff of the latest query.
+    /// The id of this bot's latest query for Merkle roots, and the version as of which it requested
+    /// them.
     query: Option<(RootQueryId, EntryVersion)>,
     reports: BTreeMap<BotId, RootSummary>,
-    /// Set if reports have arrived since the last check for an early decision.
+    /// Set if members have reported Merkle roots since the last check of whether the result is
+    /// already decided.
     has_new_reports: bool,
-    /// Outcome of the sync session with each neighbour in this round.
+    /// Outcome of the sync session with each neighbour in the current synchronisation round.
     pub(super) outcomes: BTreeMap<BotId, SyncOutcome>,
-    /// Set if a session has changed the store since the last query.
+    /// Set if a sync session has changed the local store since the members were last asked for
+    /// their Merkle roots.
     pub(super) data_changed: bool,
-    /// Number of consecutive rounds that ended without confirmation.
+    /// Number of consecutive synchronisation rounds that ended without other members confirming the
+    /// local Merkle root.
     unconfirmed_rounds: u32,
-    /// Number of members that confirmed the root, or `None` if the bot is not synchronised.
+    /// Number of members that confirmed the local Merkle root, or `None` if the bot is not
+    /// synchronised.
     pub(super) confirmations: Option<u32>,
-    /// Number of members that did not confirm the root in the last round.
+    /// Number of members that did not confirm the local Merkle root in the last synchronisation
+    /// round.
     pub(super) mismatches: u32,
 }
 
@@ -133,12 +150,13 @@ impl SyncRound {
         }
     }
 
-    /// Returns the summary that `member` reported for the latest query.
+    /// Returns the Merkle root summary that `member` reported in response to this bot's latest
+    /// query.
     pub(super) fn report_of(&self, member: &BotId) -> Option<&RootSummary> {
         self.reports.get(member)
     }
 
-    /// Returns the number of members that reported the same root as `summary`.
+    /// Returns the number of members that reported the same Merkle root as `summary`.
     pub(super) fn support(&self, summary: &RootSummary) -> usize {
         self.reports
             .values()
@@ -148,7 +166,7 @@ impl SyncRound {
 }
 
 impl Replica {
-    /// Schedules the next round to start within `delay`, unless a round is in progress.
+    /// Schedules the next synchronisation round to start within `delay`, unless one is in progress.
     pub(super) fn schedule_round(&mut self, delay: Duration) {
         let soon = self.now.instant + delay;
         if let Phase::Idle { until } = &mut self.round.phase {
@@ -156,7 +174,8 @@ impl Replica {
         }
     }
 
-    /// Starts a round now, unless another member has confirmed the local root.
+    /// Starts a synchronisation round now, unless another member has confirmed the local Merkle
+    /// root.
     pub(super) fn start_round_if_unconfirmed(&mut self) {
         if self.round.confirmations == Some(0) && self.has_other_members() {
             self.round.confirmations = None;
@@ -166,14 +185,16 @@ impl Replica {
         }
     }
 
-    /// Marks the replica as possibly incomplete, and schedules a round in 3 to 5 seconds.
+    /// Marks the replica as possibly incomplete, and schedules a synchronisation round in 3 to 5
+    /// seconds.
     pub(super) fn mark_unsynchronised(&mut self) {
         self.round.confirmations = None;
         let jitter = Duration::from_millis(self.random.below(2_000));
         self.schedule_round(PROPAGATION_DELAY + jitter);
     }
 
-    /// Advances the round as far as the current time and the received reports allow.
+    /// Advances the synchronisation round as far as the current time and the Merkle roots reported
+    /// so far allow.
     pub(super) fn advance_round(&mut self) {
         if !self.has_data_peer() {
             self.round.phase = Phase::Idle {
@@ -238,20 +259,22 @@ impl Replica {
         !self.is_member(&self.local_id) || self.members.current().count() > 1
     }
 
-    /// Returns `true` if the bot is not synchronised and a round is in progress or due.
+    /// Returns `true` if the replica is not synchronised and a synchronisation round is in progress
+    /// or due.
     pub(super) fn is_catching_up(&self) -> bool {
         let is_due = !matches!(self.round.phase, Phase::Idle { until } if until > self.now.instant);
         self.round.confirmations.is_none() && is_due
     }
 
-    /// Returns `true` if no round is in progress.
+    /// Returns `true` if no synchronisation round is in progress.
     pub(super) fn is_idle(&self) -> bool {
         matches!(self.round.phase, Phase::Idle { .. })
     }
 
     // ---- Queries and reports ----
 
-    /// Floods a root query, or schedules it for when the rate limit allows.
+    /// Floods a query for all members' Merkle roots, or schedules it for when the rate limit allows
+    ///
     fn send_root_query(&mut self) {
         let now = self.now.instant;
         if let Some(before) = self.round.query_times[0]
@@ -297,7 +320,8 @@ impl Replica {
         self.send_to_all(&DataMessage::RootQuery(query), None);
     }
 
-    /// Sends the current query to a new neighbour, if reports are still being collected.
+    /// Sends this bot's current query for Merkle roots to a new neighbour, if responses are still
+    /// being collected.
     pub(super) fn send_open_query(&mut self, link: LinkId) {
         if matches!(self.round.phase, Phase::Querying { .. })
             && let Some(query) = self.query_router.newest(&self.local_id).copied()
@@ -306,7 +330,8 @@ impl Replica {
         }
     }
 
-    /// Handles a root query: checks it, forwards it, and reports if required.
+    /// Handles a flooded query for Merkle roots: checks it, forwards it, and responds if required
+    ///
     pub(super) fn handle_root_query(
         &mut self,
         link: LinkId,
@@ -357,8 +382,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Handles a root report: counts it if this bot is the requester, and forwards it otherwise
-    ///
+    /// Handles a member's report of its Merkle root: counts it if this bot asked for it, and
+    /// otherwise forwards it towards the requester.
     pub(super) fn handle_root_report(
         &mut self,
         link: LinkId,
@@ -400,8 +425,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Stores a report for the local bot's latest query. Once all neighbours have reported,
-    /// shortens the wait for the others.
+    /// Stores a member's response to this bot's latest query for Merkle roots. Once all neighbours
+    /// have responded, shortens the wait for the others.
     fn count_report(&mut self, report: &RootReport) {
         if self
             .round
@@ -425,7 +450,8 @@ impl Replica {
 
     // ---- Evaluation ----
 
-    /// Counts the members that match and mismatch the local root.
+    /// Counts the members whose Merkle root equals the local one, and those whose root differs
+    ///
     fn tally(&mut self) -> RoundTally {
         let mut tally = RoundTally::default();
         let Some((_, cutoff)) = self.round.query else {
@@ -458,8 +484,8 @@ impl Replica {
         tally
     }
 
-    /// Returns `true` if the neighbour is catching up and has fewer entries, so that it initiates
-    /// the session.
+    /// Returns `true` if the neighbour should initiate the sync session, because it is catching up
+    /// and has fewer entries.
     fn peer_should_initiate(&self, link: LinkId) -> bool {
         let Some(peer) = self.peers.get(&link) else {
             return false;
@@ -484,8 +510,8 @@ impl Replica {
                 .any(|(link, peer)| is_fetching(peer) && self.peer_should_initiate(*link))
     }
 
-    /// Returns `true` if all members have reported or a majority matches, so that further reports
-    /// cannot change the result.
+    /// Returns `true` if all members have reported their Merkle root or a majority matches the
+    /// local one, so that further reports cannot change the result.
     fn is_decided(&mut self) -> bool {
         if !core::mem::take(&mut self.round.has_new_reports) {
             return false;
@@ -496,8 +522,8 @@ impl Replica {
         reported == all || (2 * reported > all && 2 * self.tally().matching as usize > all)
     }
 
-    /// Starts the next sync session, or ends the round if the root is confirmed or no neighbour is
-    /// left.
+    /// Starts the next sync session, or ends the synchronisation round if the local Merkle root is
+    /// confirmed or no neighbour is left to try.
     fn sync_next(&mut self) {
         if self.session.is_some() {
             return;
@@ -547,7 +573,8 @@ impl Replica {
         };
     }
 
-    /// Returns a neighbour whose root differs and that has had no session in this round.
+    /// Returns a neighbour whose Merkle root differs and that this bot has not yet synced with in
+    /// the current round.
     ///
     /// Entries written before a link opened are not pushed, so only a session can deliver them.
     fn mismatching_neighbour(&mut self) -> Option<LinkId> {
@@ -564,7 +591,8 @@ impl Replica {
             .map(|(link, _)| link)
     }
 
-    /// Ends the round successfully, schedules the next one, and collects garbage if that is safe.
+    /// Marks the replica as synchronised, schedules the next synchronisation round, and collects
+    /// garbage if that is safe.
     fn become_synchronised(&mut self, tally: RoundTally) {
         self.round.confirmations = Some(tally.matching);
         self.round.mismatches = tally.inconclusive + tally.mismatching;

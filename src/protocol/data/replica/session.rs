@@ -20,16 +20,16 @@ use crate::protocol::data::store::MergeOutcome;
 use crate::protocol::data::sync::{self, ReceivedEntry, SyncInitiator, SyncOutcome, SyncProgress};
 use crate::time::Instant;
 
-/// A session is aborted if the responder sends no response for this long.
+/// A sync session is aborted if the responder sends no response for this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Base time limit of a session while another neighbour is waiting. It allows many round trips on a
-/// slow link.
+/// Base time limit of a sync session while another neighbour is waiting for its turn. It allows
+/// many round trips on a slow link.
 const CONTENDED_SESSION_TIMEOUT: Duration = Duration::from_secs(10);
-/// Base time limit of a session otherwise. It keeps a deliberately slow responder from blocking the
-/// next round.
+/// Base time limit of a sync session while no other neighbour is waiting. It keeps a deliberately
+/// slow responder from blocking the next synchronisation round.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(600);
-/// Extension of the time limit for each accepted entry. It requires 50 entries (about 10 kB) per
-/// second.
+/// Time added to a sync session's deadline for each accepted entry. A long session must thus
+/// deliver 50 entries (about 10 kB) per second.
 const TIME_PER_ENTRY: Duration = Duration::from_millis(20);
 /// Number of received entries between two [`DataEvent::Progress`] events.
 const PROGRESS_EVENT_INTERVAL: u64 = 1_000;
@@ -42,7 +42,7 @@ pub(super) struct SyncSession {
     initiator: SyncInitiator,
     started_at: Instant,
     last_activity: Instant,
-    /// Number of entries that the store has accepted.
+    /// Number of entries from this sync session that the local store has accepted.
     accepted: u64,
     /// Set if the store rejected or deferred an entry. The replicas then differ even if the session
     /// converges.
@@ -77,14 +77,17 @@ impl SyncSession {
 #[derive(Clone, Copy, Debug, Default)]
 struct MergeSummary {
     accepted: u64,
-    /// Set if an entry was rejected or deferred. Duplicate and superseded entries do not count.
+    /// Set if the store rejected or deferred an entry of the synced batch. Duplicate and outdated
+    /// entries do not count.
     has_rejected: bool,
-    /// Set if an accepted entry was so old that it should have arrived by push.
+    /// Set if an entry received by sync was so old that a neighbour should already have pushed it,
+    /// which shows that this replica missed updates.
     found_gap: bool,
 }
 
 impl Replica {
-    /// Starts a session with the best neighbour that has not had one in this round.
+    /// Starts a sync session with the most promising neighbour that has not been tried in this
+    /// synchronisation round.
     ///
     /// Returns `false` if there is no such neighbour.
     pub(super) fn sync_with_best_neighbour(&mut self) -> bool {
@@ -143,8 +146,8 @@ impl Replica {
         self.send_sync_requests(link, out);
     }
 
-    /// Restarts the response timeout if `message` is a sync request, or if one is still queued
-    /// behind it.
+    /// Restarts the sync session's response timeout if the sent `message` is a sync request, or if
+    /// one is still queued behind it.
     ///
     /// The responder must not be blamed for time that requests spend in the local send queue.
     pub(super) fn on_message_sent(&mut self, now: Instant, link: LinkId, message: &DataMessage) {
@@ -192,8 +195,8 @@ impl Replica {
         self.apply_progress(link, progress)
     }
 
-    /// Merges the entries from one response, reports progress, and ends the session if it has an
-    /// outcome.
+    /// Merges the entries from one sync response, reports progress, and ends the sync session if it
+    /// has finished.
     fn apply_progress(
         &mut self,
         link: LinkId,
@@ -273,8 +276,8 @@ impl Replica {
         Ok(merged)
     }
 
-    /// Ends the current session, and stores its outcome for the round and for the neighbour's
-    /// backoff.
+    /// Ends the current sync session, and stores its outcome for the synchronisation round and for
+    /// the neighbour's retry backoff.
     fn finish_session(&mut self, outcome: SyncOutcome) {
         let Some(SyncSession {
             peer: peer_id,
@@ -321,7 +324,7 @@ impl Replica {
         }
     }
 
-    /// Aborts the session if the responder is silent or too slow (D-14).
+    /// Aborts the sync session if the responder is silent or too slow (D-14).
     pub(super) fn check_session_timeout(&mut self) {
         let now = self.now.instant;
         let Some(session) = &self.session else {
@@ -341,8 +344,8 @@ impl Replica {
 
     // ---- Responder side ----
 
-    /// Handles a sync request. An upload is merged at once; any other request is queued until the
-    /// link has room.
+    /// Handles a neighbour's sync request. Uploaded entries are merged at once; any other request
+    /// is queued until the link has room for the response.
     pub(super) fn handle_sync_request(
         &mut self,
         link: LinkId,

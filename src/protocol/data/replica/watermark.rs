@@ -1,4 +1,5 @@
-//! The watermark that determines cutoffs.
+//! The watermark: a slightly delayed entry version, used as the cutoff at which Merkle roots are
+//! compared.
 //!
 //! Only entries below the watermark have had time to reach all members, so roots are compared
 //! there.
@@ -8,16 +9,17 @@ use core::time::Duration;
 use crate::protocol::data::EntryVersion;
 use crate::time::Instant;
 
-/// Sampling interval, half of the time allowed for an entry to propagate. A tree of 1,000 bots has
-/// about ten hops of 100 ms.
+/// Interval at which the store's newest version is sampled: half of the time allowed for an entry
+/// to reach all members. A network of 1,000 bots has about ten hops of 100 ms.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Recent history of the newest version in the store.
+/// Recent samples of the newest entry version in the store, used to tell which entries have had
+/// time to propagate.
 ///
 /// Sampling versions instead of the wall clock makes the watermark robust against clock skew.
 #[derive(Debug)]
 pub(super) struct Watermark {
-    /// The newest version at each of the last four sampling times, most recent first.
+    /// The store's newest entry version at each of the last four sampling times, most recent first.
     samples: [EntryVersion; 4],
     sampled_at: Instant,
 }
@@ -30,8 +32,8 @@ impl Watermark {
         }
     }
 
-    /// Takes the samples that are due at `now`. `newest` is the store's newest version before the
-    /// current input.
+    /// Samples the store's newest entry version for each sampling time up to `now`. `newest` is
+    /// that version before the current input.
     pub(super) fn advance(&mut self, now: Instant, newest: EntryVersion) {
         let steps = now.since(self.sampled_at).as_millis() / SAMPLE_INTERVAL.as_millis();
         if steps == 0 {
@@ -44,8 +46,8 @@ impl Watermark {
         self.sampled_at = now;
     }
 
-    /// Sets all samples to `newest`, after a sync session has delivered entries that are not in
-    /// flight.
+    /// Sets the whole sampled version history to `newest`, after a sync session has delivered
+    /// entries that need no more time to propagate.
     pub(super) fn reset(&mut self, newest: EntryVersion) {
         self.samples = [newest; 4];
     }

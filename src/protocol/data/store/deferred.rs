@@ -5,7 +5,8 @@ use alloc::collections::BTreeMap;
 use crate::identity::BotId;
 use crate::protocol::data::{EntryHash, EntryVersion, SignedEntry};
 
-/// Maximum number of deferred entries per author.
+/// Maximum number of future-dated entries per author that are held back until their timestamp is
+/// reached.
 ///
 /// An author with a correct clock has none. Entries that do not fit are delivered again by a later
 /// sync session.
@@ -14,16 +15,17 @@ pub(super) const MAX_DEFERRED_PER_AUTHOR: usize = 32;
 #[derive(Clone, Debug)]
 pub(super) struct DeferredEntry {
     pub(super) signed: SignedEntry,
-    /// Set on an own entry that this bot has since overwritten. When due, it is superseded instead
-    /// of merged (E-7.2).
+    /// Set on a future-dated entry of this bot that it has since overwritten. When the entry
+    /// becomes due, the bot rewrites the key with a higher version instead of merging it (E-7.2).
     pub(super) is_superseded: bool,
 }
 
-/// The deferred entries, sorted by author and then by version.
+/// The future-dated entries that are held back until they are due, sorted by author and then by
+/// version.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DeferredEntries(BTreeMap<DeferredId, DeferredEntry>);
 
-/// Identifies a deferred entry by its author, version and hash.
+/// Identifies a held-back, future-dated entry by its author, version and hash.
 pub(super) type DeferredId = (BotId, EntryVersion, EntryHash);
 
 pub(super) fn deferred_id(signed: &SignedEntry, hash: EntryHash) -> DeferredId {
@@ -35,16 +37,16 @@ impl DeferredEntries {
         self.0.contains_key(id)
     }
 
-    /// Returns `true` if an entry with this id would be kept. Each author's oldest entries have
-    /// priority.
+    /// Returns `true` if a future-dated entry with this id fits in its author's limit of held-back
+    /// entries. The oldest entries have priority.
     pub(super) fn has_room(&self, (author, version, _): &DeferredId) -> bool {
         self.releasable(author)
             .nth(MAX_DEFERRED_PER_AUTHOR - 1)
             .is_none_or(|(_, last, _)| version < last)
     }
 
-    /// Stores a copy of the entry. If its author then has too many, evicts the newest and returns
-    /// its id.
+    /// Holds back a copy of a future-dated entry. If its author then has too many, evicts the
+    /// newest and returns its id.
     pub(super) fn insert(&mut self, id: DeferredId, deferred: DeferredEntry) -> Option<DeferredId> {
         let signed = SignedEntry::deep_clone(&deferred.signed);
         self.0.insert(id, DeferredEntry { signed, ..deferred });
@@ -53,7 +55,8 @@ impl DeferredEntries {
         Some(evicted)
     }
 
-    /// Iterates over `author`'s entries that will be merged when due.
+    /// Iterates over `author`'s future-dated entries that will be merged into the store when they
+    /// are due.
     ///
     /// Superseded entries are exempt from the limit, because there is at most one for each own key.
     fn releasable(&self, author: &BotId) -> impl Iterator<Item = &DeferredId> {
@@ -74,7 +77,7 @@ impl DeferredEntries {
         self.0.iter()
     }
 
-    /// Iterates mutably over all deferred entries of `author`.
+    /// Iterates mutably over all future-dated entries of `author` that are being held back.
     pub(super) fn by_author_mut(
         &mut self,
         author: &BotId,

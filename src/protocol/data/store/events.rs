@@ -12,19 +12,22 @@ use crate::protocol::data::{EntryVersion, MergePolicy, SignedEntry, Value};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "an accepted entry must be forwarded"]
 pub enum MergeOutcome {
-    /// The entry was inserted under a new tree key. Forward it.
+    /// The store had no earlier version of the received entry, and inserted it. Forward it to the
+    /// neighbours.
     New,
-    /// The entry replaced an older version. Forward it.
+    /// The received entry replaced an older version in the store. Forward it to the neighbours.
     Replaced,
     /// The store already has this entry.
     Duplicate,
-    /// The entry is superseded by a newer version, or lies below its author's GC floor.
+    /// The received entry is obsolete: the store has a newer version, or its author has
+    /// garbage-collected that version.
     Superseded,
     /// The entry is dated more than 10 minutes in the future and was not inserted (E-6). The
     /// author's clock or the local clock is wrong.
     Deferred,
-    /// The entry is not admissible. Its namespace is undeclared, its author is not authorised or is
-    /// over twice its quota, its version is out of range, or it is an invalid GC floor.
+    /// The received entry is not admissible. Its namespace is undeclared, its author is not
+    /// authorised or is over twice its quota, its version is out of range, or it is an invalid
+    /// garbage collection marker (GC floor).
     Rejected,
     /// The signature is invalid. An honest bot never forwards such an entry.
     InvalidSignature,
@@ -46,7 +49,7 @@ pub enum WriteError {
     /// The value is longer than 65,024 bytes. Split it across several keys.
     #[error("value exceeds the limit of 65,024 bytes")]
     ValueTooLarge,
-    /// The expiry time is not in the future.
+    /// The expiry time requested for the written value is not in the future.
     #[error("expiry time is not in the future")]
     AlreadyExpired,
     /// The local clock is so far behind that the write would have no effect. Correct the clock.
@@ -55,7 +58,7 @@ pub enum WriteError {
     /// is below this bot's GC floor.
     #[error("local clock is behind the timestamps of existing entries")]
     ClockBehind,
-    /// The key to delete has no value.
+    /// The key that was to be deleted has no value in the replicated store.
     #[error("key to delete does not exist")]
     NotFound,
     /// This bot already has as many keys in the namespace as
@@ -95,10 +98,11 @@ pub enum StoreAction {
     Persist {
         /// Storage key: at most 64 bytes of `a-z0-9/`.
         key: Bytes,
-        /// New value of the item, or empty to delete it.
+        /// The value to store under the key, or empty to delete the storage item.
         value: Bytes,
     },
-    /// Push this bot's own entry to the neighbours, once all earlier writes are durable.
+    /// Push an entry that this bot wrote to the neighbours, once all earlier storage writes are
+    /// durable.
     Announce(SignedEntry),
     /// Deliver an event to the application.
     Notify(StoreEvent),
@@ -112,7 +116,8 @@ pub enum StoreEvent {
     /// A write or deletion by another member was merged. Not emitted for namespaces that this bot
     /// ignores.
     Changed(SignedEntry),
-    /// A deferred entry became due and was merged.
+    /// An entry that was held back because it was dated in the future has become due and was
+    /// merged.
     Released(SignedEntry),
     /// An entry reached its expiry time and now reads as deleted.
     Expired(SignedEntry),
@@ -121,9 +126,9 @@ pub enum StoreEvent {
     Deferred(SignedEntry),
     /// Entries were removed because a membership change made them unauthorised.
     Purged {
-        /// Author of the removed entries.
+        /// The bot whose entries were purged from the store after a membership change.
         author: BotId,
-        /// Number of removed entries.
+        /// Number of entries that were purged from the store after a membership change.
         entries: u32,
     },
 }
@@ -134,7 +139,8 @@ pub enum StoreEvent {
 pub enum ValueSource {
     /// One member wrote the value. The version is that of the original write.
     Member(BotId, EntryVersion),
-    /// This many current members wrote the same value, in a threshold namespace.
+    /// This many current members wrote the same value, in a namespace where a value needs a minimum
+    /// number of writers.
     Members(u32),
     /// The value is a local override, which is not replicated and takes precedence over all
     /// entries.
@@ -144,9 +150,11 @@ pub enum ValueSource {
 /// The effective value of a key, after applying the merge policy and any local override.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvedValue {
-    /// The inline value or blob reference.
+    /// The key's effective value: either the bytes themselves, or a reference to a separately
+    /// stored blob.
     pub value: Value,
-    /// Where the value comes from.
+    /// Whether the value comes from one member, from several agreeing members, or from a local
+    /// override.
     pub source: ValueSource,
     /// `true` if the bot should act on the value automatically.
     ///
@@ -167,6 +175,6 @@ pub struct Provenance {
     pub replicated: Option<ResolvedValue>,
     /// The signed entries for the key, most recent write first. Each can be verified independently.
     pub entries: Vec<SignedEntry>,
-    /// Future entries for the key, which have no effect yet.
+    /// Entries for the key that are dated in the future, and so have no effect yet.
     pub deferred: Vec<SignedEntry>,
 }

@@ -18,15 +18,18 @@ use crate::protocol::data::namespace::{AuthorStatus, FLOOR_NAMESPACE, MergePolic
 use crate::time::UnixMillis;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-/// Minimum age of a floor relative to the entry that sets it (E-9.2).
+/// Minimum time in milliseconds by which a garbage collection floor (the version up to which an
+/// author's entries are void) must precede the entry that publishes it (E-9.2).
 ///
 /// New entries stay above the floor even if the clock is one day fast when the floor is written and
 /// one day slow afterwards.
 const MIN_FLOOR_AGE_MS: u64 = 2 * DAY_MS;
-/// Number of garbage entries up to which renewing needed entries is not worthwhile.
+/// Number of obsolete entries up to which garbage collection does not bother to re-sign older live
+/// entries in order to drop them.
 const RENEWAL_THRESHOLD: usize = 32;
 
-/// Returns the floor that an entry sets, or `None` if it is not a valid floor entry.
+/// Returns the version up to which a garbage collection marker voids its author's entries, or
+/// `None` if `signed` is not a valid marker.
 pub(super) fn validate_floor(signed: &SignedEntry) -> Option<EntryVersion> {
     let floor = decode_floor(signed.value())?;
     let is_old_enough = floor.time().0 + MIN_FLOOR_AGE_MS <= signed.version().time().0;
@@ -41,7 +44,8 @@ fn decode_floor(value: Option<Value>) -> Option<EntryVersion> {
 }
 
 impl EntryStore {
-    /// Returns `author`'s GC floor in a namespace, if it has published one.
+    /// Returns the version up to which `author` has declared its entries in a namespace void (its
+    /// GC floor), if any.
     fn floor_of(&self, ns: NamespaceId, author: &BotId) -> Option<EntryVersion> {
         let tree_key =
             self.index
@@ -60,7 +64,8 @@ impl EntryStore {
             .is_some_and(|floor| version <= floor)
     }
 
-    /// Removes `author`'s entries whose version is at most its floor (E-9.1).
+    /// Removes `author`'s entries up to the version that it has declared garbage-collected, its GC
+    /// floor (E-9.1).
     pub(super) fn remove_below_floor(
         &mut self,
         ns: NamespaceId,
@@ -82,8 +87,8 @@ impl EntryStore {
         }
     }
 
-    /// Collects this bot's obsolete entries. Does nothing if the last collection was less than a
-    /// day ago.
+    /// Garbage-collects this bot's obsolete entries, such as old tombstones. Does nothing if the
+    /// last collection was less than a day ago.
     ///
     /// Call this only while more than half of the members have the same root (E-10). Otherwise the
     /// new floor could void own entries that this bot has lost locally.
@@ -100,8 +105,8 @@ impl EntryStore {
         }
     }
 
-    /// Raises the local bot's GC floor in one namespace, or renews old entries so that a later call
-    /// can.
+    /// Garbage-collects one namespace: raises the version up to which this bot's entries are void,
+    /// or re-signs old live entries so that a later call can.
     fn collect_namespace(&mut self, now: UnixMillis, ns: NamespaceId) {
         let own = self.index.by_author(ns, &self.local_id);
         let (needed, garbage): (Vec<&SignedEntry>, Vec<&SignedEntry>) =

@@ -16,16 +16,16 @@ use crate::time::UnixMillis;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct EntrySlot(u32);
 
-/// One author's use of its quota in one namespace.
+/// How much of its storage quota one author uses in one namespace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct AuthorUsage {
-    /// Number of entries, including tombstones.
+    /// Number of the author's entries in the namespace, including tombstones.
     pub(super) entries: u32,
-    /// Number of tombstones.
+    /// Number of the author's tombstones (deletion markers) in the namespace.
     pub(super) tombstones: u32,
-    /// Total length of all values.
+    /// Total length in bytes of the author's values in the namespace.
     pub(super) bytes: u64,
-    /// Upper bound of the author's tree keys in this namespace.
+    /// Upper bound on the Merkle tree keys of the author's entries in this namespace.
     max_key_bound: [u8; 32],
 }
 
@@ -34,13 +34,14 @@ pub(super) struct EntryIndex {
     pub(super) namespaces: Namespaces,
     slots: Vec<Option<SignedEntry>>,
     free: Vec<EntrySlot>,
-    /// Sorted by tree key. The first four key bytes are cached, and decide almost every comparison.
+    /// Index of all entries, sorted by Merkle tree key. The first four key bytes are cached, and
+    /// decide almost every comparison.
     by_tree_key: SortedChunks<(u32, EntrySlot)>,
-    /// Sorted by namespace, key and author.
+    /// Index of all entries, sorted by namespace, key and author.
     by_name: SortedChunks<EntrySlot>,
-    /// Sorted by namespace, author and version.
+    /// Index of all entries, sorted by namespace, author and version.
     by_version: SortedChunks<EntrySlot>,
-    /// Entries that have an expiry time, past or future.
+    /// Index of the entries that have an expiry time, past or future, sorted by that time.
     by_expiry: BTreeSet<(UnixMillis, EntrySlot)>,
     usage: BTreeMap<(NamespaceId, BotId), AuthorUsage>,
 }
@@ -131,7 +132,7 @@ impl EntryIndex {
         Some(())
     }
 
-    /// Iterates over all entries in tree key order.
+    /// Iterates over all signed entries in the order of their Merkle tree keys.
     pub(super) fn iter(&self) -> impl Iterator<Item = &SignedEntry> {
         self.by_tree_key.iter().map(|(_, slot)| self.get(slot))
     }
@@ -220,7 +221,7 @@ impl EntryIndex {
         self.usage.keys().copied().collect()
     }
 
-    /// Returns `author`'s greatest tree key in a namespace.
+    /// Returns the greatest Merkle tree key among `author`'s entries in a namespace.
     ///
     /// The result is cached as the start of the next search, so a flood causes only one descending
     /// scan in total.

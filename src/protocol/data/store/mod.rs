@@ -67,13 +67,15 @@ pub struct EntryStore {
     index: EntryIndex,
     tree: Tree,
     log: UndoLog,
-    /// Newest version written by this bot (index 0) and by any other author (index 1).
+    /// Newest entry version written by this bot (index 0) and by any other author (index 1).
     newest: [EntryVersion; 2],
-    /// Last version that this bot issued. It can be less than `newest[0]` after a clock correction.
+    /// The version that this bot gave its last write. It can be less than that of an earlier write,
+    /// after the clock was set back.
     last_issued: EntryVersion,
     deferred: DeferredEntries,
     overrides: BTreeMap<persist::OverrideKey, Option<Value>>,
-    /// For each namespace, the start of the current one-hour window and the own writes in it.
+    /// For each namespace, the start of the current one-hour rate limit window and the number of
+    /// local writes in it.
     write_windows: BTreeMap<NamespaceId, (UnixMillis, u32)>,
     /// Time of the last garbage collection.
     last_gc: UnixMillis,
@@ -138,7 +140,8 @@ impl EntryStore {
         }
     }
 
-    /// Sets the local policy of a namespace. Does nothing if the namespace is not declared.
+    /// Sets whether this bot applies, only reports, or ignores changes in a namespace. Does nothing
+    /// if the namespace is not declared.
     pub(crate) fn set_local_policy(&mut self, namespace: &str, policy: LocalPolicy) {
         self.index.namespaces.set_local_policy(namespace, policy);
     }
@@ -190,8 +193,8 @@ impl EntryStore {
         }
     }
 
-    /// Runs the timers that are due: repairs own future entries, releases deferred entries and
-    /// reports expired ones.
+    /// Runs the store's timers: rewrites entries that this bot dated in the future, merges
+    /// held-back entries that have become due, and reports expired ones.
     pub(crate) fn handle_timeout(&mut self, now: UnixMillis) {
         self.repair_future_writes(now);
         let mut due: Vec<_> = self
@@ -257,13 +260,14 @@ impl EntryStore {
         })
     }
 
-    /// Returns the newest version that the store has accepted.
+    /// Returns the newest entry version (a hybrid logical clock timestamp) that the store has
+    /// accepted.
     #[must_use]
     pub(crate) fn newest(&self) -> EntryVersion {
         self.newest[0].max(self.newest[1])
     }
 
-    /// Computes the tree entry (tree key, version and hash) of a signed entry.
+    /// Computes the key, version and hash that represent a signed entry in the Merkle tree.
     #[must_use]
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn tree_entry(&self, signed: &SignedEntry) -> TreeEntry {
@@ -283,8 +287,8 @@ impl EntryStore {
 
     // ---- Validation ----
 
-    /// Runs the checks that need only the entry and the member list. Returns the entry's namespace
-    /// if they pass.
+    /// Runs the admission checks that need only the received entry and the member list. Returns the
+    /// entry's namespace if they pass.
     fn validate(&self, signed: &SignedEntry) -> Option<NamespaceId> {
         let ns = self.index.namespaces.find(signed.namespace())?;
         let names_declared_namespace = || {
@@ -312,7 +316,8 @@ impl EntryStore {
         signed.verify(&self.community, &*self.crypto)
     }
 
-    /// Returns `true` if `author` may add an entry under the new `tree_key` (E-4.2).
+    /// Returns `true` if `author`'s quota allows it to add an entry under the new Merkle tree key
+    /// `tree_key` (E-4.2).
     ///
     /// At the limit, a key is admitted only if it displaces a greater one, so all replicas keep the
     /// same entries.
@@ -326,8 +331,8 @@ impl EntryStore {
 
     // ---- Mutation ----
 
-    /// Inserts a verified entry, and removes the entries that it displaces through the quota or a
-    /// GC floor.
+    /// Inserts a verified entry, and removes any entries that then exceed its author's quota or
+    /// that it marks as garbage-collected.
     fn insert(&mut self, ns: NamespaceId, signed: &SignedEntry, entry: TreeEntry) {
         let old = match self.tree.insert(entry) {
             Insertion::New => None,
@@ -353,8 +358,8 @@ impl EntryStore {
         }
     }
 
-    /// Removes `author`'s entries with the greatest tree keys until at most twice its quota remain
-    /// (E-4.2).
+    /// Evicts `author`'s entries, greatest Merkle tree key first, until at most twice its quota
+    /// remain (E-4.2).
     fn enforce_entry_limit(
         &mut self,
         ns: NamespaceId,
@@ -386,7 +391,8 @@ impl EntryStore {
 
     // ---- Deferred entries and expiry ----
 
-    /// Verifies a future entry and keeps it until it is due, if its author's limit allows (E-6).
+    /// Verifies a future-dated entry and holds it back until it is due, if its author's limit of
+    /// such entries allows (E-6).
     fn defer(&mut self, signed: &SignedEntry, entry: &TreeEntry) -> MergeOutcome {
         if signed.namespace() == FLOOR_NAMESPACE {
             // E-9.2: a future floor is dropped instead of deferred.
@@ -410,8 +416,8 @@ impl EntryStore {
         MergeOutcome::Deferred
     }
 
-    /// Merges a deferred entry that has become due, or supersedes it if this bot has since
-    /// overwritten it.
+    /// Merges a future-dated entry that has become due. If this bot has since overwritten it,
+    /// rewrites the key with a higher version instead.
     fn release(&mut self, now: UnixMillis, deferred: &DeferredEntry) {
         if deferred.is_superseded {
             self.supersede(now, &deferred.signed);
@@ -446,7 +452,8 @@ impl EntryStore {
     }
 }
 
-/// Derives the sketch seed, which all members of a community must share.
+/// Derives the hash seed for set reconciliation sketches (IBLTs), which all members of a community
+/// must share.
 fn sketch_seed(community: &CommunityId) -> [u8; 32] {
     blake3::derive_key("interbot data sketch 1", community.as_bytes())
 }

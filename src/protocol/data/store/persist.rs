@@ -23,7 +23,8 @@ const ENTRY_PREFIX: &str = "data/entry/";
 const DEFERRED_PREFIX: &str = "data/deferred/";
 const OVERRIDE_PREFIX: &str = "data/override/";
 
-/// Identifies a local override by namespace, key and optional author.
+/// Identifies a local override, a value that replaces the replicated one on this bot only, by
+/// namespace, key and optional author.
 pub(super) type OverrideKey = (NamespaceId, String, Option<BotId>);
 
 /// Builds a storage key from a prefix and 24 bytes of a hash, which resist collisions and fit the
@@ -110,8 +111,8 @@ impl EntryStore {
         Ok(())
     }
 
-    /// Removes deferred entries that are also in the tree. A crash during their release leaves both
-    /// items.
+    /// Drops held-back future-dated entries that are already in the Merkle tree. A crash while such
+    /// an entry is being merged leaves it stored in both places.
     fn remove_released_deferred(&mut self) {
         let ids: Vec<(DeferredId, TreeKey)> = self
             .deferred
@@ -189,7 +190,8 @@ impl EntryStore {
         self.unpersist(storage_key(DEFERRED_PREFIX, &hash.0));
     }
 
-    /// Persists a local override, or deletes its item if `value` is `None`.
+    /// Persists a value that overrides a replicated key on this bot only, or deletes the override
+    /// from storage if `value` is `None`.
     pub(super) fn persist_override(
         &mut self,
         (ns, key, author): &OverrideKey,

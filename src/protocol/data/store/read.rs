@@ -76,7 +76,7 @@ impl EntryStore {
     }
 
     /// Iterates in sorted order over the keys in a namespace that have any entry, including
-    /// tombstones and ineffective writes.
+    /// tombstones and writes that do not determine the key's value.
     pub fn keys(&self, namespace: &str) -> impl Iterator<Item = &str> {
         let ns = self.index.namespaces.find(namespace);
         let mut last = None;
@@ -184,7 +184,8 @@ impl EntryStore {
             && within_quota
     }
 
-    /// Iterates over the future entries that are waiting to become due (E-6).
+    /// Iterates over the future-dated entries that are held back until their timestamp is reached
+    /// (E-6).
     pub fn deferred(&self) -> impl Iterator<Item = &SignedEntry> {
         self.deferred.iter().map(|(_, deferred)| &deferred.signed)
     }
@@ -254,8 +255,8 @@ impl EntryStore {
         })
     }
 
-    /// Returns the value that the most current members wrote, and their number. Ties go to the
-    /// smallest hash.
+    /// Returns the value that the largest number of current members wrote under a key, and that
+    /// number. Ties go to the smallest hash.
     fn tally(&self, now: UnixMillis, entries: &[&SignedEntry]) -> Option<(Value, u32)> {
         let is_counted = |stored: &&&SignedEntry| {
             self.members.status(&stored.author()) == AuthorStatus::Member

@@ -5,7 +5,8 @@
 
 use alloc::vec::Vec;
 
-/// Maximum number of items in a chunk. Shifting half a chunk costs less than a cache miss.
+/// Maximum number of items in one chunk of the chunked sorted list. Shifting half a chunk costs
+/// less than a cache miss.
 const MAX_CHUNK_LEN: usize = 512;
 /// Number of items by which a chunk's capacity grows. A small step keeps unused capacity low.
 const CHUNK_GROWTH: usize = 32;
@@ -20,7 +21,7 @@ impl<T> Default for SortedChunks<T> {
     }
 }
 
-/// A position between two items. Any insertion or removal invalidates it.
+/// A position between two items of a sorted list. Any insertion or removal invalidates it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ChunkPosition {
     chunk: usize,

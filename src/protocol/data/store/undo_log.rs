@@ -1,4 +1,4 @@
-//! Undo log of recent tree changes, used to compute the root at a past cutoff.
+//! Undo log of recent Merkle tree changes, used to compute the root as of a past version.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -6,15 +6,15 @@ use alloc::vec::Vec;
 use crate::protocol::data::tree::{TreeChange, TreeEntry};
 use crate::protocol::data::{EntryVersion, TreeKey};
 
-/// Maximum number of logged changes. It covers about 40 seconds at 100 writes per second, in less
-/// than 1 MiB.
+/// Maximum number of Merkle tree changes in the undo log. It covers about 40 seconds at 100 writes
+/// per second, in less than 1 MiB.
 pub(super) const MAX_LOGGED_CHANGES: usize = 4096;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct UndoLog {
     /// The previous entry of each changed key, indexed by the version that caused the change.
     previous: BTreeMap<(EntryVersion, TreeKey), Option<TreeEntry>>,
-    /// Newest version that has been evicted from the log.
+    /// Newest entry version whose change has been evicted from the undo log.
     truncated_at: EntryVersion,
 }
 

@@ -91,7 +91,8 @@ impl EntryStore {
         Ok(self.sign_and_insert(now, ns, key, None, None, None))
     }
 
-    /// Signs, inserts and announces an own entry without checking the quota.
+    /// Signs an entry of this bot, inserts it and queues it for the neighbours, without checking
+    /// the quota.
     ///
     /// For a renewal, `since` is the version of the original write (E-8).
     pub(super) fn sign_and_insert(
@@ -132,7 +133,8 @@ impl EntryStore {
         signed
     }
 
-    /// Rewrites the current state of a key with a version greater than that of `future` (E-7.2).
+    /// Rewrites the current state of a key with a version greater than that of the future-dated
+    /// entry `future`, so that this entry cannot win (E-7.2).
     ///
     /// `future` is an own entry that has been overwritten locally, but has now become due on other
     /// bots.
@@ -153,8 +155,8 @@ impl EntryStore {
         self.sign_and_insert(now, ns, future.key(), value.as_ref(), expiry, Some(since));
     }
 
-    /// Rewrites own future entries with current versions, after the local clock has been set back
-    /// (E-7.1).
+    /// Rewrites this bot's future-dated entries with current versions, after the local clock has
+    /// been set back (E-7.1).
     pub(super) fn repair_future_writes(&mut self, now: UnixMillis) {
         if !is_future(now, self.newest[0]) || self.is_clock_behind(now) {
             return;
@@ -209,8 +211,8 @@ impl EntryStore {
         2 * others.values().filter(|is_ahead| **is_ahead).count() > others.len()
     }
 
-    /// Tracks an own future entry that is about to be overwritten. Peers have deferred it, so it
-    /// must be superseded when it becomes due.
+    /// Remembers a future-dated entry of this bot that is about to be overwritten. Peers are
+    /// holding it back, so the key must be rewritten when it becomes due.
     fn defer_superseded(&mut self, signed: &SignedEntry) {
         let deferred = DeferredEntry {
             signed: signed.clone(),
@@ -219,7 +221,8 @@ impl EntryStore {
         self.insert_deferred(deferred_id(signed, signed.hash(&self.community)), deferred);
     }
 
-    /// Defers an entry and persists it. Deletes the item of any entry that this evicts.
+    /// Holds back a future-dated entry and persists it. Deletes from storage any held-back entry
+    /// that this evicts.
     pub(super) fn insert_deferred(&mut self, id: DeferredId, deferred: DeferredEntry) {
         self.persist_deferred(&id, &deferred);
         if let Some(evicted) = self.deferred.insert(id, deferred) {
@@ -233,7 +236,8 @@ impl EntryStore {
         Some(deferred)
     }
 
-    /// Marks this bot's deferred entries for `key` as superseded.
+    /// Marks this bot's held-back, future-dated entries for `key` as overwritten, so that they
+    /// never take effect.
     fn supersede_deferred(&mut self, ns: NamespaceId, key: &str) {
         let namespace = self.index.namespaces.name(ns);
         let of_key = self.deferred.by_author_mut(&self.local_id);
@@ -250,7 +254,8 @@ impl EntryStore {
         }
     }
 
-    /// Returns `true` if this bot has overwritten the entry after a clock change.
+    /// Returns `true` if `signed` is a write by this bot that it has overwritten since its clock
+    /// was corrected.
     ///
     /// That is the case if a superseded deferred entry for the same key has at least the same
     /// version.

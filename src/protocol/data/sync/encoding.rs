@@ -23,8 +23,8 @@ impl RequestTag {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SyncRequest {
-    /// Requests the differences in a subtree, given the initiator's entry count and sketch. Without
-    /// cells, requests all its entries.
+    /// Requests the differences in a Merkle subtree, given the initiator's entry count and IBLT
+    /// sketch. With an empty sketch, requests all entries of the subtree.
     Compare {
         prefix: Prefix,
         count: u32,
@@ -82,16 +82,17 @@ impl SyncRequest {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SyncResponse {
-    /// The subtree differs too much for this request. `count` is the responder's number of entries
-    /// in it.
+    /// The Merkle subtree has more differences than this sync request can resolve. `count` is the
+    /// responder's number of entries in it.
     TooManyDifferences { count: u32 },
-    /// The whole tree differs too much for this request. `estimator` indicates by how much.
+    /// The two Merkle trees have more differences than this sync request can resolve. `estimator`
+    /// lets the initiator estimate how many.
     Estimate {
         hash: SubtreeHash,
         estimator: DiffEstimator,
     },
-    /// A delta that turns the initiator's subtree into the one with `hash`: remove the `absent`
-    /// fingerprints, then insert `entries`.
+    /// A delta that turns the initiator's Merkle subtree into the one with `hash`: remove the keys
+    /// whose fingerprints are in `absent`, then insert `entries`.
     Difference {
         hash: SubtreeHash,
         absent: Vec<KeyFingerprint>,
@@ -170,7 +171,8 @@ impl SyncResponse {
     }
 }
 
-/// Concatenates the payloads of `entries`. Returns `None` if they exceed `max_len` bytes.
+/// Serialises `entries` back to back for a sync message. Returns `None` if they exceed `max_len`
+/// bytes.
 pub(super) fn encode_entries(
     store: &impl SyncStore,
     entries: &[TreeEntry],
@@ -186,7 +188,7 @@ pub(super) fn encode_entries(
     Some(bytes.into())
 }
 
-/// Decodes concatenated payloads.
+/// Decodes the entries that are serialised back to back in a sync message.
 pub(super) fn decode_entries(
     store: &impl SyncStore,
     mut payloads: &[u8],
@@ -214,7 +216,7 @@ pub(super) fn upload(store: &impl SyncStore, entries: &[TreeEntry], out: &mut Ve
     }
 }
 
-/// Decodes a subtree prefix, rejecting set bits after its end.
+/// Decodes the key prefix that identifies a Merkle subtree, rejecting non-zero padding bits.
 fn decode_prefix(r: &mut FixedReader<'_>) -> Result<Prefix, DecodeError> {
     let bits = u16::from(r.u8()?);
     let mut first = TreeKey([0; 32]);
@@ -228,7 +230,8 @@ fn decode_prefix(r: &mut FixedReader<'_>) -> Result<Prefix, DecodeError> {
     }
 }
 
-/// Decodes the rest of a request as a sketch, which must be empty or have a valid length (T-8).
+/// Decodes the rest of a sync request as the cells of an IBLT sketch, which must be empty or have a
+/// valid length (T-8).
 fn decode_cells(r: FixedReader<'_>) -> Result<Vec<u64>, DecodeError> {
     let (cells, rest) = r.rest().as_chunks();
     if !rest.is_empty() || (!cells.is_empty() && SketchShape::with_cells(cells.len()).is_none()) {

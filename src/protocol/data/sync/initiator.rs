@@ -27,8 +27,8 @@ pub struct SyncProgress {
     pub done: u64,
     /// Estimate of the total number of entries that the session will deliver. It can rise and fall.
     pub expected: u64,
-    /// The outcome, if this response ended the session. It is reported once, and no further
-    /// requests are produced.
+    /// How the sync session ended, if this response ended it. The outcome is reported once, and no
+    /// further requests are produced.
     pub outcome: Option<SyncOutcome>,
 }
 
@@ -36,9 +36,10 @@ pub struct SyncProgress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SyncOutcome {
-    /// The two trees are equal, provided that the caller merges every entry that it has received.
+    /// The two Merkle trees are equal, provided that the caller merges every entry that it has
+    /// received.
     Converged,
-    /// The trees still differ after all known differences were exchanged.
+    /// The two Merkle trees still differ after all known differences were exchanged.
     ///
     /// One side is rejecting entries, or the trees changed faster than the session could follow.
     Diverged,
@@ -46,18 +47,21 @@ pub enum SyncOutcome {
     Aborted,
 }
 
-/// Number of entries expected from outstanding requests at which further requests wait.
+/// Flow control limit of a sync session: no further request is sent while the outstanding ones are
+/// expected to deliver this many entries.
 const MAX_ENTRIES_IN_FLIGHT: u64 = 4_096;
-/// Maximum number of outstanding requests (D-15).
+/// Maximum number of requests of one sync session that may await a response (D-15).
 const MAX_OUTSTANDING_REQUESTS: usize = 64;
-/// Maximum number of requests in one session (D-14).
+/// Maximum total number of requests in one sync session (D-14).
 const MAX_REQUESTS: u32 = 1 << 17;
-/// Maximum number of times that the whole tree is compared again before the session ends as
-/// diverged.
+/// Maximum number of times that a sync session compares the whole Merkle tree again before it gives
+/// up and reports divergence.
 const MAX_ROUNDS: u8 = 8;
-/// Maximum number of consecutive responses that neither transfer nor confirm any entry.
+/// Maximum number of consecutive responses in a sync session that neither transfer nor confirm any
+/// entry.
 const MAX_UNPRODUCTIVE_RESPONSES: u32 = 512;
-/// Maximum size of a subtree for which a list request is sent instead of a sketch.
+/// Maximum number of entries in a Merkle subtree for which the initiator requests all of them
+/// instead of sending an IBLT sketch.
 pub(super) const MAX_LIST_LEN: u32 = 80;
 
 /// The initiator of one sync session, as a sans-IO state machine.
@@ -73,36 +77,40 @@ pub struct SyncInitiator {
     outstanding: BTreeMap<RequestTag, OutstandingRequest>,
     /// Number of entries that the outstanding requests are expected to deliver.
     entries_in_flight: u64,
-    /// Stack of subtrees that have yet to be requested.
+    /// Stack of Merkle subtrees that the sync session has yet to request from the responder.
     pub(super) tasks: Vec<SubtreeTask>,
-    /// Unverified changes from the responder (D-11): its entry for each key, or `None` if it has
-    /// none.
+    /// Changes received in the sync session but not yet verified against a Merkle hash (D-11): the
+    /// responder's entry for each key, or `None` if it has none.
     pub(super) staged: BTreeMap<TreeKey, Option<ReceivedEntry>>,
-    /// Entries returned by the current call, which the caller has not merged into the tree yet.
+    /// Verified entries that the sync response being handled has delivered, and that the caller has
+    /// not merged into the Merkle tree yet.
     pub(super) unmerged: Vec<TreeEntry>,
-    /// The responder's most recently stated hash of its whole tree.
+    /// The hash of its whole Merkle tree that the sync responder last reported.
     pub(super) remote_hash: Option<SubtreeHash>,
-    /// The remote and local hashes at the end of the previous round.
+    /// The remote and local Merkle tree hashes after the previous pass over the tree, to detect a
+    /// lack of progress.
     previous_round: Option<(Option<SubtreeHash>, SubtreeHash)>,
     rounds: u8,
-    /// Number of responses since the last upload or the last verified non-empty subtree.
+    /// Number of sync responses since the session last made progress, by uploading entries or
+    /// verifying a non-empty subtree.
     pub(super) unproductive_responses: u32,
     requests_sent: u32,
     done: u64,
     outcome: Option<SyncOutcome>,
 }
 
-/// A Compare request that awaits its response.
+/// A sent request to compare a Merkle subtree, which awaits its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OutstandingRequest {
     pub(super) task: SubtreeTask,
-    /// Shape of the sketch that was sent, or `None` for a list request.
+    /// Dimensions of the IBLT sketch in the request, or `None` if the request asked for all entries
+    /// of the subtree.
     pub(super) shape: Option<SketchShape>,
     /// Local hash of the subtree when the request was sent.
     pub(super) local_hash: SubtreeHash,
 }
 
-/// A subtree that has to be reconciled.
+/// A Merkle subtree that the sync session still has to reconcile with the responder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SubtreeTask {
     pub(super) prefix: Prefix,
@@ -110,7 +118,8 @@ pub(super) struct SubtreeTask {
     pub(super) remote_count: u32,
     /// Estimated upper bound of the number of differing entries in the subtree.
     pub(super) diff_estimate: u32,
-    /// Set if a sketch of the subtree gave a result that its hash or entry counts contradict.
+    /// Set if decoding an IBLT sketch of this subtree gave a result that contradicts the subtree's
+    /// Merkle hash or entry counts.
     pub(super) sketch_unreliable: bool,
 }
 
@@ -204,7 +213,7 @@ impl SyncInitiator {
         }
     }
 
-    /// Ends the session and discards all outstanding and staged work.
+    /// Ends the sync session, and discards all outstanding requests and unverified entries.
     pub(super) fn finish(&mut self, outcome: SyncOutcome) {
         self.outcome = Some(outcome);
         self.outstanding.clear();
@@ -213,8 +222,8 @@ impl SyncInitiator {
         self.staged.clear();
     }
 
-    /// Requests the next subtrees. Once none remain, ends the session or compares the whole tree
-    /// again.
+    /// Requests the next Merkle subtrees. Once none remain, ends the sync session or compares the
+    /// whole tree again.
     ///
     /// Returns the staged entries if the hash of the whole tree now verifies them.
     fn advance(&mut self, store: &mut impl SyncStore, out: &mut Vec<Bytes>) -> Vec<ReceivedEntry> {
@@ -245,7 +254,8 @@ impl SyncInitiator {
 
     // ---- The local tree with unmerged and staged changes applied ----
 
-    /// Returns the unmerged and staged changes within a subtree, in the order in which they apply.
+    /// Returns the received changes within a Merkle subtree that are not in the local tree yet, in
+    /// the order in which they apply.
     fn pending_changes(&self, prefix: &Prefix) -> Vec<TreeChange> {
         let staged = self
             .staged
@@ -301,7 +311,7 @@ impl SyncInitiator {
 
     // ---- Requests ----
 
-    /// Sends a sketch of the whole tree that is sized for `diff_estimate`.
+    /// Sends an IBLT sketch of the whole Merkle tree, sized to decode `diff_estimate` differences.
     fn request_root(
         &mut self,
         store: &mut impl SyncStore,
@@ -325,7 +335,8 @@ impl SyncInitiator {
         }
     }
 
-    /// Sends a list request or a sketch for one subtree, or splits the task if neither would fit.
+    /// Requests one Merkle subtree, in full or by sending an IBLT sketch, or splits it into smaller
+    /// subtrees if neither would fit in a message.
     fn request_subtree(
         &mut self,
         store: &mut impl SyncStore,
@@ -384,8 +395,8 @@ impl SyncInitiator {
         self.outstanding.len() > 1 || !self.tasks.is_empty()
     }
 
-    /// Replaces a task by one for each descendant `bits` levels down, each with `diff_estimate`.
-    /// The smallest prefix is requested first.
+    /// Replaces a Merkle subtree that awaits reconciliation by its descendants `bits` levels down,
+    /// each expected to have `diff_estimate` differences. The smallest prefix is requested first.
     fn split(&mut self, task: &SubtreeTask, bits: u32, diff_estimate: u32) {
         if u32::from(task.prefix.bits()) + bits > 255 {
             // No honest tree has this many entries with such a long common prefix.
@@ -398,8 +409,8 @@ impl SyncInitiator {
             .extend(children.collect::<Vec<_>>().into_iter().rev());
     }
 
-    /// Sends a Compare request with a sketch of the given shape, or a list request if `shape` is
-    /// `None`.
+    /// Sends a request to compare a Merkle subtree, with an IBLT sketch of the given shape. If
+    /// `shape` is `None`, requests all entries of the subtree.
     fn send_request(
         &mut self,
         store: &mut impl SyncStore,
@@ -443,7 +454,8 @@ fn key_and_entry(change: &TreeChange) -> (TreeKey, Option<&TreeEntry>) {
     }
 }
 
-/// Converts a staged item into the change that makes the local tree match the responder's.
+/// Converts an unverified difference from the sync responder into the change that makes the local
+/// Merkle tree match the responder's.
 pub(super) fn staged_change((key, remote): (&TreeKey, &Option<ReceivedEntry>)) -> TreeChange {
     remote
         .as_ref()

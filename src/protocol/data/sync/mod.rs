@@ -32,17 +32,18 @@ pub const MAX_SYNC_MESSAGE_LEN: usize = 16_128;
 /// most [`MAX_SYNC_MESSAGE_LEN`] − 64 bytes long. Short payloads work best; transfer large values
 /// separately and refer to them by hash.
 pub trait SyncStore {
-    /// Returns the tree of all entries.
+    /// Returns the Merkle tree over all entries of the store.
     ///
     /// A session does not insert or remove entries. It needs mutable access because hashes are
     /// computed lazily.
     fn tree(&mut self) -> &mut Tree;
 
-    /// Returns the payload for an entry of the tree, or `None` to omit the entry from the message.
+    /// Returns the bytes to transfer for an entry of the Merkle tree, or `None` to omit the entry
+    /// from the sync message.
     fn encode_entry(&self, entry: &TreeEntry) -> Option<Bytes>;
 
-    /// Decodes the first of the concatenated payloads in `bytes`. Returns `None` if it is
-    /// malformed.
+    /// Decodes the first of the entries that are serialised back to back in `bytes`. Returns `None`
+    /// if it is malformed.
     ///
     /// The returned [`payload`](ReceivedEntry::payload) must be exactly the non-empty prefix of
     /// `bytes` that was consumed, because its length locates the next payload. Compute the tree key
@@ -54,13 +55,15 @@ pub trait SyncStore {
 /// An entry received in a sync session, as decoded by [`SyncStore::decode_entry`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReceivedEntry {
-    /// The tree key, version and hash that were computed from the payload.
+    /// The Merkle tree key, version and hash that were computed from the received bytes.
     pub entry: TreeEntry,
-    /// The bytes that were transferred. In a community's store, this is the encoded signed entry.
+    /// The entry as it was transferred in the sync session. In a community's store, this is the
+    /// encoded signed entry.
     pub payload: Bytes,
 }
 
-/// Returns `true` for a Compare request, and `false` for an Upload, which has no response.
+/// Returns `true` if the encoded sync request is a subtree comparison, and `false` if it is an
+/// upload of entries, which has no response.
 ///
 /// # Errors
 ///
@@ -84,7 +87,8 @@ fn descendants(prefix: &Prefix, bits: u32) -> impl Iterator<Item = Prefix> + use
     })
 }
 
-/// A set-difference estimator: four bits from the middle of each of the 512 estimator cells.
+/// A compact summary of a Merkle tree for estimating how many entries differ from another tree: a
+/// 4-bit checksum for each of 512 subtrees.
 type DiffEstimator = [u8; 256];
 
 fn diff_estimator(estimator_cells: &EstimatorCells) -> DiffEstimator {

@@ -9,12 +9,12 @@ use super::{MAX_SYNC_MESSAGE_LEN, ReceivedEntry, SyncStore, diff_estimator};
 use crate::protocol::data::tree::{Prefix, SketchShape, SubtreeHash, TreeEntry};
 use crate::wire::DecodeError;
 
-/// Maximum number of entries over which a sketch is computed for one request (D-7). That takes less
-/// than a millisecond.
+/// Maximum number of entries over which the sync responder computes an IBLT sketch for one request
+/// (D-7). That takes less than a millisecond.
 const MAX_UNCACHED_SKETCH_ENTRIES: u32 = 8_192;
 
-/// Differences in entry count that probably equal the number of differing entries, so that an
-/// estimator is not worth its size (D-5).
+/// If two replicas' entry counts differ by an amount in this range, that is probably the number of
+/// differing entries, so the responder sends no set-difference estimator (D-5).
 const SMALL_COUNT_GAP: core::ops::RangeInclusive<u32> = 1..=16;
 
 /// Handles one request of a sync session as the responder.
@@ -63,8 +63,8 @@ pub fn respond(
     Ok(Vec::new())
 }
 
-/// Builds the Difference response for a subtree: all its entries if `cells` is empty (D-3), and
-/// otherwise the decoded differences (D-4).
+/// Builds the sync response for a Merkle subtree: all its entries if the initiator's IBLT sketch
+/// `cells` is empty (D-3), and otherwise the differences decoded from it (D-4).
 ///
 /// Returns `None` if the sketch is too short, or the response would be too long or too expensive.
 fn difference(

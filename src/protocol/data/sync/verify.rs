@@ -16,14 +16,17 @@ use crate::protocol::data::tree::{
 };
 use crate::wire::DecodeError;
 
-/// Maximum number of staged, unverified entries (D-15).
+/// Maximum number of received entries that a sync session buffers until a Merkle hash verifies them
+/// (D-15).
 const MAX_STAGED: usize = 8_192;
 
-/// A decoded Difference response: the responder's subtree, expressed as changes to the local one.
+/// A decoded sync response that describes the responder's Merkle subtree as changes to the local
+/// one.
 struct SubtreeDelta {
     prefix: Prefix,
     hash: SubtreeHash,
-    /// Set for the response to a list request, which replaces the local subtree entirely.
+    /// Set if the response lists all of the responder's entries in the subtree, rather than only
+    /// the differences.
     is_list: bool,
     absent: Vec<KeyFingerprint>,
     entries: Vec<ReceivedEntry>,
@@ -92,8 +95,8 @@ impl SyncInitiator {
         Ok(Vec::new())
     }
 
-    /// Schedules a subtree again because it has more differences than the last request could
-    /// resolve.
+    /// Schedules a Merkle subtree to be requested again, because it has more differences than the
+    /// last request could resolve.
     fn retry_with_larger_estimate(
         &mut self,
         task: SubtreeTask,
@@ -134,7 +137,8 @@ impl SyncInitiator {
         });
     }
 
-    /// Returns the staged entries if the responder's hash of the whole tree verifies them.
+    /// Returns the buffered, unverified entries if applying them yields the responder's hash of the
+    /// whole Merkle tree.
     pub(super) fn verify_staged(
         &mut self,
         store: &mut impl SyncStore,
@@ -154,7 +158,8 @@ impl SyncInitiator {
             .unwrap_or_default()
     }
 
-    /// Verifies a delta against its subtree hash (D-10).
+    /// Checks that applying the responder's changes to the local Merkle subtree yields the hash
+    /// that it stated (D-10).
     ///
     /// On success, uploads the entries that the responder needs and returns those that the local
     /// side needs (D-12). On failure, stages the delta (D-11) and returns `None`.
@@ -243,7 +248,8 @@ impl SyncInitiator {
         Some(received)
     }
 
-    /// Decides how to continue after a delta failed verification.
+    /// Decides how the sync session continues after the responder's changes to a subtree did not
+    /// yield the stated Merkle hash.
     fn handle_hash_mismatch(&mut self, delta: &SubtreeDelta, has_changed: bool) {
         let task = SubtreeTask::new(delta.prefix, delta.hash.count(), 2);
         if delta.is_list {
@@ -267,7 +273,8 @@ impl SyncInitiator {
     }
 }
 
-/// Estimates the number of differing entries from two estimators.
+/// Estimates the number of entries in which two Merkle trees differ, from their set-difference
+/// estimators.
 ///
 /// The result is the expected number of uniformly random keys needed to hit as many of the 512
 /// cells as differ (the coupon collector's sum).
@@ -289,8 +296,8 @@ fn estimate_differences(local: &DiffEstimator, remote: &DiffEstimator) -> u32 {
 }
 
 impl SubtreeDelta {
-    /// Checks that the entries are strictly ascending, that all keys lie in the subtree, and that a
-    /// list names no absent fingerprints (D-9).
+    /// Checks that the entries of a sync response are strictly ascending, that all keys lie in the
+    /// requested subtree, and that a full listing marks no keys as absent (D-9).
     fn validate(&self) -> Result<(), DecodeError> {
         let is_sorted = self.entries.is_sorted_by(|a, b| a.entry.key < b.entry.key);
         let in_subtree = self

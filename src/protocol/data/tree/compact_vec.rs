@@ -35,7 +35,7 @@ impl<T> CompactVec<T> {
         item
     }
 
-    /// Returns the spare capacity to keep after a reallocation.
+    /// Returns how many spare elements the vector keeps allocated after it grows or shrinks.
     fn headroom(&self) -> usize {
         self.len() / 8 + 4
     }

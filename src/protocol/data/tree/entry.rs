@@ -19,7 +19,7 @@ pub struct TreeEntry {
 }
 
 impl TreeEntry {
-    /// Length of an encoded entry in bytes.
+    /// Length in bytes of an encoded Merkle tree entry.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) const LEN: usize = 72;
 
@@ -65,9 +65,9 @@ impl TreeEntry {
 /// The result of [`Tree::insert`](super::Tree::insert).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Insertion {
-    /// The key was not in the tree, and the entry was added.
+    /// The key was not in the Merkle tree, and the entry was added.
     New,
-    /// The entry replaced this older entry.
+    /// The inserted entry replaced an older one for the same key, which this variant holds.
     Replaced(TreeEntry),
     /// The tree already has this entry or a newer one for the key.
     Unchanged,
@@ -76,9 +76,9 @@ pub enum Insertion {
 /// A hypothetical change for [`Tree::root_after`](super::Tree::root_after).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TreeChange {
-    /// Sets the key's entry, even if the tree has a newer one.
+    /// Sets a key's entry in the Merkle tree, even if the tree has a newer one.
     Put(TreeEntry),
-    /// Removes the key's entry, if there is one.
+    /// Removes a key's entry from the Merkle tree, if there is one.
     Remove(TreeKey),
 }
 
@@ -96,7 +96,7 @@ impl TreeChange {
 /// Bits are counted from the most significant bit of the first byte.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Prefix {
-    /// The prefix, padded with zero bits.
+    /// The bits of the key prefix, padded with zeros to a full key.
     first: TreeKey,
     bits: u16,
 }

@@ -76,7 +76,7 @@ impl SubtreeHash {
         BranchHasher::new(&[*left, *right]).finish()
     }
 
-    /// Returns the Merkle root of a tree, given that `self` is the hash of the whole tree.
+    /// Returns the Merkle root of a tree, given that `self` is the subtree hash of its top node.
     #[must_use]
     pub fn root(&self) -> Root {
         let mut blocks = const { padded::<1>(b"interbot tree 1\0", 48) };
@@ -84,7 +84,8 @@ impl SubtreeHash {
         Root(words_to_bytes(sha256(&blocks)))
     }
 
-    /// Computes the hash of a bucket of at most [`MAX_BUCKET_LEN`] entries in key order.
+    /// Computes the hash of a Merkle leaf bucket of at most [`MAX_BUCKET_LEN`] entries in key
+    /// order.
     pub(super) fn from_bucket<'a>(entries: impl IntoIterator<Item = &'a TreeEntry>) -> Self {
         let mut blocks =
             const { padded::<{ bucket_blocks(MAX_BUCKET_LEN) }>(b"interbot bucket\0", 0) };
@@ -126,7 +127,7 @@ impl BranchHasher {
         hashes.as_chunks_mut().0[side] = hash.0;
     }
 
-    /// Returns the total number of entries in both children.
+    /// Returns the total number of entries in the two child subtrees of a Merkle branch.
     #[inline]
     pub(super) fn count(&self) -> u32 {
         let bytes = self.0.as_flattened();
@@ -159,8 +160,8 @@ const fn bucket_blocks(entries: usize) -> usize {
     (16 + entries * TreeEntry::LEN + 9).div_ceil(64)
 }
 
-/// Returns zeroed blocks that start with `tag`. If `length` is not 0, they are padded for a message
-/// of that length.
+/// Returns zeroed SHA-256 input blocks that start with `tag`. If `length` is not 0, they are padded
+/// for a message of that length.
 const fn padded<const BLOCKS: usize>(tag: &[u8; 16], length: usize) -> [[u8; 64]; BLOCKS] {
     let mut blocks = [[0; 64]; BLOCKS];
     let (head, _) = blocks.as_flattened_mut().split_at_mut(16);

@@ -131,7 +131,8 @@ impl Tree {
         self.subtree_hash(&Prefix::ALL).root()
     }
 
-    /// Returns the root that the tree would have after `changes`, without modifying its entries.
+    /// Returns the Merkle root that the tree would have after `changes`, without modifying its
+    /// entries.
     ///
     /// If several changes affect one key, the last one applies. The cost is similar to that of
     /// making the changes.
@@ -166,7 +167,7 @@ impl Tree {
         self.trie.subtree_hash_after(prefix, &changes)
     }
 
-    /// Returns the number of entries.
+    /// Returns the number of entries in the Merkle tree.
     #[must_use]
     pub fn len(&self) -> usize {
         self.trie.len()
@@ -195,7 +196,7 @@ impl Tree {
         self.trie.iter_prefix(prefix).copied()
     }
 
-    /// Returns the sketch of a subtree, from the cache if possible.
+    /// Returns the IBLT sketch of a subtree for set reconciliation, from the cache if possible.
     pub(crate) fn sketch_cells(&self, prefix: &Prefix, shape: SketchShape) -> Vec<u64> {
         self.sketch.get(prefix, shape).unwrap_or_else(|| {
             self.sketch_codec(prefix)
@@ -203,18 +204,20 @@ impl Tree {
         })
     }
 
-    /// Returns `true` if the subtree's sketch is cached. Otherwise computing it visits every entry
-    /// in the subtree.
+    /// Returns `true` if the subtree's IBLT sketch is cached. Otherwise computing it visits every
+    /// entry in the subtree.
     pub(crate) fn has_cached_sketch(&self, prefix: &Prefix) -> bool {
         self.sketch.is_cached(prefix)
     }
 
-    /// Returns the cells of the set-difference estimator.
+    /// Returns the per-subtree checksums from which a peer estimates how many entries differ
+    /// between two trees.
     pub(crate) fn estimator_cells(&self) -> &EstimatorCells {
         &self.sketch.estimator_cells
     }
 
-    /// Returns the codec for sketches of the subtree at `prefix`.
+    /// Returns the hash parameters for encoding and decoding IBLT sketches of the subtree at
+    /// `prefix`.
     pub(crate) fn sketch_codec(&self, prefix: &Prefix) -> SketchCodec {
         self.sketch.codec.for_subtree(prefix)
     }

@@ -15,36 +15,38 @@ use alloc::vec::Vec;
 
 use super::entry::{Prefix, TreeEntry};
 
-/// Number of cells in the longest sketch. The entries that it can decode roughly fill one response.
+/// Number of cells in the longest IBLT sketch. The entries that it can decode roughly fill one sync
+/// response.
 pub(crate) const MAX_CELLS: usize = 2 * MAX_ROW_LEN;
 
-/// Number of cells in each of the two rows of the longest sketch.
+/// Number of cells in each of the two rows of the longest IBLT sketch.
 const MAX_ROW_LEN: usize = 72;
 
-/// Depth of the subtrees for which a large tree caches sketches. Shallower sketches are sums of
-/// these.
+/// Depth of the subtrees for which a large Merkle tree caches IBLT sketches. The sketches of
+/// shallower subtrees are sums of these.
 const CACHED_PREFIX_BITS: u16 = 6;
-/// Number of entries from which a tree counts as large. From this size, the cache costs few bytes
-/// per entry.
+/// Number of entries from which a Merkle tree caches one IBLT sketch per subtree instead of one
+/// overall. From this size, the cache costs few bytes per entry.
 const LARGE_TREE_LEN: usize = 4_096;
 
-/// The single-cell sketches of all subtrees of depth [`ESTIMATOR_BITS`]. A cell almost certainly
-/// differs between two trees if its subtree does.
+/// One checksum (a single-cell IBLT) for each subtree of depth [`ESTIMATOR_BITS`]. A checksum
+/// almost certainly differs between two trees if its subtree does.
 pub(crate) type EstimatorCells = [u64; 1 << ESTIMATOR_BITS];
-/// Depth of the subtrees that the set-difference estimator distinguishes.
+/// Depth of the Merkle subtrees for which the set-difference estimator keeps one checksum each.
 const ESTIMATOR_BITS: u32 = 9;
 
-/// The dimensions of a sketch: either a single cell, or two rows in each of which an entry maps to
-/// two cells.
+/// The dimensions of an IBLT sketch: either a single cell, or two rows in each of which an entry
+/// maps to two cells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SketchShape {
     rows: [usize; 2],
-    /// Number of differences that this shape decodes in 993 of 1,000 cases, determined empirically.
+    /// Number of set differences that an IBLT of this size decodes in 993 of 1,000 cases,
+    /// determined empirically.
     capacity: u32,
 }
 
 impl SketchShape {
-    /// All valid shapes, shortest first (T-8).
+    /// All IBLT sketch sizes that the protocol allows, shortest first (T-8).
     const ALL: [Self; 12] = [
         Self::new(0, 0, 1),
         Self::new(6, 6, 2),
@@ -60,9 +62,9 @@ impl SketchShape {
         Self::LONGEST,
     ];
 
-    /// The shape with a single cell.
+    /// The smallest IBLT sketch size: a single cell.
     pub(crate) const SHORTEST: Self = Self::ALL[0];
-    /// The shape with [`MAX_CELLS`] cells.
+    /// The largest IBLT sketch size: [`MAX_CELLS`] cells.
     pub(crate) const LONGEST: Self = Self::new(MAX_ROW_LEN, MAX_ROW_LEN, 92);
 
     const fn new(first: usize, second: usize, capacity: u32) -> Self {
@@ -72,29 +74,32 @@ impl SketchShape {
         }
     }
 
-    /// Returns the shape with exactly `cells` cells, or `None` if that is not a valid length.
+    /// Returns the dimensions of the IBLT sketch with exactly `cells` cells, or `None` if that is
+    /// not a valid length.
     pub(crate) fn with_cells(cells: usize) -> Option<Self> {
         Self::ALL.into_iter().find(|shape| shape.cells() == cells)
     }
 
-    /// Returns the shortest shape that can decode `differences` differences, or `None` if none can.
+    /// Returns the smallest IBLT sketch size that can decode `differences` differences, or `None`
+    /// if none can.
     pub(crate) fn for_differences(differences: u32) -> Option<Self> {
         Self::ALL
             .into_iter()
             .find(|shape| shape.capacity >= differences)
     }
 
-    /// Returns the total number of cells.
+    /// Returns the total number of cells in an IBLT sketch with these dimensions.
     pub(crate) fn cells(self) -> usize {
         (self.rows[0] + self.rows[1]).max(1)
     }
 
-    /// Returns the number of differences that this shape decodes with high probability.
+    /// Returns the number of set differences that an IBLT of this size decodes with high
+    /// probability.
     pub(crate) fn capacity(self) -> u32 {
         self.capacity
     }
 
-    /// Returns the distinct indices of the cells to which `fingerprint` maps.
+    /// Returns the distinct indices of the IBLT cells to which a key's `fingerprint` maps.
     fn cell_indices(
         self,
         codec: SketchCodec,
@@ -108,7 +113,8 @@ impl SketchShape {
             .take(if self == Self::SHORTEST { 1 } else { 4 })
     }
 
-    /// Folds the sketch `longest` into this shape and adds it to `sum` (T-8).
+    /// Shrinks the full-size IBLT `longest` to this size by summing cells, and adds the result to
+    /// `sum` (T-8).
     fn fold(self, longest: &[u64], sum: &mut [u64]) {
         let (first, second) = sum.split_at_mut(self.rows[0]);
         for (row, sum) in longest.chunks_exact(MAX_ROW_LEN).zip([first, second]) {
@@ -121,7 +127,7 @@ impl SketchShape {
     }
 }
 
-/// The first 32 bits of a tree key, by which a sketch identifies an entry.
+/// The first 32 bits of a Merkle tree key, by which an IBLT sketch identifies an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct KeyFingerprint(pub(crate) u32);
 
@@ -131,7 +137,7 @@ impl KeyFingerprint {
         Self(u32::from_be_bytes([a, b, c, d]))
     }
 
-    /// Returns the subtree of all keys with this fingerprint.
+    /// Returns the 32-bit prefix that identifies the subtree of all keys with this fingerprint.
     pub(crate) fn prefix(self) -> Prefix {
         let mut key = [0; 32];
         key[..4].copy_from_slice(&self.0.to_be_bytes());
@@ -139,17 +145,20 @@ impl KeyFingerprint {
     }
 }
 
-/// The hash parameters that map entries to symbols and cells, for encoding and decoding sketches.
+/// The hash parameters that map entries to IBLT cells and cell values, for encoding and decoding
+/// sketches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SketchCodec {
-    /// Key of the index hash. Both sides of a session must use the same.
+    /// Key of the hash function that maps entries to IBLT cells. Both sides of a sync session must
+    /// use the same key.
     key: u64,
-    /// Index of the 8-byte word of the entry hash that determines the weight.
+    /// Selects the 8-byte word of an entry's hash from which the entry's weight (its multiplier in
+    /// IBLT cells) is derived.
     hash_word: usize,
 }
 
 impl SketchCodec {
-    /// Returns the codec for the subtree at `prefix`.
+    /// Returns the IBLT hash parameters to use for the Merkle subtree at `prefix`.
     ///
     /// The hash word changes every 8 levels, so two versions whose weights collide can be
     /// distinguished in a deeper subtree.
@@ -160,13 +169,14 @@ impl SketchCodec {
         }
     }
 
-    /// Returns an entry's weight: a non-zero 15-bit hash of its version and entry hash.
+    /// Returns an entry's weight, its multiplier in IBLT cells: a non-zero 15-bit hash of its
+    /// version and content hash.
     pub(crate) fn weight(self, entry: &TreeEntry) -> i16 {
         let word = u64::from_be_bytes(entry.hash.0.as_chunks().0[self.hash_word]);
         (word.wrapping_add(entry.version.0.wrapping_mul(GOLDEN_GAMMA)) >> 49).max(1) as i16
     }
 
-    /// Computes the sketch of `entries`.
+    /// Computes the IBLT sketch of `entries`, for set reconciliation.
     pub(crate) fn encode(
         self,
         entries: impl Iterator<Item = TreeEntry>,
@@ -179,7 +189,8 @@ impl SketchCodec {
         cells
     }
 
-    /// Updates a sketch for one key whose entry changes from `old` to `new`. `None` means absent.
+    /// Updates an IBLT sketch for one key whose entry changes from `old` to `new`. `None` means
+    /// absent.
     pub(crate) fn update(
         self,
         cells: &mut [u64],
@@ -199,7 +210,7 @@ impl SketchCodec {
         }
     }
 
-    /// Updates the estimator cells for one key whose entry changes from `old` to `new`.
+    /// Updates the set-difference estimator for one key whose entry changes from `old` to `new`.
     pub(crate) fn update_estimator(
         self,
         estimator_cells: &mut EstimatorCells,
@@ -217,8 +228,8 @@ impl SketchCodec {
         }
     }
 
-    /// Peels the difference of two sketches, and returns the differing fingerprints in ascending
-    /// order.
+    /// Decodes the difference of two IBLT sketches by peeling, and returns the fingerprints of the
+    /// differing keys in ascending order.
     ///
     /// Returns `None` if the sketch is too short or forged. A few keys that share their cells may
     /// be missing from the result. The work is bounded by the number of cells.
@@ -275,14 +286,16 @@ impl SketchCodec {
         (residual <= max_residual).then_some(decoded)
     }
 
-    /// Adds a [`symbol`] to every cell to which `fingerprint` maps.
+    /// Adds an entry's encoded value (its [`symbol`]) to every IBLT cell to which `fingerprint`
+    /// maps.
     fn add(self, cells: &mut [u64], shape: SketchShape, fingerprint: KeyFingerprint, value: u64) {
         for index in shape.cell_indices(self, fingerprint) {
             cells[index] = cells[index].wrapping_add(value);
         }
     }
 
-    /// Returns two cell indices for each row of the longest sketch (T-6).
+    /// Returns the cells to which a key fingerprint maps in a full-size IBLT sketch: two indices
+    /// for each row (T-6).
     ///
     /// The indices in a row differ modulo 6, so they remain distinct in every folded row.
     fn full_row_indices(self, fingerprint: KeyFingerprint) -> [[usize; 2]; 2] {
@@ -303,13 +316,14 @@ impl SketchCodec {
 /// The increment of SplitMix64, which is the constant `c` in the specification.
 const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Returns `weight × (2^48 + fingerprint)`, from which [`decode_pure_cell`] recovers both factors.
+/// Returns the value that an entry adds to its IBLT cells: `weight × (2^48 + fingerprint)`, from
+/// which [`decode_pure_cell`] recovers both factors.
 fn symbol(fingerprint: KeyFingerprint, weight: i16) -> u64 {
     (i64::from(weight) as u64).wrapping_mul(1 << 48 | u64::from(fingerprint.0))
 }
 
-/// Returns the fingerprint and weight difference in a cell, if the cell looks like the symbol of a
-/// single key.
+/// Returns the key fingerprint and weight difference in an IBLT cell, if the cell appears to be
+/// pure (to hold a single key).
 fn decode_pure_cell(cell: u64) -> Option<(KeyFingerprint, i16)> {
     let product = (cell << 16) as i64 >> 16;
     let weight = (cell.wrapping_sub(product as u64) >> 48) as i16;
@@ -318,18 +332,18 @@ fn decode_pure_cell(cell: u64) -> Option<(KeyFingerprint, i16)> {
         .then_some((KeyFingerprint(fingerprint), weight))
 }
 
-/// The sketches and estimator cells that a tree maintains incrementally.
+/// The IBLT sketches and the set-difference estimator that a Merkle tree maintains incrementally.
 #[derive(Clone)]
 pub(crate) struct SketchCache {
     pub(crate) codec: SketchCodec,
-    /// One longest sketch for a small tree. For a large tree, one for each subtree of depth
-    /// [`CACHED_PREFIX_BITS`].
+    /// The cells of the cached full-size IBLT sketches: one sketch for a small tree, and one per
+    /// subtree of depth [`CACHED_PREFIX_BITS`] for a large tree.
     cells: Vec<u64>,
     pub(crate) estimator_cells: Box<EstimatorCells>,
 }
 
 impl SketchCache {
-    /// Creates the cache for an empty tree.
+    /// Creates the cache of IBLT sketches for an empty Merkle tree.
     pub(crate) fn new(seed: &[u8; 32]) -> Self {
         let [a, b, c, d, e, f, g, h, ..] = *seed;
         let key = u64::from_be_bytes([a, b, c, d, e, f, g, h]);
@@ -340,7 +354,7 @@ impl SketchCache {
         }
     }
 
-    /// Applies the change of one key's entry from `old` to `new`.
+    /// Updates the cached IBLT sketches for one key whose entry changes from `old` to `new`.
     ///
     /// Returns `true` if the cache has the wrong granularity for a tree of `len` entries, in which
     /// case the caller must [`rebuild`](Self::rebuild) it.
@@ -360,7 +374,7 @@ impl SketchCache {
         }
     }
 
-    /// Recomputes the cache from all `len` entries of the tree.
+    /// Recomputes the cached IBLT sketches from all `len` entries of the Merkle tree.
     pub(crate) fn rebuild<'a>(&mut self, entries: impl Iterator<Item = &'a TreeEntry>, len: usize) {
         self.cells.clear();
         self.cells.resize(
@@ -377,12 +391,13 @@ impl SketchCache {
         }
     }
 
-    /// Returns `true` if the sketch of the subtree can be derived from the cache.
+    /// Returns `true` if the IBLT sketch of the subtree at `prefix` can be derived from the cached
+    /// sketches.
     pub(crate) fn is_cached(&self, prefix: &Prefix) -> bool {
         prefix.bits() <= self.cached_bits()
     }
 
-    /// Returns the sketch of a subtree, or `None` if it is not cached and needs
+    /// Returns the IBLT sketch of a subtree, or `None` if it is not cached and needs
     /// [`SketchCodec::encode`].
     pub(crate) fn get(&self, prefix: &Prefix, shape: SketchShape) -> Option<Vec<u64>> {
         let bits = self.cached_bits();
@@ -415,7 +430,7 @@ impl SketchCache {
         self.cells.len() > MAX_CELLS
     }
 
-    /// Returns the depth of the subtrees whose sketches are cached.
+    /// Returns the depth of the Merkle subtrees whose IBLT sketches are cached.
     fn cached_bits(&self) -> u16 {
         if self.is_large() {
             CACHED_PREFIX_BITS

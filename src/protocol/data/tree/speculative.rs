@@ -7,11 +7,11 @@ use super::entry::{Prefix, TreeChange, TreeEntry, key_bit};
 use super::hash::{MAX_BUCKET_LEN, SubtreeHash};
 use super::trie::{NodeId, Trie};
 
-/// A subtree with hypothetical changes applied.
+/// A Merkle subtree as it would be after some changes, computed without modifying the tree.
 struct SpeculativeSubtree {
     hash: SubtreeHash,
-    /// The subtree's entries if it is a bucket, so that the parent can collapse. Empty for a
-    /// branch.
+    /// The subtree's entries if it is a leaf bucket, so that its parent can be collapsed into a
+    /// bucket too. Empty for a branch.
     bucket: Vec<TreeEntry>,
 }
 

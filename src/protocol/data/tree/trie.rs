@@ -17,7 +17,8 @@ use super::hash::{BranchHasher, MAX_BUCKET_LEN, SubtreeHash};
 pub(super) struct NodeId(u32);
 
 impl NodeId {
-    /// The root node. It is the left child of branch 0, which exists only for this purpose.
+    /// The root node of the trie. It is stored as the left child of branch 0, which exists only for
+    /// this purpose.
     pub(super) const ROOT: Self = Self(0);
 
     const fn new(branch: u32, right: bool) -> Self {
@@ -39,14 +40,15 @@ impl NodeId {
 /// take 1.5 MB and stay in the CPU cache.
 #[derive(Clone, Copy)]
 struct TrieNode {
-    /// Index of a branch or bucket, combined with [`STALE`] and [`BRANCH`]. Zero for an empty node.
+    /// Arena index of the node's branch or leaf bucket, combined with the flag bits [`STALE`] and
+    /// [`BRANCH`]. Zero for an empty node.
     tagged_index: u32,
     count: u32,
 }
 
 /// Flag for a node whose hash must be recomputed.
 const STALE: u32 = 1 << 31;
-/// Flag for a node that is a branch instead of a bucket.
+/// Flag bit for a trie node that is an inner branch instead of a leaf bucket.
 const BRANCH: u32 = 1 << 30;
 
 impl TrieNode {
@@ -77,14 +79,15 @@ impl TrieNode {
 #[repr(align(64))]
 struct ChildHashes([SubtreeHash; 2]);
 
-/// Indices into [`Trie::entries`] in key order. The node's `count` determines how many are in use.
+/// A leaf of the trie: indices into [`Trie::entries`] in key order. The node's `count` determines
+/// how many are in use.
 type Bucket = [u32; MAX_BUCKET_LEN];
 
 /// The position at which a key is stored or would be inserted.
 struct KeyPosition {
     node: NodeId,
     depth: u16,
-    /// Number of entries in the bucket that have smaller keys.
+    /// The key's position in its leaf bucket: the number of entries there with smaller keys.
     bucket_index: usize,
     /// Index of the key's entry in [`Trie::entries`], if it is present.
     slot: Option<u32>,
@@ -93,12 +96,14 @@ struct KeyPosition {
 #[derive(Clone)]
 pub(super) struct Trie {
     branches: CompactVec<[TrieNode; 2]>,
-    /// Child hashes, with the same indices as `branches`.
+    /// The Merkle hashes of each branch's two children, at the same index as the branch in
+    /// `branches`.
     hashes: CompactVec<ChildHashes>,
     free_branches: Vec<u32>,
     buckets: CompactVec<Bucket>,
     free_buckets: Vec<u32>,
-    /// All entries, densely packed in arbitrary order.
+    /// All entries of the trie, densely packed in arbitrary order. Leaf buckets refer to them by
+    /// index.
     entries: CompactVec<TreeEntry>,
 }
 
@@ -194,7 +199,8 @@ impl Trie {
         Some(old)
     }
 
-    /// Recomputes all stale hashes.
+    /// Recomputes the Merkle hashes of all trie nodes that have changed since they were last
+    /// hashed.
     pub(super) fn refresh(&mut self) {
         let root = self.node(NodeId::ROOT);
         if root.is_stale() {
@@ -350,8 +356,8 @@ impl Trie {
         self.build_subtree(id, depth, slots);
     }
 
-    /// Builds the subtree at a node from `slots`, which are in key order. Does not free the node's
-    /// previous children.
+    /// Builds the subtree at a trie node from `slots`, the indices of its entries in key order.
+    /// Does not free the node's previous children.
     fn build_subtree(&mut self, id: NodeId, depth: u16, slots: &[u32]) {
         let mut stack = vec![(id, depth, slots)];
         while let Some((id, depth, slots)) = stack.pop() {

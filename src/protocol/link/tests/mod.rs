@@ -58,7 +58,8 @@ fn new_pair() -> (Link, Link) {
     (client_of(config(1), config(2).id()), server_of(config(2)))
 }
 
-/// Passes `bytes` to `link`, accepting every client, and returns the steps other than `NeedMore`.
+/// Passes `bytes` to `link`, admitting every client, and returns the events that the link reports,
+/// except `NeedMore`.
 fn feed(link: &mut Link, now: Instant, bytes: &[u8]) -> Vec<LinkStep> {
     let (mut input, mut steps) = (bytes, Vec::new());
     loop {
@@ -102,7 +103,8 @@ fn open_pair() -> (Link, Link) {
     (client, server)
 }
 
-/// Exchanges output between two links until both are idle, and returns the steps of each.
+/// Exchanges output between two link ends until both are idle, and returns the events that each
+/// reported.
 fn exchange(a: &mut Link, b: &mut Link, now: Instant) -> (Vec<LinkStep>, Vec<LinkStep>) {
     let (mut to_a, mut to_b) = (Vec::new(), Vec::new());
     while a.output_len() + b.output_len() > 0 {
@@ -114,7 +116,8 @@ fn exchange(a: &mut Link, b: &mut Link, now: Instant) -> (Vec<LinkStep>, Vec<Lin
     (to_a, to_b)
 }
 
-/// Returns the client, the server and the bytes of the given flight, just before it is delivered.
+/// Runs a handshake up to the given flight, and returns the client, the server and the flight's
+/// undelivered bytes.
 ///
 /// Flights 0 to 3 are CONNECT to OK, and flight 4 is the client's first message.
 fn before_flight(flight_index: usize) -> (Link, Link, Bytes) {

@@ -18,15 +18,15 @@ use crate::crypto::InsecureCrypto;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum LinkActor {
-    /// Ann's client end of her link to Bob.
+    /// The client end of the link that the honest member Ann opens to Bob in the handshake model.
     Ann,
-    /// The first of two server ends that Bob has accepted.
+    /// The first of two connections that the honest server Bob has accepted in the handshake model.
     Bob,
-    /// The second server end that Bob has accepted.
+    /// The second connection that the honest server Bob has accepted in the handshake model.
     SecondBob,
-    /// Mallory, a non-member, dialling Bob with his own key.
+    /// The attacker Mallory, a non-member, dialling the honest server Bob with his own key.
     MalloryClient,
-    /// Mallory accepting a stream at Bob's address.
+    /// The attacker Mallory, accepting a connection at the address of the honest server Bob.
     MalloryServer,
 }
 
@@ -102,11 +102,13 @@ struct Deliver {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InjectedFault {
     None,
-    /// Ann dials Mallory's key instead of Bob's.
+    /// An injected fault: the honest client Ann expects the attacker's key instead of the server
+    /// Bob's.
     WrongKey,
-    /// Bob admits every authenticated client, even a non-member.
+    /// An injected fault: the server Bob admits every authenticated client, even a non-member.
     NoMembershipCheck,
-    /// Ann and Bob reuse the random seeds of the earlier session.
+    /// An injected fault: client and server reuse the random seeds of an earlier session, which
+    /// permits replay.
     NoFreshness,
 }
 

@@ -207,8 +207,8 @@ fn cleartext_ko_is_accepted_only_before_key_exchange() {
     );
 }
 
-/// Completes the handshake up to ACK, sends `text` as the challenge string, and returns the
-/// server's steps.
+/// Completes the handshake up to ACK, sends `text` as the challenge string, and returns the events
+/// that the server reports.
 fn server_steps_for_challenge(text: &[u8]) -> Vec<LinkStep> {
     let (mut client, mut server) = new_pair();
     let ack = third_flight(&mut client, &mut server);

@@ -12,7 +12,8 @@ use crate::wire::FixedReader;
 const SECOND: Duration = Duration::from_secs(1);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Returns an interceptor that applies `modify` to every root summary that `bot` sends as its own.
+/// Returns a message interceptor that applies `modify` to every Merkle root summary that `bot`
+/// sends about its own replica.
 fn forge_summaries(
     bot: usize,
     mut modify: impl FnMut(&mut Rng, &mut RootSummary) + 'static,
@@ -200,7 +201,8 @@ fn root_query_is_verified_and_forwarded_once() {
     assert_eq!(receive(decode(&from_non_member)), dropped, "non-member");
 }
 
-/// Otherwise two bots that both know the query would send it back and forth without end.
+/// A member's latest flooded query must count as a duplicate however old it is. Otherwise two bots
+/// that both know it would send it back and forth without end.
 #[test]
 fn latest_root_query_is_deduplicated_at_any_age() {
     let mut sim = ReplicaSim::new(2, 1);
@@ -333,7 +335,8 @@ fn restart_as_empty_byzantine(sim: &mut ReplicaSim, bot: usize) {
     );
 }
 
-/// The Byzantine member is first the hub of a star, and then the only peer of a restarted bot.
+/// A Byzantine member can neither remove entries nor resurrect deleted ones, as the hub of a star
+/// or as the only peer of a restarted bot.
 #[test]
 fn byzantine_member_cannot_remove_or_resurrect_entries() {
     let assert_complete = |sim: &mut ReplicaSim, bots: &[usize]| {

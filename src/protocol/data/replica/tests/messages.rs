@@ -136,8 +136,8 @@ fn upload_request(entry: &SignedEntry) -> Bytes {
     [&[2][..], entry.bytes()].concat().into()
 }
 
-/// Drains `bot` and returns its lasting effects: its root, its storage actions, and the messages
-/// that it forwards to member 2.
+/// Drains `bot` and returns its lasting effects: its Merkle root, its storage actions, and the
+/// messages that it forwards to test member 2.
 fn drain_effects(bot: &mut Replica) -> (Root, Vec<DataAction>, Vec<DataMessage>) {
     let actions = core::iter::from_fn(|| bot.poll());
     let actions = actions
@@ -155,7 +155,7 @@ fn drain_effects(bot: &mut Replica) -> (Root, Vec<DataAction>, Vec<DataMessage>)
     (bot.store.root(), actions, sent)
 }
 
-/// Returns member 3, newly started and linked to members 1 and 2.
+/// Returns the replica of test member 3, newly started and linked to members 1 and 2.
 fn receiver() -> Replica {
     let mut bot = bot(3);
     for peer in [1, 2] {
@@ -185,7 +185,8 @@ fn sync_request(bot: &mut Replica) -> Bytes {
     requests.last().expect("no sync request was queued")
 }
 
-/// Returns the response to `request` from member 1, which has one entry.
+/// Returns the response that test member 1, whose replica has one entry, gives to the sync request
+/// `request`.
 fn sync_response(request: &Bytes) -> Bytes {
     let (mut responder, mut out) = (bot(1), Vec::new());
     assert_eq!(
@@ -196,7 +197,8 @@ fn sync_response(request: &Bytes) -> Bytes {
     out.remove(0)
 }
 
-/// A description, a message from member 1, and a function that prepares member 3 to accept it.
+/// A test case: a description, a message from test member 1, and a function that prepares the
+/// receiving replica to accept it.
 type Example = (&'static str, DataMessage, fn(&mut Replica));
 
 fn examples() -> Vec<Example> {
@@ -370,8 +372,8 @@ fn root_query_vectors() -> Vec<Json> {
     queries.into()
 }
 
-/// Returns the messages that member 3 must reject from member 1, after it has received a root query
-/// from member 2.
+/// Returns invalid data messages that the replica under test must reject, after it has received
+/// another member's query for Merkle roots.
 fn refused_messages() -> Vec<(&'static str, Vec<u8>)> {
     let examples = examples();
     let example = |name: &str| {
@@ -484,7 +486,8 @@ fn refused_messages() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-/// Asserts that no refused message has an effect, and returns their vectors.
+/// Asserts that none of the invalid data messages affects the receiving replica, and returns them
+/// as JSON test vectors.
 fn refused_vectors() -> Vec<Json> {
     let vectors = refused_messages().into_iter().map(|(name, message)| {
         let mut bot = receiver();

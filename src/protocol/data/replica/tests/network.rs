@@ -46,9 +46,9 @@ pub(super) fn encode(message: &DataMessage) -> Bytes {
 }
 
 pub(super) struct Bot {
-    /// `None` while the bot is down.
+    /// The simulated bot's replica, or `None` while the bot is down.
     replica: Option<Replica>,
-    /// The namespaces with which the bot starts.
+    /// The data namespaces that the simulated bot declares when it starts.
     pub(super) namespaces: Namespaces,
     pub(super) events: Vec<DataEvent>,
     /// The errors with which the bot has rejected messages.
@@ -124,7 +124,7 @@ impl Simulation for ReplicaSim {
 }
 
 impl ReplicaSim {
-    /// Starts `bots` members without links.
+    /// Creates a simulated community of `bots` members that are not yet linked to each other.
     pub(super) fn new(bots: usize, seed: u64) -> Self {
         let new_bot = |_| Bot {
             replica: None,
@@ -170,7 +170,8 @@ impl ReplicaSim {
         result
     }
 
-    /// Writes an entry in the per-author namespace `notes`.
+    /// Makes the simulated `bot` write `key` in the test namespace `notes`, in which each author
+    /// has its own values.
     pub(super) fn put(&mut self, bot: usize, key: &str, value: impl Into<Bytes>) {
         self.put_in(bot, "notes", key, value.into());
     }
@@ -232,7 +233,8 @@ impl ReplicaSim {
         panic!("not synced after {timeout:?}: {}", self.describe());
     }
 
-    /// Returns `true` if `bots` have the same root, and each reports that it is synchronised.
+    /// Returns `true` if `bots` have the same Merkle root, and each reports that it is
+    /// synchronised.
     pub(super) fn is_synced(&mut self, bots: &[usize]) -> bool {
         let all: Vec<DataStatus> = bots.iter().map(|bot| self.replica(*bot).status()).collect();
         all.iter().all(|status| {

@@ -9,8 +9,8 @@ use super::*;
 
 const SYNC_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Reads `key` on `bot`: the value of `author` in `notes`, or without an author the value in the
-/// last-writer-wins namespace `topics`.
+/// Reads `key` on the simulated `bot`: from the per-author namespace `notes` if `author` is given,
+/// and otherwise from the last-writer-wins namespace `topics`.
 fn read(sim: &mut ReplicaSim, bot: usize, author: Option<usize>, key: &str) -> Option<Bytes> {
     let now = sim.clock(bot);
     let author = author.map(|author| identity(author).id());
@@ -40,8 +40,8 @@ fn component(sim: &ReplicaSim, start: usize) -> Vec<usize> {
     bots
 }
 
-/// Splits a random tree once or twice. Each time both sides write to the same keys, and are then
-/// reconnected at a random bot. All bots must end with the same values.
+/// Partitions a random tree-shaped network once or twice. Each time both sides write to the same
+/// keys, and are then reconnected at a random bot. All bots must end with the same values.
 fn run_partition_scenario(seed: u64) {
     let bots = Rng::with_seed(seed).fork().usize(2..9);
     let mut sim = ReplicaSim::new(bots, seed);

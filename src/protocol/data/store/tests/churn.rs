@@ -8,7 +8,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// An operation by the member whose index is the first field.
+/// A randomly generated test operation. The first field is the index of the member that performs
+/// it.
 #[derive(Clone, Debug)]
 enum Operation {
     Write(u8, &'static str, u8, u8),
@@ -20,7 +21,8 @@ enum Operation {
 /// Clock offset of each member, in minutes.
 const SKEW: [i64; 4] = [0, 4, -4, 5];
 
-/// A bit mask of the members that are online, and the day's operations.
+/// One simulated day: a bit mask of the members that are online, and the operations that they
+/// perform.
 type Day = (u8, Vec<Operation>);
 
 fn any_operation() -> impl Strategy<Value = Operation> {
@@ -35,7 +37,8 @@ fn any_operation() -> impl Strategy<Value = Operation> {
     ]
 }
 
-/// Generates days in periods of fewer than `max` days, during which the same members are online.
+/// Generates a schedule of simulated days, in periods of fewer than `max` days during which the
+/// same members are online.
 fn days(max: usize) -> impl Strategy<Value = Vec<Day>> {
     let period = (1..max, 0..16_u8, vec(vec(any_operation(), 0..3), max));
     vec(period, 1..6).prop_map(|periods| {
@@ -58,7 +61,8 @@ struct StoreGroup {
     stores: Vec<EntryStore>,
     now: UnixMillis,
     members: Members,
-    /// Every entry that any member has written.
+    /// Every entry that any simulated member has written, from which the expected values are
+    /// computed.
     history: Vec<SignedEntry>,
 }
 
@@ -104,7 +108,8 @@ impl StoreGroup {
         self.history.extend(announced(store));
     }
 
-    /// Removes a member, at most once per run. The others learn of it at their next exchange.
+    /// Removes a member from the simulated community, at most once per test run. The others learn
+    /// of it when they next exchange entries.
     fn leave(&mut self, bot: usize) {
         if self.members.current().count() == 4 {
             let others = (1..=4).filter(|seed| usize::from(*seed) != bot + 1).map(id);

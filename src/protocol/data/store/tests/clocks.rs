@@ -3,7 +3,8 @@
 use super::*;
 use crate::protocol::data::store::deferred::MAX_DEFERRED_PER_AUTHOR;
 
-/// Merges the entries that `from` has announced into `to`, and returns the outcomes.
+/// Merges the new entries that the store `from` has queued for its neighbours into the store `to`,
+/// and returns the outcomes.
 fn transfer(now: UnixMillis, from: &mut EntryStore, to: &mut EntryStore) -> Vec<MergeOutcome> {
     let signed_entries = announced(from);
     signed_entries
@@ -297,8 +298,8 @@ fn lww_tombstone_survives_clock_rollback() {
     assert_consistent(&store);
 }
 
-/// A key is written twice with a fast clock. The peer defers both entries, and the first becomes
-/// due earlier.
+/// A key is written twice while the writer's clock is fast. The peer holds back both future-dated
+/// entries, and the first becomes due before the second.
 #[test]
 fn every_future_write_is_superseded_when_due() {
     let (mut author, mut other) = (store(1), store(2));
@@ -340,7 +341,8 @@ fn every_future_write_is_superseded_when_due() {
     assert_consistent(&other);
 }
 
-/// Two bots on one computer share the same wrong clock.
+/// A fast clock is repaired even if one peer was fast too, as when two bots on one computer share
+/// the same wrong clock.
 #[test]
 fn fast_clock_is_repaired_when_one_peer_was_also_fast() {
     let mut author = store(1);

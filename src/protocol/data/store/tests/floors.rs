@@ -1,4 +1,5 @@
-//! Garbage collection with GC floors (E-8 to E-10).
+//! Tests of garbage collection with GC floors, the versions up to which an author declares its
+//! entries void (E-8 to E-10).
 
 use super::*;
 

@@ -72,7 +72,7 @@ pub(super) fn inline(text: &str) -> Value {
     Value::Inline(Bytes::copy_from_slice(text.as_bytes()))
 }
 
-/// Signs an entry as bot `seed` at time `at`, bypassing the checks of a store.
+/// Signs an entry as the test bot number `seed` at time `at`, bypassing the checks of a store.
 pub(super) fn signed_at(
     seed: u8,
     at: UnixMillis,
@@ -94,7 +94,8 @@ pub(super) fn signed_with_expiry(
     renewed(seed, [version; 2], expiry, [namespace, key], value)
 }
 
-/// Signs an entry whose `since` may be earlier than its `version`.
+/// Signs a test entry that may be a renewal: its original write time `since` may be earlier than
+/// its `version`.
 pub(super) fn renewed(
     seed: u8,
     [version, since]: [EntryVersion; 2],
@@ -122,7 +123,8 @@ pub(super) fn forged(signed: &SignedEntry) -> SignedEntry {
     SignedEntry::decode(bytes.into()).expect("entry is well-formed")
 }
 
-/// Signs an entry that sets bot `seed`'s GC floor for `namespace`.
+/// Signs a garbage collection marker (GC floor) with which the test bot `seed` voids its older
+/// entries in `namespace`.
 pub(super) fn floor_at(
     seed: u8,
     at: UnixMillis,
@@ -181,7 +183,7 @@ fn remote_write_emits_changed_unless_namespace_is_ignored() {
     );
 }
 
-/// Drains the store and returns the entries that it announced.
+/// Drains the store's actions, and returns the entries that it asked to push to the neighbours.
 pub(super) fn announced(store: &mut EntryStore) -> Vec<SignedEntry> {
     let signed_entries = drain(store).into_iter().filter_map(|action| match action {
         StoreAction::Announce(signed) => Some(signed),
@@ -194,7 +196,7 @@ pub(super) fn stored_entries(store: &EntryStore) -> Vec<SignedEntry> {
     store.index.iter().map(SignedEntry::deep_clone).collect()
 }
 
-/// Asserts that the tree and the index contain the same entries.
+/// Asserts that the store's Merkle tree and its lookup index contain the same entries.
 pub(super) fn assert_consistent(store: &EntryStore) {
     let indexed: Vec<TreeEntry> = stored_entries(store)
         .iter()

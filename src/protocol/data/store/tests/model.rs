@@ -56,7 +56,8 @@ fn is_authorised(signed: &SignedEntry, members: &Members) -> bool {
     }
 }
 
-/// Generates a valid GC floor entry of one of the members 1 to 4.
+/// Generates a valid garbage collection marker (GC floor entry), signed by one of the test members
+/// 1 to 4.
 pub(super) fn any_floor_entry() -> impl Strategy<Value = SignedEntry> {
     let namespace = prop_oneof![Just("notes"), Just("topics"), Just("bans")];
     (1..=4_u8, 0..12_u64, 8..24_u64, namespace).prop_map(|(author, quarters, more, namespace)| {

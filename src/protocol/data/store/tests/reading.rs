@@ -1,4 +1,5 @@
-//! Merge policies, expiry, local overrides, provenance and past roots.
+//! Tests of reads: merge policies, expiry, local overrides, provenance and Merkle roots as of past
+//! versions.
 
 use super::*;
 use crate::protocol::data::sync::{ReceivedEntry, SyncStore};

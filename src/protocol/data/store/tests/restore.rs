@@ -10,7 +10,8 @@ use super::*;
 
 type StoreDisk = BTreeMap<Bytes, Bytes>;
 
-/// Applies the storage writes to `disk`, and returns the announced entries.
+/// Applies the store's storage writes to `disk`, and returns the entries that it asked to push to
+/// the neighbours.
 fn apply_actions(
     disk: &mut StoreDisk,
     actions: impl IntoIterator<Item = StoreAction>,
@@ -54,7 +55,8 @@ fn restored(
     (store, corrupted)
 }
 
-/// Returns a store that has entries, deferred entries and overrides, together with its storage.
+/// Returns a test store with current entries, future-dated entries and local overrides, together
+/// with its simulated disk.
 fn populated_store() -> (EntryStore, StoreDisk) {
     let (mut store, mut disk) = (store(1), StoreDisk::new());
     for (seed, at, namespace) in [
@@ -205,8 +207,8 @@ fn restore_ignores_unrelated_items() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Simulates a crash after every write. Announced entries must survive, and the restored root
-    /// must match once all writes are applied.
+    /// Simulates a crash after every storage write. Entries already pushed to neighbours must
+    /// survive, and the restored Merkle root must match once all writes are applied.
     #[test]
     fn announced_entries_survive_crash_after_any_write(
         signed_entries in vec(any_entry(), 1..20),

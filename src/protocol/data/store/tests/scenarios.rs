@@ -6,7 +6,8 @@ use super::vectors::{BASE_MS, sign, sign_renewed};
 use super::*;
 use interbot_testkit::vectors::hex;
 
-/// A scenario for the store of bot 1. Bots 1 to 3 are members, and bot 4 is a former member.
+/// A scripted test scenario for the key-value store of bot 1. Bots 1 to 3 are members, and bot 4 is
+/// a former member.
 struct Scenario {
     name: &'static str,
     store: EntryStore,
@@ -27,7 +28,8 @@ fn scenario(name: &'static str) -> Scenario {
     }
 }
 
-/// Signs an entry as bot `seed`, `ms` milliseconds after the start of the scenario.
+/// Signs an entry as the test bot number `seed`, dated `ms` milliseconds after the start of the
+/// scenario.
 fn entry(seed: u8, ms: u64, names: [&str; 2], value: &Option<Value>) -> SignedEntry {
     sign(seed, EntryVersion::at(at(ms)), None, names, value)
 }
@@ -191,8 +193,8 @@ fn last_writer_wins() -> Scenario {
         .read(10, key, None, None)
 }
 
-/// An expired winner does not reveal the older value, and ties go to the greater author regardless
-/// of the entry hash.
+/// Returns the last-writer-wins scenario: when the winning write expires, the older value does not
+/// reappear, and ties go to the greater author id regardless of the entry hash.
 fn last_writer_wins_expiry_and_tie() -> Scenario {
     let (a, b) = (["topics", "a"], ["topics", "b"]);
     let [smaller, larger] = if id(2) < id(3) { [2, 3] } else { [3, 2] };
@@ -225,7 +227,8 @@ fn last_writer_wins_expiry_and_tie() -> Scenario {
         .read(10, b, None, Some(&text))
 }
 
-/// The value with the most authors wins. Ties go to the smallest hash, not to the smallest value.
+/// Returns the scenario in which the value written by the most authors wins. Ties go to the
+/// smallest hash, not to the smallest value.
 fn threshold_of_one() -> Scenario {
     let key = ["marks", "a"];
     let pairs = ('a'..='y')
@@ -281,7 +284,8 @@ fn threshold() -> Scenario {
         .read(10, key, None, None)
 }
 
-/// Version assignment (E-5) and deferral of future entries (E-6).
+/// Returns the test scenario for assigning versions to writes (E-5) and holding back future-dated
+/// entries (E-6).
 fn versions() -> Scenario {
     let ahead = 10 * MINUTE;
     let next = |version: EntryVersion| EntryVersion(version.0 + 1);
@@ -328,7 +332,8 @@ fn versions() -> Scenario {
         )
 }
 
-/// Age alone removes neither a tombstone nor a value.
+/// Returns the test scenario which shows that neither tombstones nor values are dropped merely
+/// because they are old.
 fn deleted() -> Scenario {
     let (key, late) = (
         ["notes", "a"],
@@ -348,7 +353,8 @@ fn deleted() -> Scenario {
         .read(400 * DAY, ["notes", "late"], Some(3), Some("late"))
 }
 
-/// Validation and effect of GC floors (E-9).
+/// Returns the test scenario for GC floors, the signed markers with which an author voids its old
+/// entries (E-9).
 fn floors() -> Scenario {
     let floor =
         |ms, namespace, floor: u64| entry(2, ms, ["floor", namespace], &Some(u64_value(floor)));

@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 use super::*;
 use interbot_testkit::vectors::{check, hex};
 
-/// Base time of the vectors, in Unix milliseconds.
+/// The time from which the timestamps in the test vectors are counted, in Unix milliseconds.
 pub(super) const BASE_MS: u64 = 1_760_000_000_000;
 
 pub(super) fn sign(
@@ -18,7 +18,8 @@ pub(super) fn sign(
     sign_renewed(seed, [version; 2], expiry, names, value)
 }
 
-/// Signs an entry with real Ed25519. Its `since` may be earlier than its `version`.
+/// Signs a test entry with real Ed25519. Its original write time `since` may be earlier than its
+/// `version`.
 pub(super) fn sign_renewed(
     seed: u8,
     [version, since]: [EntryVersion; 2],
@@ -212,7 +213,8 @@ fn invalid_entries() -> Vec<Json> {
     vectors.into()
 }
 
-/// Returns sets of entries, with the root that results from merging them in any order.
+/// Returns test vectors: sets of entries, each with the Merkle root that results from merging them
+/// in any order.
 fn unions() -> Vec<Json> {
     let at = |ms| EntryVersion::at(UnixMillis(BASE_MS + ms));
     let write = |seed, ms, names, text| sign(seed, at(ms), None, names, &some_inline(text));

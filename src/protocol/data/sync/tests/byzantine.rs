@@ -1,4 +1,4 @@
-//! Sessions with Byzantine peers and adversarial keys.
+//! Tests of sync sessions with Byzantine peers and adversarially chosen keys.
 
 use proptest::prelude::*;
 

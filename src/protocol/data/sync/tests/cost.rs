@@ -2,18 +2,19 @@
 
 use super::*;
 
-/// The way in which the two trees differ.
+/// The way in which the two Merkle trees of a test sync session differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DiffKind {
-    /// The initiator lacks scattered entries.
+    /// The sync initiator lacks some entries, which are scattered over the key space.
     Missing,
-    /// The initiator has older versions of scattered entries.
+    /// The sync initiator has older versions of some entries, which are scattered over the key
+    /// space.
     Older,
-    /// Each side lacks half of the differing entries.
+    /// Each side of the sync session lacks half of the differing entries.
     Both,
 }
 
-/// Round trips and bytes of several runs, each sorted in ascending order.
+/// The round trips and the bytes that several sync sessions needed, each sorted in ascending order.
 #[derive(Debug)]
 struct Costs {
     trips: Vec<usize>,
@@ -64,12 +65,12 @@ impl Costs {
     }
 }
 
-/// What the initiator knows about the size of the difference.
+/// What the sync initiator knows in advance about the number of differing entries.
 #[derive(Clone, Copy, Debug)]
 enum Prior {
-    /// It starts with an estimate of 0.
+    /// The sync initiator does not know how many entries differ, and starts with an estimate of 0.
     Unknown,
-    /// It starts with the exact number of differences.
+    /// The sync initiator knows the exact number of differing entries from the start.
     Known,
 }
 

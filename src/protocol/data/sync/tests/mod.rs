@@ -31,7 +31,8 @@ fn entry(number: u64, version: u64) -> TreeEntry {
     }
 }
 
-/// A store whose payloads are the encoded tree entries. It refuses to merge those in `rejected`.
+/// A test store for sync sessions, which transfers bare Merkle tree entries. It refuses to merge
+/// those in `rejected`.
 #[derive(Clone, Debug)]
 struct TestStore {
     tree: Tree,
@@ -78,7 +79,7 @@ impl SyncStore for TestStore {
     }
 }
 
-/// The traffic of one session.
+/// The network traffic that one sync session caused in a test.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Cost {
     request_bytes: usize,

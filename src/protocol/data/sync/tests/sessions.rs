@@ -201,8 +201,8 @@ fn session_catches_up_despite_concurrent_writes() {
     assert_converges(&mut initiator, &mut responder, 0);
 }
 
-/// Generates entries from a small set of fingerprints and weights, to provoke collisions in
-/// sketches.
+/// Generates entries from a small set of key fingerprints and weights, to provoke collisions in
+/// IBLT sketches.
 fn colliding_entry() -> impl Strategy<Value = TreeEntry> {
     let fingerprint =
         prop_oneof![3 => any::<u32>(), 2 => 0..4_u32, 1 => (0..4_u32).prop_map(|top| top << 30)];

@@ -7,7 +7,7 @@ use super::*;
 use crate::protocol::data::tree::{KeyFingerprint, SketchShape, SubtreeHash};
 use interbot_testkit::vectors::{check, hex};
 
-/// Returns entry `number` of the tree vectors.
+/// Returns entry `number` of the deterministic set that the Merkle tree test vectors use.
 fn numbered(number: u64) -> TreeEntry {
     let (key, hash) = (
         TreeKey(test_hash(b"key", number)),
@@ -28,12 +28,12 @@ fn older(number: u64) -> TreeEntry {
     }
 }
 
-/// Returns a store with the entries 0 to 299.
+/// Returns the sync responder's store for the test vectors, with the test entries 0 to 299.
 fn responder_store() -> TestStore {
     TestStore::new((0..300).map(numbered))
 }
 
-/// Returns the vector for one request and the response to it.
+/// Returns the JSON test vector for one sync request and the response to it.
 fn exchange(name: &str, responder: &mut TestStore, request: &SyncRequest) -> Value {
     let (bytes, mut responses) = (request.encode(), Vec::new());
     assert_eq!(SyncRequest::decode(&bytes).as_ref(), Ok(request));
@@ -171,7 +171,8 @@ fn invalid_requests() -> Vec<Value> {
     .into()
 }
 
-/// Returns invalid responses to the single-cell request of an initiator with an empty tree.
+/// Returns test vectors of invalid responses to the first sync request of an initiator with an
+/// empty Merkle tree.
 fn invalid_responses() -> Vec<Value> {
     let hash = SubtreeHash([7; 32]);
     let difference = |absent, entries: &[TreeEntry]| {

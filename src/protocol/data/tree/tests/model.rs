@@ -117,8 +117,8 @@ enum TreeStep {
     Insert(TreeEntry),
     Remove(TreeKey),
     Root,
-    /// Checks the hash after the changes, for the subtree of this depth that contains the first
-    /// change.
+    /// A test operation that checks the Merkle hash predicted for these changes, for the subtree of
+    /// this depth that contains the first change.
     HashAfter(u16, Vec<TreeChange>),
 }
 
@@ -132,7 +132,8 @@ fn steps() -> impl Strategy<Value = TreeStep> {
     ]
 }
 
-/// Asserts that the tree's entries, hashes, sketch and shape match the model.
+/// Asserts that the Merkle tree's entries, hashes, IBLT sketch and structure match the reference
+/// model.
 fn check(tree: &mut Tree, model: &Model) {
     let all = model.entries();
     assert_eq!((tree.len(), tree.is_empty()), (all.len(), all.is_empty()));

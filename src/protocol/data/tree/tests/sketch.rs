@@ -1,4 +1,4 @@
-//! The sketches that a tree maintains.
+//! Tests of the IBLT sketches that a Merkle tree maintains for set reconciliation.
 
 use super::*;
 
