@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn parse_reports_wrong_length_or_prefix() {
+    fn bot_id_parsing_reports_wrong_length_or_prefix() {
         let text = id().to_string();
         for len in 4..text.len() {
             assert_eq!(

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn key_is_cached_once_after_valid_signature() {
+    fn public_key_is_cached_once_after_valid_signature() {
         let crypto = CachingRustCrypto::default();
         let (key, signature) = key_and_signature(1);
         assert!(!crypto.verify(&key, b"other", &signature));

@@ -328,7 +328,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn derived_generators_depend_on_seed_and_purpose() {
+    fn derived_random_generators_depend_on_seed_and_purpose() {
         let draw = |seed, purpose| Random::derive(&[seed; 32], purpose).u64();
         assert_eq!(draw(1, "link"), draw(1, "link"));
         assert_ne!(draw(1, "link"), draw(1, "overlay"));

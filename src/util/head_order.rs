@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn version_takes_precedence_over_hop_count() {
+    fn gossip_ordering_prefers_higher_version_over_fewer_hops() {
         let stored = Some((7, Some(3)));
         for (received, expected) in [
             ((8, Some(9)), HeadOrder::Newer),

@@ -94,7 +94,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn replay_window_matches_set_within_width(seqs in proptest::collection::vec(1u64..1_500, 0..300)) {
+        fn replay_window_agrees_with_reference_set_within_its_width(seqs in proptest::collection::vec(1u64..1_500, 0..300)) {
             let (mut window, mut set, mut highest) = (ReplayWindow::default(), BTreeSet::new(), 0);
             for seq in seqs {
                 let new = seq + ReplayWindow::WIDTH > highest && set.insert(seq);

@@ -69,7 +69,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn deadlines_match_reference_map(
+        fn timer_set_agrees_with_reference_map(
             changes in prop::collection::vec((0_u8..6, prop::option::of(0_u64..20)), 0..60),
             now in 0_u64..20,
         ) {

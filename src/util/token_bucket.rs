@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bucket_refills_at_rate_up_to_burst() {
+    fn token_bucket_refills_at_rate_up_to_burst() {
         let mut bucket = TokenBucket::new(
             Rate {
                 per_second: 10,
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn consume_returns_time_when_debt_is_repaid() {
+    fn overdrawn_token_bucket_reports_when_debt_is_repaid() {
         let mut bucket = TokenBucket::new(
             Rate {
                 per_second: 10,

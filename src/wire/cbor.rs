@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn reader_checks_type_range_and_length() {
+    fn cbor_reader_checks_type_range_and_length() {
         assert_eq!(
             CborReader::new(&[0x20]).uint(),
             Err(CborError::TypeMismatch)

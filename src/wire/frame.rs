@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn caller_limit_can_only_lower_frame_limit() {
+    fn caller_can_lower_but_not_raise_maximum_frame_length() {
         let next = |length: u32, limit| {
             let mut header = length.to_be_bytes().to_vec();
             header.push(16);

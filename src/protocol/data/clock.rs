@@ -45,7 +45,7 @@ mod tests {
     const NOW: UnixMillis = UnixMillis(1_000_000_000);
 
     #[test]
-    fn next_version_exceeds_clock_and_observed_versions() {
+    fn next_version_exceeds_wall_clock_and_observed_versions() {
         let none = EntryVersion::default();
         let first = next_version(NOW, [none; 3]);
         assert_eq!(first, EntryVersion(EntryVersion::at(NOW).0 + 1));
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn next_version_ignores_future_versions() {
+    fn hybrid_clock_ignores_observed_versions_far_in_future() {
         let tomorrow = EntryVersion::at(UnixMillis(NOW.0 + MAX_AHEAD_MS + 1));
         assert_eq!(
             next_version(NOW, [tomorrow; 3]),

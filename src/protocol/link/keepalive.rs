@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn late_probe_timer_is_ignored_once() {
+    fn liveness_probe_timeout_is_ignored_once_if_timer_fires_late() {
         let mut keepalive = Keepalive::new(KeepaliveConfig::default(), Side::Server, Instant::ZERO);
         assert!(keepalive.start_probe(Instant::ZERO));
         let late = Instant::from_millis(11_001);
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn timer_is_ignored_only_if_over_one_second_late() {
+    fn keepalive_timeout_is_ignored_only_if_timer_is_over_one_second_late() {
         let client = || Keepalive::new(KeepaliveConfig::default(), Side::Client, Instant::ZERO);
         assert!(matches!(
             client().handle_timeout(Instant::from_millis(36_000)),
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn timers_restart_only_when_pause_ends() {
+    fn keepalive_timers_restart_only_when_paused_link_resumes() {
         let mut keepalive = Keepalive::new(KeepaliveConfig::default(), Side::Server, Instant::ZERO);
         for (second, paused, wake_at) in [
             (5, false, 10),

@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reverse_operates_on_unicode_scalar_values() {
+    fn string_reversal_operates_on_unicode_scalar_values() {
         for (text, reversed) in [
             ("test123", "321tset"),
             ("ab", "ba"),

@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn opener_rejects_replayed_reordered_and_modified_records() {
+    fn decryption_rejects_replayed_reordered_and_modified_records() {
         let (mut sealer, mut opener) = pair();
         let records: Vec<_> = (0..3).map(|_| sealed(&mut sealer, Instant::ZERO)).collect();
         assert_eq!(
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn sealer_rekeys_at_record_limit() {
+    fn sender_rekeys_at_limit_of_records_per_key() {
         let (mut sealer, mut opener) = pair();
         sealer.key.counter = RECORDS_PER_KEY - 2;
         opener.0.counter = RECORDS_PER_KEY - 2;
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn opener_rejects_record_beyond_key_limit() {
+    fn receiver_rejects_record_beyond_limit_of_records_per_key() {
         let (mut sealer, mut opener) = pair();
         opener.0.counter = RECORDS_PER_KEY;
         assert_eq!(
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn record_key_debug_omits_key() {
+    fn debug_output_of_record_cipher_omits_secret_key() {
         let key = pair().1.0;
         assert_eq!(
             alloc::format!("{key:?}"),
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn sealer_rekeys_after_one_hour() {
+    fn sender_rekeys_after_one_hour() {
         let (mut sealer, _) = pair();
         let plain = sealed(&mut sealer, Instant::ZERO).len();
         let hour = Instant::ZERO + KEY_LIFETIME;
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn ok_and_ko_have_equal_length_and_strict_padding() {
+    fn handshake_acceptance_and_refusal_have_equal_length_and_strict_padding() {
         let mut ok = BytesMut::new();
         Plaintext::Ok("x").encode(&mut ok);
         let mut ko = BytesMut::new();

@@ -430,7 +430,7 @@ fn record_run(suite: CipherSuite) -> Value {
 }
 
 #[test]
-fn records_match_vectors() {
+fn encrypted_records_match_test_vectors() {
     let runs = [CipherSuite::Aes256Gcm, CipherSuite::ChaCha20Poly1305].map(record_run);
     check("records.json", &json!({ "runs": runs }));
 }
@@ -1052,7 +1052,7 @@ fn refused_cleartext_kos() -> Vec<Value> {
 }
 
 #[test]
-fn rejected_inputs_match_vectors() {
+fn rejected_link_inputs_match_test_vectors() {
     check(
         "refused.json",
         &json!({

@@ -96,7 +96,7 @@ fn call_is_retried_with_backoff_and_ends_at_its_deadline() {
 }
 
 #[test]
-fn accepted_call_is_queried_instead_of_resent() {
+fn caller_polls_status_of_accepted_call_instead_of_resending_it() {
     let mut bot = bot(0);
     let timeout = Duration::from_secs(3_600);
     let call = bot
@@ -144,7 +144,7 @@ fn call_to_all_is_broadcast_once_then_retried_per_silent_member() {
 }
 
 #[test]
-fn call_to_any_sticks_to_first_ready_member() {
+fn call_to_any_member_commits_to_first_that_reports_ready() {
     let mut bot = bot(0);
     let call = bot.call(now(0), request(CallTarget::Any)).unwrap();
     let order = contact_order(&mut bot);

@@ -125,7 +125,7 @@ fn restore_marks_running_call_interrupted_and_reports_corrupted_item() {
 }
 
 #[test]
-fn call_is_denied_without_grant() {
+fn command_call_is_denied_without_permission() {
     let mut bot = bot(0);
     bot.register_command(name("say"), "help");
     let mut number = 0;
@@ -179,7 +179,7 @@ fn denied_call_stays_denied_after_later_grant() {
 }
 
 #[test]
-fn delayed_call_runs_only_with_valid_cookie() {
+fn delayed_call_runs_only_with_valid_freshness_cookie() {
     let (mut bot, late) = (server(), now(40_000));
     let cookie = ready_cookie(&receive_call(&mut bot, late, 1, &call(1))).unwrap();
     let with_cookie = |number, cookie| Call {
@@ -308,7 +308,7 @@ fn dedup_limit_is_per_caller_and_later_call_evicts_expired_entries() {
 }
 
 #[test]
-fn unanswered_invocation_expires_and_frees_its_slot() {
+fn unanswered_incoming_call_expires_and_frees_concurrency_slot() {
     let mut bot = server();
     for number in 1..=8 {
         assert_eq!(

@@ -127,7 +127,7 @@ fn command_messages_match_vectors() {
 }
 
 #[test]
-fn largest_call_round_trips() {
+fn largest_call_message_round_trips_through_encoding() {
     let longest = Call {
         to: Some(id(1)),
         created_at: UnixMillis(u64::MAX),

@@ -134,7 +134,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn ascending_inserts_fill_chunks() {
+    fn ascending_inserts_leave_sorted_list_chunks_full() {
         let mut list = SortedChunks::default();
         for item in 0..5_000_u32 {
             list.insert(list.partition_point(|other| other < item), item);

@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn sketch_decodes_rated_capacity() {
+    fn iblt_decodes_as_many_differences_as_its_rated_capacity() {
         let codec = SketchCache::new(&[7; 32]).codec;
         for shape in SketchShape::ALL {
             let mut decoded = 0;
@@ -497,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn weight_collision_is_resolved_in_deeper_subtree() {
+    fn entries_colliding_in_iblt_are_distinguished_in_deeper_subtree() {
         let codec = SketchCache::new(&[7; 32]).codec;
         let old = entry(1, 1);
         let twin = |new: &TreeEntry| codec.weight(new) == codec.weight(&old);
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn short_sketch_equals_folded_longest_sketch() {
+    fn small_iblt_equals_full_size_iblt_folded_to_its_size() {
         let codec = SketchCache::new(&[7; 32]).codec;
         let entries = || (0..1_000).map(|seed| entry(seed, 1));
         let longest = codec.encode(entries(), SketchShape::LONGEST);

@@ -108,7 +108,7 @@ fn handshake_fails_on_any_flipped_bit() {
 }
 
 #[test]
-fn truncated_connect_times_out() {
+fn truncated_first_handshake_message_times_out() {
     let (mut client, _) = new_pair();
     let connect = client.take_output();
     for len in 0..connect.len() {
@@ -196,7 +196,7 @@ fn handshake_negotiates_aes_only_if_both_sides_prefer_it() {
 }
 
 #[test]
-fn client_closes_on_wrong_reversed_string() {
+fn client_closes_link_if_server_reverses_challenge_string_wrongly() {
     let (mut client, mut server) = new_pair();
     let ack = third_flight(&mut client, &mut server);
     let mut input = &ack[..];
@@ -271,7 +271,7 @@ fn challenge_string_has_no_modulo_bias() {
 }
 
 #[test]
-fn server_waits_until_connect_is_complete() {
+fn server_waits_until_first_handshake_message_is_complete() {
     let (mut client, mut server) = new_pair();
     assert!(server.is_waiting_for_connect() && !client.is_waiting_for_connect());
     let connect = client.take_output();
@@ -314,7 +314,7 @@ fn client_never_reuses_challenge_string_with_same_seed() {
 }
 
 #[test]
-fn truncated_flight_waits_for_remaining_bytes() {
+fn truncated_handshake_flight_waits_for_remaining_bytes() {
     for flight_index in 0..5 {
         let whole = before_flight(flight_index).2;
         for len in 0..whole.len() {

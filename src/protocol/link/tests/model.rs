@@ -501,21 +501,21 @@ impl Model for LinkModel {
 }
 
 #[test]
-fn model_satisfies_authentication_and_key_agreement() {
+fn handshake_model_satisfies_authentication_and_key_agreement() {
     let checker = LinkModel::new(InjectedFault::None, false, 3).check();
     checker.assert_properties();
     assert!(checker.unique_state_count() > 10_000);
 }
 
 #[test]
-fn model_holds_with_real_crypto() {
+fn handshake_model_check_passes_with_real_crypto() {
     LinkModel::new(InjectedFault::None, true, 1)
         .check()
         .assert_properties();
 }
 
 #[test]
-fn model_detects_injected_faults() {
+fn handshake_model_check_detects_injected_faults() {
     for (fault, violated) in [
         (InjectedFault::WrongKey, "Ann opens a link only with Bob"),
         (

@@ -101,7 +101,7 @@ fn unresponsive_peer_times_out_on_both_sides() {
 }
 
 #[test]
-fn late_timer_restarts_idle_timeout() {
+fn timer_firing_late_restarts_idle_timeout_instead_of_closing_link() {
     let (mut client, _) = open_pair();
     let woke = Instant::from_millis(36_500);
     assert_eq!(client.handle_timeout(woke), None);
@@ -214,7 +214,7 @@ fn link_closes_at_32_outstanding_pings() {
 }
 
 #[test]
-fn second_probe_does_not_restart_first() {
+fn second_liveness_probe_does_not_extend_deadline_of_first() {
     for flight_index in 0..2 {
         let (mut client, mut server) = open_pair();
         let link = if flight_index == 0 {
@@ -290,7 +290,7 @@ fn receiver_follows_rekey() {
 }
 
 #[test]
-fn handshake_frame_closes_open_link() {
+fn handshake_frame_on_established_link_closes_it() {
     for kind in [1, 2, 3, 4, 5, 0] {
         let (mut client, _) = open_pair();
         let steps = feed(&mut client, T0, &[0, 0, 0, 2, kind, 0]);

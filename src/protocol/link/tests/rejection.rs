@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn wrong_community_or_binding_gets_no_response() {
+fn handshake_with_wrong_community_or_channel_binding_gets_no_response() {
     for (mut client, binding) in [
         (
             client_of(config_in(1, "other", true), config(2).id()),
@@ -186,7 +186,7 @@ fn client_rejects_aes_unless_it_prefers_it() {
 }
 
 #[test]
-fn cleartext_ko_is_accepted_only_before_key_exchange() {
+fn cleartext_refusal_is_accepted_only_before_key_exchange() {
     let ko = [0, 0, 0, 6, 4, 2, 0, 0, 0, 9];
     let (mut client, _) = new_pair();
     assert_eq!(
@@ -255,7 +255,7 @@ fn invalid_challenge_string_closes_link() {
 }
 
 #[test]
-fn encrypted_ko_reaches_client_with_length_of_ok() {
+fn encrypted_refusal_reaches_client_and_is_as_long_as_acceptance() {
     let (mut client, mut server) = new_pair();
     let ack = third_flight(&mut client, &mut server);
     assert_eq!(server.step(T0, &mut &ack[..]), LinkStep::PeerAuthenticated);
@@ -392,7 +392,7 @@ fn mixed_order_key_is_not_a_valid_bot_id() {
 }
 
 #[test]
-fn cleartext_ko_retry_after_is_capped() {
+fn retry_delay_in_cleartext_refusal_is_capped() {
     let (mut client, _) = new_pair();
     let ko = [0, 0, 0, 6, 4, 2, 0xff, 0xff, 0xff, 0xff];
     let reason = CloseReason::UnauthenticatedReject {

@@ -67,7 +67,7 @@ fn blobs_of_every_length_replicate_by_push_and_by_sync() {
 }
 
 #[test]
-fn blob_of_deferred_entry_is_fetched_when_entry_is_applied() {
+fn blob_of_future_dated_entry_is_fetched_when_entry_becomes_due() {
     let mut sim = ReplicaSim::new(2, 5);
     let value = blob(3, 5_000);
     sim.link(0, 1);

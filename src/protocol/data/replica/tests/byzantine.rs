@@ -155,7 +155,7 @@ fn honest_members_sync_despite_byzantine_member() {
 }
 
 #[test]
-fn root_query_is_verified_and_forwarded_once() {
+fn merkle_root_query_is_verified_and_forwarded_once() {
     let mut sim = ReplicaSim::new(3, 1);
     sim.connect_tree(0..3, 1);
     sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
@@ -204,7 +204,7 @@ fn root_query_is_verified_and_forwarded_once() {
 /// A member's latest flooded query must count as a duplicate however old it is. Otherwise two bots
 /// that both know it would send it back and forth without end.
 #[test]
-fn latest_root_query_is_deduplicated_at_any_age() {
+fn latest_merkle_root_query_is_deduplicated_however_old() {
     let mut sim = ReplicaSim::new(2, 1);
     sim.link(0, 1);
     sim.run_until_synced(&[0, 1], SYNC_TIMEOUT);

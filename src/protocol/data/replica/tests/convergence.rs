@@ -50,7 +50,7 @@ fn slow_link_does_not_count_as_responder_failure() {
 }
 
 #[test]
-fn tree_syncs_and_stays_synced_by_push() {
+fn replicas_in_tree_topology_sync_and_stay_synced_by_push() {
     for seed in 0..5 {
         let mut sim = ReplicaSim::new(15, seed);
         for bot in 0..15 {
@@ -67,7 +67,7 @@ fn tree_syncs_and_stays_synced_by_push() {
 }
 
 #[test]
-fn sole_member_is_synced_but_unlinked_member_is_not() {
+fn sole_member_reports_synced_but_disconnected_member_does_not() {
     let mut sim = ReplicaSim::new(1, 1);
     sim.run_for(SECOND);
     assert_eq!(
@@ -80,7 +80,7 @@ fn sole_member_is_synced_but_unlinked_member_is_not() {
 }
 
 #[test]
-fn sole_member_queries_roots_when_second_member_is_added() {
+fn sole_member_queries_merkle_roots_when_second_member_is_added() {
     let mut sim = ReplicaSim::new(2, 1);
     let only_self = Members::new([identity(0).id()]);
     sim.with(0, |replica, now| replica.set_members(now, only_self));
@@ -147,7 +147,7 @@ fn new_member_with_one_link_syncs_within_three_seconds() {
 }
 
 #[test]
-fn ring_forwards_each_entry_once() {
+fn replicas_in_ring_topology_forward_each_entry_once() {
     let mut sim = ReplicaSim::new(8, 3);
     sim.connect_tree(0..8, 1);
     sim.link(7, 0);
@@ -219,7 +219,7 @@ fn new_members_sync_under_continuous_writes() {
 }
 
 #[test]
-fn neighbour_without_data_protocol_is_not_counted_as_mismatch() {
+fn non_replicating_neighbour_is_not_counted_as_merkle_root_mismatch() {
     let mut sim = ReplicaSim::new(4, 1);
     sim.filter_sent(3, |_| false);
     sim.link(0, 3);
@@ -237,7 +237,7 @@ fn neighbour_without_data_protocol_is_not_counted_as_mismatch() {
 /// The writer's clock is just under ten minutes ahead of bot 0, and just over ten minutes ahead of
 /// bots 1 and 2. Those two defer each entry for some seconds, while bot 0 applies it immediately.
 #[test]
-fn clock_skew_at_deferral_limit_does_not_prevent_sync() {
+fn clock_skew_near_ten_minute_limit_does_not_prevent_sync() {
     let mut sim = ReplicaSim::new(4, 6);
     for (bot, offset_ms) in [60_000, 30_000, 0, 650_000].into_iter().enumerate() {
         sim.net.set_clock_offset_ms(bot, offset_ms);
@@ -262,7 +262,7 @@ fn clock_skew_at_deferral_limit_does_not_prevent_sync() {
 /// Both trees contain entries that are dated minutes ahead. The restarted bot has lost its undo
 /// log, so it cannot compute its root at a cutoff before those entries.
 #[test]
-fn restarted_replica_with_equal_root_does_not_resync_repeatedly() {
+fn restarted_replica_with_equal_merkle_root_does_not_resync_repeatedly() {
     let mut sim = ReplicaSim::new(3, 1);
     sim.net.set_clock_offset_ms(2, 7 * 60_000);
     sim.connect_tree(0..3, 1);
@@ -328,7 +328,7 @@ fn bot_with_wrong_clock_does_not_report_synced() {
 
 /// Models a rolling upgrade, in which only two bots have declared a new namespace so far.
 #[test]
-fn minority_with_extra_namespace_is_synced() {
+fn replicas_report_synced_when_minority_declares_extra_namespace() {
     let mut sim = ReplicaSim::new(10, 5);
     for bot in [8, 9] {
         sim.bots[bot].namespaces = namespaces()

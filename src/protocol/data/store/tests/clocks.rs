@@ -18,7 +18,7 @@ fn read(store: &EntryStore, now: UnixMillis, key: &str) -> Option<String> {
 }
 
 #[test]
-fn version_with_top_bit_set_is_rejected() {
+fn entry_version_with_reserved_top_bit_is_rejected() {
     let mut store = store(1);
     for (version, outcome) in [
         (EntryVersion(1 << 63), MergeOutcome::Rejected),
@@ -57,7 +57,7 @@ fn future_entry_is_deferred_until_due() {
 }
 
 #[test]
-fn entry_within_skew_limit_is_accepted() {
+fn entry_dated_within_clock_skew_limit_is_accepted() {
     let mut store = store(1);
     let last = after(crate::protocol::data::MAX_AHEAD_MS);
     assert_eq!(
@@ -76,7 +76,7 @@ fn entry_within_skew_limit_is_accepted() {
 }
 
 #[test]
-fn deferred_entries_are_capped_per_author() {
+fn deferred_future_dated_entries_are_capped_per_author() {
     let mut store = store(1);
     for minute in (0..500).rev() {
         let signed = signed_at(
@@ -301,7 +301,7 @@ fn lww_tombstone_survives_clock_rollback() {
 /// A key is written twice while the writer's clock is fast. The peer holds back both future-dated
 /// entries, and the first becomes due before the second.
 #[test]
-fn every_future_write_is_superseded_when_due() {
+fn each_overwritten_future_dated_write_stays_overwritten_when_due() {
     let (mut author, mut other) = (store(1), store(2));
     for hour in 0..2 {
         author
@@ -344,7 +344,7 @@ fn every_future_write_is_superseded_when_due() {
 /// A fast clock is repaired even if one peer was fast too, as when two bots on one computer share
 /// the same wrong clock.
 #[test]
-fn fast_clock_is_repaired_when_one_peer_was_also_fast() {
+fn future_dated_writes_are_repaired_even_if_one_peer_clock_was_also_fast() {
     let mut author = store(1);
     let right = signed_at(3, T0, "notes", "key", &some_inline("right"));
     assert_eq!(author.merge(T0, &right), MergeOutcome::New);

@@ -21,7 +21,7 @@ proptest! {
     }
 
     #[test]
-    fn decoded_entry_is_canonical(
+    fn decodable_entry_bytes_are_canonical_encoding(
         mut bytes in any_entry().prop_map(|entry| entry.bytes().to_vec()),
         index: prop::sample::Index,
         byte: u8,
@@ -88,7 +88,7 @@ fn any_bit_flip_invalidates_entry() {
 }
 
 #[test]
-fn value_is_inline_or_blob_by_length() {
+fn short_value_is_stored_inline_and_long_value_as_blob() {
     assert_eq!(
         Value::from_bytes(&[7; 32]),
         Some(Value::Inline(Bytes::from_static(&[7; 32])))

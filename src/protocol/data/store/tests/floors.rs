@@ -102,7 +102,7 @@ fn gc_keeps_tombstone_that_hides_other_authors_value() {
 }
 
 #[test]
-fn invalid_floor_entries_are_rejected() {
+fn invalid_garbage_collection_floor_entries_are_rejected() {
     let mut store = store(1);
     let now = after(9 * DAY);
     let floor = EntryVersion::at(after(7 * DAY));
@@ -137,7 +137,7 @@ fn invalid_floor_entries_are_rejected() {
 }
 
 #[test]
-fn write_below_own_floor_fails_with_clock_behind() {
+fn write_dated_before_own_gc_floor_fails_with_clock_behind_error() {
     let mut store = store(1);
     store
         .write(T0, "notes", "a", inline("x"), None)

@@ -91,7 +91,7 @@ proptest! {
     }
 
     #[test]
-    fn stores_converge_whenever_removals_and_floors_arrive(
+    fn stores_converge_in_any_order_of_member_removals_and_gc(
         (signed_entries, all, some) in
             deliveries_of(prop_oneof![6 => any_entry(), 1 => any_floor_entry()]),
         leave in 0..60_usize,

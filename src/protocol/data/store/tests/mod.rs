@@ -158,7 +158,7 @@ pub(super) fn events(store: &mut EntryStore) -> Vec<StoreEvent> {
 }
 
 #[test]
-fn remote_write_emits_changed_unless_namespace_is_ignored() {
+fn remote_write_emits_change_event_unless_namespace_is_ignored() {
     let mut store = store(1);
     let emits_changed = |store: &mut EntryStore, signed: &SignedEntry| {
         assert_eq!(store.merge(T0, signed), super::MergeOutcome::New);

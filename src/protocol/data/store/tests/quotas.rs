@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn author_flood_is_capped_identically_in_any_order() {
+fn over_quota_author_keeps_same_entries_in_any_arrival_order() {
     let signed_entries: Vec<SignedEntry> = (0..200)
         .map(|n| {
             signed_at(
@@ -170,7 +170,7 @@ fn failed_write_leaves_store_unchanged() {
 }
 
 #[test]
-fn blobs_are_not_wanted_above_twice_byte_quota() {
+fn blobs_are_not_fetched_once_author_exceeds_twice_byte_quota() {
     let mut store = store(1);
     let value = |byte: u8, length| {
         Some(Value::from_bytes(&alloc::vec![byte; length]).expect("length is within the limit"))

@@ -83,7 +83,7 @@ fn last_writer_wins_by_original_write_time() {
 }
 
 #[test]
-fn threshold_value_needs_enough_current_members() {
+fn value_takes_effect_only_when_threshold_of_current_members_wrote_it() {
     let mut store = store(1);
     let read = |store: &EntryStore| store.get(T0, "bans", None, "troll");
     merge(
@@ -136,7 +136,7 @@ fn threshold_value_needs_enough_current_members() {
 }
 
 #[test]
-fn per_author_keys_are_independent() {
+fn same_key_has_independent_values_in_per_author_namespace() {
     let mut store = store(1);
     merge(
         &mut store,
@@ -276,7 +276,7 @@ fn local_override_hides_replicated_value() {
 }
 
 #[test]
-fn value_applies_only_under_apply_policy() {
+fn value_is_marked_for_automatic_use_only_if_local_policy_is_apply() {
     let mut store = store(1);
     merge(
         &mut store,
@@ -304,7 +304,7 @@ fn value_applies_only_under_apply_policy() {
 }
 
 #[test]
-fn provenance_lists_signed_and_deferred_entries() {
+fn key_provenance_lists_current_and_future_dated_writes() {
     let mut store = store(1);
     let (old, new) = (
         signed_at(2, T0, "notes", "key", &some_inline("old")),
@@ -341,7 +341,7 @@ fn provenance_lists_signed_and_deferred_entries() {
 }
 
 #[test]
-fn root_at_recent_cutoff_matches_past_root() {
+fn merkle_root_as_of_recent_version_matches_root_at_that_time() {
     let at = |ms, key, text| signed_at(2, after(ms), "notes", key, &some_inline(text));
     let signed_entries = [
         at(1, "a", "one"),
@@ -369,7 +369,7 @@ fn root_at_recent_cutoff_matches_past_root() {
 }
 
 #[test]
-fn root_at_cutoff_before_undo_log_is_none() {
+fn merkle_root_as_of_version_older_than_undo_log_is_unavailable() {
     let mut store = store_with(1, Arc::new(InsecureCrypto), &[1, 2]);
     for ms in 0..=undo_log::MAX_LOGGED_CHANGES as u64 {
         merge(
@@ -382,7 +382,7 @@ fn root_at_cutoff_before_undo_log_is_none() {
 }
 
 #[test]
-fn sync_store_encodes_current_entry_for_key() {
+fn sync_request_for_replaced_entry_yields_its_replacement() {
     let mut store = store(1);
     let [old, new] = [(0, "x"), (9, "y")]
         .map(|(ms, value)| signed_at(2, after(ms), "notes", "key", &some_inline(value)));

@@ -210,7 +210,7 @@ proptest! {
     /// Simulates a crash after every storage write. Entries already pushed to neighbours must
     /// survive, and the restored Merkle root must match once all writes are applied.
     #[test]
-    fn announced_entries_survive_crash_after_any_write(
+    fn entries_sent_to_peers_survive_crash_after_any_storage_write(
         signed_entries in vec(any_entry(), 1..20),
         own in vec((0..20_usize, 0..4_u8), 0..6),
     ) {

@@ -341,7 +341,7 @@ fn unions() -> Vec<Json> {
 }
 
 #[test]
-fn entry_vectors_are_current() {
+fn signed_entry_test_vectors_are_up_to_date() {
     let entries: Vec<Json> = entries().iter().map(entry_vector).collect();
     check(
         "data-entries.json",

@@ -52,7 +52,7 @@ fn run_against(
 }
 
 #[test]
-fn session_converges_despite_tampered_sketch_responses() {
+fn sync_converges_despite_tampered_iblt_responses() {
     // Tamper with every response to a sketch, but leave the responses to list requests intact.
     let mut tampered = 0;
     let (outcome, requests, initiator) = run_against(|request, mut response| {
@@ -127,7 +127,7 @@ fn session_with_byzantine_responder_terminates() {
 }
 
 #[test]
-fn session_finds_entries_crafted_to_collide_in_sketches() {
+fn sync_finds_entries_crafted_to_collide_in_iblt_sketches() {
     // First two entries with the same fingerprint and weight, then many keys with a common prefix.
     let twin = |last: u8| {
         let mut key = test_hash(b"twin", 0);
@@ -249,7 +249,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_request_gets_bounded_response_and_uploads_nothing(
+    fn random_sync_request_gets_bounded_response_and_adds_no_entries(
         request in any_request(),
         bytes in prop::collection::vec(any::<u8>(), 0..100),
         size in prop_oneof![Just(10_u64), Just(2_000), Just(5_000)],

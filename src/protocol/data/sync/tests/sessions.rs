@@ -38,7 +38,7 @@ fn equal_trees_converge_in_one_small_round_trip() {
 }
 
 #[test]
-fn single_difference_is_resolved_by_first_response() {
+fn sync_resolves_single_differing_entry_with_first_response() {
     let responder = TestStore::new((0..5_000).map(|number| entry(number, 2)));
     let mut missing_one = responder.clone();
     missing_one.tree.remove(&entry(77, 2).key);
@@ -82,7 +82,7 @@ fn full_transfer_to_empty_tree_has_low_overhead() {
 }
 
 #[test]
-fn session_ends_when_store_rejects_entries() {
+fn sync_session_ends_when_store_rejects_entries() {
     let (mut initiator, mut responder) = (
         TestStore::new((0..100).map(|n| entry(n, 1))),
         TestStore::new((10..120).map(|n| entry(n, 1))),

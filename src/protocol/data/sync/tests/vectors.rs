@@ -231,7 +231,7 @@ fn invalid_responses() -> Vec<Value> {
 }
 
 #[test]
-fn sync_vectors_are_current() {
+fn sync_session_test_vectors_are_up_to_date() {
     let value = json!({
         "exchanges": exchanges(),
         "upload": upload_vector(),

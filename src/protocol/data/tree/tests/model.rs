@@ -208,7 +208,7 @@ proptest! {
     }
 
     #[test]
-    fn root_is_independent_of_insertion_order(
+    fn merkle_root_is_independent_of_insertion_order(
         entries in vec(any_entry(), 0..200),
         transient in vec(any_entry(), 0..50),
         order in any::<u64>(),

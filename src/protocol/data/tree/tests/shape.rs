@@ -25,7 +25,7 @@ fn is_bucket(tree: &Tree, prefix: &Prefix) -> bool {
 }
 
 #[test]
-fn long_shared_prefix_gives_deep_bucket() {
+fn keys_with_long_shared_prefix_land_in_deep_trie_leaf() {
     // One entry more than fits in a bucket, with keys that differ only in the last five bits.
     let base = entry(1).key;
     let similar = (0..17).map(|last| {
@@ -42,7 +42,7 @@ fn long_shared_prefix_gives_deep_bucket() {
 }
 
 #[test]
-fn tree_can_branch_at_every_depth() {
+fn merkle_trie_can_branch_at_every_key_bit() {
     let base = TreeKey([0xff; 32]);
     let comb: Vec<TreeEntry> = (0..256)
         .map(|shared| with_key(flip_bit(&base, shared)))
@@ -94,7 +94,7 @@ fn chosen_key_flood_uses_bounded_memory() {
 }
 
 #[test]
-fn deepest_tree_fits_small_stack() {
+fn deepest_possible_trie_does_not_overflow_small_stack() {
     let work = || {
         let base = entry(1).key;
         let comb = (0..256).map(|shared| with_key(flip_bit(&base, shared)));
@@ -130,7 +130,7 @@ fn deepest_tree_fits_small_stack() {
 }
 
 #[test]
-fn deep_path_leaves_other_subtrees_unchanged() {
+fn keys_forcing_deep_trie_path_leave_other_subtrees_unchanged() {
     let mut tree = Tree::build(SEED, entries(0..2_000));
     let base = entry(7).key;
     let first = Prefix::new(&base, 4);
@@ -173,7 +173,7 @@ fn sibling_prefixes(prefix: &Prefix) -> impl Iterator<Item = Prefix> {
 }
 
 #[test]
-fn shrunken_branch_collapses_to_bucket() {
+fn trie_branch_collapses_to_leaf_bucket_after_removals() {
     let mut tree = Tree::build(SEED, entries(0..400));
     for number in (16..400).rev() {
         assert_eq!(tree.remove(&entry(number).key), Some(entry(number)));
@@ -226,7 +226,7 @@ fn newest_entry_wins_in_any_order() {
 }
 
 #[test]
-fn root_after_applies_changes_without_mutating_tree() {
+fn merkle_root_for_hypothetical_changes_leaves_tree_unmodified() {
     let mut tree = Tree::build(SEED, entries(0..100));
     let (root, cells) = (
         tree.root(),
@@ -291,7 +291,7 @@ fn prefix_contains_matching_keys_and_splits_into_children() {
 }
 
 #[test]
-fn subtree_hash_rejects_unsorted_duplicate_or_foreign_entries() {
+fn subtree_hash_rejects_unsorted_duplicate_or_out_of_prefix_entries() {
     let all = sorted(entries(0..40));
     assert!(SubtreeHash::from_entries(&all, &Prefix::ALL).is_some());
     let twice = [&all[..1], &all[..]].concat();

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn sketch_difference_decodes_missing_entries() {
+fn difference_of_two_iblts_decodes_to_missing_entries() {
     let local = Tree::build(SEED, entries(0..1_000));
     let remote = Tree::build(SEED, entries(20..1_000));
     let shape = SketchShape::for_differences(20).expect("size is within the limit");
@@ -25,7 +25,7 @@ fn sketch_difference_decodes_missing_entries() {
 }
 
 #[test]
-fn cached_sketch_tracks_inserts_and_removals() {
+fn cached_iblt_tracks_inserts_and_removals() {
     let mut tree = Tree::new(SEED);
     let prefixes = [
         Prefix::ALL,
@@ -51,7 +51,7 @@ fn cached_sketch_tracks_inserts_and_removals() {
 }
 
 #[test]
-fn decoding_forged_cells_terminates() {
+fn decoding_forged_iblt_cells_terminates() {
     let tree = Tree::build(SEED, entries(0..1_000));
     let one =
         Tree::build(SEED, entries(5_000..5_001)).sketch_cells(&Prefix::ALL, SketchShape::LONGEST);

@@ -38,7 +38,7 @@ fn sketch((count, bits): (u64, u16)) -> Value {
 }
 
 #[test]
-fn tree_vectors_are_current() {
+fn merkle_tree_test_vectors_are_up_to_date() {
     let trees = [0, 1, 16, 17, 1_000, 100_000].map(tree);
     let (symbols, sketches) = (
         [0, 1, 2, 99_999].map(symbol),
