@@ -159,7 +159,7 @@ fn certify(
         contents: ContentsId([2; 32]),
         decisions: changes.into_iter().enumerate().map(decide).collect(),
         silent: Vec::new(),
-        activations: activations,
+        activations,
     };
     let (header_id, view) = (header.id(state.community()), View(0));
     let sign = |key: &BotId| {

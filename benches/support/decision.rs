@@ -51,7 +51,7 @@ fn bulk_admission(state: &LedgerState, members: usize) -> Bytes {
         contents: ContentsId([1; 32]),
         decisions: (FOUNDERS..members).map(admit).collect(),
         silent: Vec::new(),
-        activations: activations,
+        activations,
     };
     let body = Body::Commit {
         view: View(0),

@@ -77,12 +77,12 @@ fn every_output_is_the_same_after_json() {
         }
     }
     let all = [
-        "Closed",
         "Command",
         "Data",
         "Head",
-        "Joining",
+        "JoinProgress",
         "Ledger",
+        "LinkDown",
         "LinkUp",
         "Post",
         "Published",
