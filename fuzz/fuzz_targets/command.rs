@@ -22,30 +22,34 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Limit on heap usage: the state that three members may create, plus a fixed overhead.
+/// Heap usage in bytes at which the fuzz target fails. It allows for the state that three members
+/// may create, plus a fixed overhead.
 const MAX_HEAP_BYTES: usize = 8 << 20;
 /// Wall-clock time at the start of a run, in Unix milliseconds.
 const START_WALL_MS: u64 = 1_760_000_000_000;
 
-/// The state machine under test, its storage, and the calls that it has made and served.
+/// The fuzz harness for remote commands: the state machine under test, its storage, and the calls
+/// that it has made and served.
 struct Harness {
     bot: Commands,
     members: [BotId; 4],
     now: Now,
     disk: BTreeMap<Bytes, Bytes>,
-    /// Every invocation that was delivered to the application, across restarts.
+    /// Every incoming command invocation that was delivered to the application, across restarts.
     executed: BTreeSet<InvocationId>,
-    /// Invocations that the application did not respond to immediately.
+    /// Incoming command invocations that the application did not respond to immediately.
     pending: Vec<InvocationId>,
-    /// Ids of the calls that the bot has sent.
+    /// Ids of the remote command calls that the bot under test has sent.
     sent_calls: Vec<CallId>,
-    /// The most recent cookie that the bot has issued.
+    /// The latest cookie that the bot under test has issued, which a caller must echo in its
+    /// command call.
     cookie: Option<Cookie>,
     incarnation: u8,
 }
 
 impl Harness {
-    /// Starts or restarts the bot from its stored state, and registers the command `say`.
+    /// Starts or restarts the bot under test from its stored state, and registers the command
+    /// `say`.
     fn start(&mut self) {
         self.incarnation = self.incarnation.wrapping_add(1);
         let (bot, corrupted) = Commands::restore(
@@ -65,8 +69,8 @@ impl Harness {
         }
     }
 
-    /// Executes all pending actions. Responds immediately to invocations whose call id starts with
-    /// an even byte, and leaves the others pending.
+    /// Executes all pending actions of the command state machine. Responds immediately to
+    /// invocations whose call id starts with an even byte, and leaves the others pending.
     fn drain(&mut self) {
         while let Some(action) = self.bot.poll() {
             match action {
@@ -122,8 +126,8 @@ impl Harness {
         );
     }
 
-    /// Replaces a call id or cookie whose first byte is odd with a real one, which the fuzzer could
-    /// not guess.
+    /// Replaces the call id or cookie in a fuzzed message by one that the bot really issued, which
+    /// the fuzzer could not guess. Applies only to values whose first byte is odd.
     fn patch_message(&self, message: &mut CommandMessage) {
         match message {
             CommandMessage::Ready { call, .. } | CommandMessage::Status { call, .. }
@@ -141,8 +145,8 @@ impl Harness {
         }
     }
 
-    /// Fails the pending invocation selected by `index`, and checks that a second response is
-    /// rejected.
+    /// Responds with a failure to the pending command invocation selected by `index`, and checks
+    /// that a second response is rejected.
     fn fail_invocation(&mut self, index: u8) {
         let Some(invocation) = self
             .pending
@@ -163,7 +167,8 @@ impl Harness {
         );
     }
 
-    /// Calls `say` on all members, any member or one member, depending on `selector`.
+    /// Makes the bot under test call the remote command `say` on all members, any member or one
+    /// member, depending on `selector`.
     fn call(&mut self, selector: u8) {
         let target = [
             CallTarget::All,

@@ -1,4 +1,4 @@
-//! Fuzzes the decoding of signed entries, and their merging into an [`EntryStore`].
+//! Fuzzes the decoding of signed key-value entries, and their merging into an [`EntryStore`].
 //!
 //! Checks that entries have a canonical encoding, and that the store's Merkle root depends neither
 //! on the merge order nor on a restart.
@@ -72,7 +72,8 @@ fn reference_encoding(entry: &SignedEntry) -> Vec<u8> {
     out
 }
 
-/// Decodes one entry and checks that its encoding is canonical. Returns `None` if it is malformed.
+/// Decodes one signed key-value entry and checks that its encoding is canonical. Returns `None` if
+/// the entry is malformed.
 fn decode_one(bytes: &[u8]) -> Option<SignedEntry> {
     let entry = SignedEntry::decode(Bytes::copy_from_slice(bytes)).ok()?;
     assert_eq!(
@@ -84,7 +85,8 @@ fn decode_one(bytes: &[u8]) -> Option<SignedEntry> {
     Some(entry)
 }
 
-/// Decodes a sequence of entries, each prefixed by a big-endian `u16` length. Skips malformed ones.
+/// Decodes a sequence of signed key-value entries, each prefixed by a big-endian `u16` length.
+/// Skips malformed entries.
 fn decode_many(mut bytes: &[u8]) -> Vec<SignedEntry> {
     let mut entries = Vec::new();
     while let Some(([high, low], rest)) = bytes.split_first_chunk() {
@@ -95,7 +97,8 @@ fn decode_many(mut bytes: &[u8]) -> Vec<SignedEntry> {
     entries
 }
 
-/// Declares one namespace for each merge policy, with a quota that short inputs can exceed.
+/// Declares one key-value namespace for each merge policy, with a quota that short fuzz inputs can
+/// exceed.
 fn namespaces() -> Namespaces {
     let quota = Quota::new(2, 100, 10);
     let declared = Namespaces::default().declare("notes", MergePolicy::PerAuthor, quota);
@@ -106,7 +109,8 @@ fn namespaces() -> Namespaces {
         .expect("valid namespace names")
 }
 
-/// Merges `entries` into an empty store, and returns the store and the items that it persisted.
+/// Merges `entries` into an empty key-value store, and returns the store and the key-value pairs
+/// that it wrote to storage.
 fn merge_all<'a>(
     members: &Members,
     entries: impl Iterator<Item = &'a SignedEntry>,

@@ -18,15 +18,17 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 #[derive(Arbitrary, Debug)]
 struct Input {
     segments: Vec<Segment>,
-    /// Lengths of the chunks in which the stream is fed, used cyclically.
+    /// Lengths of the chunks in which the fuzzed byte stream is fed to the frame reader, used
+    /// cyclically.
     chunk_lens: Vec<u16>,
-    /// Selects the accepted frame kinds and their size limit. See [`limit`].
+    /// Selects which frame kinds the frame reader accepts, and their size limit. See [`limit`].
     limits: u8,
-    /// Whether frame bodies are split off the reader's buffer and retained.
+    /// Whether the fuzz target keeps each parsed frame body, to check that later reads do not
+    /// overwrite it.
     keep: bool,
 }
 
-/// A segment of the byte stream: a complete frame, a bare header, or raw bytes.
+/// A segment of the fuzzed byte stream: a complete frame, a bare frame header, or raw bytes.
 #[derive(Arbitrary, Debug)]
 enum Segment {
     Frame {
@@ -50,7 +52,7 @@ const KINDS: [FrameKind; 5] = [
     FrameKind::Record,
 ];
 
-/// Concatenates the first 16 segments into a byte stream.
+/// Builds the byte stream to parse by concatenating the first 16 segments of the fuzz input.
 fn build_stream(segments: &[Segment]) -> Vec<u8> {
     let mut out = Vec::new();
     for segment in segments.iter().take(16) {
@@ -95,7 +97,8 @@ struct Parsed {
     buffered: usize,
 }
 
-/// Returns the caller's limit on the body length of `kind`, or `None` if the kind is not accepted.
+/// Returns the maximum body length for frames of `kind` under the fuzzed `limits`, or `None` if
+/// such frames are rejected.
 ///
 /// Each of the low five bits of `limits` rejects one kind. The high three bits select the limit.
 fn limit(limits: u8, kind: FrameKind) -> Option<usize> {
@@ -179,7 +182,8 @@ fn read<'a>(chunks: impl Iterator<Item = &'a [u8]>, limits: u8, keep: bool) -> P
     parsed
 }
 
-/// Parses `bytes` as the specification describes, without using [`FrameReader`].
+/// Parses `bytes` into frames directly from the specification, as a reference to compare
+/// [`FrameReader`] with.
 fn reference_parse(mut bytes: &[u8], limits: u8) -> Parsed {
     let mut parsed = Parsed {
         frames: Vec::new(),

@@ -14,7 +14,7 @@ use interbot::protocol::ledger::{
 use interbot::{CommunityId, Genesis, Identity, Invitation, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 
-/// Checks that invitations round-trip through their text form.
+/// Checks that invitations to join a community round-trip through their text form.
 ///
 /// The parser is lenient, so the text need not be canonical. The fuzzer cannot guess the checksum,
 /// so this also builds an invitation that has the lines of `text` as its addresses.

@@ -13,10 +13,11 @@ use interbot::protocol::overlay::OverlayMessage;
 use interbot::wire::{CborError, CborReader, CborWriter};
 use libfuzzer_sys::fuzz_target;
 
-/// Maximum nesting depth of arrays, well below `ciborium`'s recursion limit.
+/// Maximum nesting depth of CBOR arrays that the fuzz target reads, well below `ciborium`'s
+/// recursion limit.
 const DEPTH: usize = 64;
 
-/// Reads one unsigned integer, byte string or array, nested at most `depth` levels deep.
+/// Reads one CBOR unsigned integer, byte string or array, nested at most `depth` levels deep.
 fn read_item(reader: &mut CborReader<'_>, depth: usize) -> Result<Value, CborError> {
     let start = *reader;
     match reader.uint() {
@@ -39,7 +40,7 @@ fn read_item(reader: &mut CborReader<'_>, depth: usize) -> Result<Value, CborErr
     Ok(Value::Array(items))
 }
 
-/// Encodes a value that [`read_item`] returned.
+/// Encodes as CBOR a value that [`read_item`] returned.
 fn write(value: &Value, out: &mut BytesMut) {
     match value {
         Value::Integer(n) => {

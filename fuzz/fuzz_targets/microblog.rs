@@ -1,5 +1,5 @@
-//! Fuzzes a [`Microblog`] with arbitrary server responses, and a peer with an arbitrary Merkle tree
-//! and arbitrary datagrams.
+//! Fuzzes a [`Microblog`] client with arbitrary server responses, and with a peer that serves an
+//! arbitrary Merkle tree and sends arbitrary datagrams.
 //!
 //! Checks that datagrams round-trip, that no post is delivered twice, that memory is bounded, and
 //! that the next deadline is in the future.
@@ -25,26 +25,29 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Limit on heap usage.
+/// Heap usage in bytes at which the fuzz target fails.
 const MAX_HEAP_BYTES: usize = 8 << 20;
 
-/// The state machine under test, and a simulated server and peer.
+/// The fuzz harness: the microblog state machine under test, and a simulated server and peer.
 struct Harness {
     now: Now,
     blog: Microblog,
     peer: SocketAddr,
-    /// The nodes of the peer's Merkle tree. The last one is the root.
+    /// The hash and content of each node in the simulated peer's Merkle tree. The last node is the
+    /// root.
     nodes: Vec<(BlogHash, Vec<u8>)>,
-    /// Requests to the peer that have not been responded to.
+    /// Request datagrams that the simulated peer has received and not yet responded to.
     requests: VecDeque<Bytes>,
-    /// Status and body that replace the server's next response.
+    /// An HTTP status and body, chosen by the fuzzer, that replace the simulated server's next
+    /// response.
     injected_response: Option<(u16, Vec<u8>)>,
     /// Hashes of the posts that were delivered to the application.
     delivered: BTreeSet<BlogHash>,
 }
 
 impl Harness {
-    /// Executes all pending actions.
+    /// Executes all pending actions of the microblog under test, and checks that no post is
+    /// delivered twice.
     fn drain(&mut self) {
         while let Some(action) = self.blog.poll() {
             match action {
@@ -73,8 +76,8 @@ impl Harness {
         }
     }
 
-    /// Returns the status and body that an honest server responds with. The server has the same
-    /// address as the peer.
+    /// Returns the HTTP status and body with which an honest microblog server responds to
+    /// `request`. The simulated server and peer share one address.
     fn server_response(&self, request: &BlogRequest) -> (u16, Vec<u8>) {
         let address = format!(
             r#"[{{"ip":"{}","port":{}}}]"#,
@@ -89,7 +92,7 @@ impl Harness {
         }
     }
 
-    /// Returns an honest peer's response to `request`.
+    /// Returns the datagram with which an honest microblog peer responds to `request`.
     fn peer_response(&self, request: &[u8]) -> Bytes {
         let request = BlogDatagram::decode(request).expect("request was decoded before");
         let reply = match request.message {
@@ -110,7 +113,8 @@ impl Harness {
         reply.encode(request.id, None)
     }
 
-    /// Passes a datagram from the peer to the state machine, and checks that it round-trips.
+    /// Passes a datagram from the simulated peer to the microblog under test, and checks that the
+    /// datagram survives re-encoding.
     fn receive(&mut self, bytes: &[u8]) {
         if let Ok(datagram) = BlogDatagram::decode(bytes) {
             let reencoded = datagram.message.encode(datagram.id, None);

@@ -16,12 +16,15 @@ use interbot::sim::{
 use interbot_fuzz::model::{BOTS, Delivery, Model};
 use libfuzzer_sys::fuzz_target;
 
-/// Maximum number of steps in a schedule. Further input is ignored.
+/// Maximum number of steps (posts and faults) in a fuzzed simulation schedule. Further input is
+/// ignored.
 const MAX_STEPS: usize = 40;
-/// Length of an encoded step: two bytes of time, the kind, the bot, and a two-byte parameter.
+/// Length in bytes of one schedule step in the fuzz input: two for the time, one for the kind of
+/// step, one for the bot, and two for a parameter.
 const STEP_LEN: usize = 6;
 
-/// Decodes one step. `late_tick_ms` is passed to [`at_ms`].
+/// Decodes one step of the simulation schedule, a post or a fault, from the fuzz input.
+/// `late_tick_ms` is passed to [`at_ms`].
 fn step(bytes: [u8; STEP_LEN], late_tick_ms: u64) -> TimedStep {
     let [time @ .., kind, bot, high, low] = bytes;
     let (bot, amount) = (usize::from(bot) % BOTS, u16::from_be_bytes([high, low]));
@@ -73,7 +76,8 @@ fn step(bytes: [u8; STEP_LEN], late_tick_ms: u64) -> TimedStep {
     }
 }
 
-/// Converts an encoded time to milliseconds since the start of the schedule.
+/// Converts a 16-bit time from the fuzz input to milliseconds since the start of the simulation
+/// schedule.
 ///
 /// The lower half of the range covers the first 33 s in steps of 1 ms. The upper half continues in
 /// steps of `late_tick_ms`, for up to half an hour, so that links can recover between faults.

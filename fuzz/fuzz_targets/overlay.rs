@@ -1,5 +1,5 @@
-//! Fuzzes the HEAD gossip, Plumtree and overlay state machines of one bot with arbitrary messages
-//! from members.
+//! Fuzzes one bot's state machines for HEAD gossip (signed member status), Plumtree broadcast and
+//! overlay maintenance with arbitrary messages from members.
 //!
 //! Checks that messages have a canonical encoding, that a member's HEAD version never decreases,
 //! that output and memory are bounded, and that the next deadline is in the future.
@@ -28,7 +28,7 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const MEMBERS: usize = 40;
-/// Limit on heap usage.
+/// Heap usage in bytes at which the fuzz target fails.
 const MAX_HEAP_BYTES: usize = 8 << 20;
 /// Wall-clock time at the start of a run, in Unix milliseconds.
 const START_WALL_MS: u64 = 1_760_000_000_000;
@@ -66,7 +66,8 @@ fn community() -> CommunityId {
     CommunityId::from_name("fuzz")
 }
 
-/// The three state machines under test, connected to each other as in a node.
+/// The fuzz harness: the HEAD gossip, Plumtree and overlay state machines, connected to each other
+/// as in a real node.
 struct Harness {
     now: Now,
     heads: Heads,
@@ -74,16 +75,19 @@ struct Harness {
     overlay: Overlay,
     /// The index of the member at the other end of each open link.
     links: BTreeMap<LinkId, usize>,
-    /// The highest HEAD version observed for each member.
+    /// The highest version seen of each member's HEAD (signed status record), to check that
+    /// versions never decrease.
     newest: BTreeMap<BotId, HeadVersion>,
-    /// Ids of the messages that have been broadcast.
+    /// Ids of the messages that have already been broadcast, used to recognise duplicates.
     seen_ids: BTreeSet<MessageId>,
-    /// Bytes sent during the current step.
+    /// Bytes that the bot under test has sent during the current fuzz step, to check that
+    /// amplification is bounded.
     sent_bytes: usize,
 }
 
 impl Harness {
-    /// Executes all pending actions, then checks the HEAD versions and the deadlines.
+    /// Executes all pending actions of the state machines under test. Then checks that no member's
+    /// HEAD version has decreased and that all timer deadlines are in the future.
     fn drain(&mut self) {
         let mut out = BytesMut::new();
         while let Some(action) = self.heads.poll() {
@@ -180,7 +184,8 @@ impl Harness {
         );
     }
 
-    /// Closes a link in all three state machines, if it is open.
+    /// Reports an open link as closed to the HEAD gossip, Plumtree and overlay state machines. Does
+    /// nothing if the link is not open.
     fn close_link(&mut self, id: LinkId) {
         if self.links.remove(&id).is_some() {
             self.heads.handle_link_down(self.now, id);

@@ -1,4 +1,5 @@
-//! Fuzzes a [`Ptpchat`] node on either transport with arbitrary messages from four peers.
+//! Fuzzes a [`Ptpchat`] peer-to-peer chat node, on either of its two transports, with arbitrary
+//! messages from four peers.
 //!
 //! Checks that sent messages are short and ASCII, that memory is bounded, and that the next
 //! deadline is in the future.
@@ -24,28 +25,30 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Limit on heap usage: the state that four peers may create, plus a fixed overhead.
+/// Heap usage in bytes at which the fuzz target fails. It allows for the state that four peers may
+/// create, plus a fixed overhead.
 const MAX_HEAP_BYTES: usize = 32 << 20;
 /// Wall-clock time at the start of a run, in Unix milliseconds. It matches the test vectors, so
 /// that their signed messages are valid here.
 const START_WALL_MS: u64 = 1_800_000_000_000;
 
-/// The node under test and its clock.
+/// The fuzz harness: the chat node under test and its clock.
 struct Harness {
     node: Ptpchat,
     transport: ChatTransport,
     now: Now,
-    /// The node that most recently requested to join the channel.
+    /// The remote chat node that most recently requested to join the chat channel.
     join_request: Option<ChatNode>,
 }
 
-/// Returns the address of one of the four peers.
+/// Returns the socket address of one of the four simulated chat peers.
 fn address(index: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, index % 4 + 2], 9_001))
 }
 
 impl Harness {
-    /// Performs one operation, then checks the resulting actions.
+    /// Applies one operation from the fuzz input to the chat node, then checks the actions that the
+    /// node emits.
     fn step(&mut self, op: u8, length: u16, bytes: &[u8]) {
         let (now, peer) = (self.now, address(op));
         match op >> 2 & 7 {

@@ -1,5 +1,5 @@
-//! Fuzzes the recording parser and the replayer, which must report malformed input without
-//! panicking.
+//! Fuzzes the parser and the replayer for recordings of a node's inputs. Both must report malformed
+//! recordings without panicking.
 #![no_main]
 
 use interbot::recording::Recording;

@@ -1,4 +1,4 @@
-//! Fuzzes the record layer of an open link against an on-path attacker.
+//! Fuzzes the encrypted record layer of an established link against an on-path attacker.
 //!
 //! Checks that the received messages are a prefix of the sent ones, that a modified record closes
 //! the link, and that an unmodified stream causes no error.
@@ -25,7 +25,8 @@ struct Input {
     ops: Vec<Op>,
 }
 
-/// An operation on the link. `from` and `end` select the client (`false`) or the server (`true`).
+/// A fuzzed operation on an established link. `from` and `end` select the client (`false`) or the
+/// server (`true`).
 #[derive(Arbitrary, Debug)]
 enum Op {
     Send { from: bool, len: Len, fill: u8 },
@@ -40,16 +41,16 @@ enum Op {
     Close { end: bool, code: u8, silently: bool },
 }
 
-/// The length of a message.
+/// The length of a message to send, as chosen by the fuzzer from one of three ranges.
 #[derive(Arbitrary, Debug)]
 enum Len {
     Short(u8),
     Medium(u16),
-    /// A length around [`MAX_MESSAGE_LEN`].
+    /// A message length within two bytes of [`MAX_MESSAGE_LEN`], to test the size limit.
     Long(u8),
 }
 
-/// One direction of the link.
+/// The fuzz harness's view of the traffic in one direction of the link under test.
 #[derive(Default)]
 struct Direction {
     tracker: StreamTracker,
@@ -58,18 +59,19 @@ struct Direction {
     sent: VecDeque<(usize, usize, u8)>,
     /// Stream offset of the end of the sender's close record, if it sent one.
     close_offset: Option<usize>,
-    /// Bytes in flight.
+    /// Bytes that the sender has output and that have not been delivered to the receiver yet.
     in_flight: Vec<u8>,
 }
 
-/// Both ends of the link, and the direction in which each of them sends. The client has index 0.
+/// The fuzz harness: the client (index 0) and server (index 1) of one link, and the traffic that
+/// each has sent.
 struct Harness {
     now: Instant,
     ends: [Link; 2],
     directions: [Direction; 2],
 }
 
-/// Completes a handshake, and returns the client and the server.
+/// Completes a link handshake in memory, and returns the client's and the server's open link.
 fn open_pair(aes: bool, now: Instant) -> [Link; 2] {
     let options = HandshakeOptions {
         hash_crypto: true,
@@ -193,7 +195,7 @@ impl Harness {
         }
     }
 
-    /// Puts the output of end `from` in flight.
+    /// Queues the pending output of the link endpoint `from` for delivery to the other endpoint.
     fn collect(&mut self, from: usize) {
         let (bytes, direction) = (self.ends[from].take_output(), &mut self.directions[from]);
         assert!(
@@ -204,7 +206,8 @@ impl Harness {
         direction.in_flight.extend_from_slice(&bytes);
     }
 
-    /// Delivers up to `len` bytes in flight from end `from`, and checks what the other end reports.
+    /// Delivers up to `len` queued bytes from the link endpoint `from` to the other endpoint, and
+    /// checks the messages and errors that the receiver reports.
     fn deliver(&mut self, from: usize, len: usize) {
         let (now, to) = (self.now, 1 - from);
         let len = len.min(self.directions[from].in_flight.len());

@@ -1,4 +1,5 @@
-//! Fuzzes a [`Replica`] against a Byzantine member that sends any messages in any order.
+//! Fuzzes a [`Replica`] of the shared key-value store against a Byzantine member that sends any
+//! messages in any order.
 //!
 //! Checks that the replica stores only entries that a member has signed, and that memory is
 //! bounded. Afterwards the replica must converge with an honest neighbour, and neither of the two
@@ -32,85 +33,93 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Wall-clock time at the start of a run, in Unix milliseconds.
 const START_WALL_MS: u64 = 1_760_000_000_000;
-/// Limit on heap usage for an input of a few kilobytes.
+/// Heap usage in bytes at which the fuzz target fails, sized for inputs of a few kilobytes.
 const MAX_HEAP_BYTES: usize = 24 << 20;
 
-/// The parameters of an entry that the adversary signs or forges.
+/// The fuzzed parameters of a key-value entry that the adversary signs or forges.
 #[derive(Arbitrary, Clone, Debug)]
 struct EntrySpec {
     author: u8,
     key: u8,
-    /// The entry's version, as an offset from the start of the run. See [`version`].
+    /// The entry's version timestamp, as an offset from the start of the fuzz run. See [`version`].
     time: i16,
     kind: u8,
     value: u8,
     forged: bool,
 }
 
-/// The parameters of a root summary that the adversary sends.
+/// The fuzzed parameters of the summary (Merkle root, entry count and flags) that the adversary
+/// claims for its store.
 #[derive(Arbitrary, Clone, Debug)]
 struct SummarySpec {
     flags: u8,
     cutoff: i16,
-    /// Whether the summary has the replica's own root, or a different one.
+    /// Whether the adversary claims the same Merkle root as the replica under test, or a different
+    /// one.
     same_root: bool,
     entries: u32,
 }
 
-/// An action of the adversary or of the replica's host.
+/// One step of the fuzz input: an action of the adversary, or of the host of the replica under
+/// test.
 #[derive(Arbitrary, Clone, Debug)]
 enum Step {
-    /// Sends arbitrary bytes.
+    /// The adversary sends arbitrary bytes to the replica as a message.
     Raw(Vec<u8>),
-    /// Sends STATUS.
+    /// The adversary sends a STATUS message, which announces its Merkle root and entry count.
     Status(SummarySpec),
-    /// Sends ENTRY, with the blob attached if `with_blob` is set and the blob is small enough.
+    /// The adversary sends a key-value entry in an ENTRY message. A large value (blob) is attached
+    /// if `with_blob` is set and it fits.
     Entry { spec: EntrySpec, with_blob: bool },
-    /// Sends ROOT_QUERY.
+    /// The adversary sends a ROOT_QUERY message, which asks members to report their Merkle roots.
     RootQuery {
         requester: u8,
         offset: i16,
         cutoff: i16,
         forged: bool,
     },
-    /// Sends ROOT_REPORT for one of the last four queries.
+    /// The adversary reports a Merkle root in a ROOT_REPORT message, in response to one of the last
+    /// four root queries.
     RootReport {
         query: u8,
         member: u8,
         summary: SummarySpec,
         forged: bool,
     },
-    /// Sends SYNC_REQUEST with arbitrary content.
+    /// The adversary sends a SYNC_REQUEST message with arbitrary content.
     SyncRequest(Vec<u8>),
-    /// Sends 16 times this number of well-formed sync requests.
+    /// The adversary floods the replica with well-formed sync requests, 16 times as many as the
+    /// given number.
     Flood(u8),
-    /// Uploads entries in a sync request.
+    /// The adversary uploads key-value entries to the replica in a sync request.
     Upload(Vec<EntrySpec>),
-    /// Responds to the oldest pending sync request, either honestly from the adversary's store, or
-    /// with `body` behind a valid request hash.
+    /// The adversary responds to the replica's oldest pending sync request, either honestly from
+    /// its own store, or with the request's hash followed by the arbitrary `body`.
     SyncResponse { honest: bool, body: Vec<u8> },
-    /// Sends BLOB_REQUEST.
+    /// The adversary requests an entry's large value (blob) with a BLOB_REQUEST message.
     BlobRequest { spec: EntrySpec },
-    /// Sends BLOB_FRAGMENT, with one bit flipped if `corrupt` is set.
+    /// The adversary sends part of a large value in a BLOB_FRAGMENT message, with one bit flipped
+    /// if `corrupt` is set.
     BlobFragment {
         spec: EntrySpec,
         offset: u16,
         len: u16,
         corrupt: bool,
     },
-    /// Adds an entry to the adversary's own store.
+    /// The adversary adds a key-value entry to its own store, without sending it.
     MergeAtAdversary(EntrySpec),
     /// Advances the clock by this many milliseconds.
     Advance(u16),
-    /// Reads the messages that the replica has queued for the adversary.
+    /// The adversary reads the messages that the replica has queued for it.
     Read,
-    /// Replaces the adversary's link with a new one.
+    /// The adversary disconnects from the replica and connects again.
     Reconnect,
-    /// Writes a value locally at the replica.
+    /// The host writes a key-value pair locally at the replica under test.
     Write { key: u8, value: u8 },
 }
 
-/// Returns the value of an entry. The lengths lie around the inline, fragment and size limits.
+/// Generates the value bytes for a fuzzed key-value entry. The possible lengths test the size
+/// limits for inline values, for one fragment and for a whole value.
 fn value(spec: &EntrySpec) -> Bytes {
     let length = [0, 5, 32, 33, 500, 16_128, 20_000, 65_024][usize::from(spec.value % 8)];
     vec![spec.value; length].into()
@@ -123,8 +132,9 @@ fn hash(value: &[u8]) -> [u8; 32] {
         .0
 }
 
-/// Converts an offset from the start of the run to a version. Offsets up to 10,000 are seconds,
-/// larger ones are hours, and the two extremes map to the lowest and the highest version.
+/// Converts a fuzzed time offset from the start of the run to an entry version, which is a
+/// timestamp. Offsets up to 10,000 are seconds, larger ones are hours, and the two extremes map to
+/// the lowest and the highest version.
 fn version(time: i16) -> EntryVersion {
     let seconds = match time {
         i16::MAX => return EntryVersion(u64::MAX),
@@ -135,7 +145,8 @@ fn version(time: i16) -> EntryVersion {
     EntryVersion(START_WALL_MS.saturating_add_signed(seconds * 1_000) << 16 | 1)
 }
 
-/// Appends the signature of key `signer` to `body`, or that of an unrelated key if `forged` is set.
+/// Signs `body` with the test identity `signer` and appends the signature. If `forged` is set,
+/// signs with an unrelated key instead.
 fn sign(signer: usize, domain: &[u8], body: &mut Vec<u8>, forged: bool) {
     let message = [domain, community().as_bytes(), body].concat();
     let mut signature = HashCrypto.signer(&[0; 32]).sign(&message);
@@ -145,7 +156,8 @@ fn sign(signer: usize, domain: &[u8], body: &mut Vec<u8>, forged: bool) {
     body.extend(signature);
 }
 
-/// Returns the index of the key that the adversary signs with.
+/// Selects the test identity that the adversary signs with: usually a member, and one time in eight
+/// a non-member.
 fn signing_key(number: u8) -> usize {
     // The adversary holds one member's key and one non-member's key.
     if number.is_multiple_of(8) {
@@ -156,7 +168,8 @@ fn signing_key(number: u8) -> usize {
 }
 
 impl EntrySpec {
-    /// Encodes and signs the entry.
+    /// Builds the signed wire encoding of the key-value entry that these fuzzed parameters
+    /// describe.
     fn encode(&self) -> Bytes {
         let (author, value) = (signing_key(self.author), value(self));
         let flags = [0, 0, 0, 1][usize::from(self.kind % 4)];
@@ -179,7 +192,7 @@ impl EntrySpec {
     }
 }
 
-/// Encodes a message that consists of a kind and byte-string fields.
+/// Encodes a data sync message as a CBOR array of the message kind `number` and byte-string fields.
 fn message(number: u64, fields: &[&[u8]]) -> Vec<u8> {
     let mut out = BytesMut::new();
     let mut writer = CborWriter(&mut out);
@@ -190,7 +203,8 @@ fn message(number: u64, fields: &[&[u8]]) -> Vec<u8> {
     out.to_vec()
 }
 
-/// Encodes a BLOB_FRAGMENT message.
+/// Encodes a BLOB_FRAGMENT message, which carries the part of a large value that starts at
+/// `offset`.
 fn blob_fragment(hash: &[u8], offset: u64, bytes: &[u8]) -> Vec<u8> {
     let mut out = BytesMut::new();
     CborWriter(&mut out)
@@ -213,7 +227,7 @@ fn members() -> Members {
     Members::new([LOW_MEMBER, NODE, HIGH_MEMBER].map(id))
 }
 
-/// A replica whose storage operations complete immediately.
+/// A replica of the key-value store, with in-memory storage whose operations complete immediately.
 struct Bot {
     replica: Replica,
     disk: BTreeMap<Bytes, Bytes>,
@@ -237,7 +251,8 @@ impl Bot {
         }
     }
 
-    /// Executes all pending actions.
+    /// Executes all of the replica's pending storage actions, and checks that its next deadline is
+    /// in the future.
     fn drain(&mut self, now: Now) {
         while let Some(action) = self.replica.poll() {
             match action {
@@ -276,9 +291,9 @@ impl Bot {
     }
 }
 
-/// The link to the adversary.
+/// The id of the link from the replica under test to the adversary.
 const ADVERSARY_LINK: LinkId = LinkId(1);
-/// The link to the honest neighbour.
+/// The id of the link between the replica under test and its honest neighbour.
 const HONEST_LINK: LinkId = LinkId(2);
 
 // Message kinds, as defined by the specification.
@@ -291,13 +306,14 @@ const SYNC_RESPONSE: u64 = 46;
 const BLOB_REQUEST: u64 = 47;
 const BLOB_FRAGMENT: u64 = 48;
 
-/// The replica under test and the adversary's state.
+/// The fuzz harness: the replica under test and the state of the adversary that attacks it.
 struct Harness {
     bot: Bot,
     now: Now,
-    /// The store from which the adversary serves honest sync responses.
+    /// The adversary's own key-value store, which it uses when it responds honestly to a sync
+    /// request.
     adversary_store: EntryStore,
-    /// Ids of the root queries that either side has sent.
+    /// Ids of the Merkle root queries that the replica or the adversary has sent.
     query_ids: Vec<[u8; 16]>,
     /// Sync requests from the replica that the adversary has not responded to.
     requests: Vec<Bytes>,
@@ -305,7 +321,8 @@ struct Harness {
 }
 
 impl Harness {
-    /// Delivers a message from the adversary, and closes its link on a protocol violation.
+    /// Delivers a message from the adversary to the replica, and disconnects the adversary if the
+    /// replica reports a protocol violation.
     fn send(&mut self, bytes: Vec<u8>) {
         let Ok(message) = DataMessage::decode(&bytes.into()) else {
             return;
@@ -323,7 +340,8 @@ impl Harness {
         }
     }
 
-    /// Reads the replica's messages to the adversary, and remembers its queries and sync requests.
+    /// Reads the replica's messages to the adversary, and remembers the Merkle root queries and
+    /// sync requests among them.
     fn read(&mut self) {
         while let Some(message) = self
             .bot
@@ -343,7 +361,8 @@ impl Harness {
         self.bot.drain(self.now);
     }
 
-    /// Returns the id of one of the last four root queries, or zeros if there is none.
+    /// Returns the id of one of the last four Merkle root queries, selected by `number`, or zeros
+    /// if there has been no query.
     fn recent_query_id(&self, number: u8) -> [u8; 16] {
         let last = self
             .query_ids
@@ -352,7 +371,8 @@ impl Harness {
         self.query_ids.get(last).copied().unwrap_or_default()
     }
 
-    /// Encodes a root summary. `cutoff` overrides the cutoff in `summary`.
+    /// Encodes the summary (Merkle root, entry count and flags) that the adversary claims for its
+    /// store. If set, `cutoff` overrides the cutoff version in `summary`.
     fn encode_summary(&mut self, summary: &SummarySpec, cutoff: Option<EntryVersion>) -> Vec<u8> {
         let root = if summary.same_root {
             self.bot.replica.status().root.0
@@ -371,7 +391,7 @@ impl Harness {
         out
     }
 
-    /// Merges an entry into the adversary's store.
+    /// Merges a fuzzed key-value entry into the adversary's own store.
     fn merge_at_adversary(&mut self, spec: &EntrySpec) {
         if let Ok(entry) = SignedEntry::decode(spec.encode()) {
             let _ = self.adversary_store.merge(self.now.wall, &entry);
@@ -504,7 +524,7 @@ impl Harness {
         }
     }
 
-    /// Advances both clocks and fires the replica's timers.
+    /// Advances the monotonic clock and the wall clock, and fires the replica's timers.
     fn advance(&mut self, duration: Duration) {
         self.now.instant = self.now.instant + duration;
         self.now.wall.0 += duration.as_millis() as u64;
@@ -513,7 +533,7 @@ impl Harness {
     }
 }
 
-/// Computes the id of an encoded root query.
+/// Computes the id of an encoded Merkle root query, which is a truncated SHA-256 hash.
 fn query_id(query: &[u8]) -> [u8; 16] {
     use sha2::Digest as _;
     let hash = sha2::Sha256::new()
@@ -541,7 +561,7 @@ fn check(replica: &mut Replica, tree: &[TreeEntry]) {
     }
 }
 
-/// Returns the replica's entries by looking up every key that a step can write.
+/// Returns all entries of the replica's store, by looking up every key that a fuzz step can write.
 fn entries(bot: &mut Bot) -> Vec<TreeEntry> {
     let members: [BotId; 3] = [LOW_MEMBER, NODE, HIGH_MEMBER].map(id);
     let hasher = TreeKeyHasher::new(&community());

@@ -1,4 +1,5 @@
-//! Fuzzes both sides of a sync session with arbitrary requests and responses.
+//! Fuzzes the initiator and the responder of a Merkle tree sync session with arbitrary requests and
+//! responses.
 //!
 //! Checks that responses and pending requests are bounded, that the initiator returns no unverified
 //! entry, and that neither side modifies the store.

@@ -1,4 +1,5 @@
-//! Fuzzes sync sessions between two honest stores, with concurrent writes and link failures.
+//! Fuzzes Merkle tree sync sessions between two honest key-value stores, with concurrent writes and
+//! link failures.
 //!
 //! Checks that every session terminates, and that both stores hold the newest version of every key
 //! after one undisturbed session in each direction.
@@ -13,16 +14,18 @@ use libfuzzer_sys::fuzz_target;
 
 #[derive(Arbitrary, Debug)]
 struct Input {
-    /// Number of entries that both stores start with, modulo 1,024.
+    /// Number of identical entries that both stores hold before they sync, modulo 1,024.
     common: u16,
-    /// The initiator's estimate of the number of differences.
+    /// The sync initiator's estimate of the number of entries in which the two stores differ.
     estimate: u8,
-    /// Additional entries of the initiator and of the responder.
+    /// The entries that the sync initiator (index 0) and the responder (index 1) hold in addition
+    /// to their common entries.
     sides: [Vec<EntrySpec>; 2],
     events: Vec<Event>,
 }
 
-/// An event that occurs before the responder receives the next request.
+/// A fuzzed disturbance of a sync session, which occurs before the responder receives the next
+/// request.
 #[derive(Arbitrary, Clone, Copy, Debug)]
 enum Event {
     Idle,
@@ -30,7 +33,8 @@ enum Event {
     Write { responder: bool, entry: EntrySpec },
 }
 
-/// Runs one session to its end, and applies one of `events` before each request.
+/// Runs one sync session between two stores to its end, and applies one of `events` (a write, a
+/// disconnection or nothing) before each request.
 fn run_session(
     initiator: &mut Store,
     responder: &mut Store,

@@ -1,4 +1,5 @@
-//! Fuzzes the parser for Duniter documents, with signature verification disabled.
+//! Fuzzes the parser for signed documents of the Duniter blockchain, with signature verification
+//! disabled.
 //!
 //! Checks that documents round-trip through JSON, and that no field can inject a line into the
 //! signed text.

@@ -1,4 +1,5 @@
-//! Fuzzes the parser for WS2P endpoints.
+//! Fuzzes the parser for endpoints (advertised network addresses) in WS2P, Duniter's peer-to-peer
+//! protocol.
 //!
 //! Checks that endpoints round-trip, and that their URLs contain no control characters.
 #![no_main]

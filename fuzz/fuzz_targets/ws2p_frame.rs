@@ -17,7 +17,8 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Limit on heap usage, far above what one input can legitimately cause.
+/// Heap usage in bytes at which the fuzz target fails, far above what one input can legitimately
+/// cause.
 const MAX_HEAP_BYTES: usize = 64 << 20;
 
 fuzz_target!(|input: &str| {

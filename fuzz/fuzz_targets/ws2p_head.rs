@@ -1,4 +1,5 @@
-//! Fuzzes the parser for WS2P HEAD lines, and checks that the parsed fields reproduce the line.
+//! Fuzzes the parser for WS2P HEAD lines, in which Duniter nodes announce their latest block.
+//! Checks that the parsed fields reproduce the line.
 #![no_main]
 
 use interbot_ws2p::HeadLine;

@@ -7,15 +7,16 @@ use zeroize::Zeroizing;
 
 use crate::keys::keys;
 
-/// A provider that replaces key exchange and signatures by hashes of public values, and keeps the
-/// real AEADs.
+/// An insecure crypto provider for fuzzing, which replaces key exchange and signatures by hashes of
+/// public values, and keeps the real AEADs.
 ///
 /// A fuzzer cannot guess a hash, so the protocol behaves as it does with real keys, but a handshake
 /// takes only microseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HashCrypto;
 
-/// A provider that accepts every signature, so that the fuzzer reaches the code after verification.
+/// An insecure crypto provider that accepts every signature, so that the fuzzer reaches the code
+/// after verification.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AcceptAllCrypto;
 

@@ -10,36 +10,38 @@ use sha2::Sha256;
 
 use crate::keys::community;
 
-/// One modification of a byte stream. Offsets and frame indices wrap around.
+/// One modification that a simulated attacker makes to a byte stream. Out-of-range offsets and
+/// frame indices wrap around.
 #[derive(Arbitrary, Clone, Debug)]
 pub enum Edit {
-    /// Flips a bit.
+    /// Flips one bit of the byte at `offset` in the attacked stream.
     Flip { offset: u16, bit: u8 },
-    /// Overwrites a byte.
+    /// Overwrites the byte at `offset` in the attacked stream.
     Set { offset: u16, byte: u8 },
-    /// Drops all bytes from `offset` onwards.
+    /// Drops all bytes of the attacked stream from `offset` onwards.
     Truncate { offset: u16 },
-    /// Drops a range of bytes.
+    /// Drops a range of bytes from the attacked stream.
     Remove { offset: u16, len: u8 },
-    /// Inserts bytes.
+    /// Inserts `bytes` into the attacked stream at `offset`.
     Insert { offset: u16, bytes: Vec<u8> },
-    /// Duplicates a range of bytes.
+    /// Duplicates a range of bytes in the attacked stream.
     Duplicate { offset: u16, len: u8 },
-    /// Overwrites the length field of a frame.
+    /// Overwrites the length field in the header of one frame of the attacked stream.
     SetLength { frame: u8, length: u32 },
-    /// Overwrites the kind field of a frame.
+    /// Overwrites the kind field in the header of one frame of the attacked stream.
     SetKind { frame: u8, kind: u8 },
-    /// Swaps two frames.
+    /// Swaps two frames of the attacked stream.
     SwapFrames { a: u8, b: u8 },
-    /// Drops a frame.
+    /// Drops one frame from the attacked stream.
     DropFrame { frame: u8 },
-    /// Duplicates a frame.
+    /// Duplicates one frame of the attacked stream.
     DuplicateFrame { frame: u8 },
-    /// Replaces the ephemeral key in CONNECT or CONNECT+ACK by a small-order or non-canonical
-    /// point.
+    /// Replaces the ephemeral X25519 key in a CONNECT or CONNECT+ACK handshake frame by a
+    /// small-order or non-canonical point.
     WeakKey { index: u8 },
-    /// Rewrites the header and the tag so that the bytes form one CONNECT frame with a valid tag.
-    /// Computing the tag requires only the community id.
+    /// Rewrites the frame header and the authentication tag so that the attacked bytes form one
+    /// CONNECT handshake frame with a valid tag. An attacker needs only the community id to compute
+    /// the tag.
     Retag,
 }
 
@@ -71,7 +73,7 @@ const WEAK_KEYS: [[u8; 32]; 5] = [
 ];
 
 impl Edit {
-    /// Applies this edit to `bytes`.
+    /// Applies this attacker's modification to the byte stream `bytes`.
     pub fn apply(&self, bytes: &mut Vec<u8>) {
         let len = bytes.len();
         let wrap = |offset: u16| usize::from(offset) % len.max(1);
@@ -144,7 +146,8 @@ impl Edit {
     }
 }
 
-/// Applies the first eight `edits` to `bytes`, in order.
+/// Modifies the byte stream `bytes` by applying the first eight of the attacker's `edits`, in
+/// order.
 pub fn apply(edits: &[Edit], bytes: &mut Vec<u8>) {
     for edit in edits.iter().take(8) {
         edit.apply(bytes);
@@ -169,7 +172,8 @@ pub fn frames(bytes: &[u8]) -> Vec<Range<usize>> {
     out
 }
 
-/// Implements [`Edit::Retag`], for a stream without channel binding.
+/// Rewrites `bytes` into a CONNECT handshake frame with a valid authentication tag, assuming no TLS
+/// channel binding. Implements [`Edit::Retag`].
 fn retag(bytes: &mut [u8]) {
     const TAG_LEN: usize = 16;
     let Some((header, body)) = bytes.split_first_chunk_mut::<HEADER_LEN>() else {

@@ -1,8 +1,10 @@
-//! The harness for the handshake targets.
+//! The harness for the fuzz targets that attack the client and the server side of the link
+//! handshake.
 //!
-//! An attacker controls the path between the link end under test, called the *subject*, and five
-//! honest ends. A link may open only between the subject and an end with the expected key and
-//! community, only if no handshake byte was modified, and with the same transcript at both ends.
+//! An attacker controls the network between the endpoint under test, called the *subject*, and five
+//! honest peers. The harness checks that the subject completes a handshake only with a peer that
+//! has the expected key and community, only if no handshake byte was modified, and that both sides
+//! then have the same transcript hash.
 
 use std::time::Duration;
 
@@ -16,59 +18,68 @@ use crate::keys::{
 };
 use crate::monitor::{Admission, MonitoredLink};
 
-/// The input of one fuzzing run.
+/// The input of one run of a handshake fuzz target: the configuration and a list of operations.
 #[derive(Arbitrary, Debug)]
 pub struct Input {
-    /// Whether the subject prefers AES-GCM, and whether the other ends do.
+    /// Whether the endpoint under test (index 0) and its honest peers (index 1) prefer AES-GCM.
     aes: [bool; 2],
-    /// Whether the subject's channel binding differs from that of the other ends.
+    /// Whether the endpoint under test has a different TLS channel binding than its peers, in which
+    /// case no handshake may succeed.
     bound: bool,
-    /// If set, servers refuse with this close code, either after CONNECT (`true`) or after the
-    /// client has authenticated (`false`).
+    /// If set, servers refuse the handshake with this close code, either on the client's first
+    /// frame (`true`) or after the client has authenticated (`false`).
     refuse: Option<(bool, u8)>,
     ops: Vec<Op>,
 }
 
-/// An action of the attacker, of the clock or of the subject's host.
+/// One step of a fuzzed handshake: an attacker's action, the passing of time, or a local close.
 #[derive(Arbitrary, Debug)]
 enum Op {
-    /// Forwards another end's pending output to the subject, with edits, in chunks.
+    /// The attacker modifies an honest peer's pending output, and forwards it in chunks to the
+    /// endpoint under test.
     ToSubject {
         from: u8,
         edits: Vec<Edit>,
         chunk_len: u16,
     },
-    /// Forwards the subject's pending output to another end, with edits, in chunks.
+    /// The attacker modifies the pending output of the endpoint under test, and forwards it in
+    /// chunks to an honest peer.
     FromSubject {
         to: u8,
         edits: Vec<Edit>,
         chunk_len: u16,
     },
-    /// Relays unmodified bytes between the subject and another end until both are idle.
+    /// The attacker relays unmodified bytes between the endpoint under test and an honest peer
+    /// until both are idle.
     Relay { with: u8 },
-    /// Replays a range of another end's earlier output to the subject, with edits.
+    /// The attacker replays a modified range of an honest peer's earlier output to the endpoint
+    /// under test.
     Replay {
         from: u8,
         start: u16,
         len: u16,
         edits: Vec<Edit>,
     },
-    /// Reflects a range of the subject's own output back to it.
+    /// The attacker sends the endpoint under test a range of that endpoint's own output.
     Reflect { start: u16, len: u16 },
-    /// Injects arbitrary bytes.
+    /// The attacker sends arbitrary bytes to the endpoint under test.
     Garbage { bytes: Vec<u8> },
-    /// Injects a frame with a correct length field and an arbitrary kind and body.
+    /// The attacker sends the endpoint under test a frame with a correct length field and an
+    /// arbitrary kind and body.
     Frame { kind: u8, bytes: Vec<u8> },
     /// Advances the clock and fires all timers.
     Advance { millis: u16 },
-    /// Closes the subject's link. If `silently` is set, the resulting output is discarded.
+    /// The endpoint under test closes its link. If `silently` is set, the resulting output is
+    /// discarded.
     Close { silently: bool },
 }
 
-/// Number of honest ends besides the subject.
+/// Number of honest peers whose handshake traffic the attacker can route to the endpoint under
+/// test.
 const OTHERS: usize = 5;
 
-/// The subject, and the other ends, which are created on first use.
+/// The handshake fuzz harness: the endpoint under test, and its honest peers, which are created on
+/// first use.
 struct Harness {
     side: Side,
     now: Instant,
@@ -78,10 +89,11 @@ struct Harness {
     admission: Admission,
 }
 
-/// Returns the key index of the honest end `index`, for a subject on `side`.
+/// Returns which test identity the honest peer `index` uses when the endpoint under test plays
+/// `side` of the handshake.
 ///
-/// Ends 0 and 1 may open a link with the subject. End 2 has or expects the wrong key, end 3 belongs
-/// to another community, and end 4 has the subject's own key.
+/// Peers 0 and 1 may complete the handshake. Peer 2 has or expects the wrong key, peer 3 belongs to
+/// another community, and peer 4 has the same key as the endpoint under test.
 fn key_index(side: Side, index: usize) -> usize {
     match side {
         Side::Server => [LOW_MEMBER, HIGH_MEMBER, LOW_MEMBER, LOW_MEMBER, NODE][index],
@@ -89,7 +101,8 @@ fn key_index(side: Side, index: usize) -> usize {
     }
 }
 
-/// Runs the first 24 operations of `input` against a subject on `side`.
+/// Runs the first 24 operations of the fuzz input against an endpoint that plays `side` (client or
+/// server) of the handshake.
 ///
 /// # Panics
 ///
@@ -149,7 +162,8 @@ pub fn run(side: Side, input: &Input) {
 }
 
 impl Harness {
-    /// Returns the honest end selected by `index`, and creates it if necessary.
+    /// Returns the link endpoint of the honest peer selected by `index`, and creates it on first
+    /// use.
     fn other(&mut self, index: u8) -> &mut MonitoredLink {
         let index = usize::from(index) % OTHERS;
         let (side, now, aes, admission) = (self.side, self.now, self.aes, self.admission);
@@ -272,8 +286,8 @@ impl Harness {
         }
     }
 
-    /// Checks that every open end has received exactly the handshake that a legitimate peer sent,
-    /// and that both have the same transcript.
+    /// Checks that every endpoint that completed the handshake received exactly the bytes that a
+    /// legitimate peer sent, and that both sides have the same transcript hash.
     fn check(&self, bound: bool) {
         let subject = &self.subject;
         if let (Some(consumed), Some(transcript)) = (subject.opened_at_offset, subject.transcript) {

@@ -1,4 +1,4 @@
-//! The identities and handshake configurations that the targets use.
+//! The test identities and handshake configurations that the fuzz targets use.
 //!
 //! Identities are addressed by an index and sorted by id. The node under test has one member below
 //! it and one above it, which exercises both outcomes of the tie-break between simultaneous dials.
@@ -12,16 +12,16 @@ use interbot::{BotId, CommunityId, Identity};
 
 use crate::crypto::HashCrypto;
 
-/// Key index of a member whose id is lower than that of the node under test.
+/// Index of the test identity of a member whose bot id is lower than that of the node under test.
 pub const LOW_MEMBER: usize = 0;
-/// Key index of the node under test.
+/// Index of the test identity that the node under test uses.
 pub const NODE: usize = 1;
-/// Key index of a member whose id is higher than that of the node under test.
+/// Index of the test identity of a member whose bot id is higher than that of the node under test.
 pub const HIGH_MEMBER: usize = 2;
-/// Key index of a bot that is not a member.
+/// Index of the test identity of a bot that is not a member of the community.
 pub const NON_MEMBER: usize = 3;
 
-/// Number of identities.
+/// Number of test identities (key pairs) that the fuzz targets use.
 pub const KEY_COUNT: usize = 4;
 
 pub(crate) struct Key {
@@ -29,7 +29,7 @@ pub(crate) struct Key {
     pub(crate) identity: Identity,
 }
 
-/// Returns all identities, sorted by id. They are derived once per process.
+/// Returns all test identities, sorted by bot id. They are derived once per process.
 pub(crate) fn keys() -> &'static [Key; KEY_COUNT] {
     static KEYS: OnceLock<[Key; KEY_COUNT]> = OnceLock::new();
     KEYS.get_or_init(|| {
@@ -42,19 +42,19 @@ pub(crate) fn keys() -> &'static [Key; KEY_COUNT] {
     })
 }
 
-/// Returns the identity with the given key index.
+/// Returns the test identity (key pair) with the given index.
 #[must_use]
 pub fn identity(key_index: usize) -> &'static Identity {
     &keys()[key_index].identity
 }
 
-/// Returns the bot id with the given key index.
+/// Returns the bot id of the test identity with the given index.
 #[must_use]
 pub fn id(key_index: usize) -> BotId {
     identity(key_index).id()
 }
 
-/// Returns the ids of the three members.
+/// Returns the bot ids of the three members of the community that the fuzz targets use.
 #[must_use]
 pub fn members() -> &'static Arc<BTreeSet<BotId>> {
     static MEMBERS: OnceLock<Arc<BTreeSet<BotId>>> = OnceLock::new();
@@ -67,18 +67,20 @@ pub fn community() -> CommunityId {
     CommunityId::from_name("fuzz")
 }
 
-/// The options of a [`HandshakeConfig`].
+/// The options from which a fuzz target's [`HandshakeConfig`] is built.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HandshakeOptions {
-    /// Whether to use [`HashCrypto`] instead of the real provider.
+    /// Whether to use the fast, insecure [`HashCrypto`] instead of real cryptography.
     pub hash_crypto: bool,
-    /// Whether to prefer AES-GCM.
+    /// Whether the handshake prefers AES-GCM to ChaCha20-Poly1305.
     pub aes: bool,
-    /// Whether to use a community other than [`community`].
+    /// Whether to use a different community id than the node under test, so that a handshake with
+    /// it must fail.
     pub other_community: bool,
 }
 
-/// Returns the handshake configuration for a key index. Each is built once per process.
+/// Returns the handshake configuration for the test identity with the given index. Each
+/// configuration is built once per process.
 #[must_use]
 pub fn handshake_config(key_index: usize, options: HandshakeOptions) -> Arc<HandshakeConfig> {
     static CONFIGS: [OnceLock<Arc<HandshakeConfig>>; 8 * KEY_COUNT] =

@@ -1,4 +1,5 @@
-//! A reference model of broadcast in a network of three bots.
+//! A reference model that predicts which broadcast posts are delivered in a fuzzed simulation of
+//! three bots.
 //!
 //! [`Model`] derives from the schedule alone which posts each bot must receive, which it may
 //! receive, and in what order. It does not model links, storage or queues. Times are milliseconds
@@ -9,7 +10,7 @@ use std::time::Duration;
 use interbot::protocol::broadcast::MAX_POST_BODY;
 use interbot::sim::{FaultPoint, Scenario, Schedule, ScheduleStep, SimTopology, TimedStep};
 
-/// Number of bots in the network.
+/// Number of bots in the simulated network that is fuzzed.
 pub const BOTS: usize = 3;
 /// Deadline for the delivery of a post on an undisturbed path: 3 s of waiting for missing
 /// predecessors, plus a wide margin for two hops of 10 ms and a storage write of 1 ms.
@@ -17,48 +18,56 @@ const DELIVERY_DEADLINE_MS: u64 = 4_500;
 /// Time to recover from a dead link: 35 s for the keepalive to detect it, plus the backoff from the
 /// dials that fail meanwhile.
 const RECOVERY_MS: u64 = 160_000;
-/// Maximum dial backoff: 10 min plus 50 % jitter, measured by a slow clock.
+/// Longest delay before a bot redials a peer, in milliseconds: 10 min plus 50 % jitter, plus a
+/// margin for a clock that runs slow.
 const MAX_BACKOFF_MS: u64 = 1_080_000;
-/// Time for which a link must stay open to reset its dial backoff: 60 s, measured by a slow clock.
+/// Milliseconds for which a link must stay open to reset its redial backoff: 60 s, plus a margin
+/// for a clock that runs slow.
 const BACKOFF_RESET_MS: u64 = 75_000;
-/// Volume of posts within [`FLOOD_MS`] up to which backpressure cannot delay an author.
+/// Bytes of posts within [`FLOOD_MS`] above which backpressure may delay them, so that the
+/// reference model no longer requires timely delivery.
 const FLOOD_BYTES: usize = 128 * 1024;
-/// Length of the window to which [`FLOOD_BYTES`] applies.
+/// Length in milliseconds of the window over which posted bytes are summed and compared with
+/// [`FLOOD_BYTES`].
 const FLOOD_MS: u64 = 60_000;
 
 /// A post that was delivered to a bot's application.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// Time of delivery, relative to the start of the schedule.
+    /// Time at which the post was delivered, relative to the start of the simulation schedule.
     pub at: Duration,
-    /// Index of the author.
+    /// Index of the simulated bot that published the post.
     pub author: usize,
-    /// Body of the post.
+    /// Payload of the delivered post.
     pub body: Vec<u8>,
 }
 
-/// A post that the schedule publishes.
+/// A broadcast post that a simulated bot is scheduled to publish.
 #[derive(Debug)]
 struct Post {
     at: u64,
     author: usize,
     body: Vec<u8>,
-    /// Whether the author is able to send the post.
+    /// Whether the post's author can send it, which is not the case if the author is down or paused
+    /// at that time.
     is_sent: bool,
 }
 
-/// The posts and link outages that follow from a schedule.
+/// A reference model that predicts, from a simulation's schedule of posts and faults, which posts
+/// each bot must and may receive.
 #[derive(Debug)]
 pub struct Model<'a> {
     scenario: &'a Scenario,
     steps: &'a [TimedStep],
-    /// The time at which all faults are healed.
+    /// The time at which the simulator heals all injected faults, in milliseconds since the start
+    /// of the schedule.
     end: u64,
     posts: Vec<Post>,
 }
 
 impl<'a> Model<'a> {
-    /// Builds the model for `schedule`, which must be sorted by time.
+    /// Builds the reference model of post deliveries for a `schedule` of posts and faults, which
+    /// must be sorted by time.
     #[must_use]
     pub fn new(scenario: &'a Scenario, schedule: &'a Schedule) -> Self {
         let steps = &schedule.steps[..];
@@ -101,8 +110,8 @@ impl<'a> Model<'a> {
         model
     }
 
-    /// Checks the posts that were delivered to the honest bot `bot`, given in order of delivery,
-    /// and returns a description of each violation.
+    /// Compares the posts that the honest `bot` received, in order of delivery, with the reference
+    /// model. Returns a description of each missing, duplicate, reordered or unexpected post.
     #[must_use]
     pub fn violations(&self, bot: usize, deliveries: &[Delivery]) -> Vec<String> {
         let mut violations = Vec::new();
@@ -199,7 +208,8 @@ impl<'a> Model<'a> {
         self.scenario.adversaries.is_empty() && !matches!(self.scenario.topology, SimTopology::Ring)
     }
 
-    /// Returns `true` if `a` and `b` are honest and are neighbours in the topology.
+    /// Returns `true` if the simulated bots `a` and `b` are both honest and are neighbours in the
+    /// network topology.
     fn is_linked(&self, a: usize, b: usize) -> bool {
         let neighbours = match self.scenario.topology {
             SimTopology::Star => a.min(b) == 0,
@@ -217,8 +227,8 @@ impl<'a> Model<'a> {
                 && body.strip_suffix(b" (twin)") == Some(&post.body[..]))
     }
 
-    /// Returns `true` if `bot` can send the post of step `index`: it is running, is not paused, and
-    /// keeps running until the post is durable.
+    /// Returns `true` if `bot` can send the post that schedule step `index` publishes: the bot is
+    /// running, is not paused, and keeps running until the post is durable.
     fn can_send(&self, index: usize, bot: usize) -> bool {
         let at = self.steps[index].at_ms;
         let is_up = self.steps[..index]
@@ -262,8 +272,8 @@ impl<'a> Model<'a> {
         (is_up != Some(false) || crash_cancelled) && !is_paused && durable
     }
 
-    /// Returns `true` if a crash between `from` and `to` may have lost the delivery cursors of
-    /// `bot`. A clean shutdown preserves them.
+    /// Returns `true` if a crash between the times `from` and `to` may have made `bot` forget which
+    /// posts it has delivered. A clean shutdown never does.
     fn may_lose_cursors(&self, bot: usize, from: u64, to: u64) -> bool {
         self.steps.iter().enumerate().any(|(index, step)| {
             let crashes =
@@ -272,7 +282,8 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// Returns the time of the first restart of `bot` after step `index`.
+    /// Returns the time in milliseconds at which the simulated `bot` first restarts after schedule
+    /// step `index`.
     fn restart_after(&self, index: usize, bot: usize) -> u64 {
         self.next_step_time(
             index,
@@ -280,8 +291,8 @@ impl<'a> Model<'a> {
         )
     }
 
-    /// Returns the time of the first step after step `index` that satisfies `predicate`, or the
-    /// time at which all faults are healed if there is none.
+    /// Returns the time of the first schedule step after step `index` that satisfies `predicate`.
+    /// If there is none, returns the time at which the simulator heals all faults.
     fn next_step_time(&self, index: usize, predicate: impl Fn(&ScheduleStep) -> bool) -> u64 {
         self.steps[index + 1..]
             .iter()
@@ -289,8 +300,8 @@ impl<'a> Model<'a> {
             .map_or(self.end, |step| step.at_ms)
     }
 
-    /// Returns `true` if the link between `a` and `b` has recovered from all earlier outages by
-    /// time `at`, and has no new outage before the delivery deadline.
+    /// Returns `true` if the link between the bots `a` and `b` has recovered from all earlier
+    /// outages by time `at`, and stays up long enough to deliver a post sent at that time.
     fn is_link_stable(&self, a: usize, b: usize, at: u64) -> bool {
         let mut outage: Option<(u64, u64)> = None;
         for index in 0..self.steps.len() {
@@ -311,8 +322,8 @@ impl<'a> Model<'a> {
         outage.is_none_or(|(since, until)| reopened_by(since, until) < at)
     }
 
-    /// Returns the end of the outage that step `index` causes on the link between `a` and `b`, or
-    /// `None` if it causes none.
+    /// Returns the time at which the outage that schedule step `index` causes on the link between
+    /// the bots `a` and `b` ends, or `None` if the step causes no outage.
     fn outage_end(&self, index: usize, a: usize, b: usize) -> Option<u64> {
         let TimedStep { at_ms, step } = &self.steps[index];
         let is_end = |bot: &usize| *bot == a || *bot == b;
@@ -347,8 +358,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Returns the sum of the backward jumps of the clock of `bot`, up to and including step
-    /// `index`.
+    /// Returns the total milliseconds by which the clock of the simulated `bot` has been set back,
+    /// up to and including schedule step `index`.
     fn total_backward_jump(&self, index: usize, bot: usize) -> u64 {
         let backward_jump = |step: &TimedStep| match step.step {
             ScheduleStep::JumpClock { bot: target, ms } if target == bot => {

@@ -9,46 +9,51 @@ use interbot::{CloseCode, CloseReason, Instant};
 /// A server's decision about an incoming handshake.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Admission {
-    /// Admit the client.
+    /// The server admits the client and completes the handshake.
     #[default]
     Admit,
-    /// Refuse after CONNECT, before signing anything.
+    /// The server refuses the handshake on the client's first frame (CONNECT), before signing
+    /// anything.
     RefuseConnect(CloseCode),
-    /// Refuse after the client has authenticated.
+    /// The server refuses the handshake after the client has authenticated.
     RefuseAuthenticated(CloseCode),
 }
 
-/// One end of a link, with its history. Every method panics if the link violates an invariant.
+/// A link endpoint for fuzzing that logs all of its input and output. Every method panics if the
+/// link violates an invariant.
 #[derive(Debug)]
 pub struct MonitoredLink {
-    /// The wrapped link.
+    /// The link state machine whose input and output are logged and checked.
     pub link: Link,
     side: Side,
     admission: Admission,
-    /// The bytes that the link consumed until it closed.
+    /// All input bytes that the monitored link consumed before it closed.
     pub consumed: Vec<u8>,
-    /// All bytes that the link has output.
+    /// All bytes that the monitored link has produced for its peer.
     pub emitted: Vec<u8>,
-    /// Length of the prefix of `emitted` that [`take_output`](Self::take_output) has returned.
+    /// Number of the link's output bytes that [`take_output`](Self::take_output) has already
+    /// returned.
     pub forwarded: usize,
-    /// The messages that the link has received.
+    /// The decrypted messages that the monitored link has received from its peer.
     pub messages: Vec<Bytes>,
-    /// Number of bytes that the link had consumed when it opened, or `None` if it never opened.
+    /// Number of input bytes that the link had consumed when its handshake completed, or `None` if
+    /// it has not completed.
     pub opened_at_offset: Option<usize>,
     /// The transcript hash of the handshake, once the link has opened.
     pub transcript: Option<[u8; 32]>,
-    /// Whether the link has received a valid CONNECT.
+    /// Whether the monitored server has received a valid CONNECT, the first frame of the handshake.
     connect_received: bool,
     /// `Some` once the link has closed. The inner value is the reported reason, or `None` if the
     /// harness closed the link.
     pub closed: Option<Option<CloseReason>>,
 }
 
-/// Upper bound on the bytes that one end sends during a handshake.
+/// Upper bound on the bytes that a client or a server sends during a link handshake.
 const MAX_HANDSHAKE_BYTES: usize = 2 * (5 + 2048 + 5 + 275);
 
 impl MonitoredLink {
-    /// Wraps a newly created link. `admission` applies only if `side` is the server.
+    /// Starts monitoring a newly created link. If `side` is the server, `admission` decides whether
+    /// it admits or refuses the client.
     #[must_use]
     pub fn new(link: Link, side: Side, admission: Admission) -> Self {
         let mut monitored = Self {
@@ -68,7 +73,8 @@ impl MonitoredLink {
         monitored
     }
 
-    /// Passes `bytes` to the link, and handles all resulting steps.
+    /// Passes received `bytes` to the monitored link, and handles the resulting handshake progress,
+    /// messages and closure.
     pub fn feed(&mut self, now: Instant, bytes: &[u8]) {
         let was_closed = self.closed.is_some();
         let mut input = bytes;
@@ -115,7 +121,7 @@ impl MonitoredLink {
         self.collect(was_closed);
     }
 
-    /// Fires the link's timers.
+    /// Fires the monitored link's expired timers, and records the reason if this closes the link.
     pub fn timeout(&mut self, now: Instant) {
         let was_closed = self.closed.is_some();
         if let Some(reason) = self.link.handle_timeout(now) {
@@ -124,7 +130,8 @@ impl MonitoredLink {
         self.collect(was_closed);
     }
 
-    /// Calls `f` on the wrapped link, and collects the resulting output.
+    /// Calls `f` on the monitored link, then logs the bytes that the link has output and checks its
+    /// invariants.
     pub fn with<T>(&mut self, f: impl FnOnce(&mut Link) -> T) -> T {
         let was_closed = self.closed.is_some();
         let result = f(&mut self.link);

@@ -1,4 +1,4 @@
-//! The harness for the `node` target.
+//! The harness for the fuzz target that tests a complete node.
 //!
 //! The harness plays the host, the storage and all peers of one [`Node`], driven by a list of
 //! operations. It checks that:
@@ -39,7 +39,7 @@ use crate::keys::{
 use crate::monitor::{Admission, MonitoredLink};
 use crate::tracker::StreamTracker;
 
-/// The input of one fuzzing run.
+/// The input of one run of the node fuzz target: a configuration flag and a list of operations.
 #[derive(Arbitrary, Debug)]
 pub struct Input {
     /// Whether the node accepts two inbound links instead of one.
@@ -47,29 +47,32 @@ pub struct Input {
     ops: Vec<Op>,
 }
 
-/// An action of the host, of a peer or of the network. `index` selects a link, or a write in
-/// `Persisted`, and wraps around.
+/// One step of the fuzz input: an action of the node's host, of a peer or of the network. `index`
+/// selects a link (in `Persisted`, a storage write), modulo their number.
 #[derive(Arbitrary, Debug)]
 enum Op {
-    /// A peer connects to the node, with a mismatched channel binding if `bound` is set.
+    /// A peer connects to the node under test, with a mismatched TLS channel binding if `bound` is
+    /// set.
     Accept { role: PeerRole, bound: bool },
-    /// The host adds a dial target.
+    /// The host asks the node under test to connect to a bot and stay connected.
     Dial { key: u8 },
-    /// The host removes a dial target.
+    /// The host asks the node under test to disconnect from a bot and stop redialling it.
     Disconnect { key: u8 },
-    /// A dial succeeds and reaches `role`, which refuses the handshake if `refuse` is set.
+    /// An outgoing connection of the node reaches a peer of the kind `role`. The peer refuses the
+    /// handshake if `refuse` is set.
     Dialled {
         index: u8,
         role: PeerRole,
         refuse: Option<u8>,
     },
-    /// Up to `len` bytes in flight reach the node.
+    /// The simulated network delivers up to `len` queued bytes to the node under test.
     ToNode { index: u8, len: u16 },
-    /// The bytes in flight to the node are modified.
+    /// An attacker modifies the bytes that are in flight to the node under test.
     Modify { index: u8, edit: Edit },
-    /// Arbitrary bytes reach the node, ahead of those in flight.
+    /// An attacker injects arbitrary bytes, which reach the node under test ahead of the bytes
+    /// already in flight.
     Raw { index: u8, bytes: Vec<u8> },
-    /// All bytes in flight reach the peer.
+    /// The simulated network delivers all bytes that the node has sent on one link to the peer.
     ToPeer { index: u8 },
     /// A peer sends a message, which reaches the node immediately if `immediately` is set.
     PeerSends {
@@ -77,52 +80,57 @@ enum Op {
         message: PeerMessage,
         immediately: bool,
     },
-    /// The host reports that it has written bytes to a stream.
+    /// The host reports to the node that it has written this many of a link's outgoing bytes to the
+    /// socket.
     Written { index: u8, bytes: u32 },
-    /// The host reports that a stream has closed.
+    /// The host reports to the node that a link's underlying connection has closed.
     Disconnected { index: u8 },
-    /// The host passes a link id that the node never issued.
+    /// The host calls the node with a link id that the node never issued.
     UnknownLink { call: u8, bytes: Vec<u8> },
     /// The clock advances, and the host fires the node's timers.
     Advance { millis: u32 },
-    /// The host passes an earlier time in one call.
+    /// The host's clock goes backwards: one call to the node carries an earlier time than the
+    /// previous call.
     ClockRegression { millis: u32 },
     /// The clock advances to the node's deadline, and the host fires its timers.
     Wake,
-    /// The host reports a write as durable.
+    /// The host reports to the node that a storage write has become durable.
     Persisted { index: u8 },
     /// The host publishes a post of `len` bytes.
     Publish { len: u16 },
-    /// The host closes a link.
+    /// The host asks the node under test to close a link with the given close code.
     Close { index: u8, code: u8 },
     /// The host shuts the node down.
     ShutDown,
-    /// The host executes up to `times` actions.
+    /// The host polls the node and executes up to `times` of the actions that it requests.
     Poll { times: u8 },
-    /// All pending writes, dials and transfers complete, until the network is idle.
+    /// The harness completes all pending storage writes, connection attempts and transfers, until
+    /// the simulated network is idle.
     Settle,
     /// The node is restored from its stored state, after a crash or a clean shutdown.
     Restart { crash: bool },
 }
 
-/// The party at the other end of a stream.
+/// The kind of simulated peer at the other end of a connection to the node under test.
 #[derive(Arbitrary, Clone, Copy, Debug)]
 enum PeerRole {
     LowMember,
     HighMember,
     NonMember,
-    /// A peer that has the node's own key.
+    /// A peer that authenticates with the same key as the node under test.
     OwnKey,
-    /// A member that connects as an applicant.
+    /// A peer that has a member's key but connects as an applicant for membership.
     Applicant,
-    /// No link end, so the stream carries only injected bytes.
+    /// A peer that does not run the protocol, so the connection carries only bytes that the fuzzer
+    /// injects.
     RawBytes,
 }
 
-/// What a peer sends on its link.
+/// A message that a simulated peer sends to the node under test.
 #[derive(Arbitrary, Debug)]
 enum PeerMessage {
-    /// A validly signed post. If `near_max` is set, `seq` counts down from `u64::MAX`.
+    /// A validly signed broadcast post. If `near_max` is set, its sequence number is
+    /// `u64::MAX - seq`, to test overflow.
     Post {
         author: u8,
         incarnation: u8,
@@ -130,7 +138,7 @@ enum PeerMessage {
         near_max: bool,
         len: u16,
     },
-    /// A post with one bit flipped.
+    /// A signed broadcast post that is corrupted by flipping one bit.
     CorruptedPost {
         author: u8,
         incarnation: u8,
@@ -138,18 +146,21 @@ enum PeerMessage {
         offset: u16,
         bit: u8,
     },
-    /// A message with arbitrary content.
+    /// A correctly encrypted message whose content is arbitrary bytes from the fuzzer.
     Bytes(Vec<u8>),
-    /// Twice this number of pings, whose responses the host never reports as written.
+    /// A flood of keepalive pings, twice as many as the given number, from a peer that appears
+    /// never to read the responses.
     Pings(u8),
-    /// A close record with this code.
+    /// An encrypted record that closes the link with the given close code.
     Close(u8),
 }
 
-/// The send window of each link.
+/// The send window of each link of the node under test: how many bytes may wait at the host to be
+/// written.
 const WINDOW_BYTES: usize = 2048;
 
-/// Returns limits that are low enough for a short run to reach.
+/// Returns resource limits for the node under test that are low enough for a short fuzz run to
+/// reach.
 fn limits(two_inbound: bool) -> Limits {
     let mut limits = Limits::default();
     limits.max_pending_handshakes = 3;
@@ -173,8 +184,8 @@ fn limits(two_inbound: bool) -> Limits {
     limits
 }
 
-/// Allowance for a link's control records at the host, in addition to the send window and one
-/// message. It covers hundreds of unread keepalive responses, more than an honest peer causes.
+/// Bytes of control records, such as keepalive responses, that may wait unwritten at the host
+/// beyond a link's send window and one message. An honest peer causes far fewer.
 const MAX_CONTROL_BYTES: usize = 9 * 1024;
 
 /// Number of bytes that the client sends during a handshake.
@@ -207,42 +218,48 @@ fn unknown_link() -> LinkId {
     })
 }
 
-/// A peer's end of a stream.
+/// A simulated peer's side of one connection to the node under test.
 struct Peer {
     end: MonitoredLink,
-    /// Key index of the peer.
+    /// Index of the test identity that the simulated peer uses.
     key_index: usize,
-    /// Whether the node may open a link with this peer.
+    /// Whether this peer is a legitimate member, with which the node under test may complete a
+    /// handshake.
     member: bool,
-    /// Number of received messages that have been checked.
+    /// Number of the messages received by this peer that the fuzz harness has already checked.
     checked: usize,
 }
 
-/// The host's view of one link, and the bytes in flight on it.
+/// The simulated host's state for one connection of the node under test, including the bytes in
+/// flight.
 struct Stream {
-    /// The dialled bot, or `None` for an inbound stream.
+    /// The bot that the node dialled, or `None` for an inbound connection.
     dialled: Option<BotId>,
-    /// Whether the stream has been established. It may have closed since.
+    /// Whether the transport connection was ever established, even if it has closed since.
     established: bool,
     peer: Option<Peer>,
     /// Tracks how much of the peer's output has reached the node unmodified.
     tracker: StreamTracker,
-    /// Bytes in flight to the node.
+    /// Bytes in flight on this connection from the peer to the node under test.
     to_node: Vec<u8>,
-    /// Bytes in flight to the peer.
+    /// Bytes in flight on this connection from the node under test to the peer.
     to_peer: Vec<u8>,
-    /// Bytes that the node has sent and the host has not reported as written.
+    /// Number of bytes that the node has asked the host to send, and that the host has not yet
+    /// reported as written.
     unwritten: usize,
-    /// Size of the largest single input to the node, which may consist entirely of pings.
+    /// Size of the largest chunk of bytes passed to the node at once. The send buffer may exceed
+    /// its limit by this much, because the chunk may be all pings that need responses.
     max_input_len: usize,
     paused: bool,
-    /// Whether the host has reported the stream as closed.
+    /// Whether the host has reported to the node that this connection has closed.
     disconnected: bool,
-    /// Whether the node has emitted `CloseLink`.
+    /// Whether the node has asked the host to close this connection, with a `CloseLink` action.
     close_seen: bool,
-    /// Whether the node has emitted `LinkUp`.
+    /// Whether the node has reported a completed handshake on this connection, with a `LinkUp`
+    /// event.
     link_up: bool,
-    /// The reason from `LinkDown`, once the node has emitted it.
+    /// Why the link closed, as the node reported in its `LinkDown` event, or `None` before that
+    /// event.
     closed: Option<CloseReason>,
 }
 
@@ -270,7 +287,7 @@ impl Stream {
         self.established && !self.disconnected && !self.close_seen
     }
 
-    /// Puts the peer's pending output in flight.
+    /// Queues the simulated peer's pending output for delivery to the node under test.
     fn collect(&mut self) {
         if let Some(peer) = &mut self.peer {
             let output = peer.end.take_output();
@@ -280,42 +297,49 @@ impl Stream {
     }
 }
 
-/// The node under test, and the state of its host, storage and peers.
+/// The fuzz harness: the node under test, and the state of its simulated host, storage and peers.
 struct Harness {
     node: Node,
     two_inbound: bool,
     now: Instant,
-    /// The deadline that the node returned when it was last idle.
+    /// The time at which the node wants its timers fired, as it reported when it was last idle.
     wake_at: Option<Instant>,
     streams: BTreeMap<LinkId, Stream>,
-    /// The keys of `streams`, in order of creation.
+    /// The link ids of all connections since the node last started, in order of creation.
     ids: Vec<LinkId>,
     /// The bots that the host has requested the node to stay connected to.
     dial_targets: BTreeSet<BotId>,
-    /// Writes that the node has requested and that are not durable yet.
+    /// Storage writes that the node has requested and that are not durable yet.
     writes: Vec<(PersistId, StorageItem)>,
     disk: BTreeMap<Bytes, StorageItem>,
-    /// Id of the latest requested write.
+    /// Id of the latest storage write that the node has requested.
     last_write: u64,
-    /// Id of the latest durable write.
+    /// Id of the latest storage write that the host has reported as durable.
     durable: u64,
-    /// Ids of all writes that this incarnation has requested.
+    /// Ids of all storage writes that the node has requested since it last started.
     issued: Vec<PersistId>,
-    /// Own posts for which the node has not requested a write yet.
+    /// Posts published by the node under test whose sequence numbers it has not yet asked to
+    /// persist.
     awaiting_write: VecDeque<PostId>,
-    /// The id of the write for each own post, or `u64::MAX` until the write is requested.
+    /// For each post that the node published, the id of the storage write that must be durable
+    /// before the post is sent, or `u64::MAX` until that write is requested.
     own_posts: BTreeMap<PostId, u64>,
-    /// Own posts for which the node has emitted `Published`.
+    /// The node's own posts that it has confirmed with a `Published` event.
     published: BTreeSet<PostId>,
-    /// Length of the longest post body so far, in bytes.
+    /// Length in bytes of the longest post body that the node or a peer has produced in this fuzz
+    /// run.
     max_body_len: usize,
-    /// The bodies of the own posts that any peer has received, across all incarnations.
+    /// The bodies of the node's own posts that any peer has received, kept across restarts to
+    /// detect reuse of a post id.
     sent_posts: BTreeMap<PostId, Bytes>,
-    /// The posts that this incarnation has delivered, and the link on which each arrived.
+    /// The posts that the node has delivered to its application since it last started, and the link
+    /// on which each arrived.
     delivered: BTreeMap<PostId, LinkId>,
-    /// The latest delivered post of each author, across all incarnations.
+    /// The latest post of each author that the node has delivered, kept across restarts to check
+    /// the delivery order.
     last_delivered: BTreeMap<BotId, PostId>,
-    /// Whether `publish` has returned `Busy` since the last `PublishReady`.
+    /// Whether the node is applying backpressure: `publish` has returned `Busy`, and no
+    /// `PublishReady` event has followed yet.
     is_busy: bool,
     busy_count: usize,
     ready_count: usize,
@@ -323,7 +347,7 @@ struct Harness {
     challenges: ChallengeCache,
 }
 
-/// Runs the first 96 operations of `input`, then shuts the node down.
+/// Runs the first 96 operations of the fuzz input against a new node, then shuts the node down.
 ///
 /// # Panics
 ///
@@ -383,7 +407,8 @@ fn post(author: u8, incarnation: u8, seq: u64, len: u16) -> Post {
 }
 
 impl Harness {
-    /// Returns the link selected by `n`, or `None` if there has been no link yet.
+    /// Maps the fuzzed number `n` to the id of one of the node's links, or returns `None` if there
+    /// has been no link yet.
     fn link_at(&self, n: u8) -> Option<LinkId> {
         self.ids
             .get(usize::from(n) % self.ids.len().max(1))
@@ -524,7 +549,8 @@ impl Harness {
         }
     }
 
-    /// Accepts an inbound stream from `role`, and puts the peer's CONNECT in flight.
+    /// Makes the node accept a connection from a simulated peer of the kind `role`, and queues the
+    /// peer's first handshake frame for delivery.
     fn accept(&mut self, role: PeerRole, bound: bool) {
         let binding = if bound {
             ChannelBinding::TlsExporter([9; 32])
@@ -584,14 +610,16 @@ impl Harness {
         self.ids.push(link);
     }
 
-    /// Returns a handshake seed that differs for each link and incarnation.
+    /// Returns a random seed for a simulated peer's handshake, which differs for each link and each
+    /// restart of the node.
     fn seed(&self) -> [u8; 32] {
         let mut seed = [self.incarnation; 32];
         seed[..8].copy_from_slice(&(self.ids.len() as u64).to_be_bytes());
         seed
     }
 
-    /// Completes the dial of `link`, and connects the stream to `role` if the dial was pending.
+    /// Reports to the node that its outgoing connection `link` is established. If the dial was
+    /// still pending, attaches a simulated peer of the kind `role`.
     fn dialled(&mut self, link: LinkId, role: PeerRole, refuse: Option<u8>) {
         let seed = self.seed();
         let Some(stream) = self.streams.get_mut(&link) else {
@@ -645,7 +673,7 @@ impl Harness {
             .handle_dialled(self.now, link, ChannelBinding::None);
     }
 
-    /// Delivers up to `len` bytes in flight to the node.
+    /// Delivers up to `len` of the bytes in flight on `link` to the node under test.
     fn feed_node(&mut self, link: LinkId, len: usize) {
         let Some(stream) = self.streams.get_mut(&link) else {
             return;
@@ -670,7 +698,8 @@ impl Harness {
         }
     }
 
-    /// Delivers all bytes in flight to the peer, and checks the messages that it receives.
+    /// Delivers all bytes that the node has sent on `link` to the simulated peer, and checks the
+    /// messages that the peer receives.
     fn feed_peer(&mut self, link: LinkId) {
         let now = self.now;
         let Some(stream) = self.streams.get_mut(&link) else {
@@ -697,7 +726,8 @@ impl Harness {
         }
     }
 
-    /// Checks a message that the peer on `link` has received from the node.
+    /// Checks a post that the node has sent to the peer on `link`: the node's own posts must be
+    /// durable and have unique ids, and other posts must not return to their sender.
     fn check_received(&mut self, link: LinkId, message: &Bytes) {
         if MessageKind::of(message) != Some(MessageKind::Post) {
             // Other targets cover HEAD gossip and Plumtree's control messages.
@@ -729,7 +759,8 @@ impl Harness {
         }
     }
 
-    /// Makes the peer on the selected link send `message`.
+    /// Makes the simulated peer on the link selected by `index` send `message` to the node under
+    /// test.
     fn send_from_peer(&mut self, index: u8, message: &PeerMessage) {
         let now = self.now;
         let Some(link) = self.link_at(index) else {
@@ -785,7 +816,8 @@ impl Harness {
         stream.collect();
     }
 
-    /// Makes the peer on `link` send up to `times` pings.
+    /// Makes the simulated peer on `link` send up to `times` keepalive pings to the node under
+    /// test.
     ///
     /// A link sends a new ping only after the previous response, so the responses are delivered to
     /// the peer. They are never reported as written, so to the node the peer appears not to read.
@@ -869,7 +901,8 @@ impl Harness {
         }
     }
 
-    /// Checks and executes one action.
+    /// Executes one action that the node has requested from its host, after checking that the
+    /// action is valid in the current state.
     fn execute(&mut self, action: Action) {
         let link = match &action {
             Action::Send { link, .. }
@@ -938,7 +971,8 @@ impl Harness {
         }
     }
 
-    /// Checks an event against the state of the host.
+    /// Checks that an event from the node under test is consistent with what the simulated host has
+    /// observed.
     fn check_event(&mut self, event: Event) {
         match event {
             Event::LinkUp {
@@ -1015,7 +1049,8 @@ impl Harness {
         }
     }
 
-    /// Executes actions until the node is idle, then checks its links and its backpressure state.
+    /// Executes the node's actions until it is idle. Then checks that its list of links matches its
+    /// events, and that it does not block publishing forever.
     fn drain(&mut self) {
         let mut polls = 0;
         while self.poll() {
@@ -1064,7 +1099,8 @@ impl Harness {
         );
     }
 
-    /// Completes all writes, dials and transfers, without advancing the clock, until none is left.
+    /// Completes storage writes, connection attempts and transfers, without advancing the clock,
+    /// until none is pending.
     fn settle(&mut self) {
         for _ in 0..256 {
             let mut busy = self.poll();
@@ -1175,7 +1211,8 @@ impl Harness {
         self.drain();
     }
 
-    /// Runs the checks for the end of a run.
+    /// Ends a fuzz run by checking that the node redials all requested peers, closes every link on
+    /// shutdown, and can be restored from storage.
     fn finish(&mut self) {
         self.drain();
         self.wake();

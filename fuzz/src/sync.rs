@@ -1,4 +1,4 @@
-//! A minimal store and entry generators for the sync session targets.
+//! A minimal key-value store and entry generators for the fuzz targets that test Merkle tree sync.
 
 use std::collections::BTreeMap;
 
@@ -8,21 +8,21 @@ use interbot::protocol::data::sync::{ReceivedEntry, SyncStore};
 use interbot::protocol::data::{EntryHash, EntryVersion, Tree, TreeEntry, TreeKey};
 use sha2::{Digest, Sha256};
 
-/// The parameters of a tree entry, chosen so that key fingerprints, hashes and versions
+/// The fuzzed parameters of a Merkle tree entry, designed so that key prefixes, hashes and versions
 /// often collide.
 #[derive(Arbitrary, Clone, Copy, Debug)]
 pub struct EntrySpec {
-    /// Selects the first four bytes of the key. Values below 256 share a long prefix, and all
-    /// others are spread over the key space.
+    /// Selects the first four bytes of the entry's Merkle tree key. Values below 256 give keys with
+    /// a long common prefix, and all others are spread over the key space.
     pub prefix: u16,
-    /// The last byte of the key.
+    /// The last byte of the fuzzed entry's 32-byte Merkle tree key.
     pub last: u8,
-    /// Selects the version and the entry hash.
+    /// A fuzzed byte from which both the version and the hash of the Merkle tree entry are derived.
     pub version: u8,
 }
 
 impl EntrySpec {
-    /// Builds the tree entry.
+    /// Builds the Merkle tree entry (key, version and hash) that these fuzzed parameters describe.
     pub fn entry(self) -> TreeEntry {
         let prefix = if self.prefix < 256 {
             u32::from(self.prefix)
@@ -46,7 +46,8 @@ impl EntrySpec {
     }
 }
 
-/// Returns entry `number` of a pseudorandom set that both sides of a session share.
+/// Returns the pseudorandom Merkle tree entry with the given `number`, for filling both stores of a
+/// sync session with identical data.
 pub fn common(number: u64) -> TreeEntry {
     let hash = |domain: u8| {
         Sha256::new()
@@ -62,10 +63,11 @@ pub fn common(number: u64) -> TreeEntry {
     }
 }
 
-/// A [`SyncStore`] in which the payload of an entry is its own 72-byte encoding.
+/// A minimal [`SyncStore`] for fuzzing. It holds no values, and transfers each Merkle tree entry as
+/// its 72-byte key, version and hash.
 #[derive(Clone, Debug)]
 pub struct Store {
-    /// The Merkle tree of the entries.
+    /// The Merkle tree that holds all entries of this store.
     pub tree: Tree,
 }
 
@@ -82,7 +84,8 @@ impl Store {
         self.tree.insert(entry);
     }
 
-    /// Checks and inserts the entries that a sync session has received.
+    /// Inserts the entries received in a sync session into the store, after checking that each
+    /// matches its payload.
     pub fn merge(&mut self, received: Vec<ReceivedEntry>) {
         for ReceivedEntry { entry, payload } in received {
             assert_eq!(payload, entry.to_bytes()[..]);
@@ -90,7 +93,7 @@ impl Store {
         }
     }
 
-    /// Returns all entries by key.
+    /// Returns all of the store's Merkle tree entries, as a map from their keys.
     pub fn entries(&self) -> BTreeMap<TreeKey, TreeEntry> {
         self.tree.iter().map(|entry| (entry.key, entry)).collect()
     }
@@ -114,7 +117,8 @@ impl SyncStore for Store {
     }
 }
 
-/// Builds a response to `request` that has a valid request hash and `bytes` as its body.
+/// Forges a response to the sync `request`: the request's truncated hash, which makes the initiator
+/// match the two, followed by `bytes`.
 pub fn response_to(request: &[u8], bytes: &[u8]) -> Vec<u8> {
     let hash = Sha256::digest(request);
     [&hash[..4], bytes].concat()

@@ -7,16 +7,18 @@ use crate::edit::frames;
 /// Compares the bytes written to one direction of a stream with the bytes delivered to the reader.
 #[derive(Debug, Default)]
 pub struct StreamTracker {
-    /// All bytes that the writer has written.
+    /// All bytes that the sender has written to the tracked stream, before any tampering.
     pub emitted: Vec<u8>,
     /// Length of the prefix of [`emitted`](Self::emitted) that was delivered unmodified.
     pub intact_len: usize,
-    /// The delivered bytes from the first modified byte onwards.
+    /// The bytes that the stream's reader has received, starting at the first byte that an attacker
+    /// modified.
     modified: Vec<u8>,
 }
 
 impl StreamTracker {
-    /// Registers `bytes` as delivered to the reader.
+    /// Records that the stream's reader has received `bytes`, and compares them with what the
+    /// sender wrote.
     pub fn deliver(&mut self, bytes: &[u8]) {
         let mut matching = 0;
         if self.modified.is_empty() {
@@ -30,14 +32,15 @@ impl StreamTracker {
         self.modified.extend_from_slice(&bytes[matching..]);
     }
 
-    /// Returns `true` if the delivered bytes are not a prefix of the written bytes.
+    /// Returns `true` if the stream was tampered with, that is, the delivered bytes are not a
+    /// prefix of the written bytes.
     #[must_use]
     pub fn is_modified(&self) -> bool {
         !self.modified.is_empty()
     }
 
-    /// Returns `true` if the reader has enough data to detect a modification: the first modified
-    /// record is complete, or its header is invalid.
+    /// Returns `true` if the stream's reader has received enough to detect tampering: the first
+    /// modified encrypted record is complete, or its header is invalid.
     #[must_use]
     pub fn is_modification_detectable(&self) -> bool {
         let ends = frames(&self.emitted).into_iter().map(|record| record.end);

@@ -1,4 +1,5 @@
-//! The harness that the targets for WS2P versions 1 and 2 share.
+//! The harness shared by the fuzz targets for versions 1 and 2 of WS2P, Duniter's peer-to-peer
+//! protocol.
 
 use std::sync::Arc;
 
@@ -7,13 +8,14 @@ use interbot_ws2p::{BlockSource, Blockstamp, Query, Ws2p, Ws2pAction, Ws2pConfig
 
 use crate::crypto::AcceptAllCrypto;
 
-/// Stands in an input for the node's challenge, which the fuzzer cannot guess.
+/// A byte pattern in the fuzz input that is replaced by the node's random handshake challenge,
+/// which the fuzzer cannot guess.
 pub const CHALLENGE_PLACEHOLDER: [u8; 32] = [0xcc; 32];
-/// Offset of the challenge in a plaintext CONNECT, after the version, currency, node id, public key
-/// and message type.
+/// Byte offset of the random challenge in a plaintext WS2P version 2 CONNECT message, after the
+/// version, currency, node id, public key and message type.
 const CHALLENGE_OFFSET: usize = 4 + 10 + 4 + 37 + 4;
 
-/// A blockchain that consists of one block.
+/// A stub Duniter blockchain with a single block, from which the fuzzed node serves block requests.
 struct OneBlock;
 
 impl BlockSource for OneBlock {
@@ -30,22 +32,23 @@ impl BlockSource for OneBlock {
     }
 }
 
-/// A WS2P node with one inbound link from the fuzzed peer.
+/// The fuzz harness: a WS2P node with one inbound connection, from a peer that the fuzzer controls.
 #[derive(Debug)]
 pub struct Harness {
-    /// The node under test.
+    /// The WS2P node that is being fuzzed.
     pub node: Ws2p,
-    /// The current time.
+    /// The current virtual time of the fuzz run.
     pub now: Instant,
-    /// The peer's current link.
+    /// The id of the current connection between the node and the peer that the fuzzer controls.
     pub link: LinkId,
-    /// The latest challenge that the node has sent. Used only in version 2.
+    /// The latest handshake challenge that the node has sent. Used only in WS2P version 2.
     pub challenge: [u8; 32],
     is_v2: bool,
 }
 
 impl Harness {
-    /// Creates a node and connects the peer, with version 2 if `config` enables it.
+    /// Creates a WS2P node and connects the fuzzer's peer to it, using protocol version 2 if
+    /// `config` enables it.
     #[must_use]
     pub fn new(config: Ws2pConfig) -> Self {
         let (now, is_v2) = (Instant::from_millis(1), config.v2.is_some());
@@ -78,7 +81,8 @@ impl Harness {
         self.drain();
     }
 
-    /// Executes all pending actions, and reconnects the peer if its link has closed.
+    /// Executes all pending actions of the WS2P node, and reconnects the fuzzer's peer if its
+    /// connection has closed.
     ///
     /// # Panics
     ///
