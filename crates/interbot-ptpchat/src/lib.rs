@@ -361,7 +361,7 @@ impl Ptpchat {
             _ => self.handle_routed(from, message),
         });
         if let Err(error) = result {
-            debug!(%from, %error, len = json.len(), "rejecting message");
+            debug!(%from, ?error, len = json.len(), "rejecting message");
             self.notify(PtpchatEvent::MessageRejected(from, error));
         }
     }
