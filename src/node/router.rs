@@ -122,6 +122,8 @@ impl Node {
                 };
                 if let Some(applicant) = applicant {
                     applicant.handle_receipt(receipt);
+                } else {
+                    trace!(?link, "dropping receipt: this bot is not an applicant");
                 }
                 Ok(0)
             }
