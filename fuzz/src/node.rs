@@ -166,18 +166,12 @@ fn limits(two_inbound: bool) -> Limits {
     limits.max_pending_handshakes = 3;
     limits.max_inbound_links = if two_inbound { 2 } else { 1 };
     limits.max_dial_targets = 2;
-    limits.handshake_rate = Rate {
-        per_second: 5,
-        burst: 8,
-    };
+    limits.handshake_rate = Rate::new(5, 8);
     limits.send_window_bytes = WINDOW_BYTES;
     limits.queue_high_bytes = 2048;
     limits.queue_low_bytes = 512;
     limits.queue_max_bytes = 8192;
-    limits.link_message_rate = Rate {
-        per_second: 10,
-        burst: 5,
-    };
+    limits.link_message_rate = Rate::new(10, 5);
     limits.max_author_posts = 16;
     limits.max_unpersisted_posts = 3;
     limits.max_queued_outputs = 24;

@@ -7,11 +7,20 @@ use crate::time::Instant;
 /// The parameters of a token-bucket rate limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
 pub struct Rate {
     /// The number of tokens that are added to the bucket per second.
     pub per_second: u32,
     /// The capacity of the bucket, which is the largest number of tokens available at once.
     pub burst: u32,
+}
+
+impl Rate {
+    /// Creates a rate limit of `per_second` tokens per second, with bursts of up to `burst` tokens.
+    #[must_use]
+    pub const fn new(per_second: u32, burst: u32) -> Self {
+        Self { per_second, burst }
+    }
 }
 
 /// A token bucket whose balance may become negative.

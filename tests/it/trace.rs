@@ -160,10 +160,7 @@ fn link_lifecycle() -> Vec<TraceEvent> {
 fn backpressure() -> Vec<TraceEvent> {
     let (mut config, identities) = config();
     config.limits.max_unpersisted_posts = 1;
-    config.limits.link_message_rate = Rate {
-        per_second: 10,
-        burst: 30,
-    };
+    config.limits.link_message_rate = Rate::new(10, 30);
     let mut pair = Pair::new(&config, &identities);
     let [ann, bob] = pair.nodes.each_ref().map(Node::id);
     let at = Instant::from_millis;

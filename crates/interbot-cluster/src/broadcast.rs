@@ -25,10 +25,7 @@ const MAX_KNOWN_CONTROLLERS: usize = 64;
 
 /// Rate limit for messages that a member sends via its cluster's controller. The controller allows
 /// a burst of ten more messages, because they can bunch up in transit.
-pub(super) const MEMBER_SEND_RATE: Rate = Rate {
-    per_second: 1,
-    burst: 20,
-};
+pub(super) const MEMBER_SEND_RATE: Rate = Rate::new(1, 20);
 
 /// Derives a broadcast's id from its hash, so that a peer cannot suppress it by sending another
 /// message with the same id.

@@ -97,10 +97,7 @@ const MEMBERSHIP_KEY: &[u8] = b"cluster/membership";
 /// it.
 const FRIEND_KEY_PREFIX: &str = "cluster/friend/";
 /// Rate limit for [`ClusterEvent::UnknownSender`].
-const UNKNOWN_SENDER_RATE: Rate = Rate {
-    per_second: 1,
-    burst: 10,
-};
+const UNKNOWN_SENDER_RATE: Rate = Rate::new(1, 10);
 /// If the wall clock advances this much further than the monotonic clock between two inputs, the
 /// computer was suspended or its clock was set (G-13).
 const SUSPEND_THRESHOLD_MS: u64 = 1_000;

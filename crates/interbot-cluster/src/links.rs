@@ -44,15 +44,9 @@ pub(super) const MAX_PER_PREFIX: usize = 4;
 /// Maximum number of controllers per source prefix that a relay accepts.
 const MAX_CLUSTERS_PER_PREFIX: usize = 16;
 /// Rate limit for messages that a member sends into the network (G-18).
-const MEMBER_RECEIVE_RATE: Rate = Rate {
-    per_second: 1,
-    burst: 30,
-};
+const MEMBER_RECEIVE_RATE: Rate = Rate::new(1, 30);
 /// Rate limit for broadcasts from another controller, and for requests from the relay (G-18).
-const FORWARDED_RECEIVE_RATE: Rate = Rate {
-    per_second: 200,
-    burst: 2_000,
-};
+const FORWARDED_RECEIVE_RATE: Rate = Rate::new(200, 2_000);
 
 /// The purpose of a link, from the local end's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

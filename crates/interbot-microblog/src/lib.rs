@@ -71,10 +71,7 @@ pub use tree::{BlogHash, BlogPost, BlogTextTooLong};
 
 /// Rate limit for the signature operations that unauthenticated peers can cause. Dropped requests
 /// are retransmitted by their senders.
-const SIGNATURE_RATE: Rate = Rate {
-    per_second: 1_000,
-    burst: 1_000,
-};
+const SIGNATURE_RATE: Rate = Rate::new(1_000, 1_000);
 /// Incoming requests are dropped while this many actions are queued, as they would be by a full
 /// socket buffer.
 const MAX_QUEUED_ACTIONS: usize = 4_096;

@@ -100,10 +100,7 @@ use crate::neighbours::ChatNeighbour;
 /// reads.
 pub const MAX_TEXT_LEN: usize = 4_096;
 /// Shared rate limit for messages from all addresses that are not neighbours.
-const UNKNOWN_SOURCE_RATE: Rate = Rate {
-    per_second: 100,
-    burst: 200,
-};
+const UNKNOWN_SOURCE_RATE: Rate = Rate::new(100, 200);
 
 /// The transport protocol, which also selects the dialect of ptpchat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

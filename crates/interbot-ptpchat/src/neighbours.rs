@@ -29,15 +29,9 @@ const ROUTING_INTERVAL_MS: [u64; 2] = [8_000, 10_000];
 /// Minimum interval between ROUTING messages when the topology changes.
 const MIN_ROUTING_INTERVAL: Duration = Duration::from_secs(1);
 /// Rate limit for messages from one neighbour.
-const MESSAGE_RATE: Rate = Rate {
-    per_second: 200,
-    burst: 1_000,
-};
+const MESSAGE_RATE: Rate = Rate::new(200, 1_000);
 /// Rate limit for forwarding one neighbour's hole-punching (CONNECT) messages.
-const RENDEZVOUS_RATE: Rate = Rate {
-    per_second: 1,
-    burst: 16,
-};
+const RENDEZVOUS_RATE: Rate = Rate::new(1, 16);
 
 /// A route that a neighbour advertised: the destination, its distance in hops, and its address as
 /// the neighbour observes it.

@@ -39,15 +39,9 @@ const RESPONSE_TIMEOUT: [Duration; 2] = [Duration::from_secs(15), Duration::from
 const MAX_PENDING_REQUESTS: usize = 64;
 /// Per-link rate limit for verifying signatures of unsolicited data. The burst allows 10,000 chain
 /// tip announcements, and the rate costs about 1 % of a core.
-const VERIFICATION_RATE: Rate = Rate {
-    per_second: 200,
-    burst: 20_000,
-};
+const VERIFICATION_RATE: Rate = Rate::new(200, 20_000);
 /// Per-link rate limit for inbound requests.
-const REQUEST_RATE: Rate = Rate {
-    per_second: 20,
-    burst: 200,
-};
+const REQUEST_RATE: Rate = Rate::new(20, 200);
 /// Number of response bytes that cost one extra token of a peer's request rate limit. That allows a
 /// burst of 50 MiB, and then 5 MiB per second.
 const RESPONSE_BYTES_PER_TOKEN: usize = 256 << 10;

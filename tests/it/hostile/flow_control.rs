@@ -34,12 +34,7 @@ fn stalled_reader_is_closed_even_with_late_timers() {
 
 #[test]
 fn post_flood_pauses_link_and_closes_it_if_pause_is_ignored() {
-    let mut node = node_with(|config| {
-        config.limits.link_message_rate = Rate {
-            per_second: 10,
-            burst: 10,
-        }
-    });
+    let mut node = node_with(|config| config.limits.link_message_rate = Rate::new(10, 10));
     let (mut scripted, other) = (connect(&mut node, 2), connect(&mut node, 3));
     let mut sequencer = author(2, 1);
     let mut flood = |node: &mut Node, scripted: &mut ScriptedPeer, now, count| {
@@ -199,12 +194,7 @@ fn posts_from_many_incarnations_are_delivered_once() {
 /// Rule L-49: the keepalive is suspended while a link is not being read.
 #[test]
 fn paused_link_does_not_time_out() {
-    let mut node = node_with(|config| {
-        config.limits.link_message_rate = Rate {
-            per_second: 1,
-            burst: 10,
-        }
-    });
+    let mut node = node_with(|config| config.limits.link_message_rate = Rate::new(1, 10));
     let (mut scripted, mut sequencer) = (connect(&mut node, 2), author(2, 1));
     for _ in 0..50 {
         assert!(

@@ -124,12 +124,7 @@ fn oldest_silent_stream_is_evicted_first() {
 
 #[test]
 fn handshake_flood_is_rejected_in_cleartext_before_signing() {
-    let mut node = node_with(|config| {
-        config.limits.handshake_rate = Rate {
-            per_second: 1,
-            burst: 3,
-        }
-    });
+    let mut node = node_with(|config| config.limits.handshake_rate = Rate::new(1, 3));
     let mut refused = 0;
     for link_seed in 0..10 {
         let link = node

@@ -36,10 +36,7 @@ const CHALLENGE_TIMEOUTS: [Duration; 4] = [
     Duration::from_secs(16),
 ];
 /// Rate limit for incoming datagrams, each of which can cost several signature operations.
-const DATAGRAM_RATE: Rate = Rate {
-    per_second: 1_000,
-    burst: 1_000,
-};
+const DATAGRAM_RATE: Rate = Rate::new(1_000, 1_000);
 /// The `Hello` that the server sends as a return-routability check.
 const CHALLENGE: BlogMessage<'static> = BlogMessage::Hello {
     flags: 0,
