@@ -325,9 +325,9 @@ pub mod membership {
     pub use crate::protocol::ledger::{
         Application, Ask, Certificate, ChainError, Change, ContentsId, Decision, Explanation, Fork,
         Founding, Genesis, GenesisError, GovernanceError, Header, HeaderId, Health, Height,
-        Journal, Known, Ledger, LedgerEvent, LedgerState, Misfit, Numbers, Place, Preset, Proof,
-        ProofError, Question, Rules, RulesError, Silence, Standing, StatementId, Tally, Tolerance,
-        View, Vote,
+        InvalidStatement, Journal, Known, Ledger, LedgerEvent, LedgerState, Numbers, Place, Preset,
+        Proof, ProofError, Question, Rules, RulesError, Silence, Standing, StatementId, Tally,
+        Tolerance, View, Vote,
     };
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use interbot::node::DialError;
 use interbot::protocol::ledger::{
-    Ask, Certificate, Decision, Height, Ledger, Misfit, Numbers, Standing, StatementId, Vote,
-    WishError,
+    Ask, Certificate, Decision, Height, InvalidStatement, Ledger, Numbers, Standing, StatementId,
+    Vote, WishError,
 };
 use interbot::{BotId, Instant, Node};
 use interbot_host::{Hint, check_address, question_number, wall_clock};
@@ -229,13 +229,15 @@ fn usage(form: &str) -> Result<(), String> {
 /// Why a wish is not carried out, and what its owner can type instead.
 pub(crate) fn told(error: WishError) -> String {
     match error {
-        WishError::Question(Misfit::Author) => {
+        WishError::Question(InvalidStatement::Author) => {
             "this bot has no vote yet, so it cannot ask: `members` says when it votes".to_string()
         }
-        WishError::Question(Misfit::LastVoter) => {
+        WishError::Question(InvalidStatement::LastVoter) => {
             "nobody would be left who votes: to end this community just stop its bots".to_string()
         }
-        WishError::Question(Misfit::Subject) => "that bot is no member: see `members`".to_string(),
+        WishError::Question(InvalidStatement::Subject) => {
+            "that bot is no member: see `members`".to_string()
+        }
         error => error.to_string(),
     }
 }

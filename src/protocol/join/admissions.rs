@@ -15,7 +15,9 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::redacted_debug;
 use crate::protocol::StateMachine;
-use crate::protocol::ledger::{Application, Ask, Header, Ledger, Misfit, StatementId, WishError};
+use crate::protocol::ledger::{
+    Application, Ask, Header, InvalidStatement, Ledger, StatementId, WishError,
+};
 use crate::protocol::link::{CloseCode, PeerError};
 use crate::storage::{self, ItemError};
 use crate::time::{Instant, Now, UnixMillis};
@@ -356,7 +358,7 @@ impl Admissions {
             Ok(question) => (case.words, case.question) = (Some(words), Some(question)),
             // Its owner may ask again, and a member without a vote asks when it has one.
             Err(_) if case.is_strange() => {}
-            Err(WishError::Question(Misfit::Author)) => {}
+            Err(WishError::Question(InvalidStatement::Author)) => {}
             // It is a member already, or this bot is none.
             Err(_) => {
                 self.cases.remove(&applicant);

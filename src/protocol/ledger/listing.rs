@@ -94,7 +94,7 @@ impl Listing {
 /// Why a statement does not fit into a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
-pub enum Misfit {
+pub enum InvalidStatement {
     /// It is not here.
     #[error("it is not here: ask for it")]
     Missing,

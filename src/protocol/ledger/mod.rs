@@ -33,7 +33,7 @@ pub use header::{Change, Decision, Header, MAX_HEADER};
 pub use health::{Health, Presence};
 pub use ids::{ContentsId, HeaderId, Height, Place, StatementId, View};
 pub use layout::MAX_TEXT;
-pub use listing::{Listing, MAX_LISTING, Misfit};
+pub use listing::{InvalidStatement, Listing, MAX_LISTING};
 pub(crate) use machine::Assembly;
 #[cfg(test)]
 use machine::Weakness;

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::header::{Change, Decision, Header};
 use super::ids::{Height, StatementId};
-use super::listing::{Listing, Misfit};
+use super::listing::{InvalidStatement, Listing};
 use super::rules::Numbers;
 use super::state::{LedgerState, Standing};
 use super::statement::{Ask, Ballot, Body, Statement, Vote};
@@ -27,33 +27,35 @@ impl LedgerState {
     /// Whether a question counts here.
     ///
     /// # Errors
-    /// [`Misfit`].
+    /// [`InvalidStatement`].
     #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn allows(&self, question: &Statement) -> Result<(), Misfit> {
-        let ask = question.ask().ok_or(Misfit::Misplaced)?;
+    pub(crate) fn allows(&self, question: &Statement) -> Result<(), InvalidStatement> {
+        let ask = question.ask().ok_or(InvalidStatement::Misplaced)?;
         self.allows_ask(&question.author(), question.place().height, ask)
     }
 
-    fn allows_ask(&self, by: &BotId, height: Height, ask: &Ask) -> Result<(), Misfit> {
-        let author = self.get(by).ok_or(Misfit::Author)?;
+    fn allows_ask(&self, by: &BotId, height: Height, ask: &Ask) -> Result<(), InvalidStatement> {
+        let author = self.get(by).ok_or(InvalidStatement::Author)?;
         let turned = match ask {
-            Ask::Admit(application) if application.by != *by => return Err(Misfit::Sponsor),
+            Ask::Admit(application) if application.by != *by => {
+                return Err(InvalidStatement::Sponsor);
+            }
             Ask::Admit(application) if self.get(&application.key).is_some() => {
-                return Err(Misfit::Subject);
+                return Err(InvalidStatement::Subject);
             }
             Ask::Admit(application) => self.turned(&application.key),
-            Ask::Remove(key) if self.get(key).is_none() => return Err(Misfit::Subject),
-            Ask::Remove(key) if self.voters() == [*key] => return Err(Misfit::LastVoter),
+            Ask::Remove(key) if self.get(key).is_none() => return Err(InvalidStatement::Subject),
+            Ask::Remove(key) if self.voters() == [*key] => return Err(InvalidStatement::LastVoter),
             Ask::Remove(key) => self.turned(key),
-            Ask::Amend(rules) if rules.check().is_err() => return Err(Misfit::Rules),
+            Ask::Amend(rules) if rules.check().is_err() => return Err(InvalidStatement::Rules),
             Ask::Amend(_) => self.amended(),
         };
         if author.standing != Standing::Voter && !ask.is_removal_of(by) {
-            return Err(Misfit::Author);
+            return Err(InvalidStatement::Author);
         }
         let since = turned.max(author.turned).max(author.asked);
         if height < since {
-            Err(Misfit::Over)
+            Err(InvalidStatement::Over)
         } else {
             Ok(())
         }
@@ -106,9 +108,9 @@ impl LedgerState {
     /// What the numbers are once something passed, and a newcomer has its vote.
     ///
     /// # Errors
-    /// [`Misfit`] when it cannot be asked.
+    /// [`InvalidStatement`] when it cannot be asked.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn what_if(&self, author: BotId, ask: &Ask) -> Result<Numbers, Misfit> {
+    pub(crate) fn what_if(&self, author: BotId, ask: &Ask) -> Result<Numbers, InvalidStatement> {
         self.allows_ask(&author, self.place().height, ask)?;
         let voters = self.numbers().voters;
         Ok(match ask {
@@ -128,8 +130,8 @@ impl LedgerState {
         &self,
         listing: &Listing,
         statements: impl Fn(&StatementId) -> Option<&'a Statement>,
-    ) -> Result<(Header, Self), (StatementId, Misfit)> {
-        let find = |id: &StatementId| statements(id).ok_or((*id, Misfit::Missing));
+    ) -> Result<(Header, Self), (StatementId, InvalidStatement)> {
+        let find = |id: &StatementId| statements(id).ok_or((*id, InvalidStatement::Missing));
         let (ballots, activations) = (
             self.listed_ballots(listing, find)?,
             self.listed_heres(listing, find)?,
@@ -155,7 +157,7 @@ impl LedgerState {
             let decision = self.judge(question, &tally);
             after
                 .decide(height, &decision)
-                .ok_or((*id, Misfit::Subject))?;
+                .ok_or((*id, InvalidStatement::Subject))?;
             header.decisions.push(decision);
         }
         if !slow.is_empty() {
@@ -178,20 +180,22 @@ impl LedgerState {
     fn listed_ballots<'a>(
         &self,
         listing: &Listing,
-        find: impl Fn(&StatementId) -> Result<&'a Statement, (StatementId, Misfit)>,
-    ) -> Result<BTreeMap<BotId, &'a Ballot>, (StatementId, Misfit)> {
+        find: impl Fn(&StatementId) -> Result<&'a Statement, (StatementId, InvalidStatement)>,
+    ) -> Result<BTreeMap<BotId, &'a Ballot>, (StatementId, InvalidStatement)> {
         let mut ballots = BTreeMap::new();
         for id in &listing.ballots {
             let statement = find(id)?;
             let (author, ballot) = (
                 statement.author(),
-                statement.ballot().ok_or((*id, Misfit::Misplaced))?,
+                statement
+                    .ballot()
+                    .ok_or((*id, InvalidStatement::Misplaced))?,
             );
             if !self.is_voter(&author) || statement.place().height < self.turned(&author) {
-                return Err((*id, Misfit::Author));
+                return Err((*id, InvalidStatement::Author));
             }
             if ballots.insert(author, ballot).is_some() {
-                return Err((*id, Misfit::Misplaced));
+                return Err((*id, InvalidStatement::Misplaced));
             }
         }
         Ok(ballots)
@@ -200,28 +204,30 @@ impl LedgerState {
     fn listed_heres<'a>(
         &self,
         listing: &Listing,
-        find: impl Fn(&StatementId) -> Result<&'a Statement, (StatementId, Misfit)>,
-    ) -> Result<BTreeMap<BotId, [u8; 16]>, (StatementId, Misfit)> {
+        find: impl Fn(&StatementId) -> Result<&'a Statement, (StatementId, InvalidStatement)>,
+    ) -> Result<BTreeMap<BotId, [u8; 16]>, (StatementId, InvalidStatement)> {
         let (mut activations, mut fresh) = (BTreeMap::new(), 0);
         for id in &listing.activations {
             let statement = find(id)?;
             let Body::Here(nonce) = statement.body() else {
-                return Err((*id, Misfit::Misplaced));
+                return Err((*id, InvalidStatement::Misplaced));
             };
-            let member = self.get(&statement.author()).ok_or((*id, Misfit::Author))?;
+            let member = self
+                .get(&statement.author())
+                .ok_or((*id, InvalidStatement::Author))?;
             if statement.place() != self.place() {
-                return Err((*id, Misfit::Over));
+                return Err((*id, InvalidStatement::Over));
             }
             fresh += usize::from(member.standing != Standing::Voter);
             if activations.insert(statement.author(), *nonce).is_some() || fresh > self.most_fresh()
             {
-                return Err((*id, Misfit::Misplaced));
+                return Err((*id, InvalidStatement::Misplaced));
             }
         }
         // Two voters, of whom one is gone, could decide nothing any more.
         match listing.activations.first() {
             Some(first) if fresh == 1 && self.voters().len() == 1 => {
-                Err((*first, Misfit::Misplaced))
+                Err((*first, InvalidStatement::Misplaced))
             }
             _ => Ok(activations),
         }

@@ -10,7 +10,7 @@ use super::certificate::{Certificate, ChainError, Genesis};
 use super::header::{Change, Decision};
 use super::ids::{HeaderId, Height, StatementId};
 use super::layout::put_list;
-use super::listing::{Listing, Misfit};
+use super::listing::{InvalidStatement, Listing};
 use super::next::Tally;
 use super::rules::Numbers;
 use super::state::LedgerState;
@@ -66,7 +66,7 @@ pub enum ProofError {
     Elsewhere(StatementId),
     /// A statement does not belong where it is listed.
     #[error("{0:?} does not count: {1}")]
-    Misfit(StatementId, Misfit),
+    InvalidStatement(StatementId, InvalidStatement),
     /// By the rules something else came of it.
     #[error(
         "the rules do not lead from what was counted to this header: a quorum signed what is not true"
@@ -145,7 +145,7 @@ impl Proof {
             return Err(ProofError::Forged(forged.id()));
         }
         let made = before.next(&self.listing, |id| self.statements.get(id));
-        let (made, _) = made.map_err(|(id, why)| ProofError::Misfit(id, why))?;
+        let (made, _) = made.map_err(|(id, why)| ProofError::InvalidStatement(id, why))?;
         if made != *header {
             return Err(ProofError::Outcome);
         }

@@ -249,7 +249,7 @@ impl Round {
     }
 
     /// What is listed comes to this.
-    fn next(&self) -> Result<(Header, LedgerState), (StatementId, Misfit)> {
+    fn next(&self) -> Result<(Header, LedgerState), (StatementId, InvalidStatement)> {
         self.town
             .state()
             .next(&self.listing, |id| self.held.get(id))

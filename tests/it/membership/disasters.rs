@@ -1,7 +1,7 @@
 //! What goes wrong in small communities, and what the owner is told: one, two and three members
 //! first of all.
 
-use interbot::protocol::ledger::{Ask, Misfit, Vote, WishError};
+use interbot::protocol::ledger::{Ask, InvalidStatement, Vote, WishError};
 
 use crate::membership::{Town, id};
 
@@ -67,7 +67,10 @@ fn the_last_voter_can_neither_leave_nor_be_removed() {
     let refused = town.do_at(0, |node, now| {
         node.propose(now, Ask::Remove(id(0)), &b""[..])
     });
-    assert_eq!(refused, Err(WishError::Question(Misfit::LastVoter)));
+    assert_eq!(
+        refused,
+        Err(WishError::Question(InvalidStatement::LastVoter))
+    );
 }
 
 #[test]

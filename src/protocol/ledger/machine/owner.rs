@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::super::header::Header;
 use super::super::ids::{StatementId, View};
 use super::super::layout::{MAX_TEXT, is_text};
-use super::super::listing::Misfit;
+use super::super::listing::InvalidStatement;
 use super::super::state::LedgerState;
 use super::super::statement::{Ask, Ballot, Body, MAX_ANSWERS, Statement, StatementKind, Vote};
 use super::pool::{Slot, number, slot};
@@ -51,7 +51,7 @@ pub enum WishError {
     Forked,
     /// It cannot be asked now.
     #[error("this cannot be asked: {0}")]
-    Question(#[from] Misfit),
+    Question(#[from] InvalidStatement),
     /// There is no such question any more.
     #[error("there is no such question open: it may be decided already")]
     NoSuchQuestion,

@@ -9,7 +9,7 @@ use super::super::certificate::Certificate;
 use super::super::consensus::{Open, Promises, view_time_ms};
 use super::super::header::Header;
 use super::super::ids::{HeaderId, StatementId, View};
-use super::super::listing::{Listing, Misfit};
+use super::super::listing::{InvalidStatement, Listing};
 use super::super::state::{LedgerState, Standing};
 use super::super::statement::{Ballot, Body, Lock, Statement, StatementKind};
 use super::message::{LedgerMessage, MAX_NAMES};
@@ -155,7 +155,7 @@ impl Ledger {
             .collect();
         for offer in new {
             let made = match offer.listing().map(|listing| self.work_out(listing)) {
-                None | Some(Err((_, Misfit::Missing))) => continue,
+                None | Some(Err((_, InvalidStatement::Missing))) => continue,
                 Some(made) => made
                     .ok()
                     .filter(|(made, _)| offer.body().header() == Some(*made)),
@@ -179,7 +179,10 @@ impl Ledger {
         }
     }
 
-    fn work_out(&self, listing: &Listing) -> Result<(HeaderId, Header), (StatementId, Misfit)> {
+    fn work_out(
+        &self,
+        listing: &Listing,
+    ) -> Result<(HeaderId, Header), (StatementId, InvalidStatement)> {
         let find = |id: &StatementId| self.pool.get(id).map(|held| &*held.statement);
         self.state
             .next(listing, find)

@@ -69,7 +69,7 @@ impl HeightByHand {
         self.activations.insert(here);
     }
 
-    fn close(&mut self) -> Result<(Header, LedgerState), Misfit> {
+    fn close(&mut self) -> Result<(Header, LedgerState), InvalidStatement> {
         let place = self.state.place();
         let mut ballots = BTreeSet::new();
         for (bot, mut answers) in core::mem::take(&mut self.votes) {
@@ -204,7 +204,7 @@ fn who_is_away_for_a_whole_question_sleeps_and_nobody_goes_without_a_vote() {
     (4..6).for_each(|bot| round.here(bot));
     assert_eq!(
         round.close().expect_err("of four one is borne"),
-        Misfit::Misplaced
+        InvalidStatement::Misplaced
     );
     let mut round = HeightByHand::new(&after);
     round.here(5);
@@ -243,7 +243,7 @@ fn one_alone_is_joined_by_two_or_none() {
             if is_taken {
                 Ok(3)
             } else {
-                Err(Misfit::Misplaced)
+                Err(InvalidStatement::Misplaced)
             }
         );
     }
@@ -258,7 +258,10 @@ fn what_was_asked_before_something_turned_is_over() {
         first.ask(1, Ask::Remove(id(3))),
     );
     first.answer(out, Vote::Yes, 0..3);
-    assert_eq!(first.close().expect_err("it is gone"), Misfit::Subject);
+    assert_eq!(
+        first.close().expect_err("it is gone"),
+        InvalidStatement::Subject
+    );
     first.questions.pop();
     first.answer(out, Vote::Yes, 0..3);
     let gone = first.close().expect("as many as it takes").1;
@@ -269,7 +272,10 @@ fn what_was_asked_before_something_turned_is_over() {
         let mut round = HeightByHand::new(&back);
         round.statements = first.statements.clone();
         round.questions.push(question);
-        assert_eq!(round.close().expect_err("an old one"), Misfit::Over);
+        assert_eq!(
+            round.close().expect_err("an old one"),
+            InvalidStatement::Over
+        );
     }
 }
 
@@ -284,7 +290,7 @@ fn who_wants_to_go_goes_but_for_the_last_voter() {
     round.ask(0, Ask::Remove(id(0)));
     assert_eq!(
         round.close().expect_err("nobody would be left"),
-        Misfit::LastVoter
+        InvalidStatement::LastVoter
     );
 }
 
@@ -296,11 +302,19 @@ fn what_does_not_count_spoils_the_listing() {
         ..state.rules().clone()
     };
     for (author, ask, why) in [
-        (9, Ask::Remove(id(1)), Misfit::Author),
-        (0, Ask::Remove(id(9)), Misfit::Subject),
-        (0, Ask::Admit(application(&state, 1, 0)), Misfit::Subject),
-        (0, Ask::Admit(application(&state, 9, 1)), Misfit::Sponsor),
-        (0, Ask::Amend(strict), Misfit::Rules),
+        (9, Ask::Remove(id(1)), InvalidStatement::Author),
+        (0, Ask::Remove(id(9)), InvalidStatement::Subject),
+        (
+            0,
+            Ask::Admit(application(&state, 1, 0)),
+            InvalidStatement::Subject,
+        ),
+        (
+            0,
+            Ask::Admit(application(&state, 9, 1)),
+            InvalidStatement::Sponsor,
+        ),
+        (0, Ask::Amend(strict), InvalidStatement::Rules),
     ] {
         let mut round = HeightByHand::new(&state);
         round.ask(author, ask.clone());
@@ -315,8 +329,11 @@ fn what_does_not_count_spoils_the_listing() {
     round.answer(question, Vote::Yes, [9]);
     assert_eq!(
         round.close().expect_err("a stranger's ballot"),
-        Misfit::Author
+        InvalidStatement::Author
     );
     round.questions.push(StatementId([1; 32]));
-    assert_eq!(round.close().expect_err("not here"), Misfit::Missing);
+    assert_eq!(
+        round.close().expect_err("not here"),
+        InvalidStatement::Missing
+    );
 }

@@ -407,7 +407,7 @@ fn proofs(five: &VoterTown) -> (Vec<Value>, Vec<Value>) {
                 ProofError::Contents => "contents",
                 ProofError::Forged(_) => "forged",
                 ProofError::Elsewhere(_) => "elsewhere",
-                ProofError::Misfit(..) => "misfit",
+                ProofError::InvalidStatement(..) => "misfit",
                 ProofError::Outcome => "outcome",
                 ProofError::NotDecided(_) => "not decided",
             },

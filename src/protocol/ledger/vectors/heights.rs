@@ -532,16 +532,16 @@ const REFUSED: &[HeightCase] = &[
     }),
 ];
 
-fn reason(why: Misfit) -> &'static str {
+fn reason(why: InvalidStatement) -> &'static str {
     match why {
-        Misfit::Missing => "missing",
-        Misfit::Misplaced => "misplaced",
-        Misfit::Author => "author",
-        Misfit::Sponsor => "sponsor",
-        Misfit::Subject => "subject",
-        Misfit::LastVoter => "last voter",
-        Misfit::Rules => "rules",
-        Misfit::Over => "over",
+        InvalidStatement::Missing => "missing",
+        InvalidStatement::Misplaced => "misplaced",
+        InvalidStatement::Author => "author",
+        InvalidStatement::Sponsor => "sponsor",
+        InvalidStatement::Subject => "subject",
+        InvalidStatement::LastVoter => "last voter",
+        InvalidStatement::Rules => "rules",
+        InvalidStatement::Over => "over",
     }
 }
 
