@@ -24,8 +24,12 @@ fn main() {
     );
     let rounds = take_turns(vec![
         Case::new("primitives", || operations.both_sides()),
-        Case::new("aes", || drop(aes.handshake())),
-        Case::new("chacha", || drop(chacha.handshake())),
+        Case::new("aes", || {
+            std::hint::black_box(aes.handshake());
+        }),
+        Case::new("chacha", || {
+            std::hint::black_box(chacha.handshake());
+        }),
     ]);
     println!(
         "ratio handshake_vs_primitives {:.3}",

@@ -40,14 +40,30 @@ fn handshakes(report: &mut Report) {
         Tls::with_raw_keys(aws_lc_rs::default_provider(), aws_lc_rs::kx_group::X25519);
     let rounds = take_turns(vec![
         Case::new("primitives", || operations.both_sides()),
-        Case::new("aes", || drop(aes.handshake())),
-        Case::new("chacha", || drop(chacha.handshake())),
-        Case::new("awslc", || drop(aws_lc.handshake())),
-        Case::new("snow", || drop(snow.handshake())),
-        Case::new("rustls", || drop(rustls.handshake())),
-        Case::new("rustls_raw_keys", || drop(rustls_raw.handshake())),
-        Case::new("rustls_awslc", || drop(rustls_aws.handshake())),
-        Case::new("rustls_awslc_raw_keys", || drop(rustls_aws_raw.handshake())),
+        Case::new("aes", || {
+            std::hint::black_box(aes.handshake());
+        }),
+        Case::new("chacha", || {
+            std::hint::black_box(chacha.handshake());
+        }),
+        Case::new("awslc", || {
+            std::hint::black_box(aws_lc.handshake());
+        }),
+        Case::new("snow", || {
+            std::hint::black_box(snow.handshake());
+        }),
+        Case::new("rustls", || {
+            std::hint::black_box(rustls.handshake());
+        }),
+        Case::new("rustls_raw_keys", || {
+            std::hint::black_box(rustls_raw.handshake());
+        }),
+        Case::new("rustls_awslc", || {
+            std::hint::black_box(rustls_aws.handshake());
+        }),
+        Case::new("rustls_awslc_raw_keys", || {
+            std::hint::black_box(rustls_aws_raw.handshake());
+        }),
     ]);
     let mut ratio = |name: &str, case, baseline, target| {
         report.ratio(name, rounds.ratio(case, baseline), target)
