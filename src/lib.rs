@@ -257,7 +257,7 @@ pub use {
 ///
 /// A bot announces a command with [`Node::register_command`], permits callers with
 /// [`Node::grant`], and responds to each [`Invocation`](commands::Invocation) with
-/// [`Node::respond`]. Other members invoke it with [`Node::call`]. Rules K-1 to K-8 of the
+/// [`Node::respond`]. Other members invoke it with [`Node::call`]. Rules K-n of the
 /// [specification](manual::network) define the protocol.
 pub mod commands {
     pub use crate::protocol::commands::{
@@ -287,9 +287,9 @@ pub mod data {
 
 /// HEAD gossip: the signed status reports through which members learn who is online.
 ///
-/// A bot takes part once it has a [`BotInfo`] (see [`Config::with_info`]). [`Node::heads`] returns
-/// the latest HEAD of each member. Rules H-1 to H-15 of the [specification](manual::network)
-/// define the protocol.
+/// Every bot takes part. [`Config::with_info`] sets the [`BotInfo`] that it advertises, and
+/// [`Node::heads`] returns the latest HEAD of each member. Rules H-n of the
+/// [specification](manual::network) define the protocol.
 pub mod heads {
     pub use crate::protocol::heads::{
         BotInfo, BotInfoError, BotInfoHash, CommandInfo, Epoch, Freshness, Head, HeadEntry,
@@ -301,7 +301,7 @@ pub mod heads {
 ///
 /// A [`Link`](link::Link) performs a SIGMA-I handshake with a reversed-string challenge, and then
 /// exchanges AEAD-protected messages and keepalives. A [`Node`] manages its links itself. Use
-/// `Link` directly to carry a protocol of your own. Rules L-1 to L-61 of the
+/// `Link` directly to carry a protocol of your own. Rules L-n of the
 /// [specification](manual::protocol) define the protocol.
 pub mod link {
     pub use crate::protocol::link::{
