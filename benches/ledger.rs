@@ -20,20 +20,22 @@ use interbot::protocol::ledger::{
 use interbot::{BotId, Genesis, Identity, UnixMillis};
 use interbot_testkit::timing::{self, Case, take_turns};
 
-/// The number of blocks in a year, at one block per week.
+/// The number of membership ledger blocks in a simulated year, at one block per week.
 const BLOCKS_PER_YEAR: usize = 52;
 
-/// A signer, the signed bytes and the signature.
+/// One signature to verify in the benchmark, as the signer's id, the signed bytes and the
+/// signature.
 type SignedMessage = (BotId, Vec<u8>, [u8; 64]);
 
-/// A ledger's history as encoded commit certificates, and the signatures that they contain.
+/// A generated membership ledger history for the benchmark: one encoded commit certificate per
+/// block, and the signatures in those certificates.
 struct Chain {
     genesis: Genesis,
     certificates: Vec<Bytes>,
     signed_messages: Vec<SignedMessage>,
 }
 
-/// Returns the key seed of member `n`.
+/// Returns the deterministic seed from which the key pair of benchmark member `n` is derived.
 fn seed(n: usize) -> [u8; 32] {
     let mut seed = [3; 32];
     seed[..8].copy_from_slice(&(n as u64).to_be_bytes());
@@ -45,8 +47,8 @@ fn id(n: usize) -> BotId {
 }
 
 impl Chain {
-    /// Generates a chain of `blocks` blocks. Each one removes a member, admits another and makes it
-    /// a voter.
+    /// Generates a membership ledger of `blocks` blocks. Each block removes one member and admits a
+    /// new one as a voter.
     fn new(members: usize, blocks: usize) -> Self {
         let founders = members.min(100);
         let founding = Founding {
@@ -105,12 +107,14 @@ impl Chain {
         }
     }
 
-    /// Returns the total size of the certificates in bytes.
+    /// Returns the total size in bytes of the ledger's commit certificates, which a joining bot
+    /// must download.
     fn bytes(&self) -> usize {
         self.certificates.iter().map(Bytes::len).sum()
     }
 
-    /// Decodes and verifies every certificate, starting from the genesis.
+    /// Decodes and verifies the commit certificate of every ledger block, starting from the
+    /// genesis.
     fn verify(&self) {
         let mut state = self.genesis.state();
         for bytes in &self.certificates {
@@ -122,7 +126,8 @@ impl Chain {
         assert_eq!(state.place().height.0, self.certificates.len() as u64);
     }
 
-    /// Verifies only the signatures, as a baseline for [`Self::verify`].
+    /// Verifies only the signatures in the ledger's commit certificates, as a baseline for the full
+    /// [`Self::verify`].
     fn verify_signatures(&self) {
         assert!(
             self.signed_messages
@@ -136,8 +141,8 @@ impl Chain {
     }
 }
 
-/// Builds the next block from `changes` and `activations`, and has a minimal quorum sign it.
-/// Returns the commit certificate and its signatures.
+/// Builds the next ledger block from membership `changes` and voter `activations`, and has a
+/// minimal quorum sign it. Returns the commit certificate and its signatures.
 fn certify(
     state: &LedgerState,
     changes: Vec<Change>,

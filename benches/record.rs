@@ -1,5 +1,5 @@
-//! Benchmarks the record layer: the time to seal and open a message on an open link relative to the
-//! bare AEAD, and the bytes allocated per frame.
+//! Benchmarks the link's record layer: the time to encrypt and decrypt a message relative to the
+//! bare AEAD cipher, and the bytes allocated per frame.
 //!
 //! Prints `ratio NAME VALUE` and `figure NAME VALUE` lines. Times are in microseconds.
 
@@ -19,13 +19,14 @@ use interbot_testkit::timing::{Case, take_turns};
 use pair::NOW;
 use record::{BareAead, OpenLink};
 
-/// The plaintext lengths to measure, each with its suffix in result names. A record's plaintext is
-/// the message plus one content type byte.
+/// The plaintext lengths for which record encryption is benchmarked, each with its suffix in result
+/// names. A record's plaintext is the message plus one content type byte.
 const LENGTHS: [(usize, &str); 3] = [(64, "_64"), (1024, ""), (16 * 1024, "_16k")];
 
-/// The number of frames that let the buffers reach their final size before allocations are counted.
+/// The number of warm-up frames that the benchmark sends before it counts allocations, so that the
+/// link's buffers reach their final size.
 const WARM_UP_FRAMES: usize = 1_000;
-/// The number of frames over which allocations are counted.
+/// The number of frames that the benchmark sends over a link while it counts heap allocations.
 const MEASURED_FRAMES: usize = 10_000;
 
 fn report_ratios() {
@@ -75,7 +76,7 @@ fn report_ratios() {
     }
 }
 
-/// Prints the bytes allocated per frame in the steady state, for sending and for receiving.
+/// Prints the heap bytes that a warmed-up link allocates per frame, for sending and for receiving.
 fn report_allocations() {
     let mut link = OpenLink::new(Arc::new(RustCrypto), true, 1024);
     let message = [5; 1024];

@@ -18,9 +18,11 @@ use interbot::{BotId, Genesis, Identity, LedgerEvent, LinkId, UnixMillis};
 
 use super::{seed, timing};
 
-/// The number of children of each inner node of the tree.
+/// The number of children of each inner node in the tree topology that connects the simulated
+/// members.
 const CHILDREN: usize = 8;
-/// The maximum number of members in the genesis.
+/// The maximum number of founding members in the benchmark's genesis block. Any others are admitted
+/// in the next block.
 const FOUNDERS: usize = 100;
 
 fn identity(n: usize) -> Identity {
@@ -31,8 +33,8 @@ fn id(n: usize) -> BotId {
     identity(n).id()
 }
 
-/// Returns an encoded certificate that admits all non-founders and makes them voters, which real
-/// votes could not do in a single block.
+/// Returns the encoded commit certificate of a ledger block that admits all remaining members as
+/// voters at once. This is a benchmark shortcut that real votes could not produce.
 fn bulk_admission(state: &LedgerState, members: usize) -> Bytes {
     let admit = |n| {
         let change = Some(Change::Admitted(id(n)));
@@ -81,21 +83,24 @@ fn bulk_admission(state: &LedgerState, members: usize) -> Bytes {
         .into()
 }
 
-/// The ledgers of all members, connected without latency. A link's id is the peer's index.
+/// A simulated network of all members' ledger state machines, connected without latency. A link's
+/// id is the peer's index.
 struct Network {
     /// The virtual time in milliseconds.
     now: u64,
     ledgers: Vec<Ledger>,
-    /// Undelivered messages, as `(sender, receiver, message)`.
+    /// Ledger messages that have been sent but not yet delivered, as `(sender, receiver, message)`.
     in_flight: VecDeque<(usize, usize, LedgerMessage)>,
     frames: u64,
     bytes: u64,
-    /// The number of statements sent, summed over all links.
+    /// The number of signed ledger statements, such as proposals and votes, sent over all links
+    /// together.
     statements: u64,
 }
 
 impl Network {
-    /// Performs the pending actions of one ledger, and votes yes on every proposal.
+    /// Performs the pending actions of one simulated member's ledger, and makes that member vote
+    /// yes on every proposal.
     fn drain(&mut self, index: usize) {
         while let Some(action) = self.ledgers[index].poll() {
             match action {
@@ -122,7 +127,7 @@ impl Network {
         }
     }
 
-    /// Delivers messages until none is in flight.
+    /// Delivers ledger messages between the simulated members until none is in flight.
     fn deliver(&mut self) {
         while let Some((from, to, message)) = self.in_flight.pop_front() {
             let result =
@@ -137,7 +142,8 @@ impl Network {
     }
 }
 
-/// Runs one unanimous admission among `members` members, and prints its cost per member.
+/// Simulates a unanimous vote of `members` members to admit an applicant, and prints the traffic
+/// and CPU time per member.
 pub(crate) fn report(members: usize) {
     let founders = FOUNDERS.min(members);
     let founding = Founding {

@@ -6,22 +6,25 @@ use interbot::crypto::CryptoProvider;
 use interbot::link::{ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts};
 use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 
-/// The fixed time of all link benchmarks, so that no timeout ever expires.
+/// The constant time that all link benchmarks pass as the current time, so that no timeout ever
+/// expires.
 pub(crate) const NOW: Instant = Instant::ZERO;
 
-/// The state that a client and a server keep across handshakes.
+/// A benchmark fixture with the state that a client and a server keep from one link handshake to
+/// the next.
 pub(crate) struct Pair {
     client: Arc<HandshakeConfig>,
     server: Arc<HandshakeConfig>,
     client_challenges: ChallengeCache,
     server_challenges: ChallengeCache,
-    /// The number of handshakes so far.
+    /// The number of handshakes that this benchmark fixture has performed, used to vary the random
+    /// seeds.
     links: u64,
 }
 
 impl Pair {
-    /// Creates both bots. They negotiate AES-256-GCM if `prefer_aes` is set, and ChaCha20-Poly1305
-    /// otherwise.
+    /// Creates the client and the server for handshake benchmarks. They negotiate AES-256-GCM if
+    /// `prefer_aes` is set, and ChaCha20-Poly1305 otherwise.
     pub(crate) fn new(crypto: Arc<dyn CryptoProvider>, prefer_aes: bool) -> Self {
         let config = |seed| {
             let identity = Identity::from_seed([seed; 32]);
@@ -44,8 +47,8 @@ impl Pair {
         }
     }
 
-    /// Performs a complete handshake, including the server's replay check of the challenge, and
-    /// returns the open links of the client and the server.
+    /// Performs a complete handshake, including the server's check that the client's challenge is
+    /// not a replay. Returns the client's and the server's open link.
     pub(crate) fn handshake(&mut self) -> (Link, Link) {
         let [client_seed, server_seed] = self.seeds();
         let mut client = Link::dial(

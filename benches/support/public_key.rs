@@ -6,7 +6,8 @@ use std::hint::black_box;
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 use x25519_dalek::{PublicKey, StaticSecret};
 
-/// The fixed keys of the baseline, and a counter that varies its inputs.
+/// The baseline for the handshake benchmark, which performs only the public-key operations. Holds
+/// fixed keys and a counter that varies the inputs.
 pub(crate) struct PublicKeyOperations {
     identity: SigningKey,
     id: [u8; 32],

@@ -1,5 +1,5 @@
-//! Workloads for the record benchmarks: a message over an open link, and the bare AEAD as a
-//! baseline.
+//! Workloads for the record encryption benchmarks: a message sent over an established link, and the
+//! bare AEAD cipher as a baseline.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use interbot::link::{Link, LinkStep};
 
 use crate::pair::{NOW, Pair};
 
-/// Both ends of an open link, and the message to send over it.
+/// A benchmark fixture: the sender and the receiver of an established link, and the message to send
+/// over it.
 pub(crate) struct OpenLink {
     pub(crate) sender: Link,
     pub(crate) receiver: Link,
@@ -32,7 +33,8 @@ impl OpenLink {
         }
     }
 
-    /// Seals the message at the sender and opens it at the receiver.
+    /// Encrypts the benchmark's message at the sending end of the link, and decrypts it at the
+    /// receiving end.
     pub(crate) fn seal_and_open(&mut self) {
         assert!(self.sender.send(NOW, black_box(&self.message)));
         let bytes = self.sender.take_output();
@@ -43,7 +45,8 @@ impl OpenLink {
     }
 }
 
-/// An AEAD cipher used directly, without framing, copies or a [`CryptoProvider`].
+/// The baseline for the record encryption benchmark: an AEAD cipher used directly, without framing,
+/// copies or a [`CryptoProvider`].
 pub(crate) struct BareAead<A> {
     cipher: A,
     counter: u64,
@@ -61,7 +64,8 @@ impl<A: AeadInOut<NonceSize = U12, TagSize = U16> + KeyInit<KeySize = aes_gcm::a
         }
     }
 
-    /// Seals and opens the buffer in place, with associated data of the size of a frame header.
+    /// Encrypts and decrypts a buffer in place with the bare AEAD cipher, with associated data as
+    /// long as a frame header.
     pub(crate) fn seal_and_open(&mut self) {
         let mut nonce = [0; 12];
         nonce[4..].copy_from_slice(&self.counter.to_be_bytes());

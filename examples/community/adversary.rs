@@ -20,8 +20,8 @@ pub(crate) struct Adversary {
 }
 
 impl Adversary {
-    /// Connects to the target, sends `opening`, and passes each received message to `respond`,
-    /// which may return a reply. Returns the close reason when the link ends.
+    /// Connects to the attacked bot, sends the message `opening`, and passes each received message
+    /// to `respond`, which may return a reply. Returns the close reason when the link ends.
     pub(crate) async fn run(
         self,
         opening: BytesMut,

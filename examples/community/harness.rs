@@ -1,5 +1,5 @@
-//! Runs and observes the bots of a scenario. Each is a complete node with its own loopback listener
-//! and in-memory storage.
+//! Runs and observes the bots of a demo scenario. Each bot is a complete node with its own loopback
+//! listener and in-memory storage.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -13,13 +13,15 @@ use sha2::{Digest, Sha256};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-/// The result of a scenario step. Errors are only ever printed.
+/// The result of a step of a demo scenario. The error is a boxed trait object, because errors are
+/// only ever printed.
 pub(crate) type Result<T = (), E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 
-/// How often a wait condition is checked if no event arrives.
+/// How often the demo rechecks a condition that it is waiting for, if no bot emits an event in the
+/// meantime.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The bots that take part in the scenarios.
+/// The named bots that take part in the demo scenarios.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Character {
     Ann,
@@ -28,7 +30,7 @@ pub(crate) enum Character {
     Dan,
     Eve,
     Frank,
-    /// Dan's replacement bot, after he has lost his key.
+    /// The bot with a new key that replaces the demo member Dan after he has lost his key.
     NewDan,
 }
 
@@ -62,38 +64,40 @@ impl AsRef<str> for Character {
     }
 }
 
-/// A closure that the host's task runs on its node.
+/// A closure that the demo sends to a bot's async task, to be run there with access to the bot's
+/// node.
 type Command = Box<dyn FnOnce(&mut Node, Instant) -> Then + Send>;
 
-/// The handles of a running bot's task.
+/// The handles with which the demo controls a running bot's async task.
 struct Running {
     commands: mpsc::Sender<Command>,
     task: JoinHandle<()>,
 }
 
-/// The state of a bot that survives its restarts.
+/// The state that the demo keeps for one bot across that bot's restarts.
 struct Bot {
     identity: Identity,
     address: String,
     storage: MemoryStore,
-    /// All events that the node has emitted, with their times.
+    /// All events that this bot's node has emitted, each with the time of emission.
     events: Arc<Mutex<Vec<(Instant, Event)>>>,
     running: Option<Running>,
 }
 
-/// The bots of a scenario, with methods to start, stop and observe them.
+/// The bots of a demo scenario, with methods to start, stop and observe them.
 pub(crate) struct Harness {
     pub(crate) clock: HostClock,
     tls: Option<Tls>,
     bots: Vec<Bot>,
-    /// Notified whenever any bot emits an event.
+    /// Wakes the waiting demo script whenever any bot emits an event.
     changed: Arc<Notify>,
-    /// The title of the scenario's current phase, for error messages.
+    /// The title of the demo scenario's current phase, for error messages.
     pub(crate) phase: &'static str,
 }
 
 impl Harness {
-    /// Derives all bots' keys from `seed`, without starting any bot.
+    /// Creates the demo harness and derives all bots' key pairs from `seed`, without starting any
+    /// bot.
     pub(crate) fn new(seed: u64, tls: Option<Tls>) -> Self {
         let new_bot = |bot: Character| Bot {
             // These keys are predictable. A real bot needs a random seed.
@@ -135,7 +139,7 @@ impl Harness {
         self.tls.as_ref()
     }
 
-    /// Returns the name of the bot with the id `key`.
+    /// Returns the human-readable name of the demo bot whose id is `key`.
     pub(crate) fn name(&self, key: &BotId) -> &'static str {
         Character::ALL
             .into_iter()
@@ -143,7 +147,8 @@ impl Harness {
             .map_or("an unknown bot", Character::name)
     }
 
-    /// Replaces the long and short forms of bot ids in `text` with the bots' names.
+    /// Replaces the full and abbreviated bot ids in `text` with the demo bots' human-readable
+    /// names.
     pub(crate) fn with_names(&self, text: &str) -> String {
         let replace_id = |text: String, bot: Character| {
             let key = self.id(bot);
@@ -253,7 +258,7 @@ impl Harness {
         Ok(result.ok_or_else(|| format!("{} has no ledger yet", bot.name()))?)
     }
 
-    /// Returns the value that a bot has persisted under `key`, if any.
+    /// Returns the value that a bot has written to its persistent storage under `key`, if any.
     pub(crate) fn storage_item(&self, bot: Character, key: &str) -> Option<Bytes> {
         self.bot(bot)
             .storage
@@ -262,7 +267,7 @@ impl Harness {
             .ok()?
     }
 
-    /// Returns the number of storage items that a bot has persisted.
+    /// Returns the number of key-value pairs in a bot's persistent storage.
     pub(crate) fn item_count(&self, bot: Character) -> usize {
         self.bot(bot)
             .storage
@@ -271,7 +276,8 @@ impl Harness {
             .map_or(0, |items| items.len())
     }
 
-    /// Returns the time and the result of a bot's first event for which `filter` returns `Some`.
+    /// Finds a bot's first event for which `filter` returns `Some`, and returns the event's time
+    /// and the filter's output.
     pub(crate) fn first_event<T>(
         &self,
         bot: Character,
@@ -287,7 +293,8 @@ impl Harness {
             .find_map(|(at, event)| Some((*at, filter(event)?)))
     }
 
-    /// Returns the time and the result of a bot's latest event for which `filter` returns `Some`.
+    /// Finds a bot's latest event for which `filter` returns `Some`, and returns the event's time
+    /// and the filter's output.
     pub(crate) fn last_event<T>(
         &self,
         bot: Character,
@@ -377,7 +384,8 @@ impl Harness {
     }
 }
 
-/// Summarises a node's ledger or data, its links and its join state in one line.
+/// Summarises a node's state in one line for diagnostics: its membership ledger or data store, its
+/// links, and its progress in joining the community.
 fn describe(node: &mut Node) -> String {
     let state = if let Some(ledger) = node.ledger() {
         let (view, is_sealing) = ledger.view();

@@ -22,28 +22,33 @@ use tokio::task::JoinHandle;
 
 use crate::harness::Result;
 
-/// The timeout for each step, with a margin for a heavily loaded computer.
+/// The timeout for each step of the mass failure demo, with a margin for a heavily loaded computer.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(120);
-/// The time between two posts.
+/// The time that the mass failure demo waits between publishing two posts.
 const POST_INTERVAL: Duration = Duration::from_millis(100);
-/// The number of posts before the crash, and again after it.
+/// The number of posts that the demo publishes before it crashes some of the bots, and again
+/// afterwards.
 const POSTS: usize = 60;
-/// The maximum number of members printed from a HEAD table.
+/// The maximum number of rows that the demo prints from a bot's table of member status records
+/// (HEADs).
 const MAX_TABLE_ROWS: usize = 6;
 
-/// A closure that the host's task runs on its node.
+/// A closure that the demo sends to a bot's async task, to be run there with access to the bot's
+/// node.
 type Command = Box<dyn FnOnce(&mut Node, Instant) + Send>;
 
 /// The posts and command responses that a bot's application has received.
 #[derive(Default)]
 struct Received {
-    /// The number of times that each post was delivered.
+    /// The number of times that each post was delivered to this bot, to check for exactly-once
+    /// delivery.
     posts: BTreeMap<PostId, u32>,
-    /// The final status of the latest call, for each responding bot.
+    /// The final status that each responding bot returned for this bot's latest remote command
+    /// call.
     responses: BTreeMap<BotId, CallStatus>,
 }
 
-/// The handles of a running bot.
+/// The handles with which the demo controls and observes a running bot.
 struct Bot {
     id: BotId,
     commands: mpsc::Sender<Command>,
@@ -73,7 +78,8 @@ impl Bot {
     }
 }
 
-/// Runs the scenario with `bots` bots, of which `kill_percent` percent crash.
+/// Runs the mass failure demo with `bots` bots, of which `kill_percent` percent crash at the same
+/// time.
 ///
 /// # Errors
 ///
@@ -164,8 +170,8 @@ pub(crate) async fn run(seed: u64, no_tls: bool, bots: usize, kill_percent: u8) 
     Ok(())
 }
 
-/// Starts `bots` bots in hub mode. Each registers the command `uptime` and knows the address of the
-/// first.
+/// Starts `bots` bots whose overlay forms a spanning tree (hub mode). Each registers the remote
+/// command `uptime` and knows the first bot's address.
 fn start(seed: u64, no_tls: bool, bots: usize, clock: HostClock) -> Result<Vec<Bot>> {
     let identity = |index: usize| {
         Identity::from_seed(Sha256::digest(format!("network {seed} {index}")).into())
@@ -233,7 +239,8 @@ fn start(seed: u64, no_tls: bool, bots: usize, clock: HostClock) -> Result<Vec<B
     Ok(all)
 }
 
-/// Records posts and call results in `received`, and responds to invocations of `uptime`.
+/// Handles a demo bot's event: records posts and remote call results in `received`, and responds to
+/// invocations of the command `uptime`.
 fn on_event(received: &mut Received, node: &mut Node, now: Instant, event: Event) {
     match event {
         Event::Post { post, .. } => *received.posts.entry(post.id()).or_default() += 1,
@@ -254,7 +261,7 @@ fn on_event(received: &mut Received, node: &mut Node, now: Instant, event: Event
     }
 }
 
-/// Prints the first rows of a bot's HEAD table.
+/// Prints the first rows of a bot's table of HEADs, the signed status records that members gossip.
 async fn show_heads(bot: &Bot) -> Result {
     let rows = bot.with_node(|node, _| node.heads().iter().collect::<Vec<_>>());
     let rows = rows.await?;
@@ -299,7 +306,8 @@ async fn show_tree(all: &[Bot]) -> Result {
     Ok(())
 }
 
-/// Prints the descendants of `parent`, starting each line with `prefix`.
+/// Prints the subtree below `parent` in the overlay's spanning tree, starting each line with
+/// `prefix`.
 fn draw(children: &BTreeMap<Option<BotId>, Vec<BotId>>, parent: BotId, prefix: &str) {
     let nodes = children.get(&Some(parent)).map_or(&[][..], Vec::as_slice);
     for (index, child) in nodes.iter().enumerate() {
@@ -313,7 +321,8 @@ fn draw(children: &BTreeMap<Option<BotId>, Vec<BotId>>, parent: BotId, prefix: &
     }
 }
 
-/// Has the first bot call `uptime` on all members, and checks that all running bots respond.
+/// Has the first bot call the remote command `uptime` on all members, and checks that all running
+/// bots respond.
 async fn call_all(all: &[Bot], clock: HostClock) -> Result {
     let started = clock.now();
     all[0].received().responses.clear();

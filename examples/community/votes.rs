@@ -26,19 +26,20 @@ use crate::adversary::Adversary;
 use crate::harness::{Character, Harness, Result};
 use Character::{Ann, Bob, Cleo, Dan, Eve, Frank, NewDan};
 
-/// The voting period, shortened from a week to one second per day.
+/// How long members may vote on a proposal in the demo: the usual week, shortened to one second per
+/// day.
 const VOTING_PERIOD: Duration = Duration::from_secs(7);
-/// The timeout for steps that do not wait for the voting period, with a margin for a heavily loaded
-/// computer.
+/// The timeout for demo steps that do not wait for a voting period to end, with a margin for a
+/// heavily loaded computer.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout for a decision that waits for the end of the voting period.
+/// The timeout for demo steps in which a proposal is decided only at the end of its voting period.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long an invitation remains valid.
+/// How long an invitation to join the demo's community remains valid.
 const INVITATION_LIFETIME: Duration = Duration::from_secs(3600);
 
 const FOUNDERS: [Character; 5] = [Ann, Bob, Cleo, Dan, Eve];
 
-/// Runs the scenario.
+/// Runs the demo in which bots vote on admitting and removing members.
 ///
 /// # Errors
 ///
@@ -51,14 +52,16 @@ pub(crate) async fn run(seed: u64, no_tls: bool) -> Result {
 struct Scenario {
     harness: Harness,
     genesis: Genesis,
-    /// The ledger state of an outside observer, computed only from the genesis and `certificates`.
+    /// The membership ledger's state as an outside observer computes it, using only the genesis
+    /// block and the commit certificates.
     state: LedgerState,
-    /// The encoded commit certificates of all blocks so far.
+    /// The encoded commit certificates of all membership ledger blocks so far.
     certificates: Vec<Bytes>,
 }
 
 impl Scenario {
-    /// Creates the genesis and has all founders sign it.
+    /// Sets up the voting demo by creating the community's genesis block and having all founders
+    /// sign it.
     fn new(harness: Harness) -> Result<Self> {
         let founding = Founding {
             rules: Rules::preset(Preset::Bft).with_vote_window(VOTING_PERIOD),
@@ -188,8 +191,8 @@ impl Scenario {
         Ok(())
     }
 
-    /// Holds a tied vote that lasts the whole voting period while Eve is offline, so that she is
-    /// suspended. Returns the proposal's id.
+    /// Demonstrates the suspension of an inactive voter: holds a tied vote that lasts the whole
+    /// voting period while the member Eve is offline. Returns the proposal's id.
     async fn suspend(&mut self) -> Result<StatementId> {
         self.phase("A voter is offline for a whole voting period");
         self.harness.crash(Eve).await;
@@ -318,8 +321,9 @@ impl Scenario {
         Ok(())
     }
 
-    /// Signs two conflicting Prepare statements for one view with Frank's key, and sends one to Ann
-    /// and one to Cleo. Returns the tasks that run the two links.
+    /// Makes the demo member Frank equivocate: signs two conflicting Prepare statements for one
+    /// consensus view with his key, and sends them to two different members. Returns the tasks that
+    /// run the two connections.
     async fn send_conflicting_prepares(
         &self,
     ) -> Result<Vec<JoinHandle<std::io::Result<CloseReason>>>> {
@@ -361,8 +365,8 @@ impl Scenario {
         Ok(sessions)
     }
 
-    /// Replaces Dan's lost key. The new key joins like any applicant and verifies the whole ledger,
-    /// and the old key is removed.
+    /// Demonstrates replacing the lost key of the member Dan. The new key joins like any applicant
+    /// and verifies the whole ledger, and the old key is removed.
     async fn replace_key(&mut self) -> Result {
         self.phase("A member loses his key");
         self.harness.crash(Dan).await;
@@ -416,7 +420,8 @@ impl Scenario {
             .await
     }
 
-    /// Has Ann produce a proof of the decision on `proposal`, and verifies it offline.
+    /// Has the demo member Ann produce a proof of how the vote on `proposal` was decided, and
+    /// verifies the proof offline.
     async fn prove(&mut self, proposal: StatementId) -> Result {
         self.phase("A proof shows why the first proposal to remove frank failed");
         let explained = self
@@ -536,7 +541,8 @@ impl Scenario {
             .await
     }
 
-    /// Has `bot` create an invitation, and waits until it is persisted.
+    /// Has `bot` create an invitation to join the community, and waits until the invitation is
+    /// persisted.
     async fn invite(&self, bot: Character) -> Result<Invitation> {
         const INVITATIONS_KEY: &str = "join/invitations";
         let address = self.harness.address(bot).to_owned();
@@ -555,8 +561,8 @@ impl Scenario {
         Ok(invitation)
     }
 
-    /// Starts `bot` as an applicant that has only the invitation's text. `reason` is shown to the
-    /// voters.
+    /// Starts `bot` as an applicant for membership that knows only the text of an invitation.
+    /// `reason` is shown to the voters.
     fn apply_with(
         &mut self,
         bot: Character,
@@ -587,7 +593,7 @@ impl Scenario {
             .await
     }
 
-    /// Casts `vote` for each of `bots`, as soon as that bot has received the proposal.
+    /// Has each of `bots` cast `vote` on a proposal, as soon as that bot has received the proposal.
     async fn vote(&self, proposal: StatementId, vote: Vote, bots: &[Character]) -> Result {
         for bot in bots {
             let has_proposal = move |node: &Node| {
@@ -623,7 +629,7 @@ impl Scenario {
             .await
     }
 
-    /// Follows new blocks until one of them decides `proposal`.
+    /// Verifies and prints each newly committed ledger block until one of them decides `proposal`.
     async fn wait_for_decision(
         &mut self,
         proposal: StatementId,
@@ -643,8 +649,8 @@ impl Scenario {
         }
     }
 
-    /// Waits until all bots in `present` have committed the next block. Verifies it as the
-    /// observer, and prints its changes and signers.
+    /// Waits until all bots in `present` have committed the next ledger block. Verifies the block
+    /// as an outside observer would, and prints its membership changes and signers.
     async fn next_block(
         &mut self,
         timeout: Duration,
@@ -696,8 +702,8 @@ impl Scenario {
         Ok(certificate)
     }
 
-    /// Waits until `bots` have the block at `height`, and checks that it is the observer's latest
-    /// block.
+    /// Waits until `bots` have committed the ledger block at `height`, and checks that it matches
+    /// the latest block that the demo has verified independently.
     async fn wait_for_block(&self, height: usize, bots: &[Character]) -> Result {
         let height = Height(height as u64);
         for bot in bots {
@@ -719,7 +725,8 @@ impl Scenario {
         Ok(())
     }
 
-    /// Fails with `description` unless `condition` is true.
+    /// Checks an expectation of the demo: returns an error with `description` unless `condition` is
+    /// true.
     fn ensure(&self, condition: bool, description: &str) -> Result {
         if condition {
             Ok(())
@@ -728,8 +735,8 @@ impl Scenario {
         }
     }
 
-    /// Formats the names of `keys` as a list such as "ann, bob and cleo". Returns `None` if there
-    /// are none.
+    /// Formats the names of the bots with the ids `keys` as a list such as "ann, bob and cleo".
+    /// Returns `None` if `keys` is empty.
     fn names(&self, keys: &[BotId]) -> Option<String> {
         let names: Vec<&str> = Character::ALL
             .into_iter()
@@ -754,13 +761,13 @@ impl Scenario {
         self.harness.clock.now().since(Instant::ZERO).as_secs_f64()
     }
 
-    /// Starts a new phase and prints its title.
+    /// Starts a new phase of the demo and prints its title as a heading.
     fn phase(&mut self, title: &'static str) {
         self.harness.phase = title;
         println!("\n{title}");
     }
 
-    /// Prints one line with the elapsed time, the acting bot and `description`.
+    /// Prints one line of the demo's log, with the elapsed time, the acting bot and `description`.
     fn log(&self, bot: impl AsRef<str>, description: impl Display) {
         println!(
             "{:>6.1} s  {:<8}  {description}",

@@ -8,7 +8,7 @@ use interbot::crypto::{
 };
 use zeroize::Zeroizing;
 
-/// A provider that implements all primitives with aws-lc-rs.
+/// A crypto provider that implements all cryptographic primitives with the aws-lc-rs library.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AwsLc;
 
@@ -113,7 +113,8 @@ impl Aead for AeadKey {
     }
 }
 
-/// Returns the nonce of a record: four zero bytes and the big-endian record counter.
+/// Returns the AEAD nonce for an encrypted record: four zero bytes and the big-endian record
+/// counter.
 fn nonce(counter: u64) -> Nonce {
     let mut nonce = [0; 12];
     nonce[4..].copy_from_slice(&counter.to_be_bytes());

@@ -1,4 +1,5 @@
-//! Compares the link's handshake with snow and rustls, and its record layer with the bare AEADs.
+//! Benchmarks interbot's encrypted link: its handshake against snow (Noise) and rustls (TLS), and
+//! its record encryption against the bare AEAD ciphers.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use crate::report::Report;
 use crate::timing::{Case, take_turns};
 use crate::tls::Tls;
 
-/// Runs the handshake and record benchmarks.
+/// Benchmarks the link's handshake and record encryption against other libraries, and returns the
+/// results.
 pub(crate) fn compare() -> Report {
     let mut report = Report::default();
     handshakes(&mut report);

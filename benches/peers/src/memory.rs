@@ -49,13 +49,13 @@ unsafe impl GlobalAlloc for CountingAllocator {
 /// Heap usage in bytes, relative to the start of a measurement.
 #[derive(Clone, Copy)]
 pub(crate) struct HeapUsage {
-    /// The bytes still allocated at the end of the measurement.
+    /// The heap bytes that were allocated during the memory measurement and not freed by its end.
     pub(crate) live: f64,
-    /// The maximum number of bytes allocated at any one time.
+    /// The maximum number of heap bytes in use at any one time during the memory measurement.
     pub(crate) peak: f64,
 }
 
-/// Resets the counters and starts tracking allocations.
+/// Resets the heap usage counters and starts tracking allocations.
 pub(crate) fn start() {
     LIVE_BYTES.store(0, Relaxed);
     PEAK_BYTES.store(0, Relaxed);

@@ -7,7 +7,7 @@ use snow::{Builder, HandshakeState, Keypair, TransportState};
 /// identity hiding.
 const PATTERN: &str = "Noise_XX_25519_ChaChaPoly_SHA256";
 
-/// The static keys of an initiator and a responder.
+/// The static keys of both parties in the Noise handshake that the benchmark uses as a baseline.
 pub(crate) struct Noise {
     params: NoiseParams,
     keys: [Keypair; 2],
@@ -27,7 +27,8 @@ impl Noise {
         }
     }
 
-    /// Performs the three handshake messages, and returns both sides in transport mode.
+    /// Exchanges the three messages of a Noise XX handshake, and returns both sides in transport
+    /// mode.
     pub(crate) fn handshake(&self) -> [TransportState; 2] {
         let builder = |side: usize| {
             let builder = Builder::new(self.params.clone());
@@ -47,7 +48,7 @@ impl Noise {
     }
 }
 
-/// Passes the next handshake message, with an empty payload, from one side to the other.
+/// Passes the next Noise handshake message, with an empty payload, from one side to the other.
 fn transfer(from: &mut HandshakeState, to: &mut HandshakeState) {
     let (mut message, mut payload) = ([0; 256], [0; 256]);
     let len = from

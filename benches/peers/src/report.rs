@@ -7,17 +7,20 @@ struct Ratio {
     target: Option<f64>,
 }
 
-/// A measured value and its upper bounds. An infinite bound means that there is none.
+/// A benchmark result and the upper bounds that are its performance targets. An infinite bound
+/// means that there is no target.
 struct Target {
     description: String,
     value: f64,
-    /// The bound that the value is expected to meet.
+    /// The performance target: an upper bound that the benchmark result is expected to meet.
     limit: f64,
-    /// A more ambitious bound.
+    /// The stretch goal: an upper bound on the benchmark result that is stricter than the required
+    /// target.
     stretch: f64,
 }
 
-/// The results of one comparison.
+/// The results of one benchmark suite that compares interbot with other libraries, collected for
+/// printing.
 #[derive(Default)]
 pub(crate) struct Report {
     ratios: Vec<Ratio>,
@@ -26,7 +29,8 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Adds a ratio of interbot to a baseline, and its upper bound if it has one.
+    /// Adds to the benchmark report the ratio of interbot's measurement to a baseline's, with an
+    /// optional upper bound as its target.
     pub(crate) fn ratio(&mut self, name: impl Into<String>, ratio: f64, target: Option<f64>) {
         self.ratios.push(Ratio {
             name: name.into(),
@@ -35,13 +39,13 @@ impl Report {
         });
     }
 
-    /// Adds an absolute measurement.
+    /// Adds a named absolute measurement, such as a time or a byte count, to the benchmark report.
     pub(crate) fn figure(&mut self, name: impl Into<String>, value: f64) {
         self.figures.push((name.into(), value));
     }
 
-    /// Adds a row to the table of targets, which is then printed instead of the table of ratios.
-    /// Pass infinity for a bound that does not apply.
+    /// Adds a benchmark result and its performance targets to the report. A report with targets
+    /// prints them instead of its table of ratios. Pass infinity for a bound that does not apply.
     pub(crate) fn target(
         &mut self,
         description: impl Into<String>,
@@ -57,7 +61,7 @@ impl Report {
         });
     }
 
-    /// Prints all results to standard output.
+    /// Prints all benchmark results to standard output.
     pub(crate) fn print(&self) {
         for ratio in &self.ratios {
             println!("ratio {} {:.3}", ratio.name, ratio.ratio);

@@ -23,15 +23,15 @@ use rustls::{
     ServerConfig, ServerConnection, SignatureScheme,
 };
 
-/// A client and a server configuration, which are reused for every handshake.
+/// The rustls client and server configurations that the benchmark reuses for every TLS handshake.
 pub(crate) struct Tls {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
 }
 
 impl Tls {
-    /// Configures both sides with a self-signed Ed25519 certificate that the other side trusts.
-    /// Each side verifies two signatures: the certificate's and the handshake's.
+    /// Configures a TLS client and server, each with a self-signed Ed25519 certificate that the
+    /// other trusts. Each side verifies two signatures: the certificate's and the handshake's.
     pub(crate) fn with_certificates(
         provider: CryptoProvider,
         group: &'static dyn SupportedKxGroup,
@@ -66,8 +66,8 @@ impl Tls {
         Self::with_full_handshakes(client, server)
     }
 
-    /// Configures both sides with a pinned raw public key (RFC 7250). Each side verifies one
-    /// signature, as on an interbot link.
+    /// Configures a TLS client and server with pinned raw public keys (RFC 7250). Each side
+    /// verifies one signature, as on an interbot link.
     pub(crate) fn with_raw_keys(
         provider: CryptoProvider,
         group: &'static dyn SupportedKxGroup,
@@ -107,7 +107,8 @@ impl Tls {
         Self::with_full_handshakes(client, server)
     }
 
-    /// Disables session resumption on both sides.
+    /// Disables TLS session resumption on the client and the server, so that every measured
+    /// handshake is a full one.
     fn with_full_handshakes(mut client: ClientConfig, mut server: ServerConfig) -> Self {
         client.resumption = Resumption::disabled();
         server.send_tls13_tickets = 0;
@@ -118,7 +119,8 @@ impl Tls {
         }
     }
 
-    /// Performs a full handshake, and returns both connections.
+    /// Performs a full TLS handshake in memory, and returns the client's and the server's
+    /// connection.
     pub(crate) fn handshake(&self) -> (ClientConnection, ServerConnection) {
         let name = ServerName::try_from("localhost").expect("localhost is a valid DNS name");
         let mut client =

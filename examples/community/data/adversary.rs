@@ -5,16 +5,20 @@ use interbot::protocol::data::replica::RootSummary;
 use interbot::protocol::data::{DataMessage, EntryVersion, Root};
 use interbot_host as host;
 
-/// An attack on another member's replica.
+/// An attack that the demo's Byzantine member makes on an honest member's replica of the key-value
+/// store.
 pub(super) enum Attack {
-    /// Sends a modified copy of this signed entry, which another member wrote.
+    /// The attacker sends a tampered copy of this signed key-value entry, which another member
+    /// wrote.
     ForgedEntry(Bytes),
-    /// Claims to have more and newer entries, and responds to sync requests with garbage.
+    /// The attacker claims to have more and newer key-value entries than its victim, and responds
+    /// to sync requests with garbage.
     FalseStatus,
 }
 
 impl Attack {
-    /// Returns the message to send as soon as the link is open.
+    /// Returns the message with which the attacker starts this attack as soon as its link to the
+    /// victim is open.
     pub(super) fn opening(&self) -> DataMessage {
         match self {
             Self::ForgedEntry(entry) => {
@@ -45,7 +49,8 @@ impl Attack {
         }
     }
 
-    /// Returns a malformed response if `message` is a sync request, and `None` otherwise.
+    /// Returns the attacker's deliberately malformed response if `message` is a sync request, and
+    /// `None` otherwise.
     pub(super) fn respond(message: &Bytes) -> Option<DataMessage> {
         match DataMessage::decode(message) {
             Ok(DataMessage::SyncRequest(_)) => Some(DataMessage::SyncResponse(Bytes::from_static(

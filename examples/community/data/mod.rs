@@ -28,21 +28,24 @@ use crate::adversary::Adversary;
 use crate::harness::{Character, Harness, Result};
 use Character::{Ann, Bob, Cleo, Dan, Eve};
 
-/// The timeout for quick steps, with a margin for a heavily loaded computer.
+/// The timeout for quick steps of the data sync demo, with a margin for a heavily loaded computer.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The timeout for an initial download or a merge.
+/// The timeout for slow steps of the data sync demo: downloading the whole store, or merging after
+/// a partition.
 const LONG_TIMEOUT: Duration = Duration::from_secs(600);
-/// The number of entries written at once. Between batches, the host serves storage and links.
+/// The number of key-value entries that the demo writes in one batch. Between batches, the host can
+/// handle storage and network I/O.
 const BATCH: u32 = 500;
-/// The number of entries that change while a bot is offline.
+/// The number of key-value entries that the demo changes while one bot is offline, and that this
+/// bot must then catch up on.
 const MISSED_WRITES: u32 = 10;
-/// The maximum number of entries that each side writes during the partition.
+/// The maximum number of key-value entries that each side of the demo's network partition writes.
 const PARTITION_WRITES: u32 = 300;
 
 const COMMUNITY_NAME: &str = "example data";
 const NAMESPACE: &str = "things";
 
-/// Runs the scenario with a store of `entries` entries.
+/// Runs the data sync demo with a key-value store of `entries` entries.
 ///
 /// # Errors
 ///
@@ -322,7 +325,7 @@ impl Scenario {
 
     // ---- actions ----
 
-    /// Starts or restarts `bot`, and has it dial `parent`.
+    /// Starts or restarts a demo bot, and has it connect to the bot `parent`, if one is given.
     fn start(&mut self, bot: Character, parent: Option<Character>) -> Result {
         let quota = Quota::new(2_000_000, 1 << 30, u32::MAX);
         let namespaces =
@@ -347,7 +350,7 @@ impl Scenario {
             })
     }
 
-    /// Has `bot` write `text` to the keys with the given indices.
+    /// Has `bot` write the value `text` to the shared store, under each of the numbered keys given.
     async fn put(
         &self,
         bot: Character,
@@ -363,7 +366,8 @@ impl Scenario {
         Ok(self.harness.with_node(bot, puts).await??)
     }
 
-    /// Runs `attack` against the bot `to` with Eve's key, and returns why the link was closed.
+    /// Runs `attack` against the bot `to` as the Byzantine member Eve, and returns why the
+    /// attacker's link was closed.
     async fn run_attack(&self, to: Character, attack: Attack) -> Result<CloseReason> {
         let community = CommunityId::from_name(COMMUNITY_NAME);
         let config = HandshakeConfig::new(
@@ -407,7 +411,8 @@ impl Scenario {
             .await
     }
 
-    /// Waits until `bot` is synchronised, and shows a progress bar if standard error is a terminal.
+    /// Waits until `bot` has synchronised its key-value store, and shows a progress bar if standard
+    /// error is a terminal.
     async fn show_progress(&self, bot: Character) -> Result {
         let bar = ProgressBar::new(self.entries.into());
         if !std::io::stderr().is_terminal() {
@@ -435,8 +440,8 @@ impl Scenario {
         done
     }
 
-    /// Waits until all `bots` have the same root and report that they are synchronised. Returns
-    /// their status.
+    /// Waits until all `bots` have the same Merkle root and report that they are synchronised.
+    /// Returns the last bot's data status.
     async fn wait_synced(&self, bots: &[Character]) -> Result<DataStatus> {
         let probe = async || {
             let mut all = Vec::new();
@@ -456,8 +461,8 @@ impl Scenario {
             .await
     }
 
-    /// Waits until all `bots` have the same root, even if they have not confirmed it yet. Returns
-    /// the time.
+    /// Waits until all `bots` have the same Merkle root, even if they do not report being
+    /// synchronised yet. Returns the time at which this was observed.
     async fn wait_equal_roots(&self, bots: &[Character]) -> Result<Instant> {
         let probe = async || {
             let mut roots = Vec::new();
@@ -472,8 +477,8 @@ impl Scenario {
             .await
     }
 
-    /// Waits until all `bots` have reported `text` as the value of key `index`. Returns the time of
-    /// the last report.
+    /// Waits until all `bots` have reported that the shared store's key number `index` has the
+    /// value `text`. Returns the time of the last report.
     async fn wait_for_value(
         &self,
         bots: &[Character],
@@ -509,7 +514,8 @@ impl Scenario {
         Ok(last)
     }
 
-    /// Fails with `description` unless `condition` is true.
+    /// Checks an expectation of the demo: returns an error with `description` unless `condition` is
+    /// true.
     fn ensure(&self, condition: bool, description: &str) -> Result {
         if condition {
             Ok(())
@@ -520,19 +526,19 @@ impl Scenario {
 
     // ---- output ----
 
-    /// Starts a new phase and prints its title.
+    /// Starts a new phase of the demo and prints its title as a heading.
     fn phase(&mut self, title: &'static str) {
         self.harness.phase = title;
         println!("\n{title}");
     }
 
-    /// Prints one line with the elapsed time, the acting bot and `description`.
+    /// Prints one line of the demo's log, with the elapsed time, the acting bot and `description`.
     fn log(&self, bot: impl AsRef<str>, description: impl Display) {
         let since = self.harness.clock.now().since(Instant::ZERO).as_secs_f64();
         println!("{since:>6.1} s  {:<8}  {description}", bot.as_ref());
     }
 
-    /// Prints a continuation of the previous line.
+    /// Prints `description` as a continuation of the previous line of the demo's log.
     fn log_continued(&self, description: impl Display) {
         println!("{:20}{description}", "");
     }
@@ -542,7 +548,7 @@ fn key(index: u32) -> String {
     format!("thing {index}")
 }
 
-/// Formats the first 8 bytes of `root` in hexadecimal.
+/// Formats the first 8 bytes of a Merkle root hash in hexadecimal.
 fn short(root: &Root) -> String {
     root.0[..8]
         .iter()

@@ -34,7 +34,7 @@ impl Id {
         }
     }
 
-    /// Returns the node index that is encoded in the key.
+    /// Returns the index of the simulated node, which is encoded in this identity's key.
     fn index(&self) -> usize {
         usize::try_from(u64::from_be_bytes(
             *self.key.first_chunk().expect("a key has at least 8 bytes"),
@@ -62,7 +62,8 @@ impl Identity for Id {
     }
 }
 
-/// A broadcast handler that ignores all items, because only failure detection is measured.
+/// A foca broadcast handler that ignores all application broadcasts, because only failure detection
+/// is measured.
 struct NoBroadcasts;
 
 struct NoKey;
@@ -84,17 +85,17 @@ impl BroadcastHandler<Id> for NoBroadcasts {
 
 type FocaNode = Foca<Id, PostcardCodec, StdRng, NoBroadcasts>;
 
-/// A scheduled input for one node.
+/// An event, such as a packet or a timer, that the simulator has scheduled for one foca node.
 enum Input {
     Message(Bytes),
     Timer(Timer<Id>),
     Rejoin,
 }
 
-/// The traffic and accuracy of foca's failure detector with 100 members.
+/// The measured traffic and accuracy of the foca crate's SWIM failure detector with 100 members.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SwimMeasurements {
-    /// The bytes that each member sends per idle minute.
+    /// The bytes that each member's failure detector sends per minute while the network is idle.
     pub(super) idle_bytes: f64,
     /// The number of false failure notifications in 120 s with 15% packet loss.
     pub(super) lossy: usize,
@@ -111,16 +112,18 @@ struct Net {
     latency: Latency,
     rng: Rng,
     loss_percent: usize,
-    /// Nodes with an index below this number pause for 16 s of every 17 s.
+    /// Simulated nodes with an index below this number stall for 16 s of every 17 s, to provoke
+    /// false failure detections.
     paused: usize,
-    /// Nodes with an index below this number have crashed.
+    /// The number of crashed nodes in the simulation, which are those with the lowest indices.
     crashed: usize,
     bytes: u64,
-    /// The times of all `MemberDown` notifications.
+    /// The simulated time of each notification in which a foca node declared a member down.
     down: Vec<u64>,
 }
 
-/// Runs 100 members through an idle period, packet loss, pauses and five crashes.
+/// Measures foca's failure detector by simulating 100 members through an idle period, packet loss,
+/// process pauses and five crashes.
 pub(super) fn measure(latency: Latency, seed: u64) -> SwimMeasurements {
     let count = NonZeroU32::new(NODES as u32).expect("NODES is not zero");
     let config = if latency == Latency::Wan {
@@ -190,8 +193,8 @@ pub(super) fn measure(latency: Latency, seed: u64) -> SwimMeasurements {
 }
 
 impl Net {
-    /// Calls `work` on a node, and then performs the sends, timers and notifications that it
-    /// produced.
+    /// Calls `work` on a simulated foca node, and then handles the packets, timers and
+    /// notifications that the call produced.
     fn with_node(
         &mut self,
         node_index: usize,

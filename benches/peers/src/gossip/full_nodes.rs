@@ -12,7 +12,7 @@ use super::{PAYLOAD_BYTES, cpu_us, percentile};
 const NODES: usize = 1000;
 const BROADCASTS: usize = 100;
 
-/// Returns the CPU time per node and broadcast, in microseconds.
+/// Measures the CPU time that one broadcast costs each complete interbot node, in microseconds.
 pub(super) fn measure(seed: u64) -> f64 {
     let mut net = build_tree(seed);
     net.disable_event_history();
@@ -34,8 +34,8 @@ pub(super) fn measure(seed: u64) -> f64 {
     (cpu_us() - start) / (BROADCASTS * NODES) as f64
 }
 
-/// Silently blocks every link, and returns the 99th percentile of the seconds until an end closes
-/// it.
+/// Measures failure detection: silently drops all traffic on every link, and returns the 99th
+/// percentile of the seconds until a node closes such a link.
 pub(super) fn measure_failure_detection(seed: u64) -> f64 {
     let mut net = build_tree(seed);
     let mut cuts = Vec::new();
@@ -59,7 +59,8 @@ pub(super) fn measure_failure_detection(seed: u64) -> f64 {
     percentile(&mut cuts.iter().map(detection_time).collect::<Vec<_>>(), 99)
 }
 
-/// Returns the bot with the given index and its parent, or `None` for the root.
+/// Returns the simulated bot with the given index and its parent in the 4-ary tree topology, or
+/// `None` for the tree's root.
 fn edge_to_parent(index: usize) -> Option<(BotRef, BotRef)> {
     Some((
         BotRef::from_index(index),
@@ -67,7 +68,8 @@ fn edge_to_parent(index: usize) -> Option<(BotRef, BotRef)> {
     ))
 }
 
-/// Creates the nodes, links each to its parent, and lets the network settle for a minute.
+/// Creates a simulated network in which each node is linked to its parent in a 4-ary tree, and lets
+/// it settle for a minute.
 fn build_tree(seed: u64) -> Network {
     let mut net = Network::new(seed);
     net.enable_fast_mode();

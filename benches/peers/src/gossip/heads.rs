@@ -1,5 +1,5 @@
-//! Measures the cost of HEAD gossip among 1,000 members in a tree, each of which publishes a HEAD
-//! every five minutes.
+//! Measures the cost of gossiping HEADs (signed member status records) among 1,000 members
+//! connected as a tree. Each member publishes a HEAD every five minutes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,9 +14,10 @@ use interbot::{BotId, CommunityId, Instant, LinkId, Now, UnixMillis};
 use super::sim::{EventQueue, Latency, SECOND};
 
 const NODES: usize = 1_000;
-/// The number of children of each inner node of the tree.
+/// The number of children of each inner node in the simulated network's spanning tree.
 const CHILDREN: usize = 8;
-/// The number of lazy links that each node dials, which stand for a standby parent and two others.
+/// The number of links outside the spanning tree (Plumtree's lazy links) that each simulated node
+/// dials. They model a backup parent and two other neighbours.
 const LAZY_LINKS: usize = 3;
 /// The wall-clock time at the start of the simulation, in Unix milliseconds.
 const START_MILLIS: u64 = 1_800_000_000_000;
@@ -52,7 +53,8 @@ enum Event {
     },
 }
 
-/// The mean cost of one HEAD per receiving node. The bytes include anti-entropy digests.
+/// The mean cost per receiving node of gossiping one HEAD (a member's signed status record). The
+/// byte count includes anti-entropy digests.
 pub(super) struct Cost {
     pub(super) copies: f64,
     pub(super) verifications: f64,
@@ -64,7 +66,7 @@ struct Net {
     /// The node indices at the two ends of each link, indexed by link id.
     links: Vec<[usize; 2]>,
     queue: EventQueue<Event>,
-    /// The time of each node's scheduled timeout, in microseconds.
+    /// For each simulated node, the time at which its next timer fires, in microseconds.
     wakes: Vec<u64>,
     bytes: u64,
     copies: u64,
@@ -78,7 +80,7 @@ fn now(micros: u64) -> Now {
 }
 
 impl Net {
-    /// Performs a node's pending actions and schedules its next timeout.
+    /// Performs the pending gossip actions of a simulated node, and schedules its next timeout.
     fn drain(&mut self, node: usize) {
         let at = self.queue.now;
         let mut out = BytesMut::new();
@@ -147,7 +149,8 @@ impl Net {
     }
 }
 
-/// Builds the tree and measures 700 s of HEAD gossip in the steady state.
+/// Builds a simulated tree of members, and measures 700 s of their status (HEAD) gossip in the
+/// steady state.
 pub(super) fn measure() -> Cost {
     let crypto = Arc::new(CountingCrypto::default());
     let members: BTreeSet<BotId> = (0..NODES)

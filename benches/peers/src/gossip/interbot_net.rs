@@ -21,21 +21,22 @@ use super::sim::{
 };
 use crate::memory;
 
-/// The bytes that a handshake without credentials sends, in both directions together.
+/// The bytes that the simulation counts for one link handshake without credentials, in both
+/// directions together.
 const HANDSHAKE_BYTES: u64 = 700;
 /// The bytes that an idle link sends per minute: six keepalive pings and their responses, of 17
 /// bytes each.
 const KEEPALIVE_BYTES: u64 = 6 * 2 * 17;
-/// The delay that a lost packet adds, in microseconds.
+/// The retransmission delay that the simulation adds for a lost packet, in microseconds.
 const RETRANSMISSION_DELAY: u64 = 200 * MS;
 
 enum EventKind {
-    /// An encoded POST.
+    /// An encoded POST message, which carries the payload of a broadcast.
     Post(Bytes),
     Plumtree(PlumtreeMessage),
-    /// An overlay message, boxed because it is large and rare.
+    /// An overlay maintenance message, boxed because it is large and rare.
     Overlay(Box<OverlayMessage>),
-    /// A dial has connected, and both ends have completed the handshake.
+    /// A simulated connection attempt has succeeded, and both nodes have completed the handshake.
     Opened,
     Closed,
     DialFailed,
@@ -43,30 +44,33 @@ enum EventKind {
     OverlayTimeout,
 }
 
-/// A scheduled input for the node with index `to`.
+/// An event, such as a message or a timeout, that the simulator has scheduled for the node with
+/// index `to`.
 struct Event {
     to: u32,
-    /// The link id, or the peer's index for `Opened` and `DialFailed`.
+    /// The id of the link that the simulated event concerns. For `Opened` and `DialFailed` events,
+    /// the peer's node index instead.
     id: u32,
     kind: EventKind,
 }
 
 struct Node {
     plumtree: Plumtree,
-    /// The posts received from each author. Unlike a real node, the benchmark does not reorder
-    /// them.
+    /// For each author, the sequence numbers of the posts received so far, used to drop duplicates.
+    /// Unlike a real node, the benchmark does not put posts in order.
     seen: BTreeMap<BotId, ReplayWindow>,
-    /// The times of the scheduled timeouts, in microseconds.
+    /// The time at which the simulated node's next Plumtree timeout is scheduled, in microseconds.
     plumtree_deadline: Option<u64>,
     overlay_deadline: Option<u64>,
     is_alive: bool,
-    /// Whether the node neither forwards nor announces broadcasts.
+    /// Whether the simulated node is an attacker that neither forwards nor announces broadcasts.
     is_withholding: bool,
     overlay: Overlay,
 }
 
 struct Link {
-    /// The indices of the dialling and the accepting node.
+    /// The indices of the two simulated nodes that this link connects: first the dialler, then the
+    /// acceptor.
     ends: [u32; 2],
     is_open: [bool; 2],
 }
@@ -75,7 +79,8 @@ struct Link {
 pub(super) struct Net {
     nodes: Vec<Node>,
     ids: Vec<BotId>,
-    /// All links ever opened, indexed by link id.
+    /// All links that were ever opened in the simulated network, including closed ones, indexed by
+    /// link id.
     links: Vec<Link>,
     queue: EventQueue<Event>,
     latency: Latency,
@@ -84,8 +89,8 @@ pub(super) struct Net {
     counts_bytes: bool,
     impairment: Impairment,
     rng: Rng,
-    /// The latest arrival time for each link and sending end, which keeps streams in order under
-    /// packet loss.
+    /// For each link and direction, the arrival time of the last packet sent. Later packets never
+    /// arrive earlier, which keeps the simulated stream in order under packet loss.
     arrivals: BTreeMap<(u32, usize), u64>,
 }
 
@@ -148,8 +153,8 @@ impl Net {
         }
     }
 
-    /// Drops all nodes, and returns the heap bytes that this frees per node. Heap tracking must be
-    /// on.
+    /// Measures the heap bytes used per simulated node, by dropping all nodes and counting the
+    /// memory freed. Heap tracking must be on.
     pub(super) fn take_heap_per_node(&mut self) -> f64 {
         let (live, count) = (memory::live(), self.nodes.len() as f64);
         self.nodes = Vec::new();
@@ -168,8 +173,8 @@ impl Net {
         honest
     }
 
-    /// Runs for `seconds` under `impairment`, and returns the number of parent changes, sampled
-    /// once per second.
+    /// Simulates `seconds` of packet loss or pauses, and returns how often nodes changed their
+    /// parent in the spanning tree, sampled once per second.
     pub(super) fn parent_changes(&mut self, impairment: Impairment, seconds: u64) -> usize {
         self.impairment = impairment;
         let parents = |net: &Self| {
@@ -242,7 +247,8 @@ impl Net {
         }
     }
 
-    /// Handles an encoded POST that node `index` received on link `id`.
+    /// Handles a broadcast payload (an encoded POST message) that the simulated node `index`
+    /// received on link `id`.
     fn receive(&mut self, index: usize, id: u32, bytes: &Bytes) {
         let (end, from) = self.ends(id, index);
         if !self.links[id as usize].is_open[end] {

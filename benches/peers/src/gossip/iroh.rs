@@ -17,7 +17,8 @@ use super::sim::{
     DeliveryTracker, EventQueue, FAILURE_DETECTION_DELAY, GossipNetwork, Latency, Traffic,
 };
 
-/// A peer id. It has the size of a public key, so that traffic and memory are realistic.
+/// The id of a simulated iroh-gossip peer. It has the size of a public key, so that traffic and
+/// memory are realistic.
 type Id = [u8; 32];
 
 fn id(node_index: usize) -> Id {
@@ -33,7 +34,7 @@ fn index_of(id: &Id) -> usize {
     .expect("a node index fits in usize")
 }
 
-/// A scheduled input for one node.
+/// An event that the simulator has scheduled for one iroh-gossip node.
 enum Input {
     Message(usize, Message<Id>),
     Timer(Timer<Id>),
@@ -94,7 +95,8 @@ impl Net {
         }
     }
 
-    /// Passes an event to a node and performs the resulting actions.
+    /// Passes an event to a simulated iroh-gossip node, and performs the actions that the node
+    /// requests.
     fn handle(&mut self, node_index: usize, event: InEvent<Id>) {
         let now = self.start + Duration::from_micros(self.queue.now);
         if !self.nodes[node_index].is_alive {

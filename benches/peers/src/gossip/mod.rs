@@ -20,7 +20,7 @@ use rustix::time::{ClockId, clock_gettime};
 pub(crate) use sim::splitmix;
 pub(crate) use targets::{compare, compare_cpu};
 
-/// The size of each broadcast's payload.
+/// The payload size of each broadcast in the gossip benchmarks, in bytes.
 const PAYLOAD_BYTES: usize = 200;
 
 /// Returns the CPU time that the current thread has used, in microseconds.

@@ -18,11 +18,12 @@ use super::sim::{
     DeliveryTracker, EventQueue, FAILURE_DETECTION_DELAY, GossipNetwork, Latency, SECOND, Traffic,
 };
 
-/// The assumed size of a message without its payload: a tag, the sender's id, a message id and two
-/// counters.
+/// The assumed size in bytes of a gossip message without its payload: a tag, the sender's id, a
+/// message id and two counters.
 const CONTROL_BYTES: u64 = 1 + 32 + 8 + 2;
 
-/// The id and payload types for the `plumtree` crate.
+/// Specifies the node id, message id and payload types with which the benchmark instantiates the
+/// `plumtree` crate.
 struct PlumtreeTypes;
 
 impl System for PlumtreeTypes {
@@ -31,7 +32,8 @@ impl System for PlumtreeTypes {
     type MessagePayload = Arc<[u8]>;
 }
 
-/// A scheduled input for one node.
+/// An event that the simulator has scheduled for one node that runs the `plumtree` and `hyparview`
+/// crates.
 enum Input {
     View(ViewMessage<u32>),
     Tree(TreeMessage<PlumtreeTypes>),
@@ -51,11 +53,14 @@ enum Timer {
 struct Node {
     view: View<u32, SmallRng>,
     tree: Tree<PlumtreeTypes>,
-    /// The time up to which the Plumtree clock has been advanced, in microseconds.
+    /// The simulated time up to which this node's Plumtree instance has been advanced, in
+    /// microseconds.
     clock: u64,
-    /// The time of the scheduled [`Timer::Expiry`], in microseconds.
+    /// The simulated time for which this node's [`Timer::Expiry`] is scheduled, which fires
+    /// Plumtree's timeouts, in microseconds.
     expiry_at: u64,
-    /// The delivery time and id of each cached message, oldest first.
+    /// The delivery time and id of each broadcast in this node's Plumtree message cache, oldest
+    /// first.
     seen: VecDeque<(u64, u64)>,
     is_alive: bool,
 }
@@ -153,7 +158,8 @@ impl Net {
         }
     }
 
-    /// Performs a node's actions until it is idle. Deliveries are attributed to the sender `from`.
+    /// Performs a simulated node's HyParView and Plumtree actions until it is idle. Any broadcast
+    /// that it delivers is recorded as received from node `from`.
     fn drain(&mut self, node_index: usize, from: usize) {
         let now = self.queue.now;
         loop {
@@ -212,8 +218,8 @@ impl Net {
         }
     }
 
-    /// Handles an expired timer. Returns its period in microseconds, or `None` if it does not
-    /// repeat.
+    /// Handles a simulated node's expired timer. Returns the timer's period in microseconds, or
+    /// `None` if it does not repeat.
     fn run_timer(&mut self, node_index: usize, timer: Timer) -> Option<u64> {
         let (now, node) = (self.queue.now, &mut self.nodes[node_index]);
         match timer {
@@ -295,7 +301,8 @@ impl GossipNetwork for Net {
         &mut self.traffic
     }
 
-    /// Does nothing: this network always counts bytes, because it does not encode messages.
+    /// Ignores the request to switch byte counting on or off. This simulation always counts bytes,
+    /// because it estimates message sizes without encoding.
     fn count_bytes(&mut self, _: bool) {}
 
     fn crash(&mut self, node: usize) {

@@ -1,11 +1,12 @@
-//! The scenario that every library runs: bootstrap, broadcasts from one sender, broadcasts from
-//! random senders, an idle period, and a mass failure.
+//! The benchmark scenario that every gossip library runs: bootstrap, broadcasts from one sender,
+//! broadcasts from random senders, an idle period, and a mass failure.
 
 use super::sim::{GossipNetwork, Latency, MS, Rng, SECOND, Traffic};
 use super::{cpu_us, median};
 use crate::memory;
 
-/// The measurements of one broadcast. See [`SeriesStats`] for the fields.
+/// The coverage, redundancy, latency and CPU cost of one simulated broadcast. See [`SeriesStats`]
+/// for the fields.
 #[derive(Clone, Copy)]
 struct BroadcastStats {
     reached: f64,
@@ -15,7 +16,8 @@ struct BroadcastStats {
     cpu_us: f64,
 }
 
-/// The aggregated measurements of a series of broadcasts.
+/// The coverage, redundancy, latency and CPU cost of a series of simulated broadcasts, aggregated
+/// over the series.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SeriesStats {
     /// The smallest fraction of the live nodes that a broadcast reached.
@@ -23,12 +25,13 @@ pub(super) struct SeriesStats {
     /// The mean number of payloads sent per receiver, which is the Plumtree paper's relative
     /// message redundancy (RMR) plus one.
     pub(super) copies: f64,
-    /// The mean hop count of the longest delivery path, which is the paper's last delivery hop
-    /// (LDH).
+    /// The hop count of a broadcast's longest delivery path, averaged over all broadcasts. The
+    /// Plumtree paper calls it last delivery hop (LDH).
     pub(super) hops: f64,
-    /// The median time until the last delivery, in milliseconds.
+    /// The median time from sending a broadcast until the last node receives it, in milliseconds.
     pub(super) last_ms: f64,
-    /// The median CPU time per node and broadcast in microseconds, including the simulator's.
+    /// The median CPU time that one broadcast costs per node, in microseconds, including the
+    /// simulator's overhead.
     pub(super) cpu_us: f64,
 }
 
@@ -50,41 +53,47 @@ impl SeriesStats {
     }
 }
 
-/// The measurements of one run of the scenario.
+/// The results of running one gossip library through the benchmark scenario once.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Measurements {
     /// The heap bytes per node after all nodes have joined.
     pub(super) heap_after_join: f64,
-    /// The heap bytes per node after all broadcasts and the idle period.
+    /// The heap bytes per simulated node at the end of the gossip benchmark's broadcast and idle
+    /// phases.
     pub(super) heap_after_traffic: f64,
-    /// The value of `heap_after_traffic` without the per-author replay windows.
+    /// The heap bytes per node after all broadcasts, excluding the per-author windows that detect
+    /// duplicate posts.
     pub(super) heap_without_windows: f64,
-    /// The number of connected components after all nodes have joined.
+    /// The number of connected components in the overlay graph after all nodes have joined.
     pub(super) components: usize,
     /// The mean number of neighbours per node after all nodes have joined.
     pub(super) degree: f64,
-    /// The broadcasts from a single sender.
+    /// The statistics of the benchmark phase in which one fixed node sends all broadcasts.
     pub(super) single: SeriesStats,
-    /// The broadcasts from random senders.
+    /// The statistics of the benchmark phase in which each broadcast comes from a random node.
     pub(super) random: SeriesStats,
-    /// The bytes that each node sends per minute without broadcasts.
+    /// The bytes of maintenance traffic that each node sends per minute while there are no
+    /// broadcasts.
     pub(super) idle_bytes: f64,
     pub(super) crash: CrashStats,
 }
 
-/// The measurements after many nodes have crashed at the same time.
+/// Measurements of how broadcast delivery and connectivity recover after many nodes crash at the
+/// same time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CrashStats {
-    /// The fraction of the survivors that the first broadcast reached before the second was sent.
+    /// The fraction of the surviving nodes that the first broadcast after a mass crash had reached
+    /// when the next broadcast was sent.
     pub(super) first_reached: f64,
-    /// The number of broadcasts that did not reach all survivors within 30 s.
+    /// The number of broadcasts after a mass crash that did not reach all surviving nodes within 30
+    /// s.
     pub(super) lost: usize,
-    /// The seconds until the survivors were permanently connected again, or infinity if they never
-    /// were.
+    /// The seconds from a mass crash until the surviving nodes formed one connected overlay for
+    /// good, or infinity if they never did.
     pub(super) reconnected_s: f64,
 }
 
-/// The parameters of one run: network size, latency model and random seed.
+/// The parameters of one gossip benchmark run: network size, latency model and random seed.
 #[derive(Clone, Copy)]
 pub(super) struct Scenario {
     pub(super) nodes: usize,
@@ -93,8 +102,8 @@ pub(super) struct Scenario {
 }
 
 impl Scenario {
-    /// Joins each node through a random earlier one, and lets the overlay settle for 180 s. Returns
-    /// the generator for the rest of the run.
+    /// Joins each node to the overlay through a random earlier node, and lets the overlay settle
+    /// for 180 s. Returns the random number generator for the rest of the run.
     pub(super) fn bootstrap(&self, net: &mut impl GossipNetwork) -> Rng {
         let mut rng = Rng(self.seed ^ 0xabcd);
         for node in 0..self.nodes {
@@ -106,8 +115,8 @@ impl Scenario {
         rng
     }
 
-    /// Runs the whole scenario on the network that `make` creates. At the end, `percent` of the
-    /// nodes crash.
+    /// Runs all phases of the gossip benchmark on the simulated network that `make` creates. In the
+    /// last phase, `percent` of the nodes crash.
     pub(super) fn run<O: GossipNetwork>(
         &self,
         percent: usize,
@@ -185,7 +194,7 @@ impl Scenario {
         }
     }
 
-    /// Returns the time between two broadcasts, in microseconds.
+    /// Returns the simulated time that the benchmark waits between two broadcasts, in microseconds.
     fn interval(&self) -> u64 {
         if self.latency == Latency::Lan {
             SECOND
@@ -194,8 +203,8 @@ impl Scenario {
         }
     }
 
-    /// Sets `reconnected_s` when the live nodes become connected, and clears it while they are
-    /// partitioned.
+    /// Tracks recovery from a mass crash: sets `reconnected_s` to the elapsed seconds when the live
+    /// nodes become connected, and clears it while they are partitioned.
     fn update_reconnected(
         &self,
         net: &impl GossipNetwork,

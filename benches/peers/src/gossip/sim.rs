@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 pub(super) const MS: u64 = 1_000;
 pub(super) const SECOND: u64 = 1_000_000;
-/// The time until a node notices that a peer has crashed.
+/// The simulated time until a node notices that a peer has crashed, in microseconds.
 pub(super) const FAILURE_DETECTION_DELAY: u64 = 2 * SECOND;
 
 /// A model of the one-way latency between two nodes.
@@ -36,7 +36,8 @@ pub(crate) fn splitmix(x: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// A SplitMix64 generator, so that every library sees the same random choices.
+/// A seeded SplitMix64 random number generator, so that every benchmarked library sees the same
+/// random choices.
 pub(super) struct Rng(pub(super) u64);
 
 impl Rng {
@@ -131,28 +132,31 @@ impl<E> EventQueue<E> {
     }
 }
 
-/// Counters of the messages sent since the last reset.
+/// Counters of the messages and bytes that all simulated nodes have sent since the counters were
+/// last reset.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Traffic {
     pub(super) payloads: u64,
     pub(super) control_messages: u64,
-    /// The bytes sent. Complete only while [`GossipNetwork::count_bytes`] is on, because encoding
-    /// costs CPU time.
+    /// The bytes that all simulated nodes have sent. The count is complete only while
+    /// [`GossipNetwork::count_bytes`] is on, because encoding messages costs CPU time.
     pub(super) bytes: u64,
 }
 
-/// Tracks which nodes the broadcasts have reached.
+/// Tracks which simulated nodes each broadcast has reached, when, and over how many hops.
 #[derive(Default)]
 pub(super) struct DeliveryTracker {
-    /// The id of the current broadcast.
+    /// The id of the most recently started broadcast, which is the one being measured.
     id: u64,
     /// For each node, the id and hop count of the latest broadcast that it received.
     nodes: Vec<(u64, u16)>,
-    /// The number of nodes that have the current broadcast, including its sender.
+    /// The number of nodes that have the most recently started broadcast, including its sender.
     pub(super) reached: usize,
-    /// The highest hop count of the current broadcast.
+    /// The largest number of hops over which the most recently started broadcast has reached a
+    /// node.
     pub(super) hops: u16,
-    /// The time of the current broadcast's latest delivery.
+    /// The simulated time at which the broadcast being measured last reached a node, in
+    /// microseconds.
     pub(super) last: u64,
     /// For each broadcast id, the number of nodes reached and the time of the latest delivery.
     pub(super) all: BTreeMap<u64, (usize, u64)>,
@@ -166,7 +170,7 @@ impl DeliveryTracker {
         }
     }
 
-    /// Makes `id`, which node `from` sends, the current broadcast.
+    /// Starts tracking the deliveries of the broadcast `id`, which node `from` sends.
     pub(super) fn start(&mut self, now: u64, id: u64, from: usize) {
         (self.id, self.reached, self.hops, self.last) = (id, 1, 0, now);
         self.nodes[from] = (id, 0);
@@ -198,11 +202,13 @@ pub(super) trait GossipNetwork {
     fn join(&mut self, node: usize, contact: usize);
     /// Starts the broadcast `id` at node `from`.
     fn broadcast(&mut self, from: usize, id: u64);
-    /// Returns the deliveries so far.
+    /// Returns the tracker that records which nodes each broadcast has reached so far.
     fn progress(&self) -> &DeliveryTracker;
-    /// Returns the traffic counters, which the caller may reset.
+    /// Returns the counters of messages and bytes sent in the simulated network, which the caller
+    /// may reset.
     fn traffic(&mut self) -> &mut Traffic;
-    /// Sets whether messages are encoded in order to count their bytes.
+    /// Switches the counting of sent bytes on or off. Counting requires encoding every message,
+    /// which would distort CPU measurements.
     fn count_bytes(&mut self, enabled: bool);
     /// Crashes `node`. Its neighbours notice after [`FAILURE_DETECTION_DELAY`].
     fn crash(&mut self, node: usize);
@@ -214,8 +220,10 @@ pub(super) trait GossipNetwork {
     fn keepalive_bytes(&self) -> u64 {
         0
     }
-    /// Returns the heap bytes that belong to the simulator instead of the library.
+    /// Returns the heap bytes that the simulator itself uses, which are subtracted from the gossip
+    /// library's measured memory.
     fn simulator_bytes(&self) -> usize;
-    /// Frees the per-author replay windows, so that the remaining heap can be measured.
+    /// Frees the per-author windows that detect duplicate posts, so that heap usage can be measured
+    /// without them.
     fn clear_replay_windows(&mut self) {}
 }

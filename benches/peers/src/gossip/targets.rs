@@ -1,5 +1,5 @@
-//! Runs the gossip scenarios, and reports the results next to their targets and to the other
-//! libraries.
+//! Runs the gossip benchmarks, and reports interbot's results next to its performance targets and
+//! the results of other libraries.
 
 use interbot::protocol::overlay::Topology::{self, Hub, PeerToPeer};
 
@@ -10,10 +10,10 @@ use super::{foca, full_nodes, heads, iroh, median, plumtree, withholding};
 use crate::memory;
 use crate::report::Report;
 
-/// The bound of a metric that has no target.
+/// An infinite upper bound, for benchmark metrics that have no performance target.
 const NO_TARGET: f64 = f64::INFINITY;
 
-/// The measurements of one scenario, with one element per seed.
+/// The results of repeating one gossip benchmark scenario, with one element per random seed.
 struct Runs(Vec<Measurements>);
 
 impl Runs {
@@ -21,13 +21,13 @@ impl Runs {
         Self((1..=seeds).map(run).collect())
     }
 
-    /// Returns the median of `metric` over all seeds.
+    /// Returns the median of `metric` over the benchmark runs, one per random seed.
     fn median(&self, metric: impl Fn(&Measurements) -> f64) -> f64 {
         median(&mut self.0.iter().map(metric).collect::<Vec<_>>())
     }
 }
 
-/// Runs the full scenario with interbot, ending with a crash of 30% of the nodes.
+/// Runs all phases of the gossip benchmark with interbot, ending with a crash of 30% of the nodes.
 fn run_interbot(nodes: usize, latency: Latency, topology: Topology, seed: u64) -> Measurements {
     Scenario {
         nodes,
@@ -39,8 +39,8 @@ fn run_interbot(nodes: usize, latency: Latency, topology: Topology, seed: u64) -
     })
 }
 
-/// Measures only the CPU time per node and broadcast. The libraries are interleaved to reduce
-/// noise.
+/// Compares the gossip libraries' CPU time per node and broadcast. Their runs are interleaved to
+/// reduce noise.
 pub(crate) fn compare_cpu() -> Report {
     let mut report = Report::default();
     let mut row = |name: &str, nodes, latency, seeds, metric: fn(&Measurements) -> f64| {
@@ -73,8 +73,8 @@ pub(crate) fn compare_cpu() -> Report {
     report
 }
 
-/// Runs all gossip comparisons. With `long`, the mass failures use 100 seeds instead of 5, and
-/// iroh-gossip also runs with 10,000 nodes.
+/// Runs all benchmarks that compare interbot with other gossip libraries. With `long`, the mass
+/// failure benchmarks use 100 seeds instead of 5, and iroh-gossip also runs with 10,000 nodes.
 pub(crate) fn compare(long: bool) -> Report {
     let mut report = Report::default();
     let hub = Runs::of(3, |seed| run_interbot(1_000, Wan, Hub, seed));
@@ -273,7 +273,8 @@ fn compare_mass_failure(report: &mut Report, seeds: u64) {
     }
 }
 
-/// Measures delivery while 80% or 20% of the members withhold all broadcasts.
+/// Measures broadcast delivery to honest members while 80% or 20% of the members refuse to forward
+/// broadcasts.
 fn measure_withholding(report: &mut Report) {
     for (mode, topology) in [("hub", Hub), ("p2p", PeerToPeer)] {
         for percent in [80, 20] {

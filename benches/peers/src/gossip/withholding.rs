@@ -8,25 +8,29 @@ use super::interbot_net::Net;
 use super::scenario::Scenario;
 use super::sim::{GossipNetwork, SECOND};
 
-/// The number of broadcasts that honest members send during the attack, at one per second.
+/// The number of broadcasts that honest members send, at one per second, while the attackers refuse
+/// to forward them.
 const MESSAGES: u64 = 300;
 /// A broadcast is late if it takes more than this many seconds to reach all honest members.
 const LATE_S: f64 = 6.0;
 
-/// Delivery statistics among the honest members during the attack.
+/// Broadcast delivery statistics for the honest members while the attackers refuse to forward
+/// broadcasts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WithholdingStats {
-    /// The fraction of the expected deliveries that never happened.
+    /// The fraction of broadcast deliveries to honest members that never happened because of the
+    /// attack.
     pub(super) missed: f64,
     /// The longest time in seconds that a broadcast took to reach all honest members, or infinity
     /// if one never did.
     pub(super) slowest_s: f64,
-    /// The seconds from the start of the attack until no further broadcast was late, or infinity if
-    /// the last one was late.
+    /// The seconds from the start of the withholding attack until all further broadcasts reached
+    /// every honest member on time, or infinity if even the last broadcast was late.
     pub(super) recovered_s: f64,
 }
 
-/// Runs the attack with `percent` of the members withholding broadcasts.
+/// Simulates an attack in which `percent` of the members suddenly stop forwarding broadcasts, and
+/// measures delivery to the others.
 pub(super) fn measure(scenario: Scenario, topology: Topology, percent: usize) -> WithholdingStats {
     let Scenario {
         nodes,

@@ -21,12 +21,15 @@ use super::{BODY_LEN, RECEIVERS, TempDir, cpu_micros};
 use crate::timing::cpu_nanos;
 use crate::tls::{Tls, transfer};
 
-/// The number of measured iterations of each component per round.
+/// The number of times that each component's workload (signatures, TLS and so on) is timed in one
+/// benchmark round.
 const ITERATIONS: usize = 60;
 
-/// The CPU time per post of each component, summed over all bots, in microseconds.
+/// The CPU time that one broadcast post costs in each layer of the stack, summed over all bots, in
+/// microseconds.
 pub(super) struct ComponentCosts {
-    /// The time to sign once and to verify once per receiver. It is included in `node`.
+    /// The CPU time to sign a post once and to verify it once per receiver, in microseconds. The
+    /// `node` field includes this time.
     pub(super) signatures: f64,
     pub(super) node: f64,
     pub(super) tls: f64,
@@ -34,10 +37,12 @@ pub(super) struct ComponentCosts {
     pub(super) storage: f64,
 }
 
-/// A closure that performs one component's work for one post.
+/// A benchmark workload: a closure that does the work that one post causes in one layer, such as
+/// TLS or storage.
 type Work = Box<dyn FnMut() + Send>;
 
-/// The workloads of all components.
+/// The benchmark workloads that measure each layer's cost per post in isolation: signatures, nodes,
+/// TLS, sockets and storage.
 pub(super) struct Components {
     signatures: Work,
     star: Star,
@@ -84,7 +89,7 @@ fn thread_micros(mut run: impl FnMut()) -> f64 {
     (cpu_nanos() - start) / ITERATIONS as f64 / 1e3
 }
 
-/// Returns a workload that signs a post and verifies it once per receiver.
+/// Returns a benchmark workload that signs a post and verifies the signature once per receiver.
 fn signatures() -> Work {
     let (identity, mut number) = (Identity::from_seed([1; 32]), 0_u64);
     let signer = identity.signer(&RustCrypto);
@@ -100,14 +105,16 @@ fn signatures() -> Work {
     })
 }
 
-/// Sans-IO nodes in a star around the author (index 0), connected in memory.
+/// A benchmark network of sans-IO nodes, connected in memory as a star around the node that
+/// publishes posts (index 0).
 struct Star {
     nodes: Vec<Node>,
     /// Maps each end of a link, as a node index and link id, to the other end.
     ends: HashMap<(usize, LinkId), (usize, LinkId)>,
     now: Instant,
     deliveries: usize,
-    /// The size of the latest frame sent, in bytes.
+    /// The size in bytes of the latest frame that a node sent, which the TLS and socket benchmarks
+    /// use as their message size.
     frame_len: usize,
 }
 
@@ -156,7 +163,8 @@ impl Star {
         star
     }
 
-    /// Publishes one post and delivers it to all receivers.
+    /// Publishes one post at the centre of the in-memory star network, and delivers it to all other
+    /// nodes.
     fn post(&mut self) {
         // Advance the clock enough to stay within the sustained rate limit.
         self.now = self.now + Duration::from_millis(3);
@@ -215,7 +223,8 @@ impl Star {
     }
 }
 
-/// Returns a workload that encrypts and decrypts one frame per receiver with TLS.
+/// Returns a benchmark workload that encrypts and decrypts one frame with TLS for each receiver of
+/// a post.
 fn tls(frame_len: usize) -> Work {
     let tls = Tls::with_certificates(ring::default_provider(), ring::kx_group::X25519);
     let (mut client, mut server) = tls.handshake();
@@ -275,7 +284,8 @@ impl Sockets {
         }
     }
 
-    /// Returns the mean process CPU time per post, in microseconds.
+    /// Runs the loopback socket workload, and returns the mean CPU time that the process spends per
+    /// post, in microseconds.
     async fn micros(&mut self) -> f64 {
         self.run(ITERATIONS / 4).await;
         let start = cpu_micros();
@@ -301,8 +311,8 @@ impl Sockets {
     }
 }
 
-/// Returns a workload with the storage writes of one post: the author's counter, and one delivery
-/// cursor per receiver.
+/// Returns a benchmark workload that performs the storage writes of one post: the author's sequence
+/// number, and each receiver's record of the last delivered post.
 fn storage() -> Work {
     let dir = TempDir::new("components");
     let mut file =

@@ -1,4 +1,5 @@
-//! The system under test: eleven bots of one community on the tokio host.
+//! The interbot side of the comparison with NATS: eleven bots of one community, running on the
+//! tokio host.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +8,8 @@ use tokio::sync::mpsc;
 
 use super::{BODY_LEN, Delivery, RECEIVERS, System, TIMEOUT, TempDir};
 
-/// Returns how many 200-byte entries a bot signs and persists per second in a bulk import.
+/// Measures how many 200-byte key-value entries a bot signs and persists per second in a bulk
+/// import.
 pub(super) async fn put_many() -> f64 {
     const ENTRIES: u32 = 50_000;
     let dir = TempDir::new("many");
@@ -25,7 +27,7 @@ pub(super) async fn put_many() -> f64 {
     stored as f64 / seconds
 }
 
-/// A running community of one author and its receivers.
+/// A running community of bots for the benchmark: one publishes posts, and the others receive them.
 pub(super) struct Interbot {
     author: Community,
     receivers: Vec<Community>,
@@ -34,7 +36,8 @@ pub(super) struct Interbot {
 }
 
 impl Interbot {
-    /// Creates the community, admits the receivers, and waits until posts reach all of them.
+    /// Creates the benchmark's community, admits the receiving bots, and waits until the publishing
+    /// bot's posts reach all of them.
     pub(super) async fn start() -> Self {
         let dir = TempDir::new("storage");
         let open = |name: &str| {
@@ -96,7 +99,8 @@ impl Interbot {
         interbot
     }
 
-    /// Waits until 20 consecutive posts have reached all receivers.
+    /// Publishes probe posts until 20 in a row have reached all receiving bots, which shows that
+    /// the network is ready for the benchmark.
     async fn wait_until_connected(&mut self) {
         let (started, mut consecutive) = (Instant::now(), 0);
         while consecutive < 20 {

@@ -16,28 +16,31 @@ use self::interbot_bots::Interbot;
 use self::nats::Nats;
 use crate::report::Report;
 
-/// The number of bots or clients that receive each post.
+/// The number of interbot bots or NATS clients that receive each post in the benchmark.
 const RECEIVERS: usize = 10;
-/// The size of a post or a value, in bytes.
+/// The size in bytes of each post body and key-value store value in the benchmark.
 const BODY_LEN: usize = 200;
-/// The number of measured rounds. The computer's speed varies, so each round runs all systems, and
-/// ratios are computed within a round.
+/// The number of measured benchmark rounds. The computer's speed varies over time, so each round
+/// measures both interbot and NATS, and ratios are computed within a round.
 const ROUNDS: usize = 31;
-/// The minimum duration of a round, which keeps the author below its rate limit of 5,000 posts in
-/// ten seconds.
+/// The minimum duration of a benchmark round, which keeps the publishing bot below its rate limit
+/// of 5,000 posts in ten seconds.
 const MIN_ROUND_DURATION: Duration = Duration::from_millis(1_400);
-/// The number of sequential posts per round.
+/// The number of posts per benchmark round that measure latency. Each is sent after the previous
+/// one has been delivered.
 const POSTS: usize = 60;
-/// The number of posts in each round's burst.
+/// The number of posts per benchmark round that are sent back to back to measure throughput.
 const BURST: usize = 500;
-/// The number of key-value writes per round.
+/// The number of writes to the key-value store that are timed in each benchmark round.
 const PUTS: usize = 10;
-/// The number of remote calls per round. A bot accepts only two calls per second from one caller.
+/// The number of remote calls that are timed in each benchmark round. It is small because a bot
+/// accepts only two calls per second from one caller.
 const CALLS: usize = 3;
-/// The time after which a delivery counts as lost.
+/// How long the benchmark waits for a post or value to reach a receiver before it panics.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A messaging system under test, with one author and [`RECEIVERS`] receivers.
+/// A messaging system to benchmark (interbot or NATS), with one publisher and [`RECEIVERS`]
+/// receivers.
 trait System {
     /// Broadcasts `body` to all receivers.
     async fn post(&self, body: Vec<u8>);
@@ -45,38 +48,45 @@ trait System {
     async fn put(&self, key: &str, value: Vec<u8>);
     /// Calls an echo service on the first receiver, and returns its response.
     async fn call(&self, number: u64) -> u64;
-    /// Returns the channel on which the receivers report deliveries.
+    /// Returns the channel on which the benchmark's receivers report each post or value that
+    /// reaches them.
     fn deliveries(&mut self) -> &mut mpsc::UnboundedReceiver<Delivery>;
 }
 
-/// A receiver's report that something has arrived.
+/// A receiver's notification to the benchmark driver that a post or a key-value write has reached
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Delivery {
-    /// One of the receivers has received a post.
+    /// One of the benchmark's receivers has received a broadcast post.
     Post,
-    /// The first receiver has read a newly written value.
+    /// The benchmark's first receiver has read a value that was just written to the shared
+    /// key-value store.
     Value,
 }
 
-/// The measurements of one system in one round, in microseconds.
+/// The latencies and CPU times of one messaging system (interbot or NATS) in one benchmark round,
+/// in microseconds.
 #[derive(Default)]
 struct Timings {
     posts: Vec<f64>,
-    /// The process's CPU time per sequential post.
+    /// The benchmark process's CPU time per post, in microseconds, when each post is delivered
+    /// before the next is sent.
     post_cpu: f64,
-    /// The elapsed time per post of the burst.
+    /// The elapsed time per post, in microseconds, when many posts are sent back to back.
     burst: f64,
-    /// The process's CPU time per post of the burst.
+    /// The benchmark process's CPU time per post, in microseconds, when many posts are sent back to
+    /// back.
     burst_cpu: f64,
     puts: Vec<f64>,
     calls: Vec<f64>,
 }
 
-/// The measurements of all systems in one round.
+/// The measurements of one benchmark round: for interbot, for each of its layers in isolation, and
+/// for NATS.
 struct Round {
     components: ComponentCosts,
     interbot: Timings,
-    /// `None` if `nats-server` is not installed.
+    /// The timings of the NATS baseline, or `None` if `nats-server` is not installed.
     nats: Option<Timings>,
 }
 
@@ -90,7 +100,8 @@ fn micros(since: Instant) -> f64 {
     since.elapsed().as_secs_f64() * 1e6
 }
 
-/// Waits for `count` deliveries, and panics if one times out or is not of the `expected` kind.
+/// Waits for `count` delivery notifications from the benchmark's receivers. Panics on a timeout, or
+/// if a notification is not of the `expected` kind.
 async fn await_deliveries(system: &mut impl System, expected: Delivery, count: usize) {
     for _ in 0..count {
         let delivery = tokio::time::timeout(TIMEOUT, system.deliveries().recv())
@@ -100,7 +111,8 @@ async fn await_deliveries(system: &mut impl System, expected: Delivery, count: u
     }
 }
 
-/// Measures one round of sequential posts, a burst of posts, writes and calls.
+/// Runs one benchmark round on `system`, timing posts sent one at a time, posts sent back to back,
+/// key-value writes and remote calls.
 async fn measure(system: &mut impl System, round: usize) -> Timings {
     let mut times = Timings::default();
     // Warm up the caches, as the component measurements do.
@@ -159,8 +171,8 @@ fn median(values: &[f64]) -> f64 {
 pub(crate) struct TempDir(PathBuf);
 
 impl TempDir {
-    /// Creates the directory, in `/dev/shm` if possible, because disk latency would dominate all
-    /// results.
+    /// Creates a temporary directory, in `/dev/shm` if possible, because disk latency would
+    /// dominate all benchmark results.
     fn new(name: &str) -> Self {
         let shm = Path::new("/dev/shm");
         let parent = if shm.is_dir() {
@@ -184,7 +196,8 @@ impl Drop for TempDir {
     }
 }
 
-/// Starts all systems and measures them in interleaved rounds.
+/// Starts interbot, NATS and the per-layer workloads, and measures each of them in every benchmark
+/// round.
 async fn run_rounds() -> Vec<Round> {
     let (mut interbot, mut nats, mut components) = (
         Interbot::start().await,
@@ -210,7 +223,8 @@ async fn run_rounds() -> Vec<Round> {
     rounds.split_off(1)
 }
 
-/// Compares the tokio host with NATS, and with the sum of its own components.
+/// Benchmarks interbot's tokio host against NATS, and against the summed cost of its layers
+/// measured in isolation.
 pub(crate) fn compare() -> Report {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -232,7 +246,7 @@ pub(crate) fn compare() -> Report {
     report
 }
 
-/// Returns the median of `value` over all rounds.
+/// Returns the median, over all benchmark rounds, of the metric that `value` extracts.
 fn median_over_rounds(rounds: &[Round], value: impl Fn(&Round) -> f64) -> f64 {
     median(&rounds.iter().map(value).collect::<Vec<_>>())
 }

@@ -33,8 +33,8 @@ impl Drop for Server {
 }
 
 impl Nats {
-    /// Starts the server and connects the clients. Returns `None` if `nats-server` is not
-    /// installed.
+    /// Starts a NATS server and connects the benchmark's clients to it. Returns `None` if
+    /// `nats-server` is not installed.
     pub(super) async fn start() -> Option<Self> {
         // The NATS client uses rustls's default provider, which is ambiguous with two compiled in.
         let _ = rustls::crypto::ring::default_provider().install_default();

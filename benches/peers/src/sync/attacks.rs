@@ -1,5 +1,5 @@
-//! Measures two attacks on data sync: flooding one subtree with chosen keys, and corrupting
-//! responses.
+//! Measures two attacks on Merkle tree sync: flooding one subtree with attacker-chosen keys, and
+//! corrupting sync responses.
 
 use std::hint::black_box;
 
@@ -12,23 +12,28 @@ use crate::report::Report;
 use crate::timing::cpu_nanos;
 
 const ENTRIES: usize = 100_000;
-/// The number of attacker-chosen keys. Finding each takes 2^24 hashes and knowledge of the
-/// community's hash key.
+/// The number of keys that the attacker crafts to fall into one subtree of the Merkle tree. Finding
+/// each takes 2^24 hashes and knowledge of the community's hash key.
 const HOSTILE: usize = 1000;
-/// The number of honest entries that are inserted after the flood.
+/// The number of honest entries whose insertion is timed after an attacker has flooded one subtree
+/// of the Merkle tree.
 const HONEST: usize = 1000;
 
-/// The effects of the attacks on interbot.
+/// The measured effects of key flooding and of corrupted responses on interbot's Merkle tree sync.
 pub(crate) struct AttackResults {
-    /// The time to insert an honest entry and rehash in a flooded tree, relative to a normal tree.
+    /// How many times longer it takes to insert an entry and rehash the Merkle tree after an
+    /// attacker has flooded one subtree with chosen keys.
     pub(crate) slowdown: f64,
-    /// The size of the largest message in a session that transfers the hostile entries, in bytes.
+    /// The size in bytes of the largest message in a sync session that transfers the entries with
+    /// which an attacker flooded the Merkle tree.
     pub(crate) longest_message: usize,
-    /// The number of single-bit corruptions that made the initiator accept a forged entry.
+    /// The number of single-bit corruptions of sync responses that made the sync initiator accept a
+    /// forged entry.
     pub(crate) accepted_forgeries: usize,
 }
 
-/// Runs the attacks on interbot, and the key flood also on merkle-search-tree.
+/// Measures the key flooding and response corruption attacks on interbot's sync, and key flooding
+/// also on the merkle-search-tree crate.
 pub(crate) fn compare(report: &mut Report) -> AttackResults {
     let data = Dataset::flooded(ENTRIES, HOSTILE);
     let honest: Vec<TreeEntry> = (0..HONEST).map(|number| data.later(number)).collect();

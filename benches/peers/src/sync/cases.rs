@@ -1,5 +1,5 @@
-//! Runs sync sessions for every kind and size of difference, with interbot and with the other
-//! libraries.
+//! Benchmarks interbot and other set reconciliation libraries on pairs of replicas that differ in
+//! various patterns and amounts.
 
 use super::data::{DRAWS, Dataset, DifferenceKind};
 use super::interbot_session::{Hint, Interbot};
@@ -9,31 +9,33 @@ use super::rateless::{Bytes, Rateless};
 use super::{Reconciler, SyncCost, median};
 use crate::report::Report;
 
-/// The sizes of the differences, in entries.
+/// The numbers of entries in which the two replicas differ in the sync benchmarks.
 const SIZES: [usize; 5] = [0, 1, 10, 100, 1000];
 
-/// The number of samples per case for interbot. An extra round trip is rare, so it shows only in
-/// many samples.
+/// The number of random replica pairs that interbot reconciles in each benchmark case. An extra
+/// round trip is rare, so it shows only in many samples.
 const INTERBOT_DRAWS: usize = 25;
 const INTERBOT_QUICK_DRAWS: usize = 7;
 
-/// The results for one kind and size of difference.
+/// The sync benchmark results for one pattern and number of differing entries between two replicas.
 pub(crate) struct Case {
     pub(crate) kind: DifferenceKind,
-    /// The number of entries in the data set.
+    /// The number of entries in the full data set from which both replicas are derived.
     pub(crate) n: usize,
-    /// The number of entries that differ.
+    /// The number of entries in which the two replicas differ before they sync.
     pub(crate) d: usize,
     interbot: Vec<(Hint, Vec<SyncCost>)>,
-    /// The costs of each other library, for the first few samples.
+    /// For each competing library, its name and its reconciliation costs on the first few sampled
+    /// replica pairs.
     peers: Vec<(&'static str, Vec<SyncCost>)>,
 }
 
-/// The results of all sessions on one data set.
+/// The results of all sync session benchmarks on one data set.
 pub(crate) struct SessionStats {
     pub(crate) cases: Vec<Case>,
     pub(crate) longest_message: usize,
-    /// The CPU time of a session between equal replicas with warm caches, in nanoseconds.
+    /// The CPU time of a sync session between identical replicas with warm CPU caches, in
+    /// nanoseconds.
     pub(crate) equal_nanos: f64,
 }
 
@@ -46,8 +48,8 @@ impl Case {
         self.interbot(hint).iter().map(quantity).fold(0.0, f64::max)
     }
 
-    /// Returns the median, over the samples, of interbot's `quantity` divided by that of the
-    /// library `peer`.
+    /// Returns the ratio of interbot's sync cost to that of the library `peer`, in the metric
+    /// `quantity`, as the median over all sampled replica pairs.
     pub(crate) fn ratio(&self, hint: Hint, peer: &str, quantity: Quantity) -> f64 {
         let (_, baseline) = self
             .peers
@@ -97,7 +99,8 @@ impl Case {
     }
 }
 
-/// A function that extracts one metric from the cost of a session.
+/// A function that extracts one metric, such as bytes or round trips, from the cost of a sync
+/// session.
 type Quantity = fn(&SyncCost) -> f64;
 
 const QUANTITIES: [(&str, Quantity); 4] = [
@@ -115,7 +118,7 @@ pub(crate) fn round_trips(cost: &SyncCost) -> f64 {
     cost.round_trips as f64
 }
 
-/// Returns the CPU time in microseconds.
+/// Returns the CPU time of a sync session in microseconds.
 pub(crate) fn cpu(cost: &SyncCost) -> f64 {
     cost.cpu / 1e3
 }
@@ -124,7 +127,8 @@ fn signed_bytes(cost: &SyncCost) -> f64 {
     cost.signed_bytes as f64
 }
 
-/// Measures all cases on `data`, and adds their results to `report`.
+/// Benchmarks sync for every pattern and number of differing entries in `data`, and adds the
+/// results to `report`.
 pub(crate) fn compare(report: &mut Report, data: &Dataset, quick: bool) -> SessionStats {
     let n = data.entries.len();
     let mut interbot = Interbot::new(data);

@@ -9,30 +9,36 @@ use sha2::{Digest, Sha256};
 
 use crate::gossip::splitmix;
 
-/// The size of a typical signed entry: flags, author, version, expiry, the namespace `facts`, a
-/// 16-byte key, the value's length and hash, and the signature.
+/// The size in bytes of a typical signed key-value entry: flags, author, version, expiry, the
+/// namespace `facts`, a 16-byte key, the value's length and hash, and the signature.
 pub(crate) const SIGNED_ENTRY_LEN: usize = 1 + 32 + 8 + 8 + 6 + 17 + 36 + 64;
 
 const MEMBERS: u64 = 200;
 const FIRST_MILLIS: u64 = 1_700_000_000_000;
 const YEAR_MILLIS: u64 = 31_536_000_000;
-/// The age of an outdated version relative to the current one.
+/// How many milliseconds older the outdated version of a benchmark entry is than its current
+/// version.
 const OLDER_MILLIS: u64 = 100_000_000;
 
-/// Entries whose versions are evenly spread over one year, oldest first.
+/// A generated data set for the sync benchmarks: key-value entries whose timestamps are evenly
+/// spread over one year, oldest first.
 pub(crate) struct Dataset {
     pub(crate) entries: Vec<TreeEntry>,
-    /// The time between two consecutive entries.
+    /// The milliseconds between the timestamps of two consecutive entries in the generated data
+    /// set.
     step_millis: u64,
-    /// The pool of indices from which scattered differences are sampled. Structures over all other
-    /// entries can be built once.
+    /// The indices of the entries that the benchmark may pick at random to differ between two
+    /// replicas. Limiting the choice lets it build the tree of the never-differing entries only
+    /// once.
     scattered: Vec<usize>,
 }
 
-/// How the two replicas deviate from the full data set, as indices into [`Dataset::entries`].
+/// The entries that each of two replicas lacks or has outdated before a sync benchmark, as indices
+/// into [`Dataset::entries`].
 pub(crate) struct Difference {
     pub(crate) initiator_lacks: Vec<usize>,
-    /// The entries that the initiator has in an outdated version.
+    /// The indices of the entries of which the replica that initiates the sync has an outdated
+    /// version.
     pub(crate) initiator_outdated: Vec<usize>,
     pub(crate) responder_lacks: Vec<usize>,
 }
@@ -40,13 +46,13 @@ pub(crate) struct Difference {
 /// The pattern in which two replicas differ.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DifferenceKind {
-    /// The initiator lacks random entries.
+    /// The replica that initiates the sync lacks randomly chosen entries.
     Missing,
-    /// The initiator has outdated versions of random entries.
+    /// The replica that initiates the sync has outdated versions of randomly chosen entries.
     Outdated,
-    /// The initiator lacks the most recent entries.
+    /// The replica that initiates the sync lacks the most recently written entries.
     Newest,
-    /// Each side lacks half of a random set of entries.
+    /// Each of the two replicas lacks a different half of a randomly chosen set of entries.
     Both,
 }
 
@@ -63,12 +69,13 @@ impl DifferenceKind {
     }
 }
 
-/// The size of the largest difference, in entries.
+/// The largest number of entries in which two replicas differ in the sync benchmarks.
 pub(crate) const MAX_DIFFERENCE: usize = 1000;
-/// The size of the sampling pool as a multiple of [`MAX_DIFFERENCE`], so that two samples overlap
-/// little.
+/// The number of entries that may be picked to differ between replicas, as a multiple of
+/// [`MAX_DIFFERENCE`]. It is large so that two random picks overlap little.
 const POOL_FACTOR: usize = 10;
-/// The number of samples per case for which [`Dataset::untouched`] is valid.
+/// The number of random replica pairs that the competing libraries reconcile in each benchmark
+/// case. [`Dataset::untouched`] is valid only for this many.
 pub(crate) const DRAWS: usize = 5;
 
 impl Dataset {
@@ -84,8 +91,8 @@ impl Dataset {
         }
     }
 
-    /// Returns, for each entry, whether it is outside all of the first [`DRAWS`] differences of
-    /// every case.
+    /// Returns, for each entry of the data set, whether it is identical on both replicas in the
+    /// first [`DRAWS`] samples of every benchmark case.
     pub(crate) fn untouched(&self) -> Vec<bool> {
         let n = self.entries.len();
         let mut untouched = vec![true; n];
@@ -96,7 +103,8 @@ impl Dataset {
         untouched
     }
 
-    /// Generates `n` entries, of which the last `hostile` have keys with a common 24-bit prefix.
+    /// Generates a data set of `n` entries, of which the last `hostile` have keys with a common
+    /// 24-bit prefix, to simulate an attack on one Merkle subtree.
     pub(crate) fn flooded(n: usize, hostile: usize) -> Self {
         let mut data = Self::new(n);
         for entry in &mut data.entries[n - hostile..] {
@@ -105,7 +113,8 @@ impl Dataset {
         data
     }
 
-    /// Returns the outdated version of the entry at `index`.
+    /// Returns an older version of the data set's entry at `index`, for a replica that has missed
+    /// an update.
     pub(crate) fn older(&self, index: usize) -> TreeEntry {
         entry_of(&signed_entry(self.step_millis, index, true))
     }
@@ -119,7 +128,8 @@ impl Dataset {
         ))
     }
 
-    /// Returns the encoded signed entry that has the given version.
+    /// Regenerates the encoded signed form of the data set's entry that has the given version
+    /// timestamp.
     pub(crate) fn signed_entry(&self, version: EntryVersion) -> Bytes {
         let older = version.counter() == 1;
         let millis = version.time().0 - FIRST_MILLIS + if older { OLDER_MILLIS } else { 0 };
@@ -130,7 +140,8 @@ impl Dataset {
         ))
     }
 
-    /// Returns sample number `draw` of a difference of `d` entries.
+    /// Chooses `d` entries in which two replicas differ, in the pattern `kind`. Each value of
+    /// `draw` gives another deterministic sample.
     pub(crate) fn draw(&self, kind: DifferenceKind, d: usize, draw: usize) -> Difference {
         let n = self.entries.len();
         let mut difference = Difference {
@@ -167,7 +178,8 @@ impl Dataset {
 }
 
 impl Difference {
-    /// Returns the initiator's entries, in the order of the data set.
+    /// Returns the entries that the replica that initiates the sync starts with, in the order of
+    /// the data set.
     pub(crate) fn initiator(&self, data: &Dataset) -> Vec<TreeEntry> {
         let mut entries: Vec<Option<TreeEntry>> = data.entries.iter().copied().map(Some).collect();
         for &index in &self.initiator_outdated {
@@ -179,7 +191,8 @@ impl Difference {
         entries.into_iter().flatten().collect()
     }
 
-    /// Returns the responder's entries, in the order of the data set.
+    /// Returns the entries that the replica that responds to the sync starts with, in the order of
+    /// the data set.
     pub(crate) fn responder(&self, data: &Dataset) -> Vec<TreeEntry> {
         let mut entries: Vec<Option<TreeEntry>> = data.entries.iter().copied().map(Some).collect();
         for &index in &self.responder_lacks {
@@ -188,14 +201,14 @@ impl Difference {
         entries.into_iter().flatten().collect()
     }
 
-    /// Returns the indices of the entries that the initiator must download.
+    /// Returns the indices of the entries that the sync initiator must download from the responder.
     pub(crate) fn to_fetch(&self) -> Vec<usize> {
         let mut indices = without(&self.initiator_lacks, &self.responder_lacks);
         indices.extend(&self.initiator_outdated);
         indices
     }
 
-    /// Returns the indices of the entries that the initiator must upload.
+    /// Returns the indices of the entries that the sync initiator must upload to the responder.
     pub(crate) fn to_push(&self) -> Vec<usize> {
         without(&self.responder_lacks, &self.initiator_lacks)
     }
@@ -210,7 +223,7 @@ fn without(indices: &[usize], others: &[usize]) -> Vec<usize> {
         .collect()
 }
 
-/// Computes the tree entry of an encoded signed entry.
+/// Computes the Merkle tree entry (key, version and hash) for an encoded signed key-value entry.
 pub(crate) fn entry_of(signed_entry: &[u8; SIGNED_ENTRY_LEN]) -> TreeEntry {
     let version = u64::from_be_bytes(
         signed_entry[33..41]
@@ -227,8 +240,8 @@ pub(crate) fn entry_of(signed_entry: &[u8; SIGNED_ENTRY_LEN]) -> TreeEntry {
     }
 }
 
-/// Generates bytes with the layout of a signed entry. The author, value hash and signature are
-/// derived from `index`, so they need not be stored.
+/// Generates benchmark data with the byte layout of a signed key-value entry. The author, value
+/// hash and signature are derived from `index`, so they need not be stored.
 fn signed_entry(step_millis: u64, index: usize, older: bool) -> [u8; SIGNED_ENTRY_LEN] {
     let index = index as u64;
     let mut signed_entry = [0; SIGNED_ENTRY_LEN];
@@ -255,7 +268,7 @@ fn fill(bytes: &mut [u8], seed: u64) {
     }
 }
 
-/// A SplitMix64 generator.
+/// A SplitMix64 pseudorandom number generator, which makes the benchmark data reproducible.
 struct Rng(u64);
 
 impl Rng {

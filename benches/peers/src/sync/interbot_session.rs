@@ -1,5 +1,5 @@
-//! Runs interbot's sync sessions in memory, from the first request until both trees have the same
-//! root.
+//! Runs interbot's sync sessions in memory for the benchmarks, from the first request until both
+//! replicas have the same Merkle root.
 
 use bytes::Bytes;
 use interbot::merkle::{
@@ -10,22 +10,25 @@ use super::data::{Dataset, Difference, entry_of};
 use super::{SyncCost, evict_caches, median};
 use crate::timing::cpu_nanos;
 
-/// The number of round trips after which a session is considered stuck.
+/// The number of round trips after which the benchmark considers a sync session stuck.
 const MAX_ROUND_TRIPS: usize = 1000;
 
-/// What the initiator knows about the size of the difference when it starts a session.
+/// What the initiator of a sync session knows in advance about the number of entries in which the
+/// replicas differ.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hint {
-    /// The initiator has no estimate.
+    /// The sync initiator has no estimate of how many entries differ between the replicas.
     Unknown,
-    /// The initiator expects the actual size, as if it had seen the same in its previous session.
+    /// The sync initiator correctly predicts how many entries differ, as if as many had differed in
+    /// its previous session.
     Expected,
 }
 
 impl Hint {
     pub(crate) const ALL: [Self; 2] = [Self::Unknown, Self::Expected];
 
-    /// Returns the infix for this hint in result names.
+    /// Returns the label that shows, in the name of a benchmark result, whether the sync initiator
+    /// had an estimate of the number of differing entries.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Unknown => "",
@@ -42,11 +45,13 @@ impl Hint {
     }
 }
 
-/// A minimal [`SyncStore`] that regenerates payloads from the data set.
+/// A minimal [`SyncStore`] for benchmarks, which regenerates each entry's bytes on demand instead
+/// of storing them.
 struct Store<'a> {
     data: &'a Dataset,
     tree: Tree,
-    /// Whether payloads are signed entries instead of 72-byte tree entries.
+    /// Whether the sync session transfers complete signed entries, instead of only their 72-byte
+    /// key, version and hash.
     signed: bool,
 }
 
@@ -88,18 +93,19 @@ impl SyncStore for Store<'_> {
     }
 }
 
-/// The traffic of one sync session.
+/// The bytes and round trips that one sync session needed.
 pub(crate) struct Session {
     pub(crate) bytes: usize,
     pub(crate) round_trips: usize,
     responses: Vec<Bytes>,
 }
 
-/// Two replicas of a data set, which are made to differ and then reconciled.
+/// The benchmark fixture for interbot's sync: two replicas of a data set, which are made to differ
+/// and then reconciled.
 pub(crate) struct Interbot<'a> {
     initiator: Store<'a>,
     responder: Store<'a>,
-    /// The size of the largest request or response so far, in bytes.
+    /// The size of the largest sync request or response so far, in bytes.
     pub(crate) longest: usize,
 }
 
@@ -118,8 +124,8 @@ impl<'a> Interbot<'a> {
         }
     }
 
-    /// Reconciles `difference` and returns the cost, with the median CPU time of `repetitions`
-    /// runs. Panics unless the replicas converge.
+    /// Makes two replicas differ by `difference`, syncs them and returns the cost, with the median
+    /// CPU time of `repetitions` runs. Panics unless the replicas converge.
     pub(crate) fn reconcile(
         &mut self,
         difference: &Difference,
@@ -148,7 +154,8 @@ impl<'a> Interbot<'a> {
         cost
     }
 
-    /// Reconciles `difference` in a single session without a hint.
+    /// Syncs two replicas that differ by `difference` in one session, whose initiator has no
+    /// estimate of the number of differing entries.
     pub(crate) fn reconcile_once(&mut self, difference: &Difference) -> Session {
         self.apply_difference(difference);
         let session = self.session(0);
@@ -157,8 +164,8 @@ impl<'a> Interbot<'a> {
         session
     }
 
-    /// Replays a session once for each bit of its responses, with that bit flipped. Returns the
-    /// number of replays, and how many of them made the initiator accept an entry that the
+    /// Replays a sync session once for each bit of its responses, with that bit flipped. Returns
+    /// the number of replays, and how many of them made the initiator accept an entry that the
     /// responder does not have.
     pub(crate) fn forge(&mut self, difference: &Difference, hint: Hint) -> (usize, usize) {
         let expected_differences = hint.expected_differences(difference);
@@ -193,7 +200,8 @@ impl<'a> Interbot<'a> {
         (forged, accepted_forgeries)
     }
 
-    /// Starts a session, feeds it `responses`, and returns the entries that the initiator accepts.
+    /// Starts a sync session, feeds the recorded `responses` to its initiator, and returns the
+    /// entries that the initiator accepts.
     fn replay(
         &mut self,
         difference: &Difference,
@@ -217,7 +225,8 @@ impl<'a> Interbot<'a> {
         accepted
     }
 
-    /// Returns the CPU time of a session between equal replicas with warm caches, in nanoseconds.
+    /// Returns the CPU time of a sync session between identical replicas with warm CPU caches, in
+    /// nanoseconds.
     pub(crate) fn equal_nanos(&mut self) -> f64 {
         const SESSIONS: usize = 1000;
         let time = || {
@@ -230,8 +239,8 @@ impl<'a> Interbot<'a> {
         median(core::iter::repeat_with(time).take(9).collect())
     }
 
-    /// Runs one session to convergence. A batch of requests and all its responses count as one
-    /// round trip.
+    /// Runs one sync session until the replicas converge. A batch of requests and all its responses
+    /// count as one round trip.
     fn session(&mut self, expected_differences: u32) -> Session {
         let mut initiator = SyncInitiator::default();
         let (mut requests, mut responses) = (Vec::new(), Vec::new());
@@ -274,8 +283,8 @@ impl<'a> Interbot<'a> {
         session
     }
 
-    /// Removes and downgrades entries so that the replicas differ by `difference`, and rehashes
-    /// both trees.
+    /// Makes two identical replicas differ by `difference`, by removing entries or replacing them
+    /// with older versions, and rehashes both Merkle trees.
     fn apply_difference(&mut self, difference: &Difference) {
         let data = self.initiator.data;
         for index in difference
@@ -295,7 +304,8 @@ impl<'a> Interbot<'a> {
         self.responder.tree.root();
     }
 
-    /// Panics unless both replicas have every entry that either of them had, and equal roots.
+    /// Panics unless, after a sync, both replicas have every entry that either had before, and
+    /// equal Merkle roots.
     fn assert_converged(&mut self, difference: &Difference) {
         for index in difference.to_fetch().iter().chain(&difference.to_push()) {
             let entry = self.initiator.data.entries[*index];
@@ -310,7 +320,7 @@ impl<'a> Interbot<'a> {
         );
     }
 
-    /// Restores the full data set on both replicas.
+    /// Resets both replicas to the full data set after a sync benchmark.
     fn restore(&mut self, difference: &Difference) {
         for index in difference
             .initiator_lacks

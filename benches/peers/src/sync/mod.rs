@@ -18,27 +18,30 @@ use data::{Dataset, Difference};
 use crate::report::Report;
 use crate::timing::cpu_nanos;
 
-/// The cost of reconciling one difference, summed over both directions and both sides.
+/// The traffic, round trips and CPU time needed to reconcile two replicas, summed over both sides.
 #[derive(Clone, Copy, Default)]
 struct SyncCost {
-    /// The bytes sent if entries are transferred as 72-byte tree entries.
+    /// The bytes sent to reconcile two replicas if only the 72-byte key, version and hash of each
+    /// entry is transferred.
     bytes: usize,
-    /// The bytes sent if entries are transferred as signed entries.
+    /// The bytes sent to reconcile two replicas if each entry is transferred in its complete,
+    /// signed form.
     signed_bytes: usize,
     round_trips: usize,
-    /// The CPU time in nanoseconds.
+    /// The CPU time that both replicas together spend on the reconciliation, in nanoseconds.
     cpu: f64,
 }
 
-/// A set reconciliation library to compare with.
+/// An adapter for a third-party set reconciliation library that the benchmarks compare interbot
+/// with.
 trait Reconciler {
-    /// Reconciles `difference` and returns the cost, with the median CPU time of `repetitions`
-    /// runs. Panics unless the whole difference is found.
+    /// Reconciles two replicas that differ by `difference` and returns the cost, with the median
+    /// CPU time of `repetitions` runs. Panics unless all differing entries are found.
     fn reconcile(&mut self, difference: &Difference, repetitions: usize) -> SyncCost;
 }
 
-/// Runs the tree, session and attack benchmarks. With `quick`, omits the largest data set and most
-/// samples.
+/// Runs the benchmarks of the Merkle tree, of sync sessions and of attacks on them. With `quick`,
+/// omits the largest data set and most samples.
 pub(crate) fn compare(quick: bool) -> Report {
     let mut report = Report::default();
     let (mut trees, mut sessions) = (Vec::new(), Vec::new());
@@ -52,7 +55,7 @@ pub(crate) fn compare(quick: bool) -> Report {
     report
 }
 
-/// Runs only the tree benchmarks. With `quick`, omits the largest data set.
+/// Runs only the Merkle tree benchmarks. With `quick`, omits the largest data set.
 pub(crate) fn compare_trees(quick: bool) -> Report {
     let mut report = Report::default();
     let trees: Vec<_> = data(quick)
@@ -82,7 +85,8 @@ fn median_time(repetitions: usize, mut run: impl FnMut()) -> f64 {
     median(std::iter::repeat_with(time).take(repetitions).collect())
 }
 
-/// Evicts the core's caches by reading 16 MiB, because a real bot does other work between sessions.
+/// Flushes the CPU caches by reading 16 MiB, because a real bot does other work between sync
+/// sessions.
 fn evict_caches() {
     static OTHER: LazyLock<Vec<u64>> = LazyLock::new(|| (0..2 << 20).collect());
     black_box(OTHER.iter().step_by(8).sum::<u64>());

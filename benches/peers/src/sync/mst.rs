@@ -1,5 +1,5 @@
-//! Reconciliation with the merkle-search-tree crate. Pages are fetched by hash, as described in
-//! Auvolat and Taïani, "Merkle Search Trees" (2019).
+//! A set reconciliation baseline that uses the merkle-search-tree crate. Tree nodes (pages) are
+//! fetched by hash, as described in Auvolat and Taïani, "Merkle Search Trees" (2019).
 
 use std::collections::{HashMap, HashSet};
 
@@ -13,7 +13,8 @@ use super::{Reconciler, SyncCost, median_time};
 type Key = [u8; 32];
 type Hash = [u8; 16];
 
-/// The version and hash of an entry, which the tree stores as the value of its key.
+/// The version and hash of a key-value entry, which the Merkle search tree stores under the entry's
+/// key.
 #[derive(Hash, Clone, Copy)]
 pub(crate) struct Value(u64, [u8; 32]);
 
@@ -24,11 +25,12 @@ pub(crate) fn insert(tree: &mut Tree, entry: &TreeEntry) {
     tree.upsert(entry.key.0, &Value(entry.version.0, entry.hash.0));
 }
 
-/// A [`Reconciler`] based on Merkle search trees.
+/// The benchmark's [`Reconciler`] that syncs two replicas with the merkle-search-tree crate.
 pub(crate) struct Mst<'a> {
     data: &'a Dataset,
     untouched: Vec<bool>,
-    /// A tree of the entries that no difference affects.
+    /// A prebuilt Merkle search tree of the entries that are identical on both replicas in every
+    /// benchmark case.
     common: Tree,
     values: HashMap<Key, TreeEntry>,
 }
@@ -58,7 +60,8 @@ impl<'a> Mst<'a> {
         }
     }
 
-    /// Returns the pages of a replica that has the common entries and `entries`.
+    /// Builds one replica's Merkle search tree from the entries that both replicas share plus
+    /// `entries`, and returns its nodes (pages).
     fn side(&self, entries: &[TreeEntry]) -> Vec<ExportedPage> {
         let mut tree = self.common.clone();
         for entry in entries {
@@ -67,8 +70,8 @@ impl<'a> Mst<'a> {
         export(&mut tree)
     }
 
-    /// Returns the entries outside `common` that a replica has, given the indices that it lacks or
-    /// has outdated.
+    /// Returns the entries that one replica holds in addition to the prebuilt shared tree, given
+    /// the indices of the entries that it lacks or has in an older version.
     fn touched(&self, lacks: &[usize], older: &[usize]) -> Vec<TreeEntry> {
         let (lacks, older): (HashSet<_>, HashSet<_>) =
             (lacks.iter().collect(), older.iter().collect());
@@ -122,8 +125,9 @@ impl Reconciler for Mst<'_> {
     }
 }
 
-/// Fetches the responder's unknown pages, one tree level per round trip, with the entries inline.
-/// Returns the bytes sent, the round trips, and the number of missing entries found.
+/// Walks down the responder's Merkle search tree, one level per round trip, and fetches the nodes
+/// (pages) that the initiator lacks, including their entries. Returns the bytes sent, the round
+/// trips, and the number of missing entries found.
 fn descend(
     responder: &[ExportedPage],
     by_hash: &HashMap<Hash, usize>,
@@ -160,7 +164,8 @@ fn descend(
     (bytes, round_trips, found.len())
 }
 
-/// Appends an optional child pointer to `response`: a presence byte, and the child's hash.
+/// Appends an optional pointer to a child node of the Merkle search tree to `response`: a presence
+/// byte, and the child's hash.
 fn encode_link(response: &mut Vec<u8>, page: Option<usize>, responder: &[ExportedPage]) {
     response.push(u8::from(page.is_some()));
     if let Some(page) = page {
@@ -168,8 +173,8 @@ fn encode_link(response: &mut Vec<u8>, page: Option<usize>, responder: &[Exporte
     }
 }
 
-/// Decodes the pages in `response`, adds the missing keys among them to `found`, and returns the
-/// hashes of unknown child pages.
+/// Decodes the Merkle search tree nodes (pages) in `response`, adds the keys that the initiator
+/// lacks to `found`, and returns the hashes of the child nodes to fetch next.
 fn decode_response(
     mut response: &[u8],
     known: &HashSet<Hash>,
@@ -204,7 +209,8 @@ fn decode_response(
     wanted
 }
 
-/// A copy of a page with the indices of its children, which the crate does not expose.
+/// A copy of one node (page) of a Merkle search tree, with the indices of its children, which the
+/// merkle-search-tree crate does not expose.
 struct ExportedPage {
     hash: Hash,
     level: u8,
@@ -212,8 +218,8 @@ struct ExportedPage {
     high: Option<usize>,
 }
 
-/// Returns the keys at level 0, which are 15 of every 16. A tree of only these keys is a single
-/// page.
+/// Returns the keys at the leaf level of a Merkle search tree, about 15 of every 16. A tree of only
+/// such keys degenerates into a single node.
 pub(crate) fn leaf_keys(tree: &mut Tree) -> Vec<Key> {
     let pages = export(tree).into_iter().filter(|page| page.level == 0);
     pages
@@ -222,7 +228,8 @@ pub(crate) fn leaf_keys(tree: &mut Tree) -> Vec<Key> {
         .collect()
 }
 
-/// Returns the size in bytes of the largest page with its entries inline.
+/// Returns the size in bytes of the largest node (page) of a Merkle search tree, including its
+/// entries.
 pub(crate) fn largest_page_bytes(tree: &mut Tree) -> usize {
     export(tree)
         .iter()
@@ -231,7 +238,7 @@ pub(crate) fn largest_page_bytes(tree: &mut Tree) -> usize {
         .unwrap_or(0)
 }
 
-/// Returns all pages of `tree`, starting with the root.
+/// Returns copies of all nodes (pages) of a Merkle search tree, starting with the root.
 fn export(tree: &mut Tree) -> Vec<ExportedPage> {
     tree.root_hash();
     let mut export = PageExporter::default();
@@ -239,13 +246,16 @@ fn export(tree: &mut Tree) -> Vec<ExportedPage> {
     export.pages
 }
 
-/// A visitor that reconstructs the child pointers from the order of an in-order traversal.
+/// A visitor that copies the nodes (pages) of a Merkle search tree, and reconstructs their child
+/// pointers from the order of an in-order traversal.
 #[derive(Default)]
 struct PageExporter {
     pages: Vec<ExportedPage>,
-    /// The indices of the pages on the path from the root to the current position.
+    /// The indices of the Merkle search tree nodes (pages) on the path from the root to the
+    /// traversal's current position.
     open: Vec<usize>,
-    /// For each node being visited, the lengths of `pages` and `open` when its visit started.
+    /// For each Merkle search tree key being visited, the number of pages copied and the traversal
+    /// depth when its visit started. They identify the key's child page.
     node_stack: Vec<(usize, usize)>,
 }
 

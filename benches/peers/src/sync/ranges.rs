@@ -7,7 +7,8 @@ use negentropy::{Id, Negentropy, NegentropyStorageVector};
 use super::data::{Dataset, Difference, SIGNED_ENTRY_LEN};
 use super::{Reconciler, SyncCost, median_time};
 
-/// A [`Reconciler`] based on negentropy.
+/// The benchmark's [`Reconciler`] that syncs two replicas by range-based set reconciliation, with
+/// the negentropy crate.
 pub(crate) struct Ranges<'a> {
     data: &'a Dataset,
 }

@@ -7,16 +7,17 @@ use riblt::{CodedSymbol, RandomMapping, RatelessIBLT, Symbol, UnmanagedRatelessI
 use super::data::{Dataset, Difference, MAX_DIFFERENCE, SIGNED_ENTRY_LEN};
 use super::{Reconciler, SyncCost, median_time};
 
-/// The number of coded symbols per sketch. The largest difference needs two items per outdated
-/// entry, and about 1.4 symbols per item.
+/// The number of coded symbols in each rateless invertible Bloom lookup table (IBLT). Decoding
+/// needs about 1.4 symbols per differing item, and an outdated entry counts as two items.
 const SYMBOLS: usize = 4 * MAX_DIFFERENCE;
 
-/// The representation of an entry in a sketch.
+/// The form in which a key-value entry is inserted into a rateless invertible Bloom lookup table.
 pub(crate) trait Item: Symbol {
     fn from_entry(entry: &TreeEntry) -> Self;
 }
 
-/// A fixed-size sketch item: a 32-byte entry hash, or a whole 72-byte tree entry.
+/// A fixed-size item of an invertible Bloom lookup table: an entry's 32-byte hash, or its 72-byte
+/// key, version and hash.
 #[derive(Clone, Debug)]
 pub(crate) struct Bytes<const LEN: usize>([u8; LEN]);
 
@@ -44,11 +45,12 @@ impl Item for Bytes<{ TreeEntry::LEN }> {
     }
 }
 
-/// A [`Reconciler`] based on rateless sketches of `T`.
+/// The benchmark's [`Reconciler`] that syncs two replicas with rateless invertible Bloom lookup
+/// tables over items of type `T`.
 pub(crate) struct Rateless<'a, T: Item> {
     data: &'a Dataset,
-    /// The sketch of the full data set. Sketches are linear, so each replica's is derived from this
-    /// one.
+    /// The invertible Bloom lookup table of the full data set. Such tables are linear, so each
+    /// replica's table is derived from this one by adding and removing items.
     all: Vec<CodedSymbol<T>>,
 }
 
@@ -60,8 +62,8 @@ impl<'a, T: Item> Rateless<'a, T> {
         }
     }
 
-    /// Returns the sketch of a replica that has the full data set without `removed` and with
-    /// `added`.
+    /// Returns the invertible Bloom lookup table of a replica that has the full data set, minus
+    /// `removed` and plus `added`.
     fn side(&self, removed: &[T], added: &[T]) -> Vec<CodedSymbol<T>> {
         let (removed, added) = (sketch(removed.to_vec()), sketch(added.to_vec()));
         let changes = removed.iter().zip(&added);
@@ -152,8 +154,9 @@ fn sketch<T: Item>(items: Vec<T>) -> Vec<CodedSymbol<T>> {
     sketch.coded_symbols
 }
 
-/// Returns the smallest number of coded symbols that decodes to `items`. Peeling is simulated,
-/// because the crate's decoder is too slow for a search.
+/// Returns the smallest number of coded symbols from which a rateless invertible Bloom lookup table
+/// can recover `items`. Decoding is simulated, because the riblt crate's decoder is too slow for a
+/// search.
 fn min_symbols<T: Item>(items: &[T]) -> usize {
     let indices: Vec<Vec<usize>> = items
         .iter()

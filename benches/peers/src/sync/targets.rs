@@ -10,10 +10,11 @@ use super::interbot_session::Hint;
 use super::tree::TreeStats;
 use crate::report::Report;
 
-/// The bound of a metric that has no target.
+/// An infinite upper bound, for benchmark metrics that have no performance target.
 const NO_TARGET: f64 = f64::INFINITY;
 
-/// Adds the targets for the tree to `report`. `trees` has one element per data set, smallest first.
+/// Adds the Merkle tree's benchmark results and their performance targets to `report`. `trees` has
+/// one element per data set, smallest first.
 pub(crate) fn add_tree_targets(report: &mut Report, trees: &[TreeStats]) {
     for (trees, (limit, stretch)) in trees.iter().zip([(1.5, 1.15), (1.1, 0.95), (0.6, 0.45)]) {
         let description = format!(
@@ -39,8 +40,8 @@ pub(crate) fn add_tree_targets(report: &mut Report, trees: &[TreeStats]) {
     );
 }
 
-/// Adds the targets for sync sessions to `report`. Unless stated otherwise, they apply to the
-/// largest data set.
+/// Adds the sync sessions' benchmark results and their performance targets to `report`. Unless
+/// stated otherwise, the targets apply to the largest data set.
 pub(crate) fn add_session_targets(
     report: &mut Report,
     sessions: &[SessionStats],

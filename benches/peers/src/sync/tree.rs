@@ -11,25 +11,28 @@ use crate::memory;
 use crate::report::Report;
 use crate::timing::cpu_nanos;
 
-/// The number of insertions, each followed by a rehash, that are timed together.
+/// The number of Merkle tree insertions, each followed by a rehash, that the benchmark times as one
+/// batch.
 const BATCH: usize = 20;
-/// The maximum number of batches per round. A round also grows the tree by at most 10%.
+/// The maximum number of timed batches of Merkle tree insertions per benchmark round. Small trees
+/// get fewer, so that they grow by at most 10%.
 const BATCHES: usize = 100;
 
-/// The results for a tree of `n` entries. `build`, `insert` and `memory` are ratios of interbot to
-/// merkle-search-tree.
+/// The benchmark results for a Merkle tree of `n` entries. `build`, `insert` and `memory` are
+/// interbot's costs divided by those of the merkle-search-tree crate.
 pub(crate) struct TreeStats {
     pub(crate) n: usize,
     pub(crate) build: f64,
     pub(crate) insert: f64,
     pub(crate) memory: f64,
-    /// The heap bytes per entry of the finished tree.
+    /// The heap bytes per entry that interbot's Merkle tree occupies once it is built.
     pub(crate) live: f64,
-    /// The peak heap bytes per entry while the tree is built.
+    /// The peak heap bytes per entry while interbot's Merkle tree is being built.
     pub(crate) peak: f64,
 }
 
-/// Measures both trees on `data`, and adds the results to `report`.
+/// Benchmarks interbot's Merkle tree and the merkle-search-tree crate on `data`, and adds the
+/// results to `report`.
 pub(crate) fn compare(report: &mut Report, data: &Dataset, quick: bool) -> TreeStats {
     let n = data.entries.len();
     let rounds = if quick || n > 100_000 { 3 } else { 9 };
