@@ -18,6 +18,7 @@ mod sealed_box;
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
+#[cfg(feature = "internals")]
 use alloc::vec::Vec;
 use core::fmt;
 

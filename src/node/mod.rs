@@ -38,6 +38,9 @@
 //! Because the cursor is durable before the post is delivered, no post is delivered twice, even
 //! after a crash (rule P-7 of the [wire protocol](crate::manual::protocol)).
 
+// Declared first, so that the constructors lead the documentation of `Node`.
+mod start;
+
 mod config;
 mod drain;
 mod flow_control;
@@ -47,7 +50,6 @@ mod machines;
 mod monitor;
 mod propagate;
 mod router;
-mod start;
 #[cfg(all(test, feature = "sim"))]
 mod tests;
 
@@ -112,7 +114,7 @@ use crate::util::token_bucket::TokenBucket;
 /// | Broadcast | [`publish`](Self::publish) | [`pending_posts`](Self::pending_posts) |
 /// | HEAD gossip | [`set_info`](Self::set_info) | [`heads`](Self::heads) |
 /// | Shared data | [`put`](Self::put), [`delete`](Self::delete), [`load_blob`](Self::load_blob), [`synchronise`](Self::synchronise), [`set_override`](Self::set_override) | [`data`](Self::data), [`data_status`](Self::data_status) |
-/// | Commands | [`register_command`](Self::register_command), [`grant`](Self::grant), [`call`](Self::call), [`respond`](Self::respond) | [`commands`](Self::commands) |
+/// | Commands | [`register_command`](Self::register_command), [`grant`](Self::grant), [`call`](Self::call), [`respond`](Self::respond) | |
 /// | Membership | [`invite`](Self::invite), [`sponsor`](Self::sponsor), [`propose`](Self::propose), [`vote`](Self::vote), [`set_members`](Self::set_members) | [`ledger`](Self::ledger), [`health`](Self::health), [`join_state`](Self::join_state) |
 ///
 /// # Examples

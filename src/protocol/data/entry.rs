@@ -303,8 +303,7 @@ impl SignedEntry {
 
     /// Returns `true` if the signature is the author's and was made for `community`.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
+    pub fn verify(&self, community: &CommunityId, crypto: &dyn CryptoProvider) -> bool {
         let signature = self.array(self.0.len() - SIGNATURE_LEN);
         crypto.verify(&self.array(1), &self.signed_bytes(community), &signature)
     }

@@ -284,7 +284,7 @@ impl Certificate {
         out
     }
 
-    /// Reads the one encoding; nothing is checked yet, see [`LedgerState::follow`].
+    /// Decodes a certificate without verifying its signatures.
     ///
     /// # Errors
     /// [`DecodeError`] for any other bytes.

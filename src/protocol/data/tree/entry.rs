@@ -20,13 +20,11 @@ pub struct TreeEntry {
 
 impl TreeEntry {
     /// Length in bytes of an encoded Merkle tree entry.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const LEN: usize = 72;
+    pub const LEN: usize = 72;
 
     /// Encodes the entry as its key (32 bytes), big-endian version (8 bytes) and hash (32 bytes).
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn to_bytes(&self) -> [u8; Self::LEN] {
+    pub fn to_bytes(&self) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];
         self.write(&mut bytes);
         bytes
@@ -41,8 +39,7 @@ impl TreeEntry {
     /// Decodes an entry that was encoded by [`to_bytes`](Self::to_bytes). Every 72-byte array is
     /// valid.
     #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn from_bytes(bytes: &[u8; Self::LEN]) -> Self {
+    pub fn from_bytes(bytes: &[u8; Self::LEN]) -> Self {
         let (key, rest) = bytes
             .split_first_chunk()
             .expect("an encoded entry contains a key");

@@ -86,8 +86,8 @@ pub(super) enum Weakness {
     NoTwoDays,
 }
 
-/// One bot's part in the ledger. Every input takes the time of the wall clock; afterwards
-/// [`Ledger::poll`] says what to do.
+/// One bot's view of the membership ledger: the members, the rules, open proposals and past
+/// decisions.
 pub struct Ledger {
     own: BotId,
     crypto: Arc<dyn CryptoProvider>,
