@@ -1,5 +1,5 @@
-//! A host inside a game loop: 60 ticks per second, non-blocking `std` sockets, no async runtime and
-//! no threads.
+//! An example of driving a node from a game loop: 60 ticks per second, non-blocking `std` sockets,
+//! no async runtime and no threads.
 //!
 //! Two bots exchange moves over loopback TCP. Nothing blocks except the wait for the next tick.
 //!
@@ -16,8 +16,8 @@ use interbot::{
 };
 
 const TICK: Duration = Duration::from_nanos(1_000_000_000 / 60);
-/// The maximum number of bytes that one link reads, and writes, per tick. This bounds the frame
-/// time.
+/// The maximum number of bytes to read, and to write, on one link per game loop tick, so that
+/// networking cannot stall the game.
 const BYTES_PER_TICK: usize = 4096;
 /// How long a closing connection may take to flush its remaining bytes.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);

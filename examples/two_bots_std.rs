@@ -1,4 +1,5 @@
-//! A minimal host with blocking `std` sockets and threads, and no async runtime.
+//! A minimal example of driving a node with blocking `std` sockets and threads, and no async
+//! runtime.
 //!
 //! Two bots exchange three posts each over loopback TCP. Copy `Bot` as a starting point: one thread
 //! owns the node, and one reader thread per stream feeds its channel.
@@ -19,7 +20,7 @@ use interbot::{
     Action, ChannelBinding, CommunityId, Config, Event, Identity, Instant, LinkId, Node, Output,
 };
 
-/// The posts that each bot publishes when its link opens.
+/// The messages that each example bot broadcasts once it is connected to the other.
 const POSTS: [&str; 3] = ["hello", "how are you?", "bye"];
 
 /// An I/O result that another thread reports to the node's thread.
@@ -30,7 +31,7 @@ enum IoEvent {
     Disconnected(LinkId),
 }
 
-/// The stream of one link, and the handles that pause its reader thread.
+/// The TCP stream of one link, with the handles for pausing the thread that reads from the stream.
 struct Connection {
     stream: Arc<TcpStream>,
     paused: Arc<AtomicBool>,
@@ -45,7 +46,7 @@ struct Bot {
     start: std::time::Instant,
     connections: HashMap<LinkId, Connection>,
     io_events: SyncSender<IoEvent>,
-    /// Signals each received post to the main thread.
+    /// The channel on which the example bot notifies the main thread of each post that it receives.
     received: Sender<()>,
 }
 
@@ -193,8 +194,8 @@ impl Bot {
         }
     }
 
-    /// Closes a link's stream and notifies the node, which ignores the call if it closed the link
-    /// itself.
+    /// Closes a link's TCP stream and reports the disconnection to the node. The report is harmless
+    /// if the node requested the close.
     fn close(&mut self, link: LinkId) {
         // A paused reader must wake up to notice the shutdown.
         self.set_paused(link, false);

@@ -13,7 +13,8 @@ use crate::svg::{self, LinkSpan, Outage, Series};
 /// resolution.
 const MAX_POINTS: usize = 1000;
 
-/// Renders the links and outages in the log of `net` as an SVG image.
+/// Renders an SVG chart of when each link was open and each bot was down in the simulated network
+/// `net`.
 pub(crate) fn link_map(net: &Network, title: &str) -> String {
     let timeline = net.timeline(title);
     let spans = merge_endpoints(net.link_lifetimes());
@@ -56,8 +57,8 @@ pub(crate) fn delivery_latency(net: &Network, title: &str) -> String {
     svg::convergence(title, &[Series { name, points }])
 }
 
-/// Merges the lifetimes that the two endpoints of each link logged into one interval, which ends at
-/// the later closing time.
+/// Merges the two records of each link's lifetime, one logged by each endpoint, into a single
+/// interval that lasts until both have closed the link.
 ///
 /// Two observations belong to the same link if they start in the same or in consecutive seconds.
 fn merge_endpoints(lifetimes: &[LinkLifetime]) -> Vec<LinkSpan> {

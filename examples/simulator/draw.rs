@@ -46,9 +46,9 @@ pub(crate) fn draw(args: &DrawArgs) -> Outcome {
     Ok(true)
 }
 
-/// Writes the link lifetime and delivery latency charts of a failing simulation run, and returns
-/// its timeline from shortly before the first scheduled step to shortly after the invariant
-/// violation.
+/// Writes two charts for a failing simulation run: link lifetimes and delivery latencies. Returns
+/// the events to draw in the sequence diagram, from shortly before the first scheduled step to
+/// shortly after the invariant violation.
 fn failure(file: &Path, out: &Path) -> Result<Timeline, Box<dyn std::error::Error>> {
     let failure_file = FailureFile::read(file)?;
     let report = failure_file.run()?;
@@ -98,7 +98,8 @@ fn recording(file: &Path) -> Result<Timeline, Box<dyn std::error::Error>> {
     ))
 }
 
-/// Derives a file name from `out`: `out.html` and `links.svg` give `out-links.svg`.
+/// Derives the path of an additional output file from that of the main one: `out.html` and
+/// `links.svg` give `out-links.svg`.
 fn sibling_path(out: &Path, name: &str) -> PathBuf {
     let mut stem = out.file_stem().unwrap_or_default().to_os_string();
     stem.push("-");

@@ -1,6 +1,7 @@
 //! JSON parsing with error messages that avoid Rust type names.
 
-/// The type names in serde's errors, and their descriptions in JSON terms.
+/// Maps the Rust type names in serde's error messages to descriptions that make sense to the author
+/// of a JSON file.
 const TYPE_DESCRIPTIONS: [(&str, &str); 9] = [
     ("usize", "a whole number, 0 or more"),
     ("u64", "a whole number, 0 or more"),
@@ -13,7 +14,7 @@ const TYPE_DESCRIPTIONS: [(&str, &str); 9] = [
     ("struct", "an object in { }"),
 ];
 
-/// Deserialises `text`. An error names the offending key and the expected type.
+/// Deserialises the JSON in `text`. An error names the offending JSON key and the expected type.
 pub(crate) fn parse<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
     // Report syntax errors first, without a key.
     serde_json::from_str::<serde::de::IgnoredAny>(text).map_err(|error| error.to_string())?;

@@ -43,11 +43,11 @@ enum Command {
     Draw(DrawArgs),
     /// Measure the CPU time and memory that simulated bots use.
     Speed {
-        /// Number of bots.
+        /// Number of bots to simulate.
         #[arg(long, default_value_t = 1000)]
         #[arg(value_parser = clap::value_parser!(u32).range(2..=1_000_000))]
         bots: u32,
-        /// Number of posts, published by random bots.
+        /// Number of posts to broadcast during the measurement, each from a random bot.
         #[arg(long, default_value_t = 100)]
         #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
         posts: u32,
@@ -63,7 +63,7 @@ struct RunArgs {
     #[arg(long, value_name = "BOTS", conflicts_with = "scenario")]
     #[arg(value_parser = clap::value_parser!(u16).range(2..=1000))]
     year: Option<u16>,
-    /// Make the last founder a Byzantine member that attacks data replication.
+    /// Make the scenario's last founding member Byzantine: it attacks data replication.
     #[arg(long, requires = "year")]
     byzantine: bool,
     /// Random seed of the simulation run.
@@ -76,19 +76,19 @@ struct RunArgs {
     /// recordings.
     #[arg(long, value_name = "DIR")]
     record: Option<PathBuf>,
-    /// Print one JSON object per seed.
+    /// Print the result of each simulation run as one JSON object.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Args)]
 struct ReplayArgs {
-    /// A `failure.json` file, or the recording of one bot.
+    /// The file to replay: a saved failing run (`failure.json`), or the recorded inputs of one bot.
     file: PathBuf,
     /// Stop replaying a recording at this time on the bot's clock.
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     until: Option<f64>,
-    /// Print each input of a recording and its outputs.
+    /// Print each replayed input, and the outputs that the bot produced for it.
     #[arg(long)]
     steps: bool,
     /// Wait for Enter after each replayed input.
@@ -98,23 +98,23 @@ struct ReplayArgs {
 
 #[derive(Args)]
 struct DrawArgs {
-    /// A `failure.json` file, or the recording of one bot.
+    /// The file to draw: a saved failing run (`failure.json`), or the recorded inputs of one bot.
     file: PathBuf,
     /// Output file: Mermaid if it ends in `.mmd`, otherwise HTML. For a failing run, charts of link
     /// lifetimes and delivery latencies are written next to it.
     #[arg(short, long, value_name = "OUT.html")]
     out: PathBuf,
-    /// Start the diagram at this time.
+    /// Omit events before this time from the diagram.
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     from: Option<f64>,
-    /// End the diagram at this time.
+    /// Omit events after this time from the diagram.
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     to: Option<f64>,
 }
 
 #[derive(Args)]
 struct SoakArgs {
-    /// How long to run, in minutes.
+    /// How long to keep running simulations, in minutes.
     #[arg(long, default_value_t = 1.0, value_parser = minutes)]
     minutes: f64,
     /// Run this scenario with successive seeds instead of random scenarios.
@@ -186,5 +186,6 @@ fn main() -> ExitCode {
     }
 }
 
-/// The result of a command: `true` for exit status 0, `false` for 1, and an error for 2.
+/// The result of a simulator subcommand, which selects the exit status: 0 for `true`, 1 for
+/// `false`, and 2 for an error.
 type Outcome = Result<bool, Box<dyn std::error::Error>>;

@@ -38,7 +38,8 @@ fn progress(len: u64, style: &str) -> ProgressBar {
         .with_style(ProgressStyle::with_template(style).expect("valid progress template"))
 }
 
-/// Runs the seeds on all cores until one fails, and returns the lowest failing seed found.
+/// Simulates one run per random seed, in parallel on all cores, until a run fails. Returns the
+/// lowest failing seed found.
 fn first_failure(
     scenario: &Scenario,
     (from, to): (u64, u64),
@@ -158,8 +159,8 @@ pub(crate) fn run(args: &RunArgs) -> Outcome {
     }
 }
 
-/// Minimises and prints the schedule of a failing run, and saves the run if the directory `record`
-/// is given.
+/// Minimises and prints the fault schedule of a failing simulation run, and saves the run if an
+/// output directory (`record`) is given.
 fn report_failure(
     scenario: &Scenario,
     seed: u64,
@@ -183,7 +184,8 @@ fn report_failure(
     Ok(())
 }
 
-/// The SplitMix64 generator, which keeps scenarios stable across dependency updates.
+/// The SplitMix64 random number generator, implemented here so that a seed yields the same scenario
+/// after dependency updates.
 struct SplitMix64(u64);
 
 impl SplitMix64 {

@@ -6,7 +6,8 @@ use interbot::sim::timeline::{Delivery, EventKind, Severity, Timeline, TimelineE
 use interbot::trace::{TraceEvent, TraceKind};
 use serde_json::Value;
 
-/// Returns a timeline with one lane for the traced bot and one for each of its links.
+/// Converts one bot's trace events into a sequence diagram timeline, with one column for that bot
+/// and one for each of its links.
 ///
 /// A trace covers only one end of a link, so frames are drawn with zero transit time.
 pub(crate) fn from_trace(title: &str, events: &[TraceEvent]) -> Timeline {

@@ -66,26 +66,27 @@ use crate::time::UnixMillis;
 pub struct Config {
     /// The id of the community. The handshake succeeds only between bots with the same id.
     pub community: CommunityId,
-    /// The fixed member list, which may include this bot. Empty if [`ledger`](Self::ledger) is set.
+    /// The ids of the community's members if membership is fixed, possibly including this bot.
+    /// Empty if a [`ledger`](Self::ledger) decides membership.
     ///
     /// The list is behind an `Arc` so that many nodes in one process can share it.
     pub members: Arc<BTreeSet<BotId>>,
-    /// The wall clock at the moment the node starts.
+    /// The wall-clock time at the moment the node starts, in Unix milliseconds.
     ///
     /// Keep it current with [`Node::set_wall_clock`](super::Node::set_wall_clock).
     pub wall_clock: UnixMillis,
     /// How the membership ledger is bootstrapped, or `None` if the member list is fixed.
     pub ledger: Option<Origin>,
-    /// The namespaces of the shared data, or `None` if this bot does not replicate data. They must
-    /// be identical in all bots of the community.
+    /// The namespaces of the community's replicated key-value store, or `None` if this bot does not
+    /// replicate it. All bots must configure identical namespaces.
     pub namespaces: Option<Namespaces>,
     /// The software version, addresses and features that this bot advertises to all members.
     ///
     /// Info that exceeds the size limits is silently not advertised. [`Config::with_info`] checks
     /// the limits.
     pub info: BotInfo,
-    /// The overlay settings, or `None` if the node dials only the peers that are passed to
-    /// [`Node::dial`](super::Node::dial).
+    /// The settings of the overlay, which selects and dials neighbours automatically. If `None`,
+    /// the node dials only the peers that are passed to [`Node::dial`](super::Node::dial).
     pub overlay: Option<OverlayConfig>,
     /// The cryptographic primitives. Defaults to [`RustCrypto`](crate::crypto::RustCrypto), with a
     /// cache of public keys if the feature `std` is enabled.
@@ -97,10 +98,10 @@ pub struct Config {
     /// The capability flags that this bot announces in handshakes, such as
     /// [`Capabilities::CLIENT_ONLY`]. Defaults to none.
     pub capabilities: Capabilities,
-    /// Timeouts, rate limits and bounds on memory.
+    /// The node's timeouts, rate limits and memory bounds.
     pub limits: Limits,
-    /// Observers of the node's inputs, outputs and messages. The feature `trace` provides two:
-    /// `Tracer` and `Recorder`.
+    /// Hooks that observe the node's inputs, outputs and messages. The Cargo feature `trace`
+    /// provides two: `Tracer` and `Recorder`.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub monitors: Vec<Arc<dyn Monitor>>,
 }
@@ -141,7 +142,8 @@ impl Config {
         }
     }
 
-    /// Creates the configuration of a founder, whose ledger starts at `genesis`.
+    /// Creates the configuration for a founding member of a community, whose membership ledger
+    /// starts with the block `genesis`.
     ///
     /// Pass [`Journal::New`] when the community is created. Pass [`Journal::Lost`] if this key may
     /// have signed consensus messages before and its stored state is gone.
@@ -159,7 +161,8 @@ impl Config {
         )
     }
 
-    /// Creates the configuration of an applicant, which dials its inviter and asks to be admitted.
+    /// Creates the configuration for a bot that joins a community by invitation: it dials the
+    /// inviting member and asks to be admitted.
     ///
     /// `reason` is UTF-8 text that is shown to the voters. It is truncated to 2,048 bytes.
     /// [`Event::JoinProgress`](super::Event::JoinProgress) reports the progress of the application.
@@ -182,7 +185,8 @@ impl Config {
         )
     }
 
-    /// Creates the configuration for restarting a bot whose ledger is in its stored state.
+    /// Creates the configuration for restarting a bot that has already persisted its membership
+    /// ledger.
     ///
     /// Pass the result to [`Node::restore`](super::Node::restore). To restart a bot with a fixed
     /// member list, use [`Config::new`] instead.
@@ -191,8 +195,8 @@ impl Config {
         Self::with_ledger(Origin::Records { community }, wall_clock)
     }
 
-    /// Enables shared data with the given namespaces, which must be identical in all bots of the
-    /// community.
+    /// Enables the replicated key-value store with the given namespaces. All bots of the community
+    /// must configure identical namespaces.
     #[must_use]
     pub fn with_namespaces(mut self, namespaces: Namespaces) -> Self {
         self.namespaces = Some(namespaces);

@@ -21,20 +21,21 @@ use crate::protocol::link_table::ApplicantLink;
 use crate::storage::StorageItem;
 use crate::time::{Instant, Now};
 
-/// The maximum number of loop iterations per input or message, far more than any needs. It guards
-/// against state machines that trigger each other forever.
+/// The maximum number of iterations of the node's processing loop per input or message. The limit
+/// is never reached normally, and guards against state machines that trigger each other forever.
 const MAX_STEPS: usize = 1 << 20;
 /// The minimum interval between two calls of one state machine's `handle_timeout`.
 const TIMER_GRANULARITY: Duration = Duration::from_millis(5);
 
-/// A source of deadlines. [`Output::Idle`] reports the earliest deadline of all sources.
+/// One of the node's internal timers. [`Output::Idle`] reports the earliest deadline among them.
 #[derive(Clone, Copy)]
 enum NodeTimer {
     /// The timer of one protocol state machine, such as broadcast or the overlay.
     Machine(MachineId),
     /// The timer for handshake timeouts, keepalives, link rate limits and redials.
     Links,
-    /// The timer that fires when the rate limit that made [`Node::publish`] fail has expired.
+    /// The timer that fires when a [`Node::publish`] call that was rejected by the rate limit can
+    /// be retried.
     PublishRateLimit,
     /// The timer that resumes work which the node's processing loop had to postpone.
     DeferredWork,
@@ -57,8 +58,8 @@ pub(super) struct PendingWork {
     pub(super) steps: usize,
     /// The links for which a state machine has messages to send.
     pub(super) links: BTreeSet<LinkId>,
-    /// The writes that are not durable yet, each with the state machine that requested it and that
-    /// state machine's own write number.
+    /// The storage writes that are not durable yet. Each has the id given to the host, the state
+    /// machine that requested the write, and the number by which that state machine knows it.
     writes: VecDeque<(PersistId, MachineId, u64)>,
     /// The time of each state machine's latest `handle_timeout`, indexed by [`MachineId`].
     pub(super) last_timeouts: [Instant; MachineId::ALL.len()],
@@ -68,7 +69,8 @@ pub(super) struct PendingWork {
     /// `true` if a bot's application for membership may be able to progress and has to be
     /// re-evaluated.
     pub(super) join_state_changed: bool,
-    /// Set if the sync state of the shared data has changed.
+    /// `true` if the synchronisation state of the replicated store has changed and the change has
+    /// not been propagated yet.
     pub(super) sync_state_changed: bool,
     /// `true` if the node postponed work because it reached its iteration limit or its output queue
     /// was too full.
@@ -79,8 +81,8 @@ pub(super) struct PendingWork {
 
 /// An element of the output queue. Actions are boxed to keep the common `Send` variant small.
 enum QueuedOutput {
-    /// A placeholder for all bytes that a link has encrypted by the time the host polls this
-    /// output, which coalesces consecutive sends.
+    /// A placeholder for sending on a link. The bytes are taken from the link only when the host
+    /// polls this output, so consecutive sends are coalesced.
     Send(LinkId),
     Action(Box<Action>),
 }
@@ -179,7 +181,8 @@ impl Node {
         output
     }
 
-    /// Pops the next output, skipping sends whose link has no bytes left.
+    /// Pops the next output from the node's queue for the host, skipping send actions for links
+    /// that have nothing left to send.
     fn next_output(&mut self) -> Output {
         loop {
             match self.outbox.pop() {
@@ -202,7 +205,8 @@ impl Node {
         }
     }
 
-    /// Notifies the monitors of an input, advances the clock and returns the clamped time.
+    /// Begins processing a call from the host: notifies the monitors, advances the node's clock,
+    /// and returns the current time, clamped so that it never goes backwards.
     ///
     /// Every public method that changes the node calls this first. `input` is evaluated only if
     /// there are monitors.
@@ -221,8 +225,8 @@ impl Node {
         self.advance_clock(now)
     }
 
-    /// Finishes a host call that can fail: runs the state machines until they are idle, reports
-    /// `result` to the monitors and returns it.
+    /// Completes a fallible call from the host into the node: runs the state machines until they
+    /// are idle, reports `result` to the monitors and returns it.
     pub(super) fn finish_input<R: fmt::Debug, E: fmt::Display>(
         &mut self,
         now: Instant,
@@ -238,8 +242,8 @@ impl Node {
         result
     }
 
-    /// Finishes a host call by running the state machines and flow control until neither has work
-    /// left.
+    /// Completes a call from the host into the node, by running the protocol state machines and
+    /// flow control until neither has work left.
     pub(super) fn settle(&mut self, now: Instant) {
         while self.drain(now) && self.update_flow_control(now) {}
         // P-7: one write covers all posts that this input brought.
@@ -313,8 +317,8 @@ impl Node {
         self.send(now, link, bytes.freeze());
     }
 
-    /// Fills the send queue of one link that has pending messages. Returns `false` if there is no
-    /// such link.
+    /// Picks a link for which a state machine has messages waiting, and moves them to the link's
+    /// send queue. Returns `false` if there is no such link.
     fn fill_next_link(&mut self, now: Instant) -> bool {
         let Some(link) = self.work.links.pop_first() else {
             return false;
@@ -323,8 +327,8 @@ impl Node {
         true
     }
 
-    /// Pulls messages for a link from the state machines, in priority order, until its send queue
-    /// reaches the low watermark.
+    /// Pulls outgoing messages for a link from the protocol state machines, in priority order,
+    /// until the link's send queue reaches the low watermark.
     fn fill_link(&mut self, now: Instant, id: LinkId) {
         let clocks = self.clocks(now);
         let mut buffer = BytesMut::new();
@@ -379,8 +383,8 @@ impl Node {
         self.work.writes.push_back((id, machine, write));
     }
 
-    /// Notifies each state machine of the latest of its storage writes that is now durable, which
-    /// is any write with an id up to `durable`.
+    /// Notifies the state machines that all storage writes with an id up to `durable` have
+    /// completed. Each is notified only of its own latest completed write.
     fn notify_persisted(&mut self, now: Instant, durable: PersistId) {
         let clocks = self.clocks(now);
         let mut latest = [None; MachineId::ALL.len()];

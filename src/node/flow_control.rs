@@ -18,7 +18,7 @@ use crate::protocol::link_table::{DialState, LinkEntry, LinkStage};
 use crate::time::Instant;
 
 impl Node {
-    /// Applies flow control to every link that has changed since the previous call.
+    /// Re-evaluates backpressure for every link whose state has changed since the previous call.
     ///
     /// Pauses or resumes reading, queues sends, and closes links whose send queue has overflowed.
     /// Returns `true` if that created new work for the state machines.
@@ -71,7 +71,8 @@ impl Node {
         has_overflow || !self.work.links.is_empty()
     }
 
-    /// Closes a link gracefully: sends CLOSE with `code` if the link is open, then terminates it.
+    /// Closes a link gracefully: sends a CLOSE message with the reason `code` if the handshake has
+    /// completed, then tears the link down.
     pub(super) fn close_link(&mut self, now: Instant, id: LinkId, code: CloseCode) {
         if let Some(link) = self.links.touch(id).and_then(LinkEntry::link_mut) {
             link.close(now, code, Duration::ZERO);
@@ -92,8 +93,8 @@ impl Node {
         self.remove_link(now, id, reason);
     }
 
-    /// Removes a link from the table, notifies the state machines, schedules the redial and emits
-    /// [`Event::LinkDown`].
+    /// Removes a closed link from the node's link table, notifies the state machines, schedules a
+    /// redial if one is wanted, and emits [`Event::LinkDown`].
     ///
     /// Every link ends here, which guarantees exactly one event per link.
     pub(super) fn remove_link(&mut self, now: Instant, id: LinkId, reason: CloseReason) {
@@ -155,8 +156,8 @@ impl Node {
         }
     }
 
-    /// Fires the timers of one link: its rate limit, its dial, handshake and keepalive timeouts,
-    /// and the stall check.
+    /// Fires the due timers of one link: rate limiting, the dial, handshake and keepalive timeouts,
+    /// and the check for a peer that has stopped reading.
     fn run_link_timer(&mut self, now: Instant, id: LinkId) {
         let Some(entry) = self.links.touch(id) else {
             return;

@@ -50,45 +50,56 @@ pub enum Input {
     Loaded(Bytes, Option<Bytes>),
     /// A call of [`Node::handle_timeout`].
     Timeout,
-    /// A call of [`Node::handle_persisted`]: all writes up to this one are durable.
+    /// A call of [`Node::handle_persisted`]: all storage writes up to and including the given id
+    /// are durable.
     Persisted(PersistId),
     /// A call of [`Node::set_wall_clock`].
     SetWallClock(UnixMillis),
     /// A call of [`Node::dial`] with the peer and its address.
     Dial(BotId, String),
-    /// A call of [`Node::add_peer_address`].
+    /// A call of [`Node::add_peer_address`], which adds a member's address to the address book.
     AddPeerAddress(BotId, String),
-    /// A call of [`Node::disconnect`].
+    /// A call of [`Node::disconnect`], which closes all links with a peer and stops redialling it.
     Disconnect(BotId),
-    /// A call of [`Node::close`].
+    /// A call of [`Node::close`], which closes one link and sends the given reason code to the
+    /// peer.
     Close(LinkId, CloseCode),
     /// A call of [`Node::shut_down`].
     ShutDown,
     /// A call of [`Node::publish`] with the body of the post.
     Publish(Bytes),
-    /// A call of [`Node::invite`] with two addresses and the invitation's lifetime.
+    /// A call of [`Node::invite`], which creates an invitation to the community. The arguments are
+    /// the address to dial, an optional second address, and the invitation's lifetime.
     Invite(String, Option<String>, Duration),
-    /// A call of [`Node::sponsor`] with the applicant and the reason.
+    /// A call of [`Node::sponsor`], which proposes to admit the given applicant to the community
+    /// for the given reason.
     Sponsor(BotId, Bytes),
-    /// A call of [`Node::decline_applicant`].
+    /// A call of [`Node::decline_applicant`], which turns down a bot's request to join the
+    /// community.
     DeclineApplicant(BotId),
-    /// A call of [`Node::propose`] with the kind of proposal and the reason.
+    /// A call of [`Node::propose`], which puts a change of the members or rules to a vote, with a
+    /// reason.
     Propose(Ask, Bytes),
-    /// A call of [`Node::withdraw_proposal`].
+    /// A call of [`Node::withdraw_proposal`], which withdraws this bot's open membership proposal.
     WithdrawProposal,
     /// A call of [`Node::vote`] with the proposal's id and the vote.
     Vote(StatementId, Vote),
-    /// A call of [`Node::set_members`].
+    /// A call of [`Node::set_members`], which replaces the fixed member list.
     SetMembers(BTreeSet<BotId>),
-    /// A call of [`Node::put`] with namespace, key, value and expiry.
+    /// A call of [`Node::put`], which writes to the replicated store. The arguments are namespace,
+    /// key, value and expiry time.
     Put(String, String, Bytes, Option<UnixMillis>),
-    /// A call of [`Node::delete`] with namespace and key.
+    /// A call of [`Node::delete`], which deletes a key from the replicated store. The arguments are
+    /// namespace and key.
     Delete(String, String),
-    /// A call of [`Node::set_local_policy`] with namespace and policy.
+    /// A call of [`Node::set_local_policy`], which sets whether this bot applies, only reports or
+    /// ignores updates to a namespace of the replicated store.
     SetLocalPolicy(String, LocalPolicy),
-    /// A call of [`Node::set_override`] with namespace, author, key and value.
+    /// A call of [`Node::set_override`], which overrides a replicated value on this bot only. The
+    /// arguments are namespace, author, key and value.
     SetOverride(String, Option<BotId>, String, Option<Bytes>),
-    /// A call of [`Node::clear_override`] with namespace, author and key.
+    /// A call of [`Node::clear_override`], which removes a local override of a replicated value.
+    /// The arguments are namespace, author and key.
     ClearOverride(String, Option<BotId>, String),
     /// A call of [`Node::synchronise`], which checks whether the replica is missing any shared
     /// data.
@@ -97,9 +108,11 @@ pub enum Input {
     LoadBlob(ValueHash),
     /// A call of [`Node::set_info`] with the metadata that this bot is to advertise.
     SetInfo(BotInfo),
-    /// A call of [`Node::register_command`] with the command's name and help text.
+    /// A call of [`Node::register_command`], which offers a command that other members can invoke.
+    /// The arguments are its name and help text.
     RegisterCommand(CommandName, String),
-    /// A call of [`Node::unregister_command`].
+    /// A call of [`Node::unregister_command`], which stops offering the named command to other
+    /// members.
     UnregisterCommand(String),
     /// A call of [`Node::grant`], which permits a caller to run commands on this bot.
     Grant(Principal, CommandScope),
@@ -112,7 +125,8 @@ pub enum Input {
 }
 
 impl Node {
-    /// Calls the method that `input` represents, and discards the method's return value.
+    /// Dispatches `input` to the corresponding `Node` method, and discards that method's return
+    /// value.
     ///
     /// # Errors
     ///
@@ -279,15 +293,16 @@ pub enum Output {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[must_use = "the host must execute every action"]
 pub enum Action {
-    /// Write bytes to a link's stream, after all earlier ones, and report the progress with
-    /// [`Node::handle_written`].
+    /// The host must write these bytes to a link's stream, after all bytes from earlier actions,
+    /// and report its progress with [`Node::handle_written`].
     Send {
         /// The link whose stream is to be written.
         link: LinkId,
         /// The bytes to write, already framed and encrypted.
         bytes: Bytes,
     },
-    /// Flush and close a link's stream, or cancel its dial if that is still in progress.
+    /// The host must flush and close a link's stream, or cancel the connection attempt if it is
+    /// still in progress.
     ///
     /// Give up flushing after a few seconds. No further action refers to the link, and its id is
     /// not reused.
@@ -305,7 +320,8 @@ pub enum Action {
         /// The address to connect to. It is opaque to the node, and comes from [`Node::dial`], an
         /// invitation or the overlay's address book.
         address: String,
-        /// `true` if the address may have been supplied by another member.
+        /// `true` if the address to dial may have been supplied by another member, so the host
+        /// should treat it as untrusted.
         ///
         /// To prevent server-side request forgery, the host must then connect to only one of the
         /// resolved IP addresses, and never to a loopback, link-local, multicast or unspecified
@@ -328,7 +344,8 @@ pub enum Action {
     /// The item replaces any stored item with the same key. An empty value deletes the key. The
     /// node holds back the messages and events that depend on a write until the write is confirmed.
     Persist {
-        /// The id to pass to [`Node::handle_persisted`].
+        /// The id of this storage write, which the host passes to [`Node::handle_persisted`] once
+        /// the write is durable.
         id: PersistId,
         /// The key and value to store.
         item: StorageItem,
@@ -378,7 +395,8 @@ pub enum Event {
         link: LinkId,
         /// The authenticated id of the peer.
         peer: BotId,
-        /// The role in which the dialling side connected: as a member or as an applicant.
+        /// Whether the dialling bot connected as a member of the community or as an applicant for
+        /// membership.
         kind: LinkKind,
         /// This bot's side of the link: [`Side::Client`] if it dialled, [`Side::Server`] if it
         /// accepted.
@@ -387,8 +405,8 @@ pub enum Event {
         suite: CipherSuite,
         /// `true` if the handshake is bound to an underlying TLS session.
         channel_bound: bool,
-        /// The capability flags and the latest membership ledger block that the peer announced in
-        /// its signed handshake.
+        /// The parameters that the peer announced in its signed handshake: its capability flags,
+        /// and the latest block of its membership ledger.
         params: PeerParams,
     },
     /// A link was closed, or could not be established.
@@ -417,10 +435,11 @@ pub enum Event {
     Post {
         /// The post, whose signature has been verified.
         post: Post,
-        /// The link on which the post arrived. It may have been closed since.
+        /// The link on which the post arrived. The link may have been closed since.
         link: LinkId,
     },
-    /// A post from [`Node::publish`] is durable and has been queued on the open links.
+    /// A post that was passed to [`Node::publish`] has been persisted and queued for sending on the
+    /// open links.
     ///
     /// This does not imply that any link is open; see [`Node::pending_posts`].
     Published {
@@ -432,9 +451,11 @@ pub enum Event {
     PublishReady,
     /// The membership ledger has changed, for example by a new proposal or a committed block.
     Ledger(Box<LedgerEvent>),
-    /// The shared data or its sync state has changed, or a requested blob has arrived.
+    /// The replicated key-value store or its synchronisation state has changed, or a requested
+    /// large value (blob) has arrived.
     Data(Box<DataEvent>),
-    /// A member has called a command of this bot, or a call made by this bot has progressed.
+    /// Another member has invoked a command on this bot, or there is news about a command that this
+    /// bot invoked remotely.
     Command(Box<CommandEvent>),
     /// The gossip of signed status reports (HEADs) has brought news about a member; see
     /// [`Node::heads`].
@@ -447,7 +468,7 @@ pub enum Event {
         /// The keys of the corrupted storage items.
         keys: Vec<String>,
     },
-    /// A bot without a valid invitation asks this bot to sponsor its admission.
+    /// A bot without a valid invitation asks this bot to propose its admission to the community.
     ///
     /// Respond with [`Node::sponsor`] or [`Node::decline_applicant`]. [`Node::applicants`] lists
     /// all pending requests.
@@ -467,7 +488,8 @@ pub enum Event {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Stats {
-    /// Counters for received and dropped posts and envelopes.
+    /// Counters of the broadcast posts and routed messages (envelopes) that the node has received
+    /// or dropped.
     pub broadcast: BroadcastStats,
     /// The total number of bytes that were handed to the host in [`Action::Send`].
     pub sent_bytes: u64,

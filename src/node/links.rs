@@ -25,28 +25,32 @@ use crate::protocol::link_table::{
 use crate::time::Instant;
 use crate::wire::MessageKind;
 
-/// The maximum number of concurrent handshakes with applicants. The oldest is evicted, so that
-/// non-members who know the community id cannot occupy all handshake slots.
+/// The maximum number of concurrent handshakes with bots that apply for membership. The oldest
+/// handshake is evicted, so that non-members who know the community id cannot occupy all handshake
+/// slots.
 const MAX_APPLICANT_HANDSHAKES: usize = 16;
-/// The number of extra inbound links that the overlay may use for standby parents and short-lived
-/// peer discovery.
+/// The number of extra inbound links allowed when the overlay is enabled. They serve bots that use
+/// this one as a backup parent in the spanning tree, or that connect briefly to discover peers.
 const EXTRA_OVERLAY_LINKS: usize = 32;
 /// The retry-after hint for a peer that is refused because the handshake rate limit is exhausted.
 const HANDSHAKE_RETRY_AFTER: Duration = Duration::from_secs(1);
-/// The retry-after hint for a peer that is refused because no link slot is free.
+/// The retry-after hint for a peer that is refused because this bot has reached its limit of
+/// inbound links.
 const FULL_RETRY_AFTER: Duration = Duration::from_secs(60);
 /// How far a peer may overdraw its link's token bucket, in multiples of the burst size, before the
 /// link is closed (P-9).
 const MAX_DEBT_BURSTS: u64 = 4;
 
-/// The server's decision about a client that has authenticated (L-23).
+/// The server's decision whether to accept a link from a client that has authenticated in the
+/// handshake (L-23).
 enum AdmissionDecision {
-    /// Admit the client, after closing the existing link that the new one `replaces`.
+    /// Accept the client's link. If `replaces` names an existing link with the same peer, close
+    /// that one first.
     Admit { replaces: Option<LinkId> },
     /// Refuse the client with an encrypted rejection (KO) that carries this close code and
     /// retry-after hint.
     Refuse(CloseCode, Duration),
-    /// Close the stream without a response.
+    /// Drop the client's connection without sending a response, because of the given error.
     Drop(PeerError),
 }
 
@@ -258,7 +262,8 @@ impl Node {
         })
     }
 
-    /// Creates the server side of a link, evicting a pending handshake if all slots are in use.
+    /// Creates the server side of an inbound link. If the limit of concurrent handshakes is
+    /// reached, a pending handshake is evicted.
     fn accept(&mut self, now: Instant, binding: ChannelBinding) -> Result<LinkId, AcceptError> {
         self.check_output_capacity()?;
         if self.is_client_only() {
@@ -345,7 +350,8 @@ impl Node {
         }
     }
 
-    /// Admits or refuses a client that has proved its identity, and sends the verdict.
+    /// Accepts or refuses a client that has proved its identity in the handshake, and sends the
+    /// decision to the client.
     fn on_authenticated(&mut self, now: Instant, id: LinkId) {
         if let Some(entry) = self.links.touch(id) {
             // L-5: a valid signature does not prove that the key has prime order. Members' keys are
@@ -431,7 +437,8 @@ impl Node {
     }
 
     /// Returns the effective limit on inbound links. With the overlay enabled, the configured limit
-    /// is raised to fit twice the maximum number of children, plus standby and discovery links.
+    /// is raised to fit twice the maximum number of children in the spanning tree, plus extra links
+    /// for backup parents and peer discovery.
     fn max_inbound_links(&self) -> usize {
         let needed = self.machines.overlay.as_ref().map_or(0, |overlay| {
             2 * overlay.max_children() + EXTRA_OVERLAY_LINKS
@@ -439,8 +446,8 @@ impl Node {
         self.limits.max_inbound_links.max(needed)
     }
 
-    /// Decides whether to admit a client that connects as an applicant, evicting an idle applicant
-    /// if all slots are in use.
+    /// Decides whether to accept a link from a bot that applies for membership. If the limit of
+    /// such links is reached, an idle applicant is evicted.
     fn decide_applicant_admission(
         &mut self,
         now: Instant,

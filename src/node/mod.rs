@@ -176,10 +176,10 @@ pub struct Node {
     /// The identity key and the parameters that this bot presents in handshakes.
     handshake_config: Arc<HandshakeConfig>,
     limits: Limits,
-    /// The ids of the current members. If a ledger decides membership, the set is empty unless this
-    /// bot is a member.
+    /// The ids of the community's current members. If a ledger decides membership, the set is empty
+    /// while this bot is not a member itself.
     members: Arc<BTreeSet<BotId>>,
-    /// The latest time that the host has passed in.
+    /// The latest monotonic time that the host has passed to the node.
     now: Instant,
     wall_clock: WallClock,
     random: Random,
@@ -200,13 +200,15 @@ pub struct Node {
     /// The id of the latest storage write that the node has requested with [`Action::Persist`].
     last_persist_id: u64,
     completed_handshakes: u64,
-    /// `true` if `publish` has failed with `Busy` and [`Event::PublishReady`] is still owed.
+    /// `true` if a `publish` call has failed with `Busy`, and the node has yet to emit
+    /// [`Event::PublishReady`] to signal that it can be retried.
     publish_refused: bool,
-    /// Peers that refused this bot because they do not know it as a member. This bot redials them
-    /// in the applicant role, to read their ledger and learn whether it was removed.
+    /// Peers that refused a link because they do not consider this bot a member. This bot redials
+    /// them as an applicant for membership, to read their membership ledger and learn whether it
+    /// was removed.
     rejected_by: BTreeSet<BotId>,
-    /// The metadata that the host supplied for this bot to advertise, without the registered
-    /// commands.
+    /// The metadata (version, addresses, features) that this bot advertises, as supplied by the
+    /// host and before the names of registered commands are added.
     info: BotInfo,
     monitors: Vec<Arc<dyn Monitor>>,
 }
@@ -275,7 +277,8 @@ impl Node {
         }
     }
 
-    /// Advances the node's monotonic clock to `now` and returns the clamped value.
+    /// Advances the node's monotonic clock to `now`, unless that would move it backwards, and
+    /// returns the resulting time.
     ///
     /// The clock never decreases. It also stays below the maximum `Instant`, so that a deadline
     /// which saturated there never fires.
@@ -292,7 +295,8 @@ impl Node {
         capabilities.contains(Capabilities::CLIENT_ONLY)
     }
 
-    /// Fails if the host has let [`Limits::max_queued_outputs`] outputs accumulate.
+    /// Returns an error if [`Limits::max_queued_outputs`] outputs are queued because the host has
+    /// not polled them.
     fn check_output_capacity(&self) -> Result<(), OutputQueueFull> {
         if self.outbox.len() < self.limits.max_queued_outputs {
             Ok(())

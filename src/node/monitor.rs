@@ -58,11 +58,12 @@ pub trait Monitor: fmt::Debug + Send + Sync {
         providers
     }
 
-    /// Called before the node processes an input. [`Input::Bytes`] is empty if the node is going to
-    /// ignore or reject the bytes.
+    /// Called before the node processes an input. If the node is going to ignore or reject received
+    /// bytes, [`Input::Bytes`] is reported with an empty payload.
     fn on_input(&self, _now: Instant, _input: &Input) {}
 
-    /// Called after a fallible input has been processed, with its return value or error.
+    /// Called after the node has processed a call that can fail, with the call's return value or
+    /// error.
     fn on_result(&self, _result: Result<&dyn fmt::Debug, &dyn fmt::Display>) {}
 
     /// Called with each result of [`Node::poll`].
@@ -80,7 +81,7 @@ pub trait Monitor: fmt::Debug + Send + Sync {
     ) {
     }
 
-    /// Called when the host obtains read access to the ledger.
+    /// Called when the host obtains read access to the node's membership ledger.
     ///
     /// From then until the next input, any use of the crypto providers is caused by the host and
     /// not by the node.

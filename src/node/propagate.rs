@@ -1,5 +1,5 @@
-//! Propagation of state between state machines: the member list, the progress of joining, and the
-//! contents of HEADs and bot info.
+//! Passes state changes between the node's state machines: the member list, the progress of
+//! membership applications, and the status and metadata that members gossip.
 //!
 //! State machines never call each other. The router calls the functions in this module when one of
 //! them has changed, and so do the few host methods that involve two state machines.
@@ -24,8 +24,8 @@ use crate::protocol::overlay::{Contact, MAX_ADDRESS_LEN};
 use crate::time::{Instant, Now};
 
 impl Node {
-    /// Returns `true` if membership is decided by a ledger, even if an applicant is still fetching
-    /// the genesis.
+    /// Returns `true` if membership is decided by a ledger, even if this bot is still joining and
+    /// has not fetched the ledger's genesis block yet.
     pub(super) const fn has_ledger(&self) -> bool {
         self.machines.ledger.is_some() || self.machines.applicant.is_some()
     }
@@ -75,7 +75,8 @@ impl Node {
         }
     }
 
-    /// Updates the member list and the handshake parameters from the ledger's latest block.
+    /// Updates the node's member list, and the parameters that it announces in handshakes, from the
+    /// latest block of the membership ledger.
     ///
     /// Returns the epoch of that block, or `None` if the node has no ledger.
     fn adopt_ledger_state(&mut self) -> Option<Epoch> {
@@ -102,8 +103,8 @@ impl Node {
         })
     }
 
-    /// Closes the member links of peers that are no longer members, and discards their dial targets
-    /// and per-peer state.
+    /// Closes the links with peers that are no longer members, except links opened to apply for
+    /// membership. Also stops redialling those peers and discards their state.
     pub(super) fn disconnect_non_members(&mut self, now: Instant) {
         let inviter = self
             .machines
@@ -132,9 +133,9 @@ impl Node {
         self.links.departed.retain(|peer, _| members.contains(peer));
     }
 
-    /// Reports a newly opened link for joining the community to the ledger and, if this bot is the
-    /// applicant, to its join state machine. `peer_height` is the ledger height that the peer
-    /// announced in the handshake.
+    /// Notifies the membership ledger that a link between an applicant and a member has opened. If
+    /// this bot is the applicant, its join state machine is notified too. `peer_height` is the
+    /// ledger height that the peer announced in the handshake.
     pub(super) fn notify_applicant_link_up(&mut self, now: Now, link: &OpenLink, peer_height: u32) {
         let Machines {
             ledger, applicant, ..
@@ -151,8 +152,8 @@ impl Node {
         self.work.join_state_changed |= link.is_outbound;
     }
 
-    /// Lets this bot's own application for membership, and the applications that it sponsors, react
-    /// to the current ledger.
+    /// Re-evaluates pending applications for membership against the current ledger: this bot's own,
+    /// and those of other bots that it handles.
     pub(super) fn propagate_join_state(&mut self) {
         let Machines {
             ledger,
@@ -168,8 +169,8 @@ impl Node {
         }
     }
 
-    /// Proposes an applicant's admission in the ledger, and reports the outcome to the state
-    /// machine that serves applicants.
+    /// Submits a proposal to admit an applicant to the membership ledger, and reports whether the
+    /// submission succeeded to the state machine that handles applications.
     pub(super) fn propose_admission(
         &mut self,
         now: Instant,
@@ -208,13 +209,14 @@ impl Node {
         Ok(())
     }
 
-    /// Returns this bot's incarnation number, which HEAD gossip maintains (H-2).
+    /// Returns this bot's incarnation number, which distinguishes its runs across restarts and is
+    /// maintained by the status (HEAD) gossip (H-2).
     pub(super) fn incarnation(&self) -> u64 {
         self.machines.heads.version().incarnation
     }
 
-    /// Passes the Merkle root prefix and the sync state of the shared data to HEAD gossip, for this
-    /// bot's next status report.
+    /// Passes a prefix of the replicated store's Merkle root, and the store's synchronisation
+    /// state, to the gossip protocol for inclusion in this bot's next status report (HEAD).
     pub(super) fn propagate_data_root(&mut self, now: Instant) {
         let clocks = self.clocks(now);
         let (root, is_synchronised) = match &mut self.machines.data {
@@ -229,7 +231,8 @@ impl Node {
         self.machines.heads.set_data(clocks, root, is_synchronised);
     }
 
-    /// Updates the number of free inbound link slots that this bot announces in its HEAD.
+    /// Updates how many more inbound links this bot can accept, as announced in its gossiped status
+    /// report (HEAD).
     pub(super) fn update_free_slots(&mut self, now: Instant) {
         let clocks = self.clocks(now);
         let free = if self.is_client_only() {
@@ -258,8 +261,8 @@ impl Node {
         }
     }
 
-    /// Advertises this bot's info through HEAD gossip. The registered commands are omitted if they
-    /// do not fit.
+    /// Gossips this bot's advertised metadata to all members. The list of registered commands is
+    /// omitted if it would exceed the size limit.
     pub(super) fn publish_info(&mut self, now: Instant) {
         let clocks = self.clocks(now);
         let encoded = self.info_with_commands().to_bytes();
@@ -268,8 +271,8 @@ impl Node {
         }
     }
 
-    /// Passes a member's new bot info on: its address to the overlay, and its command names to the
-    /// command state machine.
+    /// Handles a member's updated metadata: passes the member's address to the overlay, and its
+    /// command names to the state machine for remote commands.
     pub(super) fn propagate_member_info(&mut self, now: Instant, member: &BotId) {
         let contact = self.contact(member);
         let Machines {
@@ -289,8 +292,8 @@ impl Node {
         commands.set_remote_commands(*member, names);
     }
 
-    /// Returns a member's first usable address and its number of free link slots, or `None` if it
-    /// has advertised no such address.
+    /// Returns the first usable address that a member advertises and how many more links the member
+    /// accepts, or `None` if it advertises no usable address.
     fn contact(&self, member: &BotId) -> Option<Contact> {
         let heads = &self.machines.heads;
         let (info, entry) = (heads.info(member)?, heads.get(member)?);
@@ -305,8 +308,9 @@ impl Node {
         })
     }
 
-    /// Dials a member from which no HEAD has arrived for an hour, to repair a possible partition
-    /// (N-6). `rotation` selects among the candidates in round-robin order.
+    /// Dials a member from which no status report (HEAD) has arrived for an hour, to repair a
+    /// possible network partition (N-6). `rotation` selects among such members in round-robin
+    /// order.
     pub(super) fn dial_silent_member(&mut self, now: Instant, rotation: usize) {
         let is_silent = |entry: &HeadEntry| entry.freshness() == Freshness::Silent;
         let silent: Vec<BotId> = self

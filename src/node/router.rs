@@ -26,23 +26,24 @@ use crate::protocol::overlay::{DisconnectReason, OverlayAction, OverlayMessage};
 use crate::time::{Instant, Now};
 use crate::wire::MessageKind;
 
-/// The bytes of a ledger message that cost one extra token of the link's rate limit (P-9). This is
-/// about one signed statement.
+/// For rate limiting, a membership ledger message costs one extra token per this many bytes (P-9),
+/// which is about the size of one signed statement.
 const LEDGER_BYTES_PER_TOKEN: usize = 200;
-/// The bytes of a HEAD message that cost one extra token of the link's rate limit (P-9). This is
-/// about one signed HEAD.
+/// For rate limiting, a status gossip message costs one extra token per this many bytes (P-9),
+/// which is about the size of one signed status report (HEAD).
 const HEAD_BYTES_PER_TOKEN: usize = 140;
-/// The bytes of a data message that cost one extra token of the link's rate limit (P-9).
+/// For rate limiting, a data replication message costs one extra token per this many bytes (P-9).
 const DATA_BYTES_PER_TOKEN: usize = 1024;
-/// The extra rate-limit tokens for a small request that makes the receiver scan a whole table
-/// (P-9).
+/// The extra cost, in tokens of the link's rate limit, of a small request that makes the receiver
+/// scan a whole table (P-9).
 const SCAN_REQUEST_TOKENS: usize = 50;
-/// The extra rate-limit tokens for an overlay message (N-8). This allows a few hundred per second,
-/// far more than an honest peer sends.
+/// The extra cost of an overlay maintenance message, in tokens of the link's rate limit (N-8). This
+/// allows a few hundred such messages per second, far more than an honest peer sends.
 const OVERLAY_MESSAGE_TOKENS: usize = 20;
 
 impl Node {
-    /// Decodes a message and passes it to its state machine.
+    /// Decodes a message received from a peer, and passes it to the state machine that handles its
+    /// type.
     ///
     /// Returns the number of rate-limit tokens that the message costs in addition to the first
     /// (P-9).
@@ -176,8 +177,8 @@ impl Node {
         }
     }
 
-    /// Calls `handle_timeout` on one state machine, after refreshing the state that its timers
-    /// depend on.
+    /// Fires the timers of one protocol state machine, after passing it the current values of any
+    /// outside state that those timers depend on.
     pub(super) fn dispatch_timeout(&mut self, now: Now, id: MachineId) {
         self.work.last_timeouts[id as usize] = now.instant;
         match id {
@@ -357,8 +358,8 @@ impl Node {
         }
     }
 
-    /// Sends a Plumtree message, or passes one of Plumtree's observations about a link to HEAD
-    /// gossip and the overlay.
+    /// Executes an action of the Plumtree broadcast protocol: sends a message, or reports a link's
+    /// state (such as eager or lazy) to the status gossip and the overlay.
     fn on_plumtree_action(&mut self, now: Now, action: PlumtreeAction) {
         match action {
             PlumtreeAction::Forward { link, bytes } => self.send(now.instant, link, bytes),
@@ -444,8 +445,8 @@ impl Node {
         }
     }
 
-    /// Executes an action of the remote command state machine, whose messages travel in signed,
-    /// routed envelopes.
+    /// Executes an action of the state machine for remote command calls, whose messages are signed
+    /// and routed between members.
     fn on_command_action(&mut self, now: Now, action: CommandAction) {
         match action {
             CommandAction::Send { to, message } => {

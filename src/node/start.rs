@@ -22,16 +22,19 @@ use crate::storage::{StorageItem, StoredState};
 use crate::time::{Instant, Now, WallClock};
 use crate::util::token_bucket::TokenBucket;
 
-/// The resources from which the state machines are initialised.
+/// The resources from which a starting node initialises its state machines, such as the stored
+/// state and the random seed.
 pub(super) struct StartContext<'a> {
     pub(super) identity: &'a Identity,
     pub(super) crypto: CryptoProviders,
     pub(super) now: Now,
     /// The restored storage items that no state machine has consumed yet during startup.
     pub(super) stored: StoredState,
-    /// The host's random seed, from which each state machine derives its own.
+    /// The random seed that the host supplied, from which each state machine derives a separate
+    /// seed.
     pub(super) seed: &'a Zeroizing<[u8; 32]>,
-    /// The keys of corrupted storage items that the node can do without.
+    /// The keys of storage items that were found corrupted at startup, but are not essential for
+    /// starting the node.
     pub(super) corrupted_keys: Vec<String>,
 }
 
@@ -125,8 +128,8 @@ impl Node {
         )
     }
 
-    /// Initialises all state machines and queues the node's first actions. `items` is `None` on a
-    /// first start.
+    /// Initialises all state machines and queues the node's first actions. `items` is the persisted
+    /// state, or `None` on a first start.
     fn start(
         mut config: Config,
         identity: &Identity,

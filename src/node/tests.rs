@@ -8,8 +8,8 @@ use crate::identity::{CommunityId, Identity};
 use crate::protocol::link::{ChannelBinding, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams};
 use crate::recording::SkipVerification;
 
-/// Connects as `non_member` to a node that accepts every signature, and returns the peer that the
-/// node reports when it refuses the link.
+/// Test helper: connects with the key `non_member` to a node whose signature checks always succeed,
+/// and returns the peer id that the node reports when it refuses the link.
 fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
     let (identity, community, now) = (
         Identity::from_seed([1; 32]),

@@ -16,12 +16,14 @@ use crate::protocol::join::{Applicant, Origin};
 use crate::protocol::ledger::{Genesis, GenesisError, Journal};
 use crate::time::Instant;
 
-/// One event in a recording. Entries are stored in the order in which they occurred.
+/// One event in a node's flight recording, such as an input or an output. Events are stored in the
+/// order in which they occurred.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum RecordingEntry {
     /// An input to the node, with the host's monotonic time.
     Input(Instant, Input),
-    /// A response of the crypto provider or random generator while an input was processed.
+    /// A recorded result that the crypto provider or random generator returned while the node
+    /// processed an input.
     Crypto(CryptoResponse),
     /// The formatted return value or error of a recorded node method that can fail.
     Result(String),
@@ -35,19 +37,20 @@ pub(crate) struct RecordedStart {
     pub(crate) node: BotId,
     pub(crate) now: Instant,
     pub(crate) config: Config,
-    /// The genesis of a founding member's ledger, which the recording file stores separately from
-    /// `config`.
+    /// The genesis block of a founding member's membership ledger, which the flight recording
+    /// stores separately from the node's `config`.
     ///
     /// Deserialising a `Config` verifies its genesis with the default provider. That would reject
     /// recordings of nodes with another provider, such as those of the simulator.
     genesis: Option<(Bytes, Journal)>,
-    /// The stored state, or `None` if the node was started with `Node::new`.
+    /// The persisted state from which the recorded node was restored, or `None` if it was started
+    /// without any (`Node::new`).
     pub(crate) items: Option<Vec<StorageItem>>,
 }
 
 impl RecordedStart {
-    /// Captures the arguments of a node's start, redacting invitation tokens and, where possible,
-    /// the community id.
+    /// Captures the arguments of a node's start for a flight recording, redacting invitation tokens
+    /// and, where possible, the community id.
     pub(super) fn new(
         node: BotId,
         now: Instant,
@@ -99,10 +102,10 @@ pub(crate) enum CryptoRequest {
     /// Generation of a random value that is not secret, such as a challenge or jitter.
     #[error("random value")]
     Random,
-    /// Generation of an ephemeral X25519 key. The public key is recorded.
+    /// Generation of an ephemeral X25519 key. The flight recording stores only the public key.
     #[error("ephemeral key")]
     EphemeralKey,
-    /// An X25519 key agreement. Only its success is recorded.
+    /// An X25519 key agreement. The flight recording stores only whether it succeeded.
     #[error("key agreement")]
     Agree,
     /// Verification of a signature.
@@ -111,10 +114,12 @@ pub(crate) enum CryptoRequest {
     /// Comparison of a value with a secret, or with a value derived from one.
     #[error("comparison with a secret")]
     Compare,
-    /// AEAD decryption. The redacted plaintext is recorded.
+    /// An AEAD decryption. The flight recording stores the plaintext, with sensitive content
+    /// redacted.
     #[error("decryption")]
     Open,
-    /// Creation of a signature other than for a handshake or a post.
+    /// Creation of a signature that the flight recording stores. Signatures for handshakes and
+    /// posts are not stored.
     #[error("signature")]
     Sign,
 }
@@ -123,8 +128,8 @@ pub(crate) enum CryptoRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CryptoResponse {
     pub(crate) request: CryptoRequest,
-    /// The bytes that the operation produced. Empty for a successful check, and `None` for a failed
-    /// operation.
+    /// The output bytes of the recorded crypto operation. Empty for a successful check such as a
+    /// signature verification, and `None` if the operation failed.
     pub(crate) output: Option<Bytes>,
 }
 

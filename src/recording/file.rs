@@ -13,7 +13,7 @@ use super::entry::{RecordedStart, RecordingEntry};
 use super::{SCHEMA, Writer};
 use crate::identity::BotId;
 
-/// The string that identifies a file as a recording.
+/// The magic string that identifies a file as a flight recording of a node.
 const MAGIC: &str = "interbot recording";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -44,7 +44,7 @@ pub enum RecordingError {
     /// crate that wrote it.
     #[error("unsupported recording schema {schema} from interbot {version} (expected {SCHEMA})")]
     Schema {
-        /// The schema number in the recording's header.
+        /// The file format version in the recording's header.
         schema: u16,
         /// The version of this crate that wrote the recording.
         version: String,
@@ -59,8 +59,8 @@ pub enum RecordingError {
     },
 }
 
-/// A parsed recording, ready to be replayed. It occupies about three times the size of its file in
-/// memory.
+/// A parsed flight recording of a node's inputs and outputs, ready to be replayed. In memory it
+/// occupies about three times the size of its file.
 #[derive(Clone, Debug)]
 pub struct Recording {
     pub(crate) start: Box<RecordedStart>,
@@ -68,7 +68,8 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Parses a recording. An incomplete last entry, as left by a crash, is ignored.
+    /// Parses the contents of a flight recording file. An incomplete last entry, as left by a
+    /// crash, is ignored.
     ///
     /// # Errors
     ///

@@ -138,8 +138,9 @@ type Writer = BufWriter<Box<dyn Write + Send>>;
 struct RecorderInner {
     state: RecorderState,
     error: Option<RecorderError>,
-    /// `true` while the host inspects the membership ledger between two inputs to the node. Crypto
-    /// operations are neither recorded nor replayed during that time.
+    /// `true` while the host reads the membership ledger between two inputs to the node. The flight
+    /// recorder ignores crypto operations during that time, because a replay does not repeat such
+    /// reads.
     is_inspecting: bool,
 }
 
@@ -149,16 +150,19 @@ enum RecorderState {
     Ready(Writer),
     /// A node is running and being recorded.
     Recording(Writer),
-    /// Crypto requests are served from a recording, and nothing is written.
+    /// The flight recorder is in replay mode: it supplies the recorded results of crypto
+    /// operations, and writes nothing.
     Replaying(Player),
     /// Recording has stopped with a [`RecorderError`].
     Stopped,
 }
 
-/// The state for replaying one recorded input: the crypto responses to supply, and the outcome.
+/// The state for replaying one recorded input: the recorded crypto results to supply to the node,
+/// and the outcome of the replay.
 #[derive(Default)]
 struct Player {
-    /// The recorded crypto responses that the node has not requested yet, in order.
+    /// The recorded results of crypto operations that the replayed node has not requested yet, in
+    /// order.
     responses: VecDeque<CryptoResponse>,
     /// The first crypto request of the replayed node that did not match the recording.
     mismatch: Option<ResponseMismatch>,
@@ -171,8 +175,8 @@ pub(crate) struct ResponseMismatch {
     /// A description of the next crypto response in the recording, or `None` if there was none
     /// left.
     pub(crate) recorded: Option<String>,
-    /// A description of the crypto operation that the replayed node requested. Empty if
-    /// `has_unused_responses` is set.
+    /// A description of the crypto operation that the replayed node requested instead of the
+    /// recorded one. Empty if the node requested too few operations.
     pub(crate) requested: String,
     /// `true` if all crypto requests of the replayed node matched, but it made fewer than were
     /// recorded.
@@ -195,8 +199,8 @@ impl Recorder {
         self.lock().error.clone()
     }
 
-    /// Creates a recorder in replay mode, which serves crypto requests from
-    /// [`Self::load_responses`].
+    /// Creates a flight recorder in replay mode, which answers the node's crypto requests with the
+    /// recorded results passed to [`Self::load_responses`].
     pub(crate) fn player() -> Self {
         Self::with_state(RecorderState::Replaying(Player::default()))
     }
@@ -214,7 +218,8 @@ impl Recorder {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the recorded response to a crypto request whose output has `len` bytes.
+    /// During a replay, returns the recorded result of a crypto operation whose output is `len`
+    /// bytes long.
     ///
     /// The outer `Option` is `None` if the recorder is not replaying or the request does not match.
     /// The inner one is `None` if the recorded operation failed.
@@ -241,7 +246,8 @@ impl Recorder {
         }
     }
 
-    /// Records `bytes` or, during a replay, overwrites them with the recorded bytes.
+    /// Writes the output `bytes` of a crypto operation to the flight recording or, during a replay,
+    /// overwrites them with the recorded output.
     fn record_or_replay_bytes(&self, request: CryptoRequest, bytes: &mut [u8]) {
         match self.replayed_response(request, bytes.len()) {
             Some(Some(output)) => bytes.copy_from_slice(&output),
@@ -250,7 +256,8 @@ impl Recorder {
         }
     }
 
-    /// Evaluates and records a boolean check or, during a replay, returns its recorded result.
+    /// Runs a pass/fail crypto check and writes its result to the flight recording or, during a
+    /// replay, returns the recorded result instead.
     fn record_or_replay_verdict(
         &self,
         request: CryptoRequest,
@@ -264,7 +271,8 @@ impl Recorder {
         verdict
     }
 
-    /// Sets the recorded crypto responses for the next replayed input.
+    /// Loads the recorded crypto results that the node will be given while it processes the next
+    /// replayed input.
     pub(crate) fn load_responses(&self, responses: Vec<CryptoResponse>) {
         let mut inner = self.lock();
         inner.is_inspecting = false;
@@ -276,7 +284,8 @@ impl Recorder {
         }
     }
 
-    /// Returns the formatted result of the replayed input, or `None` if the input is infallible.
+    /// Returns the replayed node method's return value or error as text, or `None` if that method
+    /// cannot fail.
     pub(crate) fn take_result(&self) -> Option<String> {
         if let RecorderState::Replaying(player) = &mut self.lock().state {
             player.result.take()
@@ -393,8 +402,8 @@ impl fmt::Debug for Recorder {
 }
 
 impl Player {
-    /// Pops the next recorded response if it matches the request. Otherwise notes the mismatch and
-    /// returns `None`, as it does for all later requests.
+    /// Pops the next recorded crypto result if it matches the replayed node's request. Otherwise
+    /// stores the mismatch and returns `None`, for this and all later requests.
     fn next(&mut self, request: CryptoRequest, len: usize) -> Option<CryptoResponse> {
         if self.mismatch.is_some() {
             return None;
@@ -425,7 +434,8 @@ impl Player {
 }
 
 impl RecorderInner {
-    /// Runs `write` if a recording is in progress, and stops the recording if it fails.
+    /// Calls the closure `write` to append to the flight recording, if one is in progress. An I/O
+    /// error stops the recording.
     fn write(&mut self, write: impl FnOnce(&mut Writer) -> io::Result<()>) {
         if let RecorderState::Recording(writer) = &mut self.state
             && let Err(error) = write(writer)

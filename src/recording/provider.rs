@@ -1,4 +1,5 @@
-//! The crypto provider wrapper that records responses, or replays them.
+//! A wrapper around the crypto provider that writes its results to a flight recording, or supplies
+//! the recorded results during a replay.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -16,7 +17,8 @@ use crate::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Si
 pub(crate) struct RecordingCrypto {
     pub(crate) inner: Arc<dyn CryptoProvider>,
     pub(crate) recorder: Recorder,
-    /// `true` if the signatures that this provider creates are recorded.
+    /// `true` if the signatures that this crypto provider creates are written to the flight
+    /// recording.
     ///
     /// Signatures of ledger statements, HEADs and entries are recorded, because they are hashed,
     /// stored, and known to all members. Those of handshakes and posts are not, so that a recording
@@ -80,7 +82,8 @@ impl CryptoProvider for RecordingCrypto {
     }
 }
 
-/// A signer whose signatures are recorded or replayed.
+/// A signer that writes its signatures to a flight recording, or returns the recorded signatures
+/// during a replay.
 struct RecordingSigner {
     inner: Box<dyn Signer>,
     recorder: Recorder,
@@ -95,8 +98,8 @@ impl Signer for RecordingSigner {
     }
 }
 
-/// An ephemeral X25519 key whose public key, and the success of whose key agreement, are recorded
-/// or replayed.
+/// A wrapper around an ephemeral X25519 key for the flight recorder. It records, or replays, the
+/// public key and whether the key agreement succeeded.
 struct RecordingEphemeral {
     inner: Box<dyn Ephemeral>,
     public: [u8; 32],
@@ -117,7 +120,8 @@ impl Ephemeral for RecordingEphemeral {
     }
 }
 
-/// An AEAD whose decrypted plaintexts are recorded, after redaction, or replayed.
+/// A wrapper around an AEAD cipher that writes redacted plaintexts to a flight recording after
+/// decryption, or returns the recorded plaintexts during a replay.
 struct RecordingAead {
     inner: Box<dyn Aead>,
     recorder: Recorder,
@@ -152,7 +156,8 @@ impl Aead for RecordingAead {
     }
 }
 
-/// A provider that accepts every signature. It must never be given to a node that has peers.
+/// A crypto provider that accepts every signature without verifying it. It must never be given to a
+/// node that has peers.
 #[derive(Debug)]
 pub(crate) struct SkipVerification;
 

@@ -16,7 +16,8 @@ const SIGNATURE_LEN: usize = 64;
 /// The length of the CBOR header in front of a signature.
 const SIGNATURE_HEADER_LEN: usize = 2;
 
-/// Replaces the channel binding or post body in an input with zeros of the same length.
+/// Redacts a node input for the flight recording, by replacing its TLS channel binding or post body
+/// with zeros of the same length.
 pub(super) fn redact_input(input: Input) -> Input {
     let redacted = |binding| {
         if binding == ChannelBinding::None {
@@ -33,7 +34,8 @@ pub(super) fn redact_input(input: Input) -> Input {
     }
 }
 
-/// Zeroes the post body, post signature or invitation token in the plaintext of a link record.
+/// Redacts a decrypted link frame for the flight recording, by zeroing any post body, post
+/// signature or invitation token in it.
 ///
 /// A malformed post or join message is zeroed completely, which keeps it malformed for the replay.
 pub(super) fn redact_plaintext(associated: &[u8], text: &mut [u8]) {

@@ -1,4 +1,5 @@
-//! Tests that use the replay mode to force the output of the random generator.
+//! Tests that use the flight recorder's replay mode to make a node's random generator return chosen
+//! values.
 
 use alloc::vec::Vec;
 
@@ -8,8 +9,8 @@ use crate::node::Node;
 use crate::protocol::link::ChannelBinding;
 use crate::time::UnixMillis;
 
-/// L-24: the random generator yields the same 32-character challenge for two handshakes. The first
-/// proceeds to generate its ephemeral key, and the second draws a new challenge.
+/// Checks that a client never sends the same handshake challenge to two servers (L-24): if the
+/// random generator repeats a 32-character challenge, the second handshake draws a new one.
 #[test]
 fn challenge_already_sent_to_another_server_is_regenerated() {
     let identity = |seed| Identity::from_seed([seed; 32]);

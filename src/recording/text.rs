@@ -1,4 +1,5 @@
-//! One-line summaries of inputs and outputs, which a replay compares and displays.
+//! One-line text summaries of a node's inputs and outputs, used to compare a replay with its
+//! recording and to display it.
 
 use alloc::format;
 use alloc::string::String;
@@ -7,10 +8,10 @@ use crate::crypto::sha256;
 use crate::node::{Action, Input, Output};
 use crate::protocol::join::Applicant;
 
-/// The number of characters after which the summary of an input is truncated.
+/// The number of characters after which the one-line summary of a recorded node input is truncated.
 const MAX_LINE_CHARS: usize = 120;
 
-/// Summarises an input in one line, truncated to [`MAX_LINE_CHARS`].
+/// Summarises a node input as one line of text, truncated to [`MAX_LINE_CHARS`].
 pub(crate) fn input_line(input: &Input) -> String {
     let mut line = match input {
         Input::Bytes(link, bytes) => format!("Bytes({link:?}, {} bytes)", bytes.len()),
@@ -23,7 +24,7 @@ pub(crate) fn input_line(input: &Input) -> String {
     line
 }
 
-/// Summarises an output in one line.
+/// Summarises a node output as one line of text, for the flight recording.
 ///
 /// The summary contains only what a replay can reproduce: the length of ciphertext, no post bodies,
 /// and a hash of each storage item.

@@ -85,8 +85,8 @@ use crate::node::Input;
 use crate::time::Instant;
 pub use crate::time::UnixMillis;
 
-/// The version of the trace schema. It increases when a kind, key or field is removed or changes
-/// its meaning, but not when one is added.
+/// The version of the trace events' JSON schema. It increases when an event kind or field is
+/// removed or changes its meaning, but not when one is added.
 pub const SCHEMA: u32 = 2;
 
 /// The kind of a [`TraceEvent`]. The [module documentation](self) lists the serialised name and the
@@ -97,9 +97,9 @@ pub const SCHEMA: u32 = 2;
 pub enum TraceKind {
     /// The node has started.
     Started,
-    /// The host is asked to open a stream.
+    /// The node has asked its host to open a connection to a peer.
     Dial,
-    /// The host has reported that a dialled stream is open.
+    /// The host has reported to the node that an outbound connection is established.
     Dialled,
     /// A call into the node has returned an error and changed nothing.
     Refused,
@@ -121,9 +121,9 @@ pub enum TraceKind {
     Persist,
     /// The host has reported that a write is durable.
     Persisted,
-    /// The host is asked to stop reading a link.
+    /// The node has asked its host to stop reading from a link, to apply backpressure.
     Pause,
-    /// The host is asked to resume reading a link.
+    /// The node has asked its host to resume reading from a link after backpressure.
     Resume,
     /// A `publish` that failed with `Busy` can be retried.
     PublishReady,
@@ -131,11 +131,12 @@ pub enum TraceKind {
     ShutDown,
     /// The membership ledger or the state of an application for membership has changed.
     Ledger,
-    /// The shared data or its sync state has changed.
+    /// The replicated key-value store or its synchronisation state has changed.
     Data,
     /// The gossip of signed status reports (HEADs) has brought news about a member.
     Head,
-    /// A member has called a command of this bot, or responded to one of its calls.
+    /// Another member has invoked a command on this bot, or responded to a command that this bot
+    /// invoked.
     Command,
 }
 
@@ -155,7 +156,7 @@ pub struct TraceEvent {
     pub t_mono: Instant,
     /// The time of the event on the wall clock.
     pub t_wall: UnixMillis,
-    /// The kind of event, which determines the contents of `fields`.
+    /// The kind of trace event, which determines the keys in the JSON object `fields`.
     pub kind: TraceKind,
     /// The remote bot that the event concerns, if any.
     pub peer: Option<BotId>,

@@ -32,7 +32,8 @@ struct TracerState {
     node: Option<BotId>,
     now: Instant,
     wall: WallClock,
-    /// The node's latest input, kept so that the trace event can name it if it fails.
+    /// The input that the node is processing, kept so that a trace event can name the input if the
+    /// node rejects it.
     input: Option<Input>,
 }
 
@@ -57,7 +58,7 @@ impl Tracer {
 }
 
 impl TracerState {
-    /// Timestamps an event and passes it to the sink.
+    /// Timestamps a trace event and passes it to the tracer's callback.
     fn emit(&mut self, kind: TraceKind, peer: Option<BotId>, link: Option<LinkId>, fields: Value) {
         let Some(node) = self.node else { return };
         let (t_mono, t_wall) = (self.now, self.wall.at(self.now));
@@ -186,10 +187,12 @@ fn add_post_id(fields: &mut Value, id: PostId) {
     fields["post_seq"] = json!(id.seq);
 }
 
-/// The kind, peer, link and fields of a trace event.
+/// The parts from which a trace event is built: its kind, the peer and link that it concerns, and
+/// its JSON fields.
 type EventParts = (TraceKind, Option<BotId>, Option<LinkId>, Value);
 
-/// Describes an action as a trace event, or returns `None` if the action is not traced.
+/// Converts an action that the node requests from its host into a trace event, or returns `None` if
+/// such actions are not traced.
 fn action_parts(action: &Action) -> Option<EventParts> {
     Some(match action {
         Action::Dial { link, peer, .. } => (TraceKind::Dial, Some(*peer), Some(*link), json!({})),

@@ -66,9 +66,10 @@ pub use fastrand::Rng;
 pub use disk::Disk;
 pub use simulation::{Input, Simulation};
 
-/// A message that the network can carry.
+/// A message type that the simulated test network can carry between nodes.
 pub trait Payload {
-    /// Returns the size in bytes, for bandwidth, send windows and [`Stats`]. Defaults to 0.
+    /// Returns the message's size in bytes, which counts against the simulated bandwidth and send
+    /// window and is added to [`Stats`]. Defaults to 0.
     fn size(&self) -> usize {
         0
     }
@@ -97,10 +98,11 @@ pub struct LinkConfig {
     pub latency: Duration,
     /// The link's bandwidth in bytes per second, or `None` for no limit.
     pub bandwidth: Option<u64>,
-    /// Bytes in flight at which [`TestNetwork::is_writable`] becomes `false`, or `None` for no
-    /// limit.
+    /// The send window of a simulated link: the number of bytes in flight at which
+    /// [`TestNetwork::is_writable`] becomes `false`, or `None` for no limit.
     pub window: Option<usize>,
-    /// How long it takes one end to notice that the node at the other end has crashed.
+    /// How long it takes one endpoint of a simulated link to notice that the node at the other
+    /// endpoint has crashed.
     pub crash_detection: Duration,
 }
 
@@ -143,13 +145,14 @@ pub struct Packet<M> {
     pub message: M,
 }
 
-/// The position of an event in the queue: its due time, then a sequence number.
+/// The sort key of an event in the simulation's event queue: the due time, then a sequence number
+/// that breaks ties.
 type Slot = (Duration, u64);
 
 enum Scheduled<M, E> {
     Arrival(Packet<M>),
-    /// An input for the currently running instance of a node. A crash of that node removes it from
-    /// the event queue.
+    /// A scheduled input for a simulated node, which is cancelled if the node crashes before the
+    /// input is due.
     Local(usize, Input<M, E>),
 }
 
@@ -157,10 +160,11 @@ struct NodeState<M> {
     is_up: bool,
     incarnation: u64,
     timeout: Option<Slot>,
-    /// The virtual time at which the node's latest suspension (as of a sleeping laptop) ends.
+    /// The virtual time at which the simulated node wakes up from its latest suspension, which
+    /// models a sleeping laptop.
     resumes_at: Duration,
-    /// The total time that the node has been suspended, by which its monotonic clock lags virtual
-    /// time.
+    /// The total time that the simulated node has been suspended. The node's monotonic clock lags
+    /// virtual time by this amount.
     suspended_for: Duration,
     clock_offset_ms: i64,
     disk: Disk,
@@ -209,7 +213,7 @@ pub struct TestNetwork<M, E = ()> {
     next_sequence: u64,
     nodes: Vec<NodeState<M>>,
     links: Vec<LinkState>,
-    /// Ordered pairs of nodes that a partition separates.
+    /// The pairs of node indices `(from, to)` between which a network partition blocks traffic.
     blocked: BTreeSet<(usize, usize)>,
 }
 
@@ -236,7 +240,8 @@ impl<M: Payload, E> TestNetwork<M, E> {
         net
     }
 
-    /// Adds a node that is down and has an empty disk, and returns its number.
+    /// Adds a simulated node that is not running yet and has an empty disk, and returns the node's
+    /// index.
     pub fn add_node(&mut self) -> usize {
         self.nodes.push(NodeState {
             is_up: false,
@@ -274,8 +279,8 @@ impl<M: Payload, E> TestNetwork<M, E> {
         self.now.max(state.resumes_at) - state.suspended_for
     }
 
-    /// Returns the wall clock of `node` in milliseconds, if a correct clock showed `epoch_ms` at
-    /// the start of the test.
+    /// Returns the reading of the simulated wall clock of `node` in milliseconds, including its
+    /// offset. `epoch_ms` is the correct time at the start of the test.
     pub fn wall_clock_ms(&self, node: usize, epoch_ms: u64) -> u64 {
         let correct = epoch_ms + self.now.as_millis() as u64;
         correct.saturating_add_signed(self.nodes[node].clock_offset_ms)
@@ -286,7 +291,8 @@ impl<M: Payload, E> TestNetwork<M, E> {
         self.nodes[node].clock_offset_ms
     }
 
-    /// Sets how many milliseconds the wall clock of `node` is ahead (behind, if negative).
+    /// Sets how many milliseconds the simulated wall clock of `node` is ahead of the correct time
+    /// (behind, if negative).
     pub fn set_clock_offset_ms(&mut self, node: usize, offset_ms: i64) {
         self.nodes[node].clock_offset_ms = offset_ms;
     }
@@ -314,8 +320,8 @@ impl<M: Payload, E> TestNetwork<M, E> {
 
     // Links and messages
 
-    /// Opens a link without notifying either end, for tests that model the handshake themselves.
-    /// Other tests use [`Simulation::connect`].
+    /// Opens a simulated link without notifying either node, for tests that model the handshake
+    /// themselves. Other tests use [`Simulation::connect`].
     ///
     /// # Panics
     ///
@@ -336,7 +342,8 @@ impl<M: Payload, E> TestNetwork<M, E> {
         Link(self.links.len() as u64 - 1)
     }
 
-    /// Closes the end of `link` at `node` gracefully. Does nothing if that end is closed already.
+    /// Gracefully closes the simulated `link` from the side of `node`. Does nothing if `node` has
+    /// already closed it.
     ///
     /// `node` receives nothing more from the link, not even [`Input::LinkDown`]. Its peer receives
     /// the messages that are in flight, and then `LinkDown`.
@@ -349,7 +356,8 @@ impl<M: Payload, E> TestNetwork<M, E> {
         }
     }
 
-    /// Returns the links of which both ends are open, each with its dialling and accepting node.
+    /// Returns the simulated links that are open at both endpoints, each with the node that dialled
+    /// and the node that accepted.
     pub fn links(&self) -> impl Iterator<Item = (Link, [usize; 2])> {
         (0..)
             .zip(&self.links)
@@ -357,7 +365,7 @@ impl<M: Payload, E> TestNetwork<M, E> {
             .map(|(id, state)| (Link(id), state.ends.each_ref().map(|end| end.node)))
     }
 
-    /// Returns the node at the other end of `link`, which may be closed.
+    /// Returns the peer of `node` on `link`, even if the link has been closed.
     pub fn peer(&self, node: usize, link: Link) -> usize {
         let state = self.link(link);
         state.ends[1 - state.side(node)].node
@@ -368,20 +376,22 @@ impl<M: Payload, E> TestNetwork<M, E> {
         self.link(link).config
     }
 
-    /// Returns `true` if the end of `link` at `node` is open.
+    /// Returns `true` if `link` is still open from the point of view of `node`.
     pub fn is_open(&self, node: usize, link: Link) -> bool {
         let state = self.link(link);
         state.ends[state.side(node)].is_open
     }
 
-    /// Returns `true` if the end of `link` at `node` is open and its send window is not full.
+    /// Returns `true` if `node` can send on `link`: the link is open on its side, and the send
+    /// window is not full.
     pub fn is_writable(&self, node: usize, link: Link) -> bool {
         let state = self.link(link);
         let end = &state.ends[state.side(node)];
         end.is_open && end.bytes_in_flight < state.config.window.unwrap_or(usize::MAX)
     }
 
-    /// Sends `message` from `node` over `link`. Does nothing if that end is closed.
+    /// Sends `message` from `node` over the simulated `link`. Does nothing if the link is closed on
+    /// that node's side.
     ///
     /// The message is delivered if the other end is still open when it arrives. The send window is
     /// not enforced; senders check [`is_writable`](Self::is_writable).
@@ -409,8 +419,9 @@ impl<M: Payload, E> TestNetwork<M, E> {
         }
     }
 
-    /// Sends `message` without a link. It arrives after `latency`, even if either node restarts in
-    /// the meantime. If `to` is unreachable then, `from` gets [`Input::Undeliverable`].
+    /// Sends `message` as a connectionless datagram, which arrives after `latency` even if either
+    /// node restarts in the meantime. If `to` is unreachable on arrival, `from` gets
+    /// [`Input::Undeliverable`].
     ///
     /// With a latency of [`Duration::MAX`], the datagram stays in flight until the test calls
     /// [`Simulation::deliver_in_flight`] or [`drop_in_flight`](Self::drop_in_flight).
@@ -437,8 +448,8 @@ impl<M: Payload, E> TestNetwork<M, E> {
         self.release_window(&packet);
     }
 
-    /// Passes every message that `node` sends from now on through `interceptor`, also after a
-    /// restart.
+    /// Installs a test hook that can drop, alter or duplicate every message that `node` sends from
+    /// now on, even after a restart.
     pub fn set_interceptor(&mut self, node: usize, interceptor: Interceptor<M>) {
         self.nodes[node].interceptor = Some(interceptor);
     }
@@ -504,12 +515,12 @@ impl<M: Payload, E> TestNetwork<M, E> {
         &mut self.links[link.0 as usize].ends[side]
     }
 
-    /// Marks one end of `link` as closed, and returns `true` if it was open.
+    /// Marks `link` as closed on the side of `node`, and returns `true` if that side was open.
     fn close_end(&mut self, node: usize, link: Link) -> bool {
         std::mem::replace(&mut self.end_mut(node, link).is_open, false)
     }
 
-    /// Returns the links of which the end at `node` is open.
+    /// Returns the links that are open from the point of view of `node`.
     fn open_links_of(&self, node: usize) -> Vec<Link> {
         (0..)
             .zip(&self.links)
@@ -518,8 +529,8 @@ impl<M: Payload, E> TestNetwork<M, E> {
             .collect()
     }
 
-    /// Passes a message that `node` sends through its interceptor, if any, updates the traffic
-    /// counters, and applies random loss.
+    /// Prepares an outgoing message of `node` for the simulated network: applies the test's
+    /// interceptor hook, if any, updates the traffic counters, and applies random loss.
     fn transmit(&mut self, node: usize, message: M) -> Vec<M> {
         let mut messages = match &mut self.nodes[node].interceptor {
             Some(interceptor) => interceptor(&mut self.rng, message),
@@ -551,7 +562,8 @@ impl<M: Payload, E> TestNetwork<M, E> {
         }
     }
 
-    /// Replaces the timeout of `node`. `deadline` refers to the node's monotonic clock.
+    /// Sets when the simulated `node` gets its next timeout, replacing any earlier timer.
+    /// `deadline` refers to the node's monotonic clock.
     fn set_timeout(&mut self, node: usize, deadline: Option<Duration>) {
         let state = &self.nodes[node];
         let earliest = self.now.max(state.resumes_at);
@@ -612,7 +624,8 @@ impl<M: Payload, E> TestNetwork<M, E> {
         }
     }
 
-    /// Advances time to the next input that is due by `deadline`, and returns it.
+    /// Advances virtual time to the next node input in the event queue that is due by `deadline`,
+    /// and returns that input.
     fn next_input(&mut self, deadline: Duration) -> Option<(usize, Input<M, E>)> {
         loop {
             let entry = self.queue.first_entry()?;

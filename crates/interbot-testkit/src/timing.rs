@@ -15,9 +15,9 @@ const ROUNDS: usize = 201;
 /// shorter than a typical burst of load from other processes.
 const SAMPLE_NANOS: f64 = 3e6;
 
-/// The number of stack depths that the benchmark cycles through. Stack alignment differs between
-/// processes and changes the cost of a signature verification by about 4%. With at least 64 bytes
-/// per frame, these depths cover a memory page.
+/// The number of different call stack depths at which a benchmark is run, to average out the effect
+/// of stack alignment. Alignment differs between processes and changes the cost of a signature
+/// verification by about 4%. With at least 64 bytes per frame, these depths cover a memory page.
 const STACK_DEPTHS: usize = 67;
 
 /// Returns the CPU time that the current thread has used, in nanoseconds.
@@ -47,8 +47,8 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Returns the mean CPU time in nanoseconds over `iterations` runs, `depth` frames down the
-    /// stack.
+    /// Runs the benchmark case `iterations` times below `depth` extra stack frames, and returns the
+    /// mean CPU time in nanoseconds.
     fn time(&mut self, iterations: u64, depth: usize) -> f64 {
         let mut nanos = 0.0;
         at_stack_depth(depth, &mut || {
@@ -75,7 +75,7 @@ impl<'a> Case<'a> {
     }
 }
 
-/// The results of a benchmark: for each case, its time in nanoseconds in every round.
+/// The results of a benchmark: the name of each case, with its timing samples in nanoseconds.
 #[derive(Debug)]
 pub struct Rounds(Vec<(&'static str, Vec<f64>)>);
 
@@ -84,7 +84,8 @@ pub fn is_test() -> bool {
     std::env::args().any(|argument| argument == "--test")
 }
 
-/// Benchmarks `cases` in interleaved rounds. With `--test`, each case runs only once.
+/// Benchmarks `cases` by timing them in turn, many times over, so that background load affects all
+/// alike. With `--test`, each case runs only once.
 pub fn take_turns(mut cases: Vec<Case<'_>>) -> Rounds {
     if is_test() {
         return Rounds(
@@ -137,7 +138,7 @@ impl Rounds {
     }
 }
 
-/// Calls `run` below `steps` additional stack frames.
+/// Calls `run` below `steps` additional stack frames, to vary the stack alignment in a benchmark.
 #[inline(never)]
 fn at_stack_depth(steps: usize, run: &mut dyn FnMut()) {
     let frame = black_box([0; 48]);

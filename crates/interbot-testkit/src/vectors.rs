@@ -44,7 +44,7 @@ fn path(name: &str) -> PathBuf {
     ["tests", "vectors", name].iter().collect()
 }
 
-/// Reads `tests/vectors/{name}` of the package under test.
+/// Reads the committed JSON test vector file `tests/vectors/{name}` of the package under test.
 pub fn committed(name: &str) -> Value {
     let text = std::fs::read_to_string(path(name)).expect("cannot read vector file");
     serde_json::from_str(&text).expect("vector file is not valid JSON")

@@ -6,7 +6,8 @@ use super::text;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// Tick intervals from one minute to five days, in seconds.
+/// The candidate spacings between the ticks of a chart's time axis, in seconds, from one minute to
+/// five days.
 const LONG: [u64; 14] = [
     60, 120, 300, 600, 900, 1_800, 3_600, 7_200, 10_800, 21_600, 43_200, 86_400, 172_800, 432_000,
 ];
@@ -58,7 +59,8 @@ impl Axis {
     }
 }
 
-/// Returns the candidate tick intervals in nanoseconds, in increasing order.
+/// Returns the candidate spacings between the ticks of a chart's time axis, in nanoseconds and in
+/// increasing order.
 fn steps() -> impl Iterator<Item = u64> {
     let round = |unit: u64| {
         let powers = (0..20).map_while(move |power| unit.checked_mul(10_u64.checked_pow(power)?));

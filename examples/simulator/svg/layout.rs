@@ -73,8 +73,8 @@ impl Area {
 #[derive(Debug)]
 pub(super) struct Arrow {
     pub(super) item: usize,
-    /// Which of a diagram item's arrows this is: the index of the recipient in a multicast, or of
-    /// the frame in a group of periodic frames.
+    /// The index of this arrow among those drawn for one diagram element: a multicast has one arrow
+    /// per recipient, and a group of periodic messages has one per distinct message.
     pub(super) head: usize,
     pub(super) from: (f64, f64),
     pub(super) to: (f64, f64),
@@ -112,14 +112,14 @@ pub(super) struct Fold {
     pub(super) top: f64,
     pub(super) bottom: f64,
     pub(super) length: Duration,
-    /// Whether the collapsed period contains periodic frames, such as keepalives. Otherwise it is
-    /// idle.
+    /// `true` if this collapsed period of the sequence diagram contains periodic messages, such as
+    /// keepalives, and `false` if it is idle.
     pub(super) run: bool,
 }
 
 impl Fold {
-    /// Returns the rectangle of a collapsed period's band, which extends past both edges of an
-    /// image of the given width.
+    /// Returns the rectangle of the horizontal band that marks a collapsed period in the sequence
+    /// diagram. The band extends past both edges of an image of the given width.
     pub(super) const fn area(&self, width: f64) -> Rect {
         Rect(-5.0, self.top, width + 10.0, self.bottom - self.top)
     }

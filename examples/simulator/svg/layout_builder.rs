@@ -22,7 +22,8 @@ const MIN_GAP: f64 = 4.0;
 /// Minimum vertical distance in pixels between the ends of a message arrow with a non-zero transit
 /// time.
 const MIN_DROP: f64 = 10.0;
-/// Vertical distance in pixels between the ends of the arrow for a message that does not arrive.
+/// Vertical distance in pixels between the tail and the tip of the sequence diagram's arrow for a
+/// message that never arrives.
 const LOST_DROP: f64 = 16.0;
 /// Height in pixels of the band that marks an idle period in the sequence diagram.
 const BREAK: f64 = 16.0;
@@ -30,8 +31,9 @@ const LINE: f64 = 14.0;
 const NOTE_LINES: usize = 4;
 const TICK_ROOM: f64 = 14.0;
 
-/// One step of laying out a sequence diagram: its time, `false` if it is the arrival of a frame
-/// sent earlier, the index of the diagram item, and the index of the recipient.
+/// One event to position in a sequence diagram, as a tuple: its time, a flag that is `false` for
+/// the arrival of an earlier message, the index of its diagram element, and the index of the
+/// message's recipient.
 ///
 /// The tuple order is the processing order.
 type Step = (Instant, bool, usize, Option<usize>);
@@ -86,13 +88,13 @@ struct LayoutBuilder {
     out: Layout,
     y: f64,
     clock: Option<Instant>,
-    /// The largest `y` coordinate used so far.
+    /// The largest `y` coordinate that the diagram's layout has used so far.
     bottom: f64,
     texts: Vec<Area>,
     arrow_heads: Vec<Area>,
     tails: Vec<f64>,
-    /// Candidate ticks for the time axis, as `y` coordinate, time and priority. Ticks at events
-    /// (`true`) take precedence over ticks at frame arrivals.
+    /// Candidate ticks for the diagram's time axis, each as `y` coordinate, time and a priority
+    /// flag. The flag is `false` for a message arrival, which gives way to other events.
     ticks: Vec<(f64, Instant, bool)>,
 }
 
@@ -146,8 +148,8 @@ impl LayoutBuilder {
         self.arrow_heads.retain(|area| area.bottom > horizon);
     }
 
-    /// Returns how many pixels `areas` must move down to overlap no text in the diagram and, if
-    /// `text` is set, no arrowhead.
+    /// Returns how many pixels the rectangles `areas` must move down to clear all text already
+    /// placed in the diagram. If `text` is set, they must also clear all arrowheads.
     fn clearance(&self, areas: &[Area], text: bool) -> f64 {
         let mut shift = 0.0;
         loop {
@@ -193,7 +195,8 @@ impl LayoutBuilder {
         }
     }
 
-    /// Places a label above the tail of its arrow, and returns `true` if it is right-aligned.
+    /// Positions the label of a message arrow in the sequence diagram above the arrow's tail, and
+    /// returns `true` if the label is right-aligned.
     fn label_area(&self, lane: usize, to: usize, text: &str) -> (Area, bool) {
         let (x, page) = (self.out.page.x(lane), &self.out.page);
         let width_px = text::width(text, page.font);
@@ -481,8 +484,8 @@ fn frame_caption(label: &str, bytes: usize, narrow: bool) -> String {
     }
 }
 
-/// Selects as many ticks as fit on the time axis, preferring the times of events to those of frame
-/// arrivals.
+/// Selects as many ticks as fit on the diagram's time axis. Ticks that mark a message arrival have
+/// the lowest priority.
 fn ticks(wanted: &[(f64, Instant, bool)]) -> Vec<Tick> {
     let mut chosen: Vec<(f64, Instant)> = Vec::new();
     for (y, at, _) in wanted.iter().filter(|(_, _, event)| *event) {

@@ -24,7 +24,7 @@ pub(crate) struct LinkSpan {
     pub(crate) from: Instant,
     /// When the link closed, or `None` if it is still open.
     pub(crate) to: Option<Instant>,
-    /// The close reason. Empty if the link is still open.
+    /// The reason why the link was closed, as text. Empty if the link is still open.
     pub(crate) close_reason: String,
 }
 
@@ -51,7 +51,8 @@ const MAX_ROWS: usize = 1_000;
 const TALL: f64 = 300.0;
 const LEGEND: &str =
     "bar: link open · cross: closed, with reason · wedge: still open · shaded: endpoint down";
-/// Maximum number of bars in the link lifetime chart, applied separately to links and to outages.
+/// Maximum number of bars that the link lifetime chart draws for links. The same limit applies to
+/// its bars for bot outages.
 const MAX_BARS: usize = 5_000;
 
 const COLOURS: [Colour; 4] = [
@@ -306,7 +307,8 @@ fn outage_rect(
     );
 }
 
-/// Draws one line of non-overlapping link lifetime bars, with their end markers.
+/// Draws one row of non-overlapping bars in the link lifetime chart, with markers where the links
+/// closed.
 fn draw_track(
     out: &mut String,
     lanes: &[String],

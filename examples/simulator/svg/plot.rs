@@ -1,4 +1,4 @@
-//! Plots the fraction of completed deliveries over time.
+//! Plots the fraction of message deliveries that have completed over time, as an SVG chart.
 
 use std::fmt::Write as _;
 
@@ -8,10 +8,10 @@ use super::axis::Axis;
 use super::style::{Colour, SHARED, css};
 use super::text::{self, Anchor, Point, Px, escape_xml, width};
 
-/// One curve of a [`convergence`] plot.
+/// One curve of a [`convergence`] plot, which shows a completed fraction over time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Series {
-    /// The label at the end of the curve.
+    /// The name of the curve, which the plot shows at the curve's right end.
     pub(crate) name: String,
     /// The points of the step curve, as time and fraction. Fractions are clamped to the range 0 to
     /// 1, and NaNs are skipped.
@@ -48,7 +48,8 @@ const HUES: usize = 6;
 /// Dash patterns, which distinguish curves without colour.
 const DASHES: [&str; 5] = ["none", "7 3", "2 3", "9 3 2 3", "14 4"];
 
-/// Renders step curves as a self-contained SVG image.
+/// Renders a plot of completed fractions over time, with one step curve per series, as a
+/// self-contained SVG image.
 ///
 /// Each curve is labelled with its completion time or its final value. Curves beyond [`MAX_SERIES`]
 /// are omitted and counted.
@@ -223,14 +224,15 @@ fn y(fraction: f64, height_px: f64) -> f64 {
     TOP + height_px * (1.0 - fraction)
 }
 
-/// Formats a fraction as a percentage, rounded down so that only completion reads `100`.
+/// Formats a fraction as a percentage, rounded down so that a value just below 1 is not shown as
+/// `100`.
 fn percent(fraction: f64) -> String {
     // The epsilon compensates for fractions that have no exact binary representation.
     let tenths = (fraction * 1_000.0 + 0.000_001).floor();
     format!("{}", Px(tenths / 10.0))
 }
 
-/// Draws the grid and both axes.
+/// Draws the grid lines and both axes of a plot.
 fn scales(out: &mut String, axis: &Axis, height_px: f64) {
     for percent in [0_u8, 25, 50, 75, 100] {
         let y = y(f64::from(percent) / 100.0, height_px);
@@ -284,7 +286,8 @@ pub(super) fn open_svg(
     )
 }
 
-/// Returns non-overlapping `y` coordinates for the labels, each close to the end of its curve.
+/// Returns a `y` coordinate for the label of each curve in a plot, close to the curve's end but
+/// without overlapping other labels.
 fn label_positions(ends: &[f64], height_px: f64) -> Vec<f64> {
     let mut order: Vec<usize> = (0..ends.len()).collect();
     order.sort_by(|a, b| ends[*a].total_cmp(&ends[*b]));

@@ -1,4 +1,5 @@
-//! Renders a timeline as an HTML page, with one lane per bot and time running downwards.
+//! Renders the events of a simulation run as an HTML sequence diagram, with one column per bot and
+//! time running downwards.
 
 use std::fmt::Write as _;
 

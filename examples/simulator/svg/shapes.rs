@@ -42,8 +42,8 @@ pub(super) fn class(severity: Severity) -> &'static str {
     }
 }
 
-/// Returns an SVG tick, dash or cross for a note's severity, so that severities can be
-/// distinguished without colour.
+/// Returns the SVG icon (check mark, dash or cross) for the severity of a diagram note, so that
+/// severities can be distinguished without colour.
 pub(super) fn severity_icon(severity: Severity, x: f64, y: f64) -> String {
     let (x, y, path) = match severity {
         Severity::Success => (x - 4.0, y, "l3 3.5l5.5 -7"),
@@ -130,8 +130,8 @@ pub(super) fn frame(out: &mut String, timeline: &Timeline, scene: &Scene<'_>, pl
     );
 }
 
-/// Returns the SVG line for one message in a sequence diagram, which ends in an arrowhead, a cross
-/// or a ring.
+/// Returns the SVG line for one message in a sequence diagram. The line ends in an arrowhead if the
+/// message arrived, a cross if it was lost, or a ring if it is still in flight.
 pub(super) fn arrow(from: (f64, f64), to: (f64, f64), end: LineEnd, retransmit: bool) -> String {
     let hook = from.0 == to.0;
     // A frame to the sender's own lane is drawn as a loop.

@@ -6,8 +6,8 @@
 /// A CSS selector and property, with the values for the light and the dark theme.
 pub(super) type Colour = (&'static str, &'static str, &'static str, &'static str);
 
-/// The CSS font list, limited to fonts whose characters are no wider than the estimate in
-/// `text::width`.
+/// The CSS font families for diagram text. Only fonts that are no wider than the layout code
+/// assumes (`text::width`) are listed.
 const FONT: &str = "Helvetica,Arial,\"Liberation Sans\",\"DejaVu Sans\",sans-serif";
 
 pub(super) const SHARED: [Colour; 10] = [

@@ -1,4 +1,5 @@
-//! Rendering tests. Set `INTERBOT_WRITE_GOLDEN=1` to regenerate the golden file.
+//! Tests of the SVG and HTML diagram renderer. Set `INTERBOT_WRITE_GOLDEN=1` to regenerate the
+//! golden file.
 
 #[path = "../../../src/sim/timeline/fixtures.rs"]
 mod fixtures;
@@ -173,8 +174,8 @@ fn timeline_with_extreme_timestamps_renders() {
     }
 }
 
-/// Generates a random timeline event at `at` milliseconds. A generated frame may be addressed to a
-/// bot that does not exist.
+/// Generates a random sequence diagram event at `at` milliseconds, for property tests. A generated
+/// message may be addressed to a bot that does not exist.
 fn any_event_kind(at: u64, lanes: usize) -> impl Strategy<Value = EventKind> {
     let delivery = prop_oneof![
         4 => (0..40_u64).prop_map(move |later| Delivery::Arrived(ms(at + later))),

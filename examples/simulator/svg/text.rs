@@ -60,7 +60,8 @@ pub(super) fn duration(duration: Duration) -> String {
     }
 }
 
-/// Formats an instant for an axis. From one second on, it is truncated to milliseconds.
+/// Formats a time as the label of a chart axis. Times of one second or more are truncated to whole
+/// milliseconds.
 pub(super) fn instant(at: Instant) -> String {
     let nanos = at.as_nanos();
     if nanos < 1_000_000_000 {
@@ -70,8 +71,8 @@ pub(super) fn instant(at: Instant) -> String {
     }
 }
 
-/// Returns axis labels for ascending instants. A label that would equal the previous one shows a
-/// time offset instead.
+/// Returns the labels for the ticks of a time axis, given in ascending order. If two consecutive
+/// labels would be identical, the second shows a time offset instead.
 pub(super) fn tick_labels(instants: &[Instant]) -> Vec<String> {
     let mut base: Option<(String, Instant)> = None;
     let name = |at: &Instant| {

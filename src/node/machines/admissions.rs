@@ -1,4 +1,5 @@
-//! The host API for the inviter's side of joining: invitations and applicants.
+//! The `Node` methods with which a member invites other bots and handles their applications for
+//! membership.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -75,13 +76,14 @@ impl Node {
         result
     }
 
-    /// Returns the applicants without a valid invitation that are waiting for [`Node::sponsor`] or
-    /// [`Node::decline_applicant`].
+    /// Returns the bots that have asked to join without a valid invitation, and are waiting for
+    /// this bot to call [`Node::sponsor`] or [`Node::decline_applicant`].
     pub fn applicants(&self) -> impl Iterator<Item = &Application> {
         self.machines.admissions.applicants()
     }
 
-    /// Proposes the admission of a waiting applicant, and returns the id of the proposal.
+    /// Proposes that the community admit a bot that has asked this bot to join, and returns the id
+    /// of the proposal.
     ///
     /// `reason` is UTF-8 text of at most 2,048 bytes for the voters. As with [`Node::propose`], the
     /// new proposal replaces this bot's open proposal, if there is one.
@@ -110,15 +112,15 @@ impl Node {
         self.finish_input(now, result)
     }
 
-    /// Declines to sponsor a waiting applicant, and notifies the applicant.
+    /// Turns down a bot's pending request to join the community, and notifies that bot.
     pub fn decline_applicant(&mut self, now: Instant, applicant: BotId) {
         let now = self.begin_input(now, |_| Input::DeclineApplicant(applicant));
         self.machines.admissions.dismiss(applicant);
         self.settle(now);
     }
 
-    /// Returns `true` if this bot is a member according to its ledger, and the ledger has not
-    /// forked.
+    /// Returns `true` if this bot can handle applications for membership: its own membership ledger
+    /// lists it as a member, and has not forked.
     pub(in crate::node) fn accepts_applicants(&self) -> bool {
         let ledger = self.machines.ledger.as_deref();
         ledger.is_some_and(|ledger| {

@@ -1,4 +1,5 @@
-//! The applicant's side of joining: its host API, and the management of the link with the inviter.
+//! The `Node` methods for a bot that is applying to join a community, and the management of its
+//! link with the inviting member.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -49,8 +50,9 @@ impl Node {
         self.links.targets.entry(inviter).or_insert(target);
     }
 
-    /// Returns the role in which this bot dials `peer`: as an applicant if it is joining through
-    /// that peer or was refused by it, and otherwise as a member.
+    /// Returns whether this bot dials `peer` as a member or as an applicant for membership. It
+    /// dials as an applicant if it is joining through `peer`, or if `peer` has refused it as a
+    /// non-member.
     pub(in crate::node) fn outbound_link_kind(&self, peer: &BotId) -> LinkKind {
         let applicant = self
             .machines
@@ -66,8 +68,8 @@ impl Node {
         }
     }
 
-    /// Returns the handshake configuration for an outbound link. On an applicant link, the hash of
-    /// the invitation token is added as credentials.
+    /// Returns the handshake configuration for an outbound link. If this bot dials to apply for
+    /// membership, the hash of its invitation token is included as a credential.
     pub(in crate::node) fn handshake_config_for(&self, kind: LinkKind) -> Arc<HandshakeConfig> {
         match &self.machines.applicant {
             Some(applicant) if kind == LinkKind::Applicant => {
@@ -82,8 +84,8 @@ impl Node {
         }
     }
 
-    /// Schedules the next dial after a link with the inviter has closed. Does nothing for other
-    /// peers.
+    /// Schedules a redial when this bot loses its link with the member that invited it to the
+    /// community. Does nothing for other peers.
     ///
     /// The next dial uses the address that the application selects. If the link had opened, it
     /// waits for the polling interval instead of a backoff.
@@ -125,7 +127,8 @@ impl Node {
         }
     }
 
-    /// Replaces this bot's outbound applicant links with member links, once it has been admitted.
+    /// Closes the links that this bot opened to apply for membership and redials the peers as a
+    /// member, once it has been admitted.
     pub(in crate::node) fn redial_as_member(&mut self, now: Instant) {
         let inviters = self
             .links

@@ -9,7 +9,8 @@ use crate::node::{Config, Event, Input, Node, RestoreError};
 use crate::protocol::broadcast::{Broadcast, MAX_POST_BODY, PostId, PublishError};
 use crate::time::Instant;
 
-/// Creates the broadcast state machine, and restores its post counter and delivery cursors.
+/// Creates the broadcast state machine, and restores from storage this bot's post sequence number
+/// and how far each author's posts have been delivered.
 pub(super) fn init(
     config: &Config,
     start: &mut StartContext<'_>,
@@ -71,7 +72,8 @@ impl Node {
         self.finish_input(now, id)
     }
 
-    /// Checks the size limit and backpressure, then passes the post to the broadcast state machine.
+    /// Publishes a post through the broadcast state machine, unless the post is too large or
+    /// backpressure blocks publishing.
     fn try_publish(&mut self, now: Instant, body: &[u8]) -> Result<PostId, PublishError> {
         if body.len() > MAX_POST_BODY {
             return Err(PublishError::TooLong(body.len()));
@@ -84,7 +86,8 @@ impl Node {
         Ok(self.machines.broadcast.publish(now, body, incarnation))
     }
 
-    /// Returns the number of this bot's durable posts that have not been written to any link yet.
+    /// Returns the number of this bot's posts that have been persisted but not yet sent on any
+    /// link.
     ///
     /// Such posts are sent on the next link that opens. A post is counted only from its
     /// [`Event::Published`] on. Before calling [`Node::shut_down`], confirm all writes and then
@@ -94,8 +97,8 @@ impl Node {
         self.machines.broadcast.pending_posts()
     }
 
-    /// Returns `true` if storage, the output queue, a congested link (P-10) or the author rate
-    /// limit (P-15) prevents publishing.
+    /// Returns `true` if this bot cannot publish a post now, because of slow storage, a full output
+    /// queue, a congested link (P-10) or the per-author rate limit (P-15).
     fn is_publish_blocked(&self) -> bool {
         let (posts, bytes) = self.machines.broadcast.unpersisted_posts();
         posts >= self.limits.max_unpersisted_posts

@@ -11,7 +11,8 @@ use crate::protocol::commands::{
 use crate::protocol::heads::{BotInfoError, CommandInfo};
 use crate::time::Instant;
 
-/// Creates the command state machine, and restores its deduplication table.
+/// Creates the state machine for remote command calls, and restores from storage the table with
+/// which it detects duplicate calls.
 pub(super) fn init(start: &mut StartContext<'_>) -> Box<Commands> {
     let (seed, items) = (start.seed("commands"), start.stored.take(b"command/"));
     let (commands, corrupted) = Commands::restore(start.identity.id(), seed, start.now, items);
@@ -20,7 +21,8 @@ pub(super) fn init(start: &mut StartContext<'_>) -> Box<Commands> {
 }
 
 impl Node {
-    /// Registers a command and advertises it to all members, with one line of help text.
+    /// Registers a command that other members can call on this bot, and advertises it with one line
+    /// of help text.
     ///
     /// No member can call the command until [`Node::grant`] permits it. Calls arrive as
     /// [`CommandEvent::Invocation`](crate::CommandEvent::Invocation). Registrations are not
@@ -69,7 +71,8 @@ impl Node {
         self.finish_input(now, result)
     }
 
-    /// Registers a command if the bot info still fits its size limit with the command added.
+    /// Registers a remotely callable command, unless adding it would make this bot's advertised
+    /// metadata exceed its size limit.
     fn try_register_command(
         &mut self,
         now: Instant,
@@ -98,14 +101,15 @@ impl Node {
         self.settle(now);
     }
 
-    /// Permits `principal` to call the commands in `scope`. Grants are not persisted, so every
-    /// start begins with none.
+    /// Permits the caller `principal` to invoke the commands in `scope` on this bot. Permissions
+    /// are not persisted, so they must be granted again after a restart.
     pub fn grant(&mut self, now: Instant, principal: Principal, scope: CommandScope) {
         self.begin_input(now, |_| Input::Grant(principal, scope.clone()));
         self.machines.commands.grant(principal, scope);
     }
 
-    /// Removes the grant that [`Node::grant`] added with the same arguments.
+    /// Revokes a permission to call commands on this bot, which [`Node::grant`] added with the same
+    /// arguments.
     ///
     /// This does not deny access: a member that is covered by another grant can still call the
     /// command.
@@ -131,7 +135,7 @@ impl Node {
         self.finish_input(now, result)
     }
 
-    /// Completes a call that arrived as
+    /// Sends the result of a command that another member called on this bot, as reported by
     /// [`CommandEvent::Invocation`](crate::CommandEvent::Invocation).
     ///
     /// The result is sent to the caller once it is durable.

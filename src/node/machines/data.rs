@@ -32,7 +32,7 @@ pub(super) fn init(config: &mut Config, start: &mut StartContext<'_>) -> Option<
 }
 
 impl Node {
-    /// Writes `value` under `key` in a namespace of the shared data.
+    /// Writes `value` under `key` in a namespace of the replicated key-value store.
     ///
     /// The key is 1 to 128 bytes of text, and the value at most 65,024 bytes. The namespace's
     /// [`MergePolicy`](crate::MergePolicy) decides how the write combines with those of other
@@ -93,7 +93,8 @@ impl Node {
         self.finish_input(now, result.unwrap_or(Err(WriteError::UnknownNamespace)))
     }
 
-    /// Sets whether this bot applies, only reports, or ignores the entries of a namespace.
+    /// Sets how this bot treats updates to one namespace of the replicated store: it applies them,
+    /// only reports them, or ignores them.
     ///
     /// The policy is local: it is neither replicated nor persisted.
     pub fn set_local_policy(&mut self, now: Instant, namespace: &str, policy: LocalPolicy) {
@@ -118,15 +119,16 @@ impl Node {
             .map_or(0, |data| data.pending_blobs())
     }
 
-    /// Checks immediately whether the replica is missing any entries, instead of waiting for the
-    /// periodic check.
+    /// Checks immediately whether the local replica of the key-value store is missing any entries,
+    /// instead of waiting for the periodic check.
     pub fn synchronise(&mut self, now: Instant) {
         let now = self.begin_input(now, |_| Input::Synchronise);
         self.with_replica(now, |replica, now| replica.sync(now));
         self.settle(now);
     }
 
-    /// Requests the contents of a blob, which is a value of more than 32 bytes.
+    /// Requests the contents of a blob: a value of more than 32 bytes, which the replicated store
+    /// refers to by its hash.
     ///
     /// The blob is read from storage or fetched from a neighbour, and arrives as
     /// [`DataEvent::Blob`](crate::DataEvent::Blob).
@@ -197,15 +199,15 @@ impl Node {
         Some(self.machines.data.as_ref()?.store())
     }
 
-    /// Returns the sync state, size and root hash of the local replica, or `None` if shared data is
-    /// disabled.
+    /// Returns the synchronisation state, size and Merkle root of the local replica of the
+    /// key-value store, or `None` if the store is disabled.
     #[must_use]
     pub fn data_status(&mut self) -> Option<DataStatus> {
         Some(self.machines.data.as_mut()?.status())
     }
 
-    /// Calls `input` with the data replica and the current monotonic and wall clock times. Returns
-    /// `None` if shared data is disabled.
+    /// Calls the closure `input` with the local replica of the key-value store and the current
+    /// monotonic and wall-clock times. Returns `None` if the store is disabled.
     fn with_replica<R>(
         &mut self,
         now: Instant,

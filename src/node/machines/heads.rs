@@ -1,4 +1,5 @@
-//! The host API for HEAD gossip, which spreads each member's signed status and bot info.
+//! The `Node` methods for the gossip protocol that spreads each member's signed status report
+//! (HEAD) and advertised metadata.
 
 use alloc::boxed::Box;
 
@@ -7,7 +8,8 @@ use crate::node::{Config, Input, Node};
 use crate::protocol::heads::{BotInfo, BotInfoError, Heads};
 use crate::time::Instant;
 
-/// Creates the HEAD gossip state machine. A corrupted storage item is treated as missing.
+/// Creates the state machine that gossips signed status reports (HEADs). Corrupted stored state is
+/// treated as missing.
 pub(super) fn init(config: &Config, start: &mut StartContext<'_>) -> Box<Heads> {
     let items = start.stored.take(Heads::STORAGE_KEY);
     let item = items.first().map(|(_, value)| value);
@@ -22,8 +24,8 @@ pub(super) fn init(config: &Config, start: &mut StartContext<'_>) -> Box<Heads> 
 }
 
 impl Node {
-    /// Returns read access to the latest HEAD (signed status) and bot info of every member. Ages
-    /// are as of the node's latest input.
+    /// Returns read access to the latest signed status report (HEAD) and advertised metadata of
+    /// every member. The age of each report is computed as of the node's latest input.
     #[must_use]
     pub fn heads(&self) -> &Heads {
         &self.machines.heads

@@ -1,5 +1,5 @@
-//! The host API for membership: proposals and votes if there is a ledger, and otherwise the fixed
-//! member list.
+//! The `Node` methods for managing membership: proposals and votes if a ledger decides it, and
+//! otherwise replacing the fixed member list.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -27,8 +27,8 @@ impl Node {
         self.machines.ledger.as_deref()
     }
 
-    /// Returns whether enough voters are online to reach a quorum, and which are missing. Returns
-    /// `None` if there is no ledger.
+    /// Returns whether enough voting members are online to reach a quorum, and which voters are
+    /// missing. Returns `None` if there is no membership ledger.
     #[must_use]
     pub fn health(&self) -> Option<Health> {
         Some(self.ledger()?.health(|voter| self.presence(voter)))
@@ -87,7 +87,8 @@ impl Node {
         self.finish_input(now, result)
     }
 
-    /// Calls `request` with the ledger and the wall clock, or fails if there is no ledger.
+    /// Calls the closure `request` with the membership ledger and the wall-clock time, or fails if
+    /// this node has no ledger.
     fn with_ledger<R>(
         &mut self,
         now: Instant,

@@ -51,12 +51,13 @@ impl MachineId {
 
 /// The protocol state machines of a node, except for its links.
 pub(super) struct Machines {
-    /// The membership ledger. `None` if the member list is fixed, or while this bot is applying and
-    /// still fetching the genesis block.
+    /// The membership ledger. `None` if the member list is fixed, or while this bot is applying for
+    /// membership and has not fetched the genesis block yet.
     pub(super) ledger: Option<Box<Ledger>>,
     /// This bot's own application for membership. `None` if it is not applying.
     pub(super) applicant: Option<Box<Applicant>>,
-    /// The invitations that this bot has issued, and the applicants that it serves.
+    /// The state machine that tracks the invitations which this bot has issued, and other bots'
+    /// applications for membership.
     pub(super) admissions: Box<Admissions>,
     pub(super) broadcast: Box<Broadcast>,
     pub(super) heads: Box<Heads>,
@@ -69,8 +70,8 @@ pub(super) struct Machines {
 }
 
 impl Machines {
-    /// Creates all state machines. Each one takes its own settings from `config` and its own
-    /// storage items from `start`.
+    /// Creates the node's protocol state machines, each with its settings from `config` and its
+    /// persisted state from `start`.
     pub(super) fn init(
         config: &mut Config,
         start: &mut StartContext<'_>,

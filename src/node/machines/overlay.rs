@@ -1,4 +1,5 @@
-//! The host API for the overlay, and the dials that the overlay requests.
+//! The `Node` methods for the overlay (automatic neighbour selection), and the code that opens the
+//! connections which the overlay requests.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -58,7 +59,8 @@ impl Node {
         self.settle(now);
     }
 
-    /// Dials a peer for the overlay, without retrying on failure.
+    /// Makes one attempt to connect to a peer that the overlay has selected, without retrying on
+    /// failure.
     ///
     /// The dial is reported as failed at once if the peer is a dial target, penalised, not a
     /// member, or already linked.

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-/// The disk of one node. Its durable items survive a crash, and its pending writes may not.
+/// The simulated key-value disk of one node. Durable values survive a crash, whereas pending writes
+/// may be lost.
 #[derive(Debug, Default)]
 pub struct Disk {
     /// The key-value pairs that are durable and survive a crash.
@@ -29,7 +30,7 @@ impl Disk {
         }
     }
 
-    /// Returns `true` if no write is pending.
+    /// Returns `true` if all writes to the simulated disk are durable.
     pub fn is_synced(&self) -> bool {
         self.pending.is_empty()
     }

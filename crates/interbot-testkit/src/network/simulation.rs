@@ -1,4 +1,5 @@
-//! The interface between the network and the state machines under test, and the event loop.
+//! The interface between the simulated network and the state machines under test, and the event
+//! loop that drives both.
 
 use std::time::Duration;
 
@@ -7,24 +8,25 @@ use super::{Link, LinkConfig, Payload, Scheduled, TestNetwork};
 /// An input from the network to one node. `M` is the message type and `E` the custom event type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input<M, E = ()> {
-    /// The node starts. It should create its state machine from the items on its disk.
+    /// The simulated node is starting, and should create its state machine from the contents of its
+    /// disk.
     Start,
-    /// The node has crashed. It should discard its state machine.
+    /// The simulated node has crashed, and should discard its in-memory state.
     Crash,
     /// The deadline that [`Simulation::poll`] last returned has passed.
     Timeout,
     /// A link was opened by [`Simulation::connect`].
     LinkUp {
-        /// The new link.
+        /// The id of the link that was opened.
         link: Link,
-        /// The node at the other end.
+        /// The index of the node at the other end of the new link.
         peer: usize,
-        /// `true` at the end that dialled.
+        /// `true` if the local node dialled the link, and `false` if it accepted the link.
         is_outbound: bool,
     },
     /// A link broke, or the peer closed it. This is the last input for the link.
     LinkDown {
-        /// The closed link.
+        /// The id of the link that was closed.
         link: Link,
     },
     /// A message arrived on a link.
@@ -53,7 +55,7 @@ pub enum Input<M, E = ()> {
         /// The payload of the undelivered datagram.
         message: M,
     },
-    /// A write and all earlier writes are durable.
+    /// Notifies the simulated node that a disk write and all earlier writes are durable.
     Persisted {
         /// The id of the disk write, as passed to [`TestNetwork::persist`].
         write: u64,
@@ -69,23 +71,26 @@ pub enum Input<M, E = ()> {
 pub trait Simulation {
     /// The messages that nodes exchange.
     type Message: Payload;
-    /// The custom events that nodes schedule, or `()`.
+    /// The type of the test-specific events that simulated nodes can schedule for themselves, or
+    /// `()` if there are none.
     type Event;
 
     /// Returns the simulated network on which the state machines run.
     fn network(&mut self) -> &mut TestNetwork<Self::Message, Self::Event>;
 
-    /// Passes `input` to the state machine of `node`. Except for [`Input::Crash`], the node is up.
+    /// Passes `input` to the state machine of `node`. The node is running, unless the input is
+    /// [`Input::Crash`].
     fn handle(&mut self, node: usize, input: Input<Self::Message, Self::Event>);
 
-    /// Executes the pending actions of `node`, which is up. Returns its next deadline on its
-    /// [monotonic clock](TestNetwork::monotonic_clock), or `None` if it has no deadline.
+    /// Executes the pending actions of a running `node`. Returns the node's next timer deadline on
+    /// its [monotonic clock](TestNetwork::monotonic_clock), or `None` if it has no deadline.
     fn poll(&mut self, node: usize) -> Option<Duration>;
 
     /// Asserts global invariants. The event loop calls this after every input.
     fn check_invariants(&self) {}
 
-    /// Polls `node` and sets its timeout. Call this after using its state machine directly.
+    /// Executes the pending actions of `node` and rearms its timer. A test must call this after
+    /// calling the node's state machine directly.
     fn flush(&mut self, node: usize) {
         if self.network().is_up(node) {
             let deadline = self.poll(node);
@@ -100,7 +105,8 @@ pub trait Simulation {
         self.flush(node);
     }
 
-    /// Runs for `duration` of virtual time, including the events that are due at its end.
+    /// Runs the simulation for `duration` of virtual time, including the events that are due
+    /// exactly at the end.
     fn run_for(&mut self, duration: Duration) {
         self.run_until(duration, |_| false);
     }
@@ -111,8 +117,8 @@ pub trait Simulation {
         self.run_for(duration);
     }
 
-    /// Runs until `is_done` returns `true`, which is checked before each input, and returns the
-    /// elapsed time. Returns `None` if `timeout` elapses first.
+    /// Runs the simulation until the predicate `is_done` holds, and returns the elapsed virtual
+    /// time, or `None` if `timeout` elapses first. The predicate is checked before each input.
     ///
     /// # Panics
     ///
@@ -142,7 +148,7 @@ pub trait Simulation {
         Some(self.network().now - start)
     }
 
-    /// Starts a new incarnation of `node`. If the node is up, it crashes first.
+    /// Starts the simulated `node`. If the node is already running, it is crashed and restarted.
     fn start(&mut self, node: usize) {
         self.crash(node);
         let state = &mut self.network().nodes[node];
@@ -166,8 +172,9 @@ pub trait Simulation {
         self.crash_keeping_writes(node, |_| false);
     }
 
-    /// Crashes `node` like [`crash`](Self::crash), except that a pending write becomes durable if
-    /// `survives` returns `true` for its position. The oldest pending write has position 0.
+    /// Crashes `node` like [`crash`](Self::crash), but keeps some of its pending disk writes:
+    /// `survives` is called with the index of each (0 is the oldest), and returns `true` to keep
+    /// it.
     fn crash_keeping_writes(&mut self, node: usize, survives: impl Fn(usize) -> bool) {
         let net = self.network();
         let state = &mut net.nodes[node];
@@ -207,8 +214,8 @@ pub trait Simulation {
         link
     }
 
-    /// Breaks `link`. Messages in flight are lost, and each open end gets [`Input::LinkDown`]
-    /// immediately, or when it resumes if it is suspended.
+    /// Breaks the simulated `link` and drops the messages in flight. Each node that still has the
+    /// link open gets [`Input::LinkDown`] immediately or, if suspended, on resuming.
     fn disconnect(&mut self, link: Link) {
         let net = self.network();
         let ends = net.link(link).ends.each_ref().map(|end| end.node);

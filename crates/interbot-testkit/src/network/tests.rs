@@ -1,4 +1,4 @@
-//! Tests of the network itself, with nodes that only log their inputs.
+//! Tests of the simulated test network, using stub nodes that only log their inputs.
 
 use super::*;
 
@@ -49,7 +49,8 @@ impl Simulation for Recorder {
 }
 
 impl Recorder {
-    /// Starts three nodes, connects nodes 0 and 1, and clears the log.
+    /// Creates a test fixture of three running nodes, with a link between nodes 0 and 1 and an
+    /// empty input log.
     fn new(config: LinkConfig) -> (Self, Link) {
         let mut sim = Self {
             net: TestNetwork::new(3, 1),
