@@ -27,8 +27,8 @@ use crate::time::Instant;
     reason = "the parameter names appear in the documentation"
 )]
 pub trait App: Any + Send {
-    /// Called after every start of the node. Set up state that the node does not persist here, such
-    /// as registered commands.
+    /// Called after every start or restart of the node. Use it to set up state that the node does
+    /// not persist, such as registered commands.
     fn handle_start(&mut self, node: &mut Node, now: Instant) -> Option<String> {
         None
     }
@@ -43,7 +43,8 @@ pub trait App: Any + Send {
         None
     }
 
-    /// Called when all writes so far are durable, so it is safe to confirm them to a user.
+    /// Called when all of the node's storage writes so far are durable, so the application can
+    /// safely confirm them to a user.
     ///
     /// This follows every other callback, even one that wrote nothing.
     fn handle_durable(&mut self, node: &mut Node, now: Instant) -> Option<String> {
@@ -63,8 +64,8 @@ pub trait App: Any + Send {
     }
 }
 
-/// A function that creates a simulated bot's application. After a restart it receives the previous
-/// instance, unless the bot's disk was lost.
+/// A factory that creates a simulated bot's application. After a restart, the factory is given the
+/// previous application instance, unless the bot's disk was lost.
 pub(super) type AppFactory = Arc<dyn Fn(Option<&dyn App>) -> Box<dyn App> + Send + Sync>;
 
 pub(super) fn app_factory<A: App>(
@@ -83,7 +84,8 @@ pub(super) struct AppSlot {
     /// The running application instance, or the most recent one while the bot is down.
     app: Box<dyn App>,
     has_disk: bool,
-    /// Whether [`App::handle_durable`] is due once no writes are pending.
+    /// `true` if the application is owed a call of [`App::handle_durable`] once all pending storage
+    /// writes have completed.
     pub(super) needs_durable_callback: bool,
     replies: Vec<(Instant, String)>,
 }
@@ -116,7 +118,8 @@ impl AppSlot {
 }
 
 impl Network {
-    /// Runs an application on each honest bot added after this call.
+    /// Sets the factory for the application logic that runs on each honest simulated bot added
+    /// after this call.
     ///
     /// `factory` is called at every start of a bot. After a crash or stop it receives the previous
     /// instance, and should copy only the state that the real application keeps on disk. It
@@ -185,7 +188,8 @@ impl Network {
             .map_or(&[], |slot| &slot.replies)
     }
 
-    /// Returns the application of `bot`, or its last instance if the bot is down.
+    /// Returns the application that runs on the simulated `bot`, or the most recent instance if the
+    /// bot is down.
     ///
     /// # Panics
     ///
@@ -199,8 +203,8 @@ impl Network {
         app.unwrap_or_else(|| panic!("bot {} has no application of the requested type", bot.0))
     }
 
-    /// Runs one application callback and stores its reply. The caller must then execute the node's
-    /// pending actions.
+    /// Runs one callback of a simulated bot's application, and stores any reply to the user. The
+    /// caller must then execute the node's pending actions.
     pub(super) fn with_app(
         &mut self,
         bot: usize,
@@ -259,8 +263,8 @@ mod tests {
     use super::*;
     use crate::identity::BotId;
 
-    /// A test application that counts its starts (persisted), and its timer ticks and peers (lost
-    /// in a crash).
+    /// A test application that counts its starts, timer ticks and peers. Only the number of starts
+    /// survives a crash.
     #[derive(Default)]
     struct TickingApp {
         starts: u32,

@@ -10,14 +10,14 @@ use crate::time::Instant;
 pub(super) struct SimClock {
     /// The simulation time at which the clock last jumped or changed its drift.
     base_true: Instant,
-    /// The clock's own reading when it last jumped or changed its drift.
+    /// The reading of the simulated host's clock when it last jumped or changed its drift.
     base_local: Instant,
     /// The clock's drift in parts per million. A positive value makes it run fast.
     drift_ppm: i32,
 }
 
 impl SimClock {
-    /// Returns the clock's reading at `true_time`.
+    /// Returns what the simulated host's clock reads at the simulation time `true_time`.
     pub(super) fn local_time(&self, true_time: Instant) -> Instant {
         let elapsed = true_time.since(self.base_true);
         self.base_local
@@ -28,8 +28,8 @@ impl SimClock {
             }
     }
 
-    /// Returns the true time at which the clock reads `local`, rounded up and no earlier than
-    /// `now`.
+    /// Returns the simulation time at which the host's drifting clock will read `local`, rounded up
+    /// and no earlier than `now`.
     pub(super) fn true_time(&self, local: Instant, now: Instant) -> Instant {
         let ahead = local.since(self.base_local);
         let elapsed = if self.drift_ppm == 0 {

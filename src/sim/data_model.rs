@@ -1,4 +1,5 @@
-//! A reference model of the replicated store.
+//! A reference model of the replicated key-value store, against which a simulation run's final
+//! state is checked.
 //!
 //! The model tracks every write, the writes that it supersedes, and the disks on which it was
 //! observed. From these it derives which values must and must not be readable at the end of a run.
@@ -20,17 +21,18 @@ use crate::protocol::data::{
 };
 use crate::time::UnixMillis;
 
-/// Time allowed to load a blob from disk or from a neighbour.
+/// The time that the simulator's final data check allows a bot to load a large value (blob) from
+/// disk or from a neighbour.
 const BLOB_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A key that a simulated [`WriteWorkload`](super::WriteWorkload) writes to, in either the
-/// per-author or the shared namespace of the replicated store.
+/// A key of the replicated store that a simulated [`WriteWorkload`](super::WriteWorkload) writes
+/// to. Each bot either has its own value under the key, or all bots share one value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DataKey {
     /// A key in the per-author namespace, where each bot has its own value.
     PerAuthor(u32),
-    /// A key in the last-writer-wins namespace.
+    /// A key in the test namespace in which all bots share one value, and the last writer wins.
     Shared(u32),
 }
 
@@ -55,11 +57,12 @@ pub(super) fn namespaces() -> Namespaces {
         .expect("namespace names are valid and distinct")
 }
 
-/// Identifies one value in the replicated store: the index of its author if the namespace is
-/// per-author, and its key.
+/// Identifies one value of the replicated store in the simulator's reference model: the author's
+/// bot index (only if each author has its own value), and the key.
 type ModelSlot = (Option<usize>, DataKey);
 
-/// Identifies a write of the simulation by its index in `DataModel::writes`.
+/// Identifies one put or delete of a simulation run, by its index in the reference model's list of
+/// writes.
 type WriteId = usize;
 
 struct ModelWrite {
@@ -68,11 +71,13 @@ struct ModelWrite {
     /// The written value, or `None` for a delete.
     value: Option<Value>,
     version: EntryVersion,
-    /// The writes that causally precede this one, and which it therefore replaces.
+    /// The earlier writes to the same key that this write causally follows, and therefore
+    /// overwrites.
     supersedes: BTreeSet<WriteId>,
 }
 
-/// The writes known to be durable on one honest bot's disk.
+/// The reference model's view of one honest simulated bot's disk: the key-value writes known to be
+/// durable there.
 #[derive(Clone, Default)]
 struct DiskModel {
     stored: BTreeSet<WriteId>,
@@ -92,7 +97,8 @@ pub(super) struct DataModel {
 }
 
 impl DataModel {
-    /// Makes `bot` write a unique value of `bytes` bytes, or delete the key if `bytes` is `None`.
+    /// Makes the simulated `bot` write a unique value of length `bytes` to the replicated store, or
+    /// delete the key if `bytes` is `None`.
     pub(super) fn write(
         &mut self,
         net: &mut Network,
@@ -147,8 +153,8 @@ impl DataModel {
             .insert(key, id);
     }
 
-    /// Returns the version of the entry that the bot itself wrote under `key`, or `None` if the bot
-    /// crashed during the write.
+    /// Returns the version of the simulated bot's own write to `key` in the replicated store, or
+    /// `None` if the bot crashed during the write.
     fn own_version(&self, net: &Network, bot: usize, key: DataKey) -> Option<EntryVersion> {
         if !net.is_up(BotRef(bot)) {
             return None;
@@ -245,8 +251,8 @@ impl DataModel {
             .insert(bot, self.disks.get(&bot).cloned().unwrap_or_default());
     }
 
-    /// Resets the reference model's set of writes on a bot's disk to those in its backup, or to
-    /// none.
+    /// Updates the reference model after a simulated bot's disk was replaced: the disk now holds
+    /// only the writes in its backup, or none if there is no backup.
     pub(super) fn replace_disk(&mut self, bot: usize, has_backup: bool) {
         let backup = self.backups.get(&bot).filter(|_| has_backup).cloned();
         self.disks.insert(bot, backup.unwrap_or_default());
@@ -365,7 +371,8 @@ impl DataModel {
             .is_none_or(|hash| loaded.contains(&(bot, hash)))
     }
 
-    /// Returns the hash of a write's value if it is stored as a blob.
+    /// Returns the hash of the value that a simulated write stored, or `None` if the value is not
+    /// large enough to be stored separately as a blob.
     fn blob_hash(&self, id: WriteId) -> Option<ValueHash> {
         self.writes[id]
             .value
@@ -374,7 +381,8 @@ impl DataModel {
             .map(Value::hash)
     }
 
-    /// Returns the write whose value `bot` currently reads under the given author and key, if any.
+    /// Reads a key from the replica of the simulated `bot`, and returns which of the run's writes
+    /// produced that value, if any.
     fn read(
         &self,
         net: &Network,

@@ -48,12 +48,13 @@ impl Default for DatagramConfig {
     }
 }
 
-/// A delivered datagram.
+/// A datagram that the simulated network delivers, with its arrival time and addresses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Datagram {
     /// The virtual time at which the datagram arrives.
     pub at: Instant,
-    /// Send sequence number, which orders simultaneous arrivals. Duplicates share it.
+    /// The datagram's position in send order, which breaks ties between simultaneous arrivals. A
+    /// duplicated datagram has the same number as the original.
     seq: u64,
     /// Address of the sender.
     pub from: usize,
@@ -63,7 +64,7 @@ pub struct Datagram {
     pub bytes: Bytes,
 }
 
-/// Carries datagrams between integer addresses in virtual time.
+/// A simulated unreliable network that carries datagrams between integer addresses in virtual time.
 ///
 /// The same seed and the same sends always produce the same arrivals.
 ///

@@ -18,7 +18,8 @@ use crate::node::{Action, Event, LinkId, Output};
 use crate::protocol::link::ChannelBinding;
 use crate::time::Instant;
 
-/// Number of events at one instant at which the simulator reports a livelock.
+/// The simulator reports a livelock if it processes this many events without virtual time
+/// advancing.
 const MAX_EVENTS_PER_INSTANT: u64 = 10_000_000;
 
 impl Network {
@@ -158,7 +159,8 @@ impl Network {
         }
     }
 
-    /// Schedules a timer for the bot's deadline, unless one already fires at or before it.
+    /// Schedules a timer event for a simulated bot's next deadline, unless one is already scheduled
+    /// at or before that time.
     fn arm_timer(&mut self, bot: usize) {
         let host = &mut self.hosts[bot];
         if let Some(at) = host.wake_at
@@ -169,7 +171,8 @@ impl Network {
         }
     }
 
-    /// Recomputes the bot's deadline after a clock change or a pause.
+    /// Recomputes a simulated bot's timer deadline after its host's clock has changed or the host
+    /// was suspended.
     pub(super) fn refresh_timer(&mut self, bot: usize) {
         self.drain(bot);
     }
@@ -198,8 +201,8 @@ impl Network {
         }
     }
 
-    /// Returns `true` if bytes written by the end `side` of a simulated connection can be delivered
-    /// to the other end now.
+    /// Returns `true` if the bytes that endpoint `side` of a simulated connection has written can
+    /// be delivered to the other endpoint now.
     fn can_deliver(&self, stream: &Stream, side: usize) -> bool {
         let (from, to) = (stream.ends[side], stream.ends[1 - side]);
         let host = &self.hosts[to.bot];
@@ -209,8 +212,8 @@ impl Network {
         to.alive && reads && self.is_reachable(from.bot, to.bot)
     }
 
-    /// Passes the bytes from the end `side` of a simulated connection that have arrived to the
-    /// other end, followed by EOF if it is due.
+    /// Delivers the bytes that have arrived from endpoint `side` of a simulated connection to the
+    /// other endpoint, followed by EOF if the writer has closed.
     fn deliver(&mut self, index: usize, side: usize) {
         let now = self.now;
         while let Some(stream) = self.streams[index]
@@ -316,8 +319,8 @@ impl Network {
         }
     }
 
-    /// Moves queued writes into one direction of a simulated connection, and reports the number of
-    /// accepted bytes to the writer.
+    /// Moves one endpoint's queued writes into the socket buffer of a simulated connection, and
+    /// reports the number of accepted bytes to the writing node.
     ///
     /// Returns the writer's index if the caller must drain it.
     fn pump(&mut self, index: usize, side: usize, written: Option<Bytes>) -> Option<usize> {
@@ -402,7 +405,8 @@ impl Network {
         self.drain(from);
     }
 
-    /// Cuts a host's power. Pending writes are lost and its streams close.
+    /// Simulates a power failure of a host: its pending disk writes are lost and its connections
+    /// close.
     pub(super) fn power_off(&mut self, bot: usize) {
         if self.hosts[bot].actor.is_none() {
             return;

@@ -48,7 +48,8 @@ impl Network {
         }
     }
 
-    /// Returns the lifetime of every logged link, once for each endpoint that saw it open.
+    /// Returns when each link of the simulation run opened and closed. A link is listed once for
+    /// each of its two bots that saw it open.
     #[cfg(feature = "internals")]
     #[must_use]
     pub fn link_lifetimes(&self) -> &[super::timeline::LinkLifetime] {

@@ -13,7 +13,7 @@ use crate::identity::Identity;
 use crate::node::{Config, Event, LinkId, PersistId, StorageItem};
 use crate::time::{Instant, UnixMillis};
 
-/// The point at which an injected crash happens.
+/// When an injected crash happens, relative to the simulated node's next disk write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -39,8 +39,8 @@ pub enum RestartOutcome {
     StateDiscarded(crate::node::RestoreError),
 }
 
-/// The state of a simulated host that every message delivery accesses. The rest is boxed for cache
-/// locality.
+/// The simulated computer of one bot. Only the fields needed for every message delivery are stored
+/// inline; the others are boxed for cache locality.
 pub(super) struct SimHost {
     /// The running node or adversary, or `None` while the host is down.
     pub(super) actor: Option<Actor>,
@@ -50,25 +50,25 @@ pub(super) struct SimHost {
     /// The next deadline of the node or application, in simulation time rather than on the host's
     /// clock.
     pub(super) wake_at: Option<Instant>,
-    /// The time of this host's timer event in the simulator's queue, which may be earlier than the
-    /// deadline `wake_at`.
+    /// The time of the timer event that is queued for this simulated host. It may be earlier than
+    /// the host's current deadline, `wake_at`.
     pub(super) timer_at: Option<Instant>,
     pub(super) streams: StreamTable,
     /// The peers from whose connections the simulated host has stopped reading, as an injected
     /// fault.
     pub(super) reads_paused_from: BTreeSet<usize>,
-    /// Whether the host is suspended.
+    /// `true` while the simulated host is suspended, like a sleeping laptop.
     pub(super) paused: bool,
     pub(super) cold: Box<HostColdState>,
 }
 
-/// The rarely accessed state of a host.
+/// The rarely accessed part of a simulated host's state, such as its disk and event history.
 pub(super) struct HostColdState {
     pub(super) identity: Identity,
     pub(super) seed: [u8; 32],
     pub(super) config: Config,
     pub(super) attack: Option<Attack>,
-    /// Durable storage items by key.
+    /// The contents of the simulated disk: the durable storage items, by key.
     pub(super) disk: BTreeMap<Vec<u8>, StorageItem>,
     pub(super) backup: BTreeMap<Vec<u8>, StorageItem>,
     /// The simulated disk is full until this instant, so no write completes earlier.
@@ -77,21 +77,25 @@ pub(super) struct HostColdState {
     pub(super) has_torn_write: bool,
     /// Number of times that the host changed its address.
     pub(super) address_changes: u32,
-    /// Writes in progress, in order, with their completion times.
+    /// The simulated host's disk writes that are not durable yet, in order, each with its
+    /// completion time.
     pub(super) pending_writes: Vec<(Instant, PersistId, StorageItem)>,
-    /// Dials in progress: completion time, link and target bot.
+    /// The simulated host's connection attempts in progress, each as completion time, link id and
+    /// index of the target bot.
     pub(super) pending_dials: Vec<(Instant, LinkId, usize)>,
     pub(super) events: Vec<(Instant, Event)>,
     pub(super) paused_until: Instant,
     pub(super) crash_at: Option<FaultPoint>,
-    /// The simulation time at which a correct wall clock read `config.wall_clock`.
+    /// The simulation time that corresponds to the configured wall-clock time `config.wall_clock`.
+    /// The host's wall clock is computed from this reference point.
     pub(super) wall_clock_base: Instant,
-    /// Error of the wall clock in milliseconds.
+    /// The offset of the simulated host's wall clock from the correct time, in milliseconds.
     pub(super) clock_offset_ms: i64,
-    /// If recording is enabled, one log of the node's inputs and outputs for each run between
-    /// restarts.
+    /// The flight recordings of the simulated node's inputs and outputs, one per start of the node.
+    /// Empty unless recording is enabled.
     pub(super) recordings: Vec<super::recordings::RecordingBuffer>,
-    /// For each start of the bot, the index in its event history `events` at which that run begins.
+    /// The indices in the simulated bot's event history `events` at which the bot started or
+    /// restarted.
     pub(super) incarnation_starts: Vec<usize>,
     /// The indices in the bot's event history `events` at which its stored state was lost or rolled
     /// back.
@@ -141,7 +145,7 @@ impl SimHost {
         }
     }
 
-    /// Discards all volatile state.
+    /// Discards the simulated host's in-memory state, as a power failure would.
     pub(super) fn power_off(&mut self) {
         self.actor = None;
         self.wake_at = None;
@@ -153,8 +157,8 @@ impl SimHost {
         self.cold.crash_at = None;
     }
 
-    /// Writes the first `len` bytes of a storage item's value to the simulated disk. An empty value
-    /// deletes the item.
+    /// Writes a storage item to the simulated disk, with its value truncated to `len` bytes to
+    /// model a torn write. An empty value deletes the item.
     pub(super) fn store(&mut self, mut item: StorageItem, len: usize) {
         if item.value.is_empty() {
             self.cold.disk.remove(&item.key[..]);
@@ -164,12 +168,14 @@ impl SimHost {
         self.cold.disk.insert(item.key.to_vec(), item);
     }
 
-    /// Notes that stored state was lost, which exempts the bot from guarantees that depend on it.
+    /// Marks in the simulated bot's event history that its stored state was lost, so that the
+    /// invariant checks do not expect it to remember earlier events.
     pub(super) fn begin_storage_epoch(&mut self) {
         self.cold.storage_epoch_starts.push(self.cold.events.len());
     }
 
-    /// Returns the configuration for a start at `now`, with the host's current wall-clock time.
+    /// Returns the node configuration with which the simulated host starts its bot at `now`,
+    /// including the current wall-clock time.
     pub(super) fn config(&self, now: Instant) -> Config {
         let mut config = self.cold.config.clone();
         config.wall_clock = self.wall_clock(now);
@@ -185,8 +191,8 @@ impl SimHost {
     }
 }
 
-/// Maps each link id of a simulated host to the index of its connection and the host's side of it.
-/// Sorted by link id.
+/// A simulated host's table of connections, sorted by link id. Each row has the link id, the
+/// connection's index in the simulator, and which endpoint (0 or 1) belongs to this host.
 #[derive(Default)]
 pub(super) struct StreamTable(Vec<(LinkId, usize, usize)>);
 

@@ -1,4 +1,5 @@
-//! Safety and liveness properties, checked against the event history at the end of a run.
+//! Safety and liveness properties that are checked against the bots' event histories at the end of
+//! a simulation run.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -16,7 +17,7 @@ use crate::node::Event;
 use crate::protocol::broadcast::{Post, PostId};
 use crate::time::Instant;
 
-/// A property that must hold at every honest bot.
+/// A safety or liveness property that the simulator checks at every honest bot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -26,23 +27,24 @@ pub enum Invariant {
     /// The posts of each author are delivered at most once and in publication order, unless the bot
     /// lost stored state.
     FifoOrder,
-    /// An author never sends two posts with the same id.
+    /// An honest bot never broadcasts two posts under the same post id.
     UniquePostIds,
-    /// Every delivered post has a known author and, if that author is honest, the published body.
+    /// Every delivered post has a known author. If the author is honest, the delivered body is the
+    /// one that it published.
     Authentic,
     /// Each link opens and closes at most once, two bots have at most one open link, and a link
     /// that stays open loses no post of an honest author.
     LinkConsistency,
     /// No link delivers more posts than its message rate limit allows.
     RateLimited,
-    /// After the faults end, all static links are restored and a new post from each bot is
-    /// delivered.
+    /// After the injected faults end, all statically configured links reconnect, and a new post
+    /// from each bot is delivered to the others.
     ///
     /// With the overlay, the post must reach all honest bots. Otherwise it must reach those that
     /// are connected to its author through honest bots.
     Recovers,
-    /// No post of an honest bot is rejected, and every post is delivered if both its author and the
-    /// receiver were up for the whole run.
+    /// No honest bot's attempt to publish a post fails, and every post reaches every bot, provided
+    /// that author and receiver were up for the whole simulation run.
     CompleteDelivery,
     /// With the overlay enabled, every bot ends the run with the latest HEAD (signed status report)
     /// of every running honest bot.
@@ -50,26 +52,28 @@ pub enum Invariant {
     /// With the overlay enabled, all bots agree on the root of the spanning tree at the end of the
     /// run, and parent links form no cycle.
     SingleRoot,
-    /// No bot has more than 14 open links at the end.
+    /// No bot has more than 14 open links at the end of the simulation run.
     BoundedDegree,
-    /// A value that was durable on a surviving honest disk, and was not superseded, is readable at
-    /// every honest bot at the end. Requires [`writes`](super::Scenario::writes).
+    /// Every value written to the replicated store is readable at all honest bots at the end of the
+    /// run, if it became durable on an honest bot's disk that was not lost, and was not overwritten
+    /// or deleted. Requires [`writes`](super::Scenario::writes).
     NoLostWrites,
-    /// No overwritten or deleted value is readable at the end. Requires
-    /// [`writes`](super::Scenario::writes).
+    /// No overwritten or deleted value of the replicated store has reappeared at the end of the
+    /// run. Requires [`writes`](super::Scenario::writes).
     NoResurrection,
     /// All honest bots have the same Merkle root at the end. Requires
     /// [`writes`](super::Scenario::writes) or [`namespaces`](super::Scenario::namespaces).
     DataConverges,
-    /// Every removal of a member was requested by the simulated owners and has a proof, no honest
-    /// bot equivocates, and every invited bot ends up a member. Requires
-    /// [`voting`](super::Scenario::voting).
+    /// Membership changes only as voted: every removal was requested by the simulated bot owners
+    /// and can be proved from the ledger, no honest bot signs conflicting statements, and every
+    /// invited bot ends up a member. Requires [`voting`](super::Scenario::voting).
     MembershipIsVoted,
     /// The membership ledger does not fork, members that lost their keys are removed, and a
     /// proposal made at the end of the run is decided. Requires
     /// [`voting`](super::Scenario::voting).
     LedgerProgress,
-    /// No node or application panics or livelocks. This is checked even if it is not listed.
+    /// No simulated node or application panics or livelocks. This invariant is checked even if the
+    /// scenario does not list it.
     NoPanic,
 }
 
@@ -92,7 +96,8 @@ impl Invariant {
 pub struct Violation {
     /// The violated invariant.
     pub invariant: Invariant,
-    /// Index of the bot, or 0 if the violation is not specific to one bot.
+    /// Index of the bot at which the invariant was violated, or 0 if the violation is not specific
+    /// to one bot.
     pub bot: usize,
     /// The simulation time at which the invariant violation was observed.
     pub at: Instant,
@@ -104,10 +109,11 @@ pub struct Violation {
 /// checked.
 #[derive(Debug, Default)]
 pub(super) struct PublishHistory {
-    /// The post bodies published under each post id. There can be several, because a crash before
-    /// persisting lets an id be reused.
+    /// The post bodies that were published under each post id. An id can have several bodies,
+    /// because a bot that crashes before persisting a post reuses the id.
     pub(super) posts: BTreeMap<PostId, Vec<Bytes>>,
-    /// The position of each post body in the order in which all posts were published.
+    /// Maps the body of each post to its position in the simulation run's overall publication
+    /// order.
     pub(super) order: BTreeMap<Bytes, usize>,
     /// The probe post that each bot published after all faults had ended, to test recovery.
     pub(super) probes: BTreeMap<usize, PostId>,
@@ -180,14 +186,16 @@ pub(super) fn check_invariants(
     violations
 }
 
-/// The time and description of a violation, or `None` if the invariant holds.
+/// The result of checking one invariant: the time and description of a violation, or `None` if the
+/// invariant holds.
 type Finding = Option<(Instant, String)>;
 
 fn delivered_ids(net: &Network, bot: BotRef) -> BTreeSet<PostId> {
     net.posts(bot).iter().map(Post::id).collect()
 }
 
-/// Checks for duplicate deliveries within each period in which the bot kept its stored state.
+/// Checks that a simulated bot delivered no post twice. Duplicates are tolerated if the bot lost
+/// its stored state between the two deliveries.
 fn check_at_most_once(net: &Network, bot: BotRef) -> Finding {
     net.storage_epochs(bot).find_map(|epoch| {
         let mut seen = BTreeSet::new();
@@ -291,14 +299,16 @@ fn check_link_events(net: &Network, bot: BotRef) -> Finding {
     })
 }
 
-/// Posts sent within this time of the end of a run need not arrive, because a 1 MiB send queue
-/// drains slowly on a slow network path.
+/// The invariant checks ignore undelivered posts that were sent within this time of the end of a
+/// simulation run, because a 1 MiB send queue drains slowly on a slow network.
 const MAX_TRANSIT_TIME: Duration = Duration::from_secs(55);
-/// Maximum time from receiving a post to delivering it, spent on reordering and persisting.
+/// The time that the invariant checks allow a bot between receiving a post and delivering it to the
+/// application, for reordering and persisting.
 const MAX_DELIVERY_DELAY: Duration = Duration::from_secs(10);
 
-/// Checks that open links lose no posts: finds an honest author's post that `bot` had while linked
-/// to an honest peer, but that the peer never delivered although the link stayed open.
+/// Checks that open links lose no posts. It is a violation if `bot` published or received an honest
+/// author's post while linked to an honest peer, the link stayed open, and the peer never delivered
+/// the post.
 fn check_links_lose_no_posts(
     net: &Network,
     bot: BotRef,
@@ -359,7 +369,8 @@ fn check_links_lose_no_posts(
     None
 }
 
-/// Returns `true` if the peer may legitimately have skipped post `id`.
+/// Returns `true` if the protocol allowed a simulated peer to skip the post `id`, so that the
+/// missing delivery is not an invariant violation.
 ///
 /// That is the case if it had delivered a later post of the same author by `deadline`, or if the
 /// post predates its last restart, so that it may have persisted its cursor and then crashed.
@@ -398,8 +409,9 @@ fn open_since(net: &Network, bot: BotRef) -> BTreeMap<BotId, Instant> {
     open
 }
 
-/// Checks that no link delivered more posts than its token bucket allows: the refill over the
-/// link's lifetime, one burst, and an overdraft of four bursts.
+/// Checks that no link delivered more posts than its token bucket permits. The bound is the tokens
+/// refilled during the link's lifetime, plus five times the burst size (one initial burst and four
+/// of allowed debt).
 fn check_rate_limit(net: &Network, bot: BotRef) -> Finding {
     let rate = net.hosts[bot.0].cold.config.limits.link_message_rate;
     net.incarnations(bot).find_map(|incarnation| {
@@ -504,10 +516,11 @@ fn check_complete_delivery(net: &Network, bot: BotRef, published: &PublishHistor
     ))
 }
 
-/// Maximum time in seconds for a member's HEAD (signed status report) to reach all bots.
-/// Anti-entropy runs at least every 72 s (H-15).
+/// The time in seconds that the invariant checks allow for a member's signed status report (HEAD)
+/// to reach all bots. Anti-entropy runs at least every 72 s (H-15).
 const HEAD_PROPAGATION_SECS: u64 = 90;
-/// Maximum number of links of a bot in a scenario's overlay (N-3, N-5).
+/// The maximum number of links that the invariant checks allow one bot to have in a simulated
+/// overlay (N-3, N-5).
 ///
 /// In hub mode these are 2 × 3 children, a parent, and 3 outbound and 4 inbound standby links. The
 /// limit of 2 × 6 neighbours in p2p mode is lower.

@@ -28,7 +28,8 @@ pub(super) enum LogEntry {
     Up(usize),
 }
 
-/// Log entries in chronological order, and the lifetimes of all links.
+/// The event log of a simulation run: its entries in chronological order, and when each link opened
+/// and closed.
 #[derive(Debug, Default)]
 pub(super) struct Log {
     pub(super) entries: Vec<(Instant, LogEntry)>,
@@ -66,7 +67,8 @@ impl Log {
         }
     }
 
-    /// Marks all links of a bot that went down as closed in the log.
+    /// Records in the simulation's event log that all links of a bot closed because the bot crashed
+    /// or stopped.
     pub(super) fn close_all_links(&mut self, at: Instant, bot: usize) {
         let links: Vec<LinkId> = self
             .open

@@ -25,8 +25,8 @@ use crate::node::{Config, Event, LinkId, Node, PublishError, StorageItem};
 use crate::protocol::broadcast::{Post, PostId};
 use crate::time::{Instant, UnixMillis};
 
-/// The string that simulated runs use to derive their random number generator, and as community
-/// name and software name.
+/// A fixed label that the simulator mixes into the seed of its random generator, and also uses as
+/// the simulated community's name and the bots' software name.
 ///
 /// Changing it changes the outcome of every seed.
 pub(super) const SIM_LABEL: &str = "lab";
@@ -100,7 +100,7 @@ pub struct Network {
     pub(super) now: Instant,
     pub(super) rng: Random,
     crypto: Arc<dyn CryptoProvider>,
-    /// Creates the application of each honest bot that is added.
+    /// The factory that creates the application logic for each honest bot added to the simulation.
     pub(super) app_factory: Option<AppFactory>,
     pub(super) hosts: Vec<SimHost>,
     pub(super) index_by_id: BTreeMap<BotId, usize>,
@@ -159,7 +159,8 @@ impl Network {
         }
     }
 
-    /// Sets the crypto provider of bots added after this call, overriding their [`Config`].
+    /// Sets the crypto provider for the simulated bots that are added after this call, overriding
+    /// the one in their [`Config`].
     ///
     /// The default is [`InsecureCrypto`], because [`RustCrypto`](crate::crypto::RustCrypto) makes a
     /// debug build about 30 times slower. A genesis or invitation that is signed outside the
@@ -194,12 +195,14 @@ impl Network {
         }
     }
 
-    /// Sets how long a write takes to become durable, on all hosts. Defaults to 1 ms.
+    /// Sets how long a disk write takes to become durable, on all simulated hosts. Defaults to 1
+    /// ms.
     pub fn set_disk_latency(&mut self, latency: Duration) {
         self.disk_latency = PathConfig::fixed(latency).latency;
     }
 
-    /// Calls [`Node::handle_timeout`] at random times, which must not change any output.
+    /// Makes the simulator also call [`Node::handle_timeout`] at random times, to test that
+    /// spurious wake-ups do not change a node's output.
     #[cfg(feature = "internals")]
     pub fn enable_spurious_wakeups(&mut self, seed: u64) {
         self.spurious_wakeup_rng = Some(Random::derive(&seed_bytes(1, seed), "early"));
@@ -224,8 +227,8 @@ impl Network {
         self.recording_enabled = true;
     }
 
-    /// Returns the recorded inputs and outputs of `bot`, one recording per run between restarts,
-    /// for use with [`Replay`](super::replay::Replay).
+    /// Returns the flight recordings of the inputs and outputs of `bot`, one for each time it was
+    /// started, for use with [`Replay`](super::replay::Replay).
     ///
     /// The recording of the current incarnation may be incomplete until the bot stops or crashes.
     #[must_use]
@@ -238,7 +241,7 @@ impl Network {
             .collect()
     }
 
-    /// Adds `count` bots with a static member list that consists of exactly these bots.
+    /// Adds `count` simulated bots that together form a community with a fixed member list.
     pub fn add_members(&mut self, community: &str, count: usize) -> Vec<BotRef> {
         let first = self.hosts.len();
         let ids = (first..first + count).map(|index| identity(index).id());
@@ -246,7 +249,8 @@ impl Network {
         (0..count).map(|_| self.add_bot(config.clone())).collect()
     }
 
-    /// Adds an honest bot, whose identity is given by [`Network::identity_of`].
+    /// Adds an honest bot to the simulation. Its identity key is derived from its index by
+    /// [`Network::identity_of`].
     pub fn add_bot(&mut self, config: Config) -> BotRef {
         self.add_host(config, None)
     }
@@ -296,7 +300,8 @@ impl Network {
         BotRef(index)
     }
 
-    /// Returns the identity of the bot with the given index, which need not have been added yet.
+    /// Returns the deterministic identity key of the simulated bot with the given index, even if
+    /// that bot has not been added yet.
     #[must_use]
     pub fn identity_of(index: usize) -> Identity {
         identity(index)
@@ -329,7 +334,7 @@ impl Network {
         self.hosts[bot.0].cold.attack
     }
 
-    /// Returns the node of `bot`.
+    /// Returns the `Node` (protocol state machine) that the simulated `bot` is running.
     ///
     /// # Panics
     ///
@@ -342,7 +347,8 @@ impl Network {
         }
     }
 
-    /// Makes `from` dial `to` and keep the link open, as [`Node::dial`] does.
+    /// Makes the simulated bot `from` connect to the bot `to` and redial whenever the link is lost,
+    /// as [`Node::dial`] does.
     ///
     /// # Panics
     ///
@@ -359,7 +365,7 @@ impl Network {
         self.drain(from.0);
     }
 
-    /// Publishes a post from `bot`.
+    /// Makes the simulated `bot` broadcast a post with the given body.
     ///
     /// # Errors
     ///
@@ -379,7 +385,8 @@ impl Network {
         published
     }
 
-    /// Calls `f` with the node of `bot` and its local time, then executes the resulting actions.
+    /// Calls the closure `f` with the node of the simulated `bot` and the time on that bot's clock,
+    /// then executes the actions that the node has queued.
     ///
     /// # Panics
     ///
@@ -394,7 +401,8 @@ impl Network {
         result
     }
 
-    /// Calls `f` with the adversary `bot` and its local time, then executes the resulting actions.
+    /// Calls the closure `f` with the simulated adversary `bot` and the time on its clock, then
+    /// executes the actions that the adversary has queued.
     ///
     /// # Panics
     ///
@@ -414,7 +422,8 @@ impl Network {
         result
     }
 
-    /// Partitions the network. Each slice is one partition, and unlisted bots form another.
+    /// Partitions the simulated network. Each slice lists the bots of one partition, and all
+    /// unlisted bots form one more partition.
     ///
     /// Streams between partitions stay open but deliver nothing, and dials between them fail. This
     /// replaces any earlier partitioning.
@@ -440,15 +449,16 @@ impl Network {
         }
     }
 
-    /// Removes all network partitions and one-way traffic blocks, and delivers the bytes that they
-    /// delayed.
+    /// Removes all network partitions and one-way traffic blocks from the simulation, and delivers
+    /// the bytes that were held up by them.
     pub fn heal(&mut self) {
         self.partitions.fill(0);
         self.blocked.clear();
         self.wake_streams(|_| true);
     }
 
-    /// Resets each open stream with probability `percent` / 100, losing the bytes in flight.
+    /// Resets each open simulated connection with a probability of `percent` %, losing the bytes in
+    /// flight.
     pub(super) fn break_links(&mut self, percent: u32) {
         for stream in 0..self.streams.len() {
             // A paused host could not be notified of the reset.
@@ -486,7 +496,7 @@ impl Network {
         self.schedule(until, SimEvent::resume(bot.0));
     }
 
-    /// Resumes a suspended host before its pause is over.
+    /// Wakes a suspended simulated host before the scheduled end of its suspension.
     pub(super) fn resume(&mut self, bot: BotRef) {
         if self.hosts[bot.0].paused {
             self.hosts[bot.0].cold.paused_until = self.now;
@@ -494,7 +504,7 @@ impl Network {
         }
     }
 
-    /// Steps the monotonic clock of a host by `by_ms` milliseconds.
+    /// Makes the monotonic clock of a simulated host jump by `by_ms` milliseconds.
     ///
     /// After a backward step, the node's own time stands still until the clock has caught up.
     pub fn jump_clock(&mut self, bot: BotRef, by_ms: i64) {
@@ -526,7 +536,8 @@ impl Network {
         self.crash_at(bot, FaultPoint::Now);
     }
 
-    /// Crashes `bot` when it next reaches `point`.
+    /// Arranges for the simulated `bot` to crash at the given `point`, such as just before or after
+    /// its next disk write.
     pub fn crash_at(&mut self, bot: BotRef, point: FaultPoint) {
         if point != FaultPoint::Now {
             self.hosts[bot.0].cold.crash_at = Some(point);
@@ -653,7 +664,8 @@ impl Network {
         }
     }
 
-    /// Returns the current address of a bot: its index, followed by `/n` after `n` changes.
+    /// Returns the current network address of a simulated bot. The address is the bot's index, with
+    /// the suffix `/n` once it has changed `n` times.
     pub(super) fn address(&self, bot: usize) -> String {
         match self
             .hosts
@@ -688,7 +700,8 @@ impl Network {
         &self.hosts[bot.0].cold.events
     }
 
-    /// Discards the event history and stops collecting it, to save memory in benchmarks.
+    /// Discards the history of events that the simulated bots have emitted and stops collecting it,
+    /// to save memory in benchmarks.
     #[cfg(feature = "internals")]
     pub fn disable_event_history(&mut self) {
         self.store_events = false;
@@ -699,19 +712,22 @@ impl Network {
         }
     }
 
-    /// Returns the events that `bot` emitted, split at each restart.
+    /// Returns the events that the simulated `bot` emitted, as one slice for each time it was
+    /// started.
     pub(super) fn incarnations(&self, bot: BotRef) -> impl Iterator<Item = &[(Instant, Event)]> {
         let cold = &self.hosts[bot.0].cold;
         split_at_offsets(&cold.events, &cold.incarnation_starts)
     }
 
-    /// Returns the events of `bot`, split wherever it lost some or all of its stored state.
+    /// Returns the events that the simulated `bot` emitted, in slices. A new slice begins wherever
+    /// the bot lost some or all of its stored state.
     pub(super) fn storage_epochs(&self, bot: BotRef) -> impl Iterator<Item = &[(Instant, Event)]> {
         let cold = &self.hosts[bot.0].cold;
         split_at_offsets(&cold.events, &cold.storage_epoch_starts)
     }
 
-    /// Returns the posts delivered to `bot` in all its incarnations, in delivery order.
+    /// Returns the posts delivered to the simulated `bot` across all its restarts, in delivery
+    /// order.
     #[must_use]
     pub fn posts(&self, bot: BotRef) -> Vec<Post> {
         let posts = self.hosts[bot.0]
@@ -751,7 +767,8 @@ impl Network {
             .map_or([0; 32], |hash| hash.clone().finalize().into())
     }
 
-    /// Adds a note on `bot` to the log, if logging is enabled.
+    /// Adds a text note about `bot` to the simulation's event log, for display in sequence
+    /// diagrams. Does nothing if logging is disabled.
     pub(super) fn annotate(&mut self, bot: BotRef, text: impl Into<String>) {
         self.append_log(LogEntry::Note {
             bot: bot.0,
@@ -827,7 +844,8 @@ fn identity(index: usize) -> Identity {
     Identity::from_seed(seed)
 }
 
-/// Returns the identity that the adversary at `index` signs with.
+/// Returns the identity key with which the simulated adversary at bot index `index` signs.
+/// Depending on the attack, this can be another bot's key.
 fn adversary_identity(index: usize, attack: Attack) -> Identity {
     match attack {
         Attack::DuplicateIdentity { of } => identity(of),
@@ -835,7 +853,7 @@ fn adversary_identity(index: usize, attack: Attack) -> Identity {
     }
 }
 
-/// Formats the log note for a closed link.
+/// Formats the text that the simulation's event log shows when a link closes.
 pub(super) fn closed_text(link: LinkId, reason: impl core::fmt::Display) -> String {
     format!("{link:?} closed: {reason}")
 }

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::crypto::Random;
 
-/// A distribution of one-way latencies, sampled for each write.
+/// A distribution of one-way network latencies, which the simulator samples for each write to a
+/// connection.
 ///
 /// A stream delivers its bytes in order regardless of the samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,11 +28,11 @@ pub enum Latency {
     },
     /// A constant latency with occasional spikes, as on a wireless link or an overloaded host.
     LongTail {
-        /// Normal latency in milliseconds.
+        /// The usual one-way latency in milliseconds, outside of latency spikes.
         ms: u64,
         /// Latency of a spike in milliseconds.
         rare_ms: u64,
-        /// A spike has probability 1 / `one_in`.
+        /// The rarity of latency spikes: on average, one in this many samples is a spike.
         one_in: u32,
     },
 }
@@ -70,8 +71,8 @@ pub struct PathConfig {
     /// Bandwidth in bytes per second, or `None` for unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u32>,
-    /// Number of bytes in flight at which the writer blocks. Models the socket buffers of both
-    /// ends.
+    /// The number of bytes in flight on a simulated connection at which the writer blocks. This
+    /// models the socket buffers of sender and receiver.
     #[serde(default = "default_capacity")]
     pub capacity_bytes: usize,
 }

@@ -8,8 +8,8 @@ use std::sync::{Mutex, PoisonError};
 use crate::node::Monitor;
 use crate::recording::Recorder;
 
-/// A shared buffer that receives the recorded inputs and outputs of one run of a bot between
-/// restarts.
+/// A shared in-memory buffer for the flight recording of one simulated bot, from one start until
+/// the bot stops.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecordingBuffer(Arc<Mutex<Vec<u8>>>);
 

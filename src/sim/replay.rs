@@ -1,4 +1,5 @@
-//! Replays a flight recording against the current code.
+//! Feeds a node's recorded inputs to the current code, and checks that it produces the recorded
+//! outputs.
 //!
 //! A [`Replay`] feeds the recorded inputs to a new node, answers its crypto and randomness requests
 //! from the recording, and compares each output with the recorded one. It stops at the first
@@ -67,14 +68,15 @@ pub struct Replay {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplayStep {
-    /// The number of the input, counted from 1. Step 0 is the start of the node.
+    /// The position of the replayed input in the recording, counted from 1. Number 0 stands for the
+    /// start of the node.
     pub number: u64,
-    /// The time of the input on the host's monotonic clock.
+    /// The recorded time of the replayed input, on the host's monotonic clock.
     pub at: Instant,
     /// A human-readable description of the replayed input.
     pub input: String,
-    /// The value that the node returned for the input and the outputs polled afterwards, up to the
-    /// first difference from the recording.
+    /// The replayed node's return value and outputs for one input, as lines of text. The list stops
+    /// at the first difference from the recording.
     pub outputs: Vec<String>,
     /// The trace events that the input caused.
     pub events: Vec<TraceEvent>,
@@ -105,15 +107,18 @@ impl fmt::Display for ReplayStep {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Divergence {
-    /// The time of the input on the host's monotonic clock.
+    /// The time of the input at which the replay diverged from the recording, on the host's
+    /// monotonic clock.
     pub at: Instant,
-    /// The number of the input, counted from 1, or 0 for the start of the node.
+    /// The position in the recording of the input at which the replay diverged, counted from 1, or
+    /// 0 for the start of the node.
     pub input: u64,
     /// A description of what the node did according to the recording.
     pub expected: String,
     /// A description of what the node did instead during the replay.
     pub actual: String,
-    /// The most recent inputs, ending with the one that diverged.
+    /// Descriptions of the last few replayed inputs, ending with the one at which the replay
+    /// diverged from the recording.
     pub recent_inputs: Vec<String>,
 }
 
@@ -171,7 +176,8 @@ enum LineKind {
 #[derive(Default)]
 struct RecordedStep {
     crypto_results: Vec<CryptoResponse>,
-    /// The recorded return value and outputs of one input, each as a line of text with its kind.
+    /// The recorded return value and outputs of one input, as lines of text that are each tagged as
+    /// a return value or an output.
     lines: Vec<(LineKind, String)>,
 }
 
@@ -182,7 +188,8 @@ impl Replay {
         Self::with_config(recording, |_| {})
     }
 
-    /// Prepares a replay with a modified configuration, to find where the change affects the node.
+    /// Prepares to replay a recording with a modified node configuration, to find the first input
+    /// at which the modification changes the node's behaviour.
     ///
     /// Crypto results still come from the recording.
     #[must_use]
@@ -211,7 +218,8 @@ impl Replay {
         }
     }
 
-    /// Replays the next input. Returns `None` at the end of the recording or after a divergence.
+    /// Replays the next recorded input. Returns `None` at the end of the recording, or once the
+    /// node's behaviour has diverged from it.
     pub fn step(&mut self) -> Option<ReplayStep> {
         if self.divergence.is_some() {
             return None;
@@ -252,7 +260,8 @@ impl Replay {
         Some(step)
     }
 
-    /// Replays all inputs up to and including `at`, stopping early at a divergence.
+    /// Replays all recorded inputs up to and including the time `at`, stopping early if the node's
+    /// behaviour diverges from the recording.
     pub fn run_until(&mut self, at: Instant) -> Vec<ReplayStep> {
         let mut steps = Vec::new();
         while self.next_at().is_some_and(|next| next <= at) {
@@ -361,8 +370,8 @@ impl Replay {
         }
     }
 
-    /// Reads the recording up to the next input, and returns the recorded response to the current
-    /// one.
+    /// Reads from the recording everything that the node did in response to the current input,
+    /// stopping before the next input.
     fn next_segment(&mut self) -> RecordedStep {
         let mut segment = RecordedStep::default();
         while let Some(entry) = self

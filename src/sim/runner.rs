@@ -1,4 +1,5 @@
-//! Runs a scenario: sets up the network, applies the schedule and checks the invariants.
+//! Runs a simulation scenario: sets up the network, applies the scheduled workload and faults, and
+//! checks the invariants.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -31,17 +32,19 @@ use crate::protocol::overlay::{OverlayConfig, Topology};
 use crate::time::Instant;
 use crate::util::token_bucket::Rate;
 
-/// Suspended simulated hosts resume at random times within this period before the next burst of
-/// scheduled activity.
+/// When the simulator skips a long idle gap by suspending all hosts, each host wakes at a random
+/// time within this period before the gap ends.
 const RESUME_SPREAD: Duration = Duration::from_secs(120);
-/// Time that simulated bots get to connect before the first scheduled step, in a static topology.
+/// The time that simulated bots in a static topology get to connect before workload and faults
+/// begin.
 const WARM_UP: Duration = Duration::from_secs(20);
-/// Time that simulated bots get to connect before the first scheduled step if they use the overlay,
-/// and so must discover and persist addresses.
+/// The time that simulated bots get to connect before workload and faults begin, if they use the
+/// overlay and so must first discover and persist addresses.
 const OVERLAY_WARM_UP: Duration = Duration::from_secs(120);
 /// Interval at which the simulated bot owners vote on membership proposals and issue invitations.
 const OWNER_INTERVAL: Duration = Duration::from_secs(60);
-/// Time allowed for the posts that test recovery at the end of a run to reach all bots.
+/// The time allowed for a final test post from each bot to reach all other bots, when a simulation
+/// run checks recovery from its faults.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of running a [`Scenario`].
@@ -50,7 +53,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct RunReport {
     /// The network in its final state.
     pub net: Network,
-    /// The end of the warm-up phase, from which the times of the scheduled steps are measured.
+    /// The simulation time at which the warm-up phase ended. The times of the scheduled operations
+    /// and faults are relative to it.
     pub started: Instant,
     /// The violated invariants. Empty if the run passed.
     pub violations: Vec<Violation>,
@@ -160,11 +164,13 @@ struct Runner<'a> {
     /// The bootstrap peer of each bot, if the overlay is enabled.
     contacts: BTreeMap<usize, BotRef>,
     dead: BTreeSet<usize>,
-    /// Bots whose disk was replaced, and which need a current peer address at their next start.
+    /// The simulated bots whose disk was replaced. They must be given a peer's current address at
+    /// their next start, to rejoin the overlay.
     replaced_disks: BTreeSet<usize>,
     published: PublishHistory,
     data_model: DataModel,
-    /// Present if the scenario uses voting.
+    /// The model of the simulated bot owners who vote on membership. `None` if the scenario has a
+    /// fixed member list.
     voting_model: Option<VotingModel>,
     stats: RunStats,
 }
@@ -276,7 +282,8 @@ impl<'a> Runner<'a> {
         self.started = self.net.now();
     }
 
-    /// Gives each honest bot a random earlier honest bot as its bootstrap peer.
+    /// Assigns each honest simulated bot a bootstrap peer, chosen at random among the honest bots
+    /// with a lower index.
     ///
     /// Adversaries do not run discovery, so they dial up to two earlier honest bots instead.
     fn assign_contacts(&mut self) {
@@ -297,7 +304,8 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Gives a starting bot its dial targets, and its bootstrap peer if it has no stored addresses.
+    /// Configures whom a starting simulated bot connects to: its statically assigned peers and, if
+    /// it has no stored addresses, its bootstrap peer.
     fn configure_peers(&mut self, bot: usize, is_new: bool) {
         for &(from, to) in &self.dials {
             if from.0 == bot {
@@ -309,7 +317,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Gives `bot` the current address of `to`.
+    /// Adds the current address of the simulated bot `to` to the address book of `bot`.
     fn add_peer_address(&mut self, bot: usize, to: BotRef) {
         let (peer, address) = (self.net.id(to), self.net.address(to.0));
         if self.net.is_up(BotRef(bot)) && bot != to.0 {
@@ -319,7 +327,8 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Picks a running member other than `bot`, as a source of an address or an invitation.
+    /// Picks a random running member other than `bot`, from which `bot` can get a bootstrap address
+    /// or an invitation in the simulation.
     ///
     /// The choice is random because a bot may not know yet that it was removed. A retry then has a
     /// chance of picking a real member.
@@ -342,8 +351,8 @@ impl<'a> Runner<'a> {
         self.run_until(start + Duration::from_secs(self.scenario.seconds));
     }
 
-    /// Advances the simulation to `end`. If the scenario confines activity to short windows,
-    /// suspends all hosts during a long idle gap.
+    /// Advances the simulation to the time `end`. If the scenario confines activity to short
+    /// windows and `end` is far away, all hosts are suspended in between.
     fn run_until(&mut self, end: Instant) {
         if let Some(activity_windows) = self.scenario.activity_windows {
             let pause_at = self.net.now() + Duration::from_secs(activity_windows.seconds);
@@ -363,8 +372,8 @@ impl<'a> Runner<'a> {
         self.run_with_owners_until(end);
     }
 
-    /// Advances the simulation to `end`, letting the simulated owners vote and invite periodically
-    /// if the scenario uses membership voting.
+    /// Advances the simulation to the time `end`. If membership is decided by voting, the simulated
+    /// bot owners periodically cast votes and issue invitations on the way.
     fn run_with_owners_until(&mut self, end: Instant) {
         while self.voting_model.is_some() && self.net.now() < end {
             self.net.run_until(end.min(self.net.now() + OWNER_INTERVAL));
@@ -524,7 +533,8 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Restarts `bot` at a new address, and updates the bots that have it as a dial target.
+    /// Restarts the simulated `bot` at a new network address, and gives that address to the bots
+    /// that are configured to dial it.
     fn change_address(&mut self, bot: usize) {
         let was_up = self.net.hosts[bot].actor.is_some();
         self.apply_step(0, &ScheduleStep::Stop { bot });
@@ -601,7 +611,8 @@ impl<'a> Runner<'a> {
         model.is_none_or(|model| model.has_quorum_without(&self.net, bot, &self.dead))
     }
 
-    /// Returns `true` if a permanently crashed bot has not been removed yet.
+    /// Returns `true` if a simulated bot that has crashed permanently has not been voted out of the
+    /// community yet.
     fn has_dead_member(&self) -> bool {
         self.voting_model
             .as_ref()
@@ -614,8 +625,9 @@ impl<'a> Runner<'a> {
             .is_some_and(|model| model.is_pending_applicant(bot))
     }
 
-    /// Ends a run: lifts all faults, waits for convergence, makes every honest bot publish a probe
-    /// post, and checks the reference models of data and membership.
+    /// Finishes a simulation run: lifts all faults, waits for convergence, makes every honest bot
+    /// publish a test post, and compares the replicated data and the membership with their
+    /// reference models.
     fn settle(&mut self) {
         self.net.heal();
         for bot in 0..self.scenario.bots {
@@ -674,8 +686,8 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Checks the invariants against the event history, and adds the violations of enabled
-    /// invariants that the data and membership reference models found.
+    /// Returns all invariant violations of a simulation run: those found in the bots' event
+    /// histories, and those found by the reference models of data and membership.
     fn collect_violations(&mut self) -> Vec<Violation> {
         let selected = &self.scenario.invariants;
         let mut violations = check_invariants(&self.net, selected, &self.published, &self.dials);

@@ -1,4 +1,5 @@
-//! Declarative scenarios: a community, its workload, its faults and the invariants to check.
+//! Declarative simulation scenarios: a community of bots, a workload, the faults to inject and the
+//! invariants to check.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -23,7 +24,7 @@ use crate::protocol::overlay::Topology;
 pub enum SimTopology {
     /// A static tree in which each bot dials its parent.
     Tree {
-        /// Number of children per bot, from 1 to 32.
+        /// Number of children per bot in the simulated tree topology, from 1 to 32.
         children: usize,
     },
     /// A star topology in which every bot dials bot 0. Limited to 33 bots.
@@ -33,11 +34,11 @@ pub enum SimTopology {
     /// A ring topology in which every bot dials the bot with the previous index, and bot 0 dials
     /// the last bot.
     Ring,
-    /// The overlay in hub mode. Each bot starts with the address of one peer, and the bots form a
-    /// spanning tree themselves.
+    /// A self-organising tree topology (the overlay's hub mode). Each bot starts with the address
+    /// of one peer, and the bots form a spanning tree themselves.
     Hub,
-    /// The overlay in p2p mode. Each bot starts with the address of one peer, and the bots form a
-    /// mesh themselves.
+    /// A self-organising mesh topology (the overlay's p2p mode). Each bot starts with the address
+    /// of one peer, and the bots choose their neighbours themselves.
     PeerToPeer,
 }
 
@@ -63,12 +64,12 @@ impl SimTopology {
     }
 }
 
-/// Posts that random honest bots publish at random times.
+/// A simulated workload of broadcast posts, which random honest bots publish at random times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct PostWorkload {
-    /// Total number of posts.
+    /// Total number of posts to publish in one simulation run.
     pub count: u32,
     /// Size of each post body in bytes.
     pub bytes: usize,
@@ -82,15 +83,17 @@ impl PostWorkload {
     }
 }
 
-/// Puts and deletes that random honest bots make at random times.
+/// A simulated workload of puts and deletes in the replicated store, which random honest bots
+/// perform at random times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct WriteWorkload {
-    /// Total number of writes. On average, one in three is a delete.
+    /// Total number of writes to the replicated store in one simulation run. On average, one in
+    /// three is a delete.
     pub count: u32,
-    /// Number of distinct keys that the workload writes: per bot in the per-author namespace, and
-    /// in total in the shared namespace.
+    /// Number of distinct keys that the simulated workload uses in each of its two namespaces: one
+    /// where each bot has its own values, and one that all bots share.
     pub keys: u32,
     /// Maximum size of a value in bytes.
     pub bytes: usize,
@@ -111,7 +114,7 @@ impl WriteWorkload {
 pub struct ChatWorkload {
     /// Total number of user messages in one run.
     pub count: u32,
-    /// The texts from which each message is chosen at random.
+    /// The pool of texts from which each simulated user message is chosen at random.
     pub texts: Vec<String>,
 }
 
@@ -124,7 +127,8 @@ impl ChatWorkload {
     }
 }
 
-/// Makes one bot of a [`Scenario`] Byzantine.
+/// Specifies that one bot of a simulation [`Scenario`] is Byzantine, and which attack it carries
+/// out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -147,7 +151,7 @@ impl AdversarySpec {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum InjectedBug {
-    /// Hosts acknowledge a write before it is durable.
+    /// Injected bug: the simulated hosts acknowledge a disk write before it is durable.
     AckBeforeDurable,
     /// Injected bug: the simulator panics at the third step of the schedule.
     Panic,
@@ -170,24 +174,24 @@ pub struct Scenario {
     /// A free-form description of the scenario.
     #[serde(default)]
     pub description: String,
-    /// Number of bots, including adversaries and applicants.
+    /// Total number of simulated bots, including Byzantine ones and those that join later.
     pub bots: usize,
     /// How the bots are connected.
     pub topology: SimTopology,
-    /// The network path between any two bots.
+    /// The latency and bandwidth of the simulated network between any two bots.
     #[serde(default)]
     pub path: PathConfig,
     /// Time for a write to become durable, in milliseconds. Defaults to 1.
     #[serde(default = "default_disk_ms")]
     pub disk_ms: u64,
-    /// Length in seconds of the period in which random workload and faults start. Follow-up steps,
-    /// such as the restart after a crash, may come later.
+    /// Length in seconds of the simulation phase in which random operations and faults are started.
+    /// Follow-up steps, such as the restart after a crash, may come later.
     pub seconds: u64,
     /// Length in seconds of the fault-free period before the invariants are checked. Defaults to
     /// 900.
     #[serde(default = "default_settle_seconds")]
     pub settle_seconds: u64,
-    /// Posts to publish at random times, if any.
+    /// The workload of posts that random bots publish at random times, or `None` for no posts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub posts: Option<PostWorkload>,
     /// Messages per second that a bot accepts on each link, or `None` for the node's default.
@@ -200,11 +204,12 @@ pub struct Scenario {
     /// The namespaces that all bots replicate, for use by an [`App`](super::App).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespaces: Option<Namespaces>,
-    /// Random user messages. Ignored if the bots have no [`App`](super::App).
+    /// The workload of chat messages that simulated users send to random bots. Ignored if the bots
+    /// have no [`App`](super::App).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chat: Option<ChatWorkload>,
-    /// Enables join/leave voting, which requires an overlay topology. If `None`, the member list is
-    /// static.
+    /// Makes the simulated members vote on admissions and removals, which requires an overlay
+    /// topology. If `None`, the member list is fixed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voting: Option<VotingConfig>,
     /// Confines the random workload and faults to short time windows. If `None`, they can happen at
@@ -218,10 +223,10 @@ pub struct Scenario {
     /// ones.
     #[serde(default)]
     pub schedule: Schedule,
-    /// The Byzantine bots.
+    /// The bots of the scenario that are Byzantine, each with its attack.
     #[serde(default)]
     pub adversaries: Vec<AdversarySpec>,
-    /// The invariants to check. Must not be empty.
+    /// The invariants to check at the end of each simulation run. Must not be empty.
     pub invariants: Vec<Invariant>,
     /// Whether to use real cryptography instead of [`InsecureCrypto`](super::InsecureCrypto).
     #[serde(default)]
@@ -328,7 +333,9 @@ impl Scenario {
         }
     }
 
-    /// Turns the last founder into an [`Attack::DataReplayer`], and removes voting and applicants.
+    /// Makes the scenario's last founding member Byzantine, with the attack
+    /// [`Attack::DataReplayer`]. Membership becomes fixed: there is no voting, and no bot joins
+    /// later.
     ///
     /// Voting is removed because the adversary never votes. In a small community that exhausts the
     /// fault tolerance, so one lost disk would stop the ledger.
@@ -348,7 +355,8 @@ impl Scenario {
         self
     }
 
-    /// Generates the schedule for `seed`: the fixed steps, plus the random workload and faults.
+    /// Generates the list of timed operations and faults for one simulation run: the scenario's
+    /// fixed steps, plus random ones derived from `seed`.
     ///
     /// The scenario must be [valid](Self::validate).
     #[must_use]

@@ -1,5 +1,5 @@
-//! Schedules of simulated workload and faults: their random generation, and the minimisation of
-//! failing ones.
+//! Timed lists of operations and faults for simulation runs: their random generation, and the
+//! minimisation of a list that makes a run fail.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -22,32 +22,34 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
 pub enum ScheduleStep {
-    /// Publishes a post. Skipped if the bot is down, paused or busy.
+    /// Makes a simulated bot publish a post. Skipped if the bot is down, suspended or blocked by
+    /// backpressure.
     Publish {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot that publishes the post.
         bot: usize,
         /// Size of the post body in bytes.
         bytes: usize,
     },
     /// Crashes a bot.
     Crash {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot to crash.
         bot: usize,
-        /// The point at which the crash happens.
+        /// When the injected crash happens, relative to the bot's next disk write.
         point: FaultPoint,
     },
-    /// Restarts a bot from its stored state and redials its peers. If the bot is still up, this
-    /// only cancels a pending crash.
+    /// Restarts a simulated bot from its stored state and redials its peers. If the bot is still
+    /// running because an injected crash has not triggered yet, this only cancels that crash.
     Restart {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot to restart.
         bot: usize,
     },
     /// Shuts a bot down gracefully.
     Stop {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot to shut down.
         bot: usize,
     },
-    /// Partitions the network. Unlisted bots form one more partition.
+    /// Partitions the simulated network into the given groups of bots. All unlisted bots form one
+    /// more group.
     Partition {
         /// The indices of the bots in each partition.
         partitions: Vec<Vec<usize>>,
@@ -63,21 +65,21 @@ pub enum ScheduleStep {
     Heal,
     /// Suspends a bot's simulated host for a while, like a sleeping laptop.
     Pause {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot to suspend.
         bot: usize,
-        /// Duration of the fault in milliseconds.
+        /// How long the simulated host stays suspended, in milliseconds.
         ms: u64,
     },
-    /// Steps the monotonic clock of a host.
+    /// Makes the monotonic clock of a simulated host jump forwards or backwards.
     JumpClock {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot whose clock jumps.
         bot: usize,
         /// Size of the clock jump in milliseconds. Negative values go backwards.
         ms: i64,
     },
     /// Sets the drift of a host's monotonic clock.
     SetDrift {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot whose clock drifts.
         bot: usize,
         /// The clock's drift in parts per million. A positive value makes it run fast.
         ppm: i32,
@@ -92,25 +94,26 @@ pub enum ScheduleStep {
         /// Time for a write to become durable, in milliseconds.
         ms: u64,
     },
-    /// Crashes a bot permanently. With membership voting, this is skipped if the remaining voters
-    /// would not form a quorum.
+    /// Crashes a simulated bot permanently. If membership is decided by voting, the crash is
+    /// skipped when the remaining voters would not form a quorum.
     Kill {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot to crash permanently.
         bot: usize,
     },
     /// Blocks traffic to the listed bots from all other bots. The reverse direction stays open.
     BlockInbound {
-        /// Indices of the bots that stop receiving.
+        /// Indices of the simulated bots whose incoming traffic is blocked.
         bots: Vec<usize>,
     },
-    /// Resets random open streams, losing the bytes in flight.
+    /// Resets a random selection of the open simulated connections, losing the bytes in flight.
     BreakLinks {
         /// Probability that each open stream is reset, in percent.
         percent: u32,
     },
-    /// Offsets the wall clock of a host. Its timers are unaffected.
+    /// Sets a simulated host's wall clock to a wrong time. The host's monotonic clock and timers
+    /// are unaffected.
     SetClockOffset {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot whose wall clock is changed.
         bot: usize,
         /// Offset of the wall clock from the correct time in milliseconds. 0 corrects the clock.
         ms: i64,
@@ -118,61 +121,65 @@ pub enum ScheduleStep {
     /// Makes a bot write a unique value to the replicated store. Skipped unless the scenario has a
     /// `writes` workload and the bot is a running member.
     Put {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot that writes the value.
         bot: usize,
         /// The key to write in the replicated store.
         key: DataKey,
-        /// Size of the value in bytes. Values over 32 bytes are replicated as blobs.
+        /// Size in bytes of the value to write to the replicated store. Values over 32 bytes are
+        /// stored and transferred separately, as blobs.
         bytes: usize,
     },
     /// Makes a bot delete a value from the replicated store, if it exists. Skipped under the same
     /// conditions as [`Put`](Self::Put).
     Delete {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot that deletes the value.
         bot: usize,
         /// The key to delete from the replicated store.
         key: DataKey,
     },
     /// Sends a user message to a bot's [`App`](super::App). Skipped if the bot is down or paused.
     SendText {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot that receives the user's message.
         bot: usize,
         /// The text that the user sends to the bot.
         text: String,
     },
-    /// Fills a disk, so that no write becomes durable for a while.
+    /// Simulates a full disk, so that none of a bot's writes becomes durable for a while.
     FillDisk {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot whose disk is full.
         bot: usize,
-        /// Duration of the fault in milliseconds.
+        /// How long the simulated disk stays full, in milliseconds.
         ms: u64,
     },
     /// Takes a backup of a bot's stored state.
     BackUpDisk {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot whose disk is backed up.
         bot: usize,
     },
     /// Crashes a bot and replaces its stored state with the latest [backup](Self::BackUpDisk).
     ReplaceDisk {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot whose disk is replaced.
         bot: usize,
-        /// If `true`, the backup is lost too, so the replacement disk is empty.
+        /// If `true`, the simulated bot loses its backup as well as its disk, and is left with no
+        /// stored state.
         backup_lost: bool,
     },
     /// Restarts a bot at a new address. Dials to its previous address fail.
     ChangeAddress {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot that moves to a new address.
         bot: usize,
     },
-    /// Makes the owners of the other bots propose and vote for a member's removal. Requires
-    /// membership voting, and is skipped if the remaining voters would not form a quorum.
+    /// Makes the simulated owners of the other bots propose and vote for a member's removal.
+    /// Requires a scenario with membership voting, and is skipped if the remaining voters would not
+    /// form a quorum.
     Remove {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot to vote out of the community.
         bot: usize,
     },
-    /// Makes a member invite an applicant or a removed bot. Requires voting.
+    /// Makes a simulated member invite a new or previously removed bot to the community. Requires a
+    /// scenario with membership voting.
     Invite {
-        /// Index of the bot that the step applies to.
+        /// Index of the simulated bot to invite to the community.
         bot: usize,
     },
 }
@@ -214,7 +221,8 @@ impl ScheduleStep {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TimedStep {
-    /// Milliseconds after the end of the warm-up phase.
+    /// When the operation or fault is applied, in milliseconds after the end of the simulation's
+    /// warm-up phase.
     pub at_ms: u64,
     /// The operation or fault to apply to the simulated network.
     #[serde(rename = "do")]
@@ -233,7 +241,7 @@ pub struct Faults {
     /// Number of times that traffic between two bots is blocked in one direction, for up to a
     /// minute.
     pub blocks: u32,
-    /// Number of suspensions of a host, for up to two minutes.
+    /// Number of times per simulation run that a host is suspended, for up to two minutes each.
     pub pauses: u32,
     /// Number of times that a host's monotonic clock jumps, by up to an hour forwards or five
     /// minutes backwards.
@@ -243,7 +251,7 @@ pub struct Faults {
     pub clock_jumps: u32,
     /// Number of changes of a host's clock rate, by up to ±10 %.
     pub drifts: u32,
-    /// Number of bots that crash at the same instant and never restart.
+    /// Number of simulated bots that all crash at one random instant and never restart.
     pub permanent_crashes: u32,
     /// Number of rolling restarts of all bots, five seconds apart.
     pub rolling_restarts: u32,
@@ -252,28 +260,29 @@ pub struct Faults {
     pub one_way_partitions: u32,
     /// Number of times that a random 15% of all open connections are reset.
     pub link_breaks: u32,
-    /// Number of permanent wall-clock offsets of up to ±11 hours, so any two hosts differ by less
-    /// than a day.
+    /// Number of times that a simulated host's wall clock is permanently set wrong. Each error is
+    /// at most ±11 hours, so any two hosts differ by less than a day.
     pub clock_offsets: u32,
-    /// Number of wall-clock offsets of minutes, hours or years, corrected within three days.
+    /// Number of times that a simulated host's wall clock is set wrong by minutes, hours or years,
+    /// and corrected within three days.
     pub temporary_clock_offsets: u32,
-    /// Number of shutdowns of a bot for one to five weeks.
+    /// Number of times per simulation run that a bot is shut down for one to five weeks.
     pub long_outages: u32,
     /// Number of times that a bot's disk is full, for up to an hour.
     pub full_disks: u32,
     /// Number of disk failures followed by a restore from a backup of random age.
     pub backup_restores: u32,
-    /// Number of disk failures without a backup.
+    /// Number of times per simulation run that a bot loses its disk and has no backup.
     pub lost_disks: u32,
-    /// Number of address changes of a bot.
+    /// Number of times per simulation run that a bot moves to a new network address.
     pub address_changes: u32,
 }
 
 /// The distribution from which the times of a scenario's random operations and faults are drawn.
 pub(super) struct StepTimes {
     duration_ms: u64,
-    /// Sorted start times of the windows to which random operations and faults are confined. Empty
-    /// if they can happen at any time.
+    /// The sorted start times of the periods within which a simulation's random operations and
+    /// faults must happen. Empty if they can happen at any time.
     window_starts: Vec<u64>,
     window_ms: u64,
 }
@@ -303,8 +312,8 @@ impl StepTimes {
         self.window_starts[window] + rng.below(self.window_ms)
     }
 
-    /// Returns a time in the first activity window that starts at or after `at`, or `at` if there
-    /// is none.
+    /// Picks a time for a simulated operation or fault, within the first period of activity that
+    /// starts at or after `at`. Returns `at` if there is no such period.
     fn sample_after(&self, at: u64, rng: &mut Random) -> u64 {
         let next = self
             .window_starts
@@ -313,22 +322,24 @@ impl StepTimes {
     }
 }
 
-/// Short periods of activity, between which all hosts are suspended.
+/// Confines a simulation's workload and faults to short periods of activity, between which all
+/// hosts are suspended.
 ///
 /// Suspended hosts generate no events, which makes it cheap to simulate months.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ActivityWindows {
-    /// Number of activity windows, which are placed at random times in the run.
+    /// Number of periods of activity, which are placed at random times in the simulation run.
     pub count: u32,
-    /// Length of an activity window in seconds. Hosts are suspended this long after the last
-    /// scheduled operation or fault.
+    /// Length in seconds of each period of activity in the simulation. It is also how long the
+    /// hosts keep running after an operation or fault before they are suspended.
     pub seconds: u64,
 }
 
 impl ActivityWindows {
-    /// Creates a configuration of `count` activity windows of `seconds` seconds each.
+    /// Creates a configuration that confines a simulation's workload and faults to `count` periods
+    /// of `seconds` seconds each.
     #[must_use]
     pub const fn new(count: u32, seconds: u64) -> Self {
         Self { count, seconds }
@@ -532,8 +543,8 @@ impl Schedule {
         }
     }
 
-    /// Appends random membership changes to the schedule: invitations of `applicants`, and key
-    /// losses and removals among the `honest` founding members.
+    /// Appends random membership changes to the simulation's schedule: invitations for the bots in
+    /// `applicants`, and lost identity keys and removals among the `honest` founding members.
     pub(super) fn add_membership_changes(
         &mut self,
         voting: &VotingConfig,
@@ -563,7 +574,8 @@ impl Schedule {
         }
     }
 
-    /// Returns the smallest schedule found for which `fails` returns `true`.
+    /// Minimises a failing fault schedule: returns the smallest schedule found for which the
+    /// predicate `fails` still returns `true`.
     ///
     /// Removes chunks of decreasing size, as in ddmin (Zeller and Hildebrandt, "Simplifying and
     /// Isolating Failure-Inducing Input", 2002), and then rounds the times. `fails` is called at

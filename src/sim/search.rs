@@ -1,5 +1,5 @@
-//! Tries random seeds until an application fails in a simulation run, and minimises that run's
-//! schedule.
+//! Searches for a random seed with which an application fails in simulation, and minimises the
+//! failing run's list of operations and faults.
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -25,9 +25,10 @@ pub(super) const MAX_SHRINK_RUNS: usize = 300;
 pub struct Counterexample {
     /// The seed of the failing run.
     pub seed: u64,
-    /// The violated invariant, the property's error, or the panic message.
+    /// A description of why the simulation run failed: the violated invariant, the error from the
+    /// test's own check, or the panic message.
     pub failure: String,
-    /// The shortest schedule found that still fails.
+    /// The shortest list of operations and faults found that still makes the simulation run fail.
     pub schedule: Schedule,
     /// Number of steps in the failing schedule before it was minimised.
     pub original_steps: usize,
@@ -63,7 +64,7 @@ impl fmt::Debug for Counterexample {
 impl core::error::Error for Counterexample {}
 
 impl Scenario {
-    /// Tests an application by running this scenario once per seed.
+    /// Tests an application by simulating this scenario once per random seed.
     ///
     /// Each honest bot runs an application created by `factory`, as described for
     /// [`Network::set_app`]. At the end of each run, when the network has settled and all bots

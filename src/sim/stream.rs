@@ -1,4 +1,5 @@
-//! A reliable, ordered byte stream between two bots, modelled as two bounded pipes.
+//! A simulated TCP-like connection between two bots: a reliable, ordered byte stream with a bounded
+//! buffer in each direction.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -15,7 +16,8 @@ use crate::time::Instant;
 pub(super) struct Segment {
     pub(super) arrives_at: Instant,
     pub(super) bytes: Bytes,
-    /// Index of the simulator's log entry for these bytes, if logging is enabled.
+    /// The index of this write's entry in the simulation's event log, or `None` if logging is
+    /// disabled.
     pub(super) log_index: Option<usize>,
 }
 
@@ -31,15 +33,16 @@ pub(super) struct Pipe {
     in_flight_bytes: usize,
     /// When the bandwidth-limited network path finishes transmitting the bytes accepted so far.
     free_at: Instant,
-    /// Whether the writer has closed its end. The reader sees EOF after the remaining bytes.
+    /// `true` if the writer has closed this direction of the simulated connection. The reader sees
+    /// EOF after the remaining bytes.
     pub(super) closing: bool,
     pub(super) last_arrival: Instant,
 }
 
 #[derive(Debug, Default)]
 struct Queues {
-    /// The writes in flight in this direction of the connection, except the oldest, which is stored
-    /// separately.
+    /// The writes in flight in this direction of the simulated connection, in order. The oldest one
+    /// is kept in a separate field instead.
     in_flight: VecDeque<Segment>,
     /// Writes that wait for space in the simulated socket buffer.
     backlog: VecDeque<Bytes>,
@@ -64,8 +67,8 @@ impl Pipe {
             .is_some_and(|queues| !queues.backlog.is_empty())
     }
 
-    /// Queues `written`, puts queued writes in flight while the simulated socket buffer has space,
-    /// and returns the number of bytes accepted.
+    /// Appends `written` to the writes waiting on a simulated connection, transmits waiting writes
+    /// while the socket buffer has space, and returns the number of bytes transmitted.
     ///
     /// `log` is called with the arrival time and content of each accepted write, and returns the
     /// index of its log entry, if any.
@@ -97,7 +100,8 @@ impl Pipe {
         self.in_flight_bytes - before
     }
 
-    /// Removes and returns the oldest write in flight if it has arrived by `now`.
+    /// Removes and returns the oldest write in flight on the simulated connection, if its bytes
+    /// have arrived by `now`.
     pub(super) fn pop_arrived(&mut self, now: Instant) -> Option<Segment> {
         let segment = self.first.take_if(|segment| segment.arrives_at <= now)?;
         if let Some(queues) = &mut self.queues {
@@ -117,7 +121,8 @@ impl Pipe {
             .chain(self.queues.iter().flat_map(|queues| &queues.in_flight))
     }
 
-    /// Closes the writing end and discards the writes that were not yet accepted.
+    /// Closes this direction of the simulated connection, and discards the writes that are still
+    /// waiting for space in the socket buffer.
     pub(super) fn abort(&mut self) {
         if let Some(queues) = &mut self.queues {
             queues.backlog.clear();
@@ -166,7 +171,7 @@ impl Pipe {
     }
 }
 
-/// One endpoint of a stream.
+/// One of the two endpoints of a simulated connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StreamEnd {
     pub(super) bot: usize,
@@ -177,7 +182,8 @@ pub(super) struct StreamEnd {
     pub(super) paused: bool,
 }
 
-/// A bidirectional stream. `pipes[i]` carries the bytes that `ends[i]` writes.
+/// A simulated bidirectional connection between two bots. `pipes[i]` carries the bytes that the
+/// endpoint `ends[i]` writes.
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) ends: [StreamEnd; 2],

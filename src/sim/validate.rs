@@ -1,4 +1,4 @@
-//! Range and consistency checks for scenarios and schedules.
+//! Range and consistency checks for simulation scenarios and their fault schedules.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -102,7 +102,8 @@ impl Scenario {
         Ok(())
     }
 
-    /// Rejects a scenario whose selected invariants would pass vacuously.
+    /// Rejects a simulation scenario that lists an invariant which it cannot exercise, so that the
+    /// check would pass vacuously.
     fn validate_invariants(&self) -> Result<(), ScenarioError> {
         if self.invariants.is_empty() {
             return invalid("invariants", "empty", "at least one invariant is required");

@@ -1,4 +1,5 @@
-//! Simulated owners for scenarios with join/leave voting, and checks of the resulting membership.
+//! Simulates the bot owners who vote on admissions and removals, and checks the resulting
+//! membership.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -22,32 +23,35 @@ use crate::protocol::ledger::{
 };
 use crate::time::Instant;
 
-/// Time after which an applicant that has not joined gets a new invitation.
+/// The time after which the simulator invites a bot again if it has still not joined the community.
 const REINVITE_INTERVAL: Duration = Duration::from_secs(600);
-/// Validity period of an invitation.
+/// How long an invitation to the simulated community stays valid.
 const INVITATION_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// Join/leave voting in a [`Scenario`](super::Scenario), in place of a static member list.
+/// Settings for a simulation [`Scenario`](super::Scenario) in which members vote on admissions and
+/// removals, instead of having a fixed member list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct VotingConfig {
     /// Voting period of a proposal in seconds.
     pub window_seconds: u64,
-    /// Number of bots that join later by invitation. They have the highest indices, and all other
-    /// bots are founders.
+    /// Number of simulated bots that join the community later by invitation. They have the highest
+    /// bot indices, and all other bots are founding members.
     pub applicants: usize,
-    /// Number of applicants that replace a founder that lost its key, which the members then
-    /// remove.
+    /// Number of simulated founding members that lose their identity key. Each is voted out and
+    /// replaced by one of the bots that join later.
     ///
     /// Ignored if the scenario has adversaries, because both count against the fault tolerance.
     pub lost_keys: usize,
-    /// Number of times that a member is removed and invited again within four weeks.
+    /// Number of times per simulation run that a member is voted out and then invited again within
+    /// four weeks.
     pub removals: usize,
 }
 
 impl VotingConfig {
-    /// Creates a configuration with the given voting period and no membership changes.
+    /// Creates settings for simulated membership voting, with the given voting period and no
+    /// planned admissions or removals.
     #[must_use]
     pub const fn new(window_seconds: u64) -> Self {
         Self {
@@ -75,27 +79,30 @@ impl VotingConfig {
     }
 }
 
-/// The admissions and removals that the simulated bot owners want to vote for, and the removals
-/// that they have observed.
+/// The state of the simulated bot owners: which admissions and removals they intend to vote for,
+/// and which removals they have seen take effect.
 #[derive(Default)]
 pub(super) struct VotingModel {
-    /// Applicants that have not been invited yet.
+    /// The indices of the simulated bots that are to join the community later and have not been
+    /// invited yet.
     applicants: BTreeSet<usize>,
     /// Bots that the simulated owners currently want to vote out of the community.
     to_remove: BTreeSet<usize>,
     /// Bots that the simulated owners wanted to vote out at any time during the run.
     ever_to_remove: BTreeSet<usize>,
-    /// Bots that should join, with the time of their latest invitation.
+    /// The simulated bots that are waiting to be admitted to the community, each with the time of
+    /// its latest invitation, if any.
     joining: BTreeMap<usize, Option<Instant>>,
     /// The height up to which the membership ledger's blocks have been checked for member removals.
     checked_height: u64,
-    /// Member removals for which no member has produced a proof yet, each as the proposal id and
-    /// the removed bot.
+    /// Removals from the simulated community for which no member has yet produced a verifiable
+    /// proof from its ledger. Each is given as proposal id and removed bot.
     unproven_removals: Vec<(StatementId, BotId)>,
     pub(super) violations: Vec<Violation>,
 }
 
-/// Returns `true` if `bot` is up and is a member according to its own ledger, or has no ledger.
+/// Returns `true` if the simulated `bot` is running and considers itself a member: its membership
+/// ledger lists it, or it has no ledger.
 pub(super) fn is_member(net: &Network, bot: BotRef) -> bool {
     let is_known = || {
         net.node(bot)
@@ -105,8 +112,8 @@ pub(super) fn is_member(net: &Network, bot: BotRef) -> bool {
     net.is_up(bot) && (net.hosts[bot.0].cold.config.ledger.is_none() || is_known())
 }
 
-/// Returns `true` if `bot` is a member according to both its own ledger ([`is_member`]) and the
-/// longest ledger of any running bot.
+/// Returns `true` if the simulated `bot` considers itself a member ([`is_member`]), and the most
+/// up-to-date membership ledger among the running bots agrees.
 ///
 /// The writes of a bot that has not yet learned of its removal are not expected to survive.
 pub(super) fn is_current_member(net: &Network, bot: BotRef) -> bool {
@@ -127,7 +134,8 @@ fn active_members(net: &Network) -> Vec<BotRef> {
 }
 
 impl VotingModel {
-    /// Creates a model in which `applicants` have not been invited yet.
+    /// Creates the model of the simulated bot owners. `applicants` are the indices of the bots that
+    /// will be invited to join later.
     pub(super) fn new(applicants: impl IntoIterator<Item = usize>) -> Self {
         Self {
             applicants: applicants.into_iter().collect(),
@@ -139,13 +147,14 @@ impl VotingModel {
         self.applicants.contains(&bot)
     }
 
-    /// Makes the owners propose and vote for the removal of `bot`.
+    /// Makes the simulated bot owners propose and vote for the removal of `bot` from the community.
     pub(super) fn request_removal(&mut self, bot: usize) {
         self.to_remove.insert(bot);
         self.ever_to_remove.insert(bot);
     }
 
-    /// Returns `true` if the voters that can sign would still form a quorum without `bot`.
+    /// Returns `true` if the simulated community would still have a quorum of members able to vote
+    /// after losing `bot`.
     pub(super) fn has_quorum_without(
         &self,
         net: &Network,
@@ -180,7 +189,8 @@ impl VotingModel {
             >= ledger.state().numbers().quorum as usize
     }
 
-    /// Returns `true` if some member's ledger still lists a permanently crashed bot.
+    /// Returns `true` if some simulated member's ledger still lists a permanently crashed bot as a
+    /// member.
     pub(super) fn has_dead_member(&self, net: &Network, dead: &BTreeSet<usize>) -> bool {
         let states = active_members(net)
             .into_iter()
@@ -192,13 +202,15 @@ impl VotingModel {
         dead_members.next().is_some()
     }
 
-    /// Makes the owners invite `bot`, and cancels a request to remove it.
+    /// Makes the simulated bot owners invite `bot` to the community, and cancels any plan to vote
+    /// it out.
     pub(super) fn request_admission(&mut self, bot: usize) {
         self.to_remove.remove(&bot);
         self.joining.entry(bot).or_default();
     }
 
-    /// Requests the admission of every bot that has not crashed permanently.
+    /// Makes the simulated bot owners aim for every bot to be a member, except those that have
+    /// crashed permanently.
     pub(super) fn request_admission_of_all(&mut self, dead: &BTreeSet<usize>) {
         let returning: Vec<usize> = self
             .to_remove
@@ -318,7 +330,8 @@ impl VotingModel {
         });
     }
 
-    /// Returns the bots that need a new invitation now.
+    /// Returns the simulated bots that are waiting to join the community and should be sent a new
+    /// invitation now.
     pub(super) fn due_for_invitation(
         &mut self,
         net: &Network,
@@ -343,7 +356,8 @@ impl VotingModel {
             .collect()
     }
 
-    /// Makes `sponsor` create an invitation for `bot`.
+    /// Makes the simulated member `sponsor` create an invitation with which `bot` can join the
+    /// community.
     pub(super) fn invite(
         &mut self,
         net: &mut Network,
@@ -361,8 +375,8 @@ impl VotingModel {
         Some(Box::new(invitation))
     }
 
-    /// Proposes a change of the voting rules that all simulated owners approve, to test the
-    /// ledger's liveness. Returns the new rules.
+    /// Tests that the membership ledger still makes progress, by proposing a change of the voting
+    /// rules that all simulated owners will approve. Returns the proposed rules.
     pub(super) fn propose_final_amendment(&self, net: &mut Network) -> Option<Rules> {
         active_members(net).into_iter().find_map(|bot| {
             let rules = net.node(bot).ledger()?.state().rules().clone();
@@ -377,8 +391,8 @@ impl VotingModel {
         })
     }
 
-    /// Checks the membership at the end of a run, and that all bots have adopted the amended voting
-    /// rules `rules`.
+    /// Checks at the end of a simulation run that the expected bots are members, and that all have
+    /// adopted the voting rules `rules` from the run's final test proposal.
     pub(super) fn check_final_state(
         &mut self,
         net: &Network,

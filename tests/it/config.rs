@@ -20,7 +20,7 @@ fn identity(seed: u8) -> Identity {
     Identity::from_seed([seed; 32])
 }
 
-/// Returns the genesis of a community with one founder, signed with `crypto`.
+/// Returns a test genesis block for a community with one founding member, signed with `crypto`.
 fn genesis(founder: u8, crypto: &dyn CryptoProvider) -> Genesis {
     let founder = identity(founder);
     let params = Founding {
@@ -47,7 +47,8 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     ciborium::from_reader(bytes).map_err(|error| error.to_string())
 }
 
-/// Serialises `value`, which contains `genesis`, and flips one bit of the founder's signature.
+/// Serialises `value` and corrupts the genesis block embedded in it, by flipping one bit of the
+/// founding member's signature.
 fn encode_with_forged_signature(value: &impl Serialize, genesis: &Genesis) -> Vec<u8> {
     let mut bytes = encode(value);
     let genesis = genesis.to_bytes();

@@ -1,11 +1,13 @@
-//! Tests that the built-in crypto providers implement the strict signature rule L-9.
+//! Tests that the built-in crypto providers verify Ed25519 signatures as strictly as the
+//! specification requires (rule L-9).
 
 use ed25519_dalek::{Signature, VerifyingKey};
 use interbot::crypto::{CachingRustCrypto, CryptoProvider, RustCrypto, passes_strict_checks};
 use interbot::{BotId, Identity};
 use proptest::prelude::*;
 
-/// Verifies a signature independently: a canonical key, then `verify_strict` of `ed25519-dalek`.
+/// A reference Ed25519 verifier to compare the crate's own against: requires a canonically encoded
+/// key, then calls `verify_strict` of `ed25519-dalek`.
 fn reference_verify(key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
     let canonical =
         !(key[31] & 0x7f == 0x7f && key[1..31].iter().all(|b| *b == 0xff) && key[0] >= 0xed);
@@ -17,7 +19,8 @@ fn reference_verify(key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> boo
         })
 }
 
-/// Returns canonical and non-canonical encodings of points of small order.
+/// Returns canonical and non-canonical encodings of Ed25519 points of small order, as invalid test
+/// inputs.
 fn small_order_encodings() -> Vec<[u8; 32]> {
     let order_8 = [
         0x26, 0xe8, 0x95, 0x8f, 0xc2, 0xb2, 0x27, 0xb0, 0x45, 0xc3, 0xf4, 0x89, 0xf2, 0xef, 0x98,
@@ -84,7 +87,8 @@ fn signature_with_small_order_key_or_r_point_is_rejected() {
     }
 }
 
-/// Returns the signature with s + ℓ in place of s, which still satisfies the verification equation.
+/// Makes an Ed25519 signature non-canonical by adding the group order ℓ to its scalar s. The result
+/// still satisfies the verification equation.
 fn add_group_order(mut signature: [u8; 64]) -> [u8; 64] {
     let order = [
         0xed, 0xd3, 0xf5, 0x5c, 0x1a, 0x63, 0x12, 0x58, 0xd6, 0x9c, 0xf7, 0xa2, 0xde, 0xf9, 0xde,
@@ -114,7 +118,8 @@ fn signature_with_non_canonical_scalar_is_rejected() {
     }
 }
 
-/// The feature `legacy_compatibility` of `ed25519-dalek` must not affect verification.
+/// Checks that the crate's own Ed25519 checks reject a non-canonical scalar, so that the
+/// `legacy_compatibility` feature of `ed25519-dalek` cannot weaken verification.
 #[test]
 fn strict_checks_reject_non_canonical_scalar_without_dalek() {
     let key = *Identity::from_seed([1; 32]).id().as_bytes();

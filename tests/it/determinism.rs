@@ -1,5 +1,5 @@
-//! Determinism: the same seed and inputs produce the same bytes in every run and process, and the
-//! sans-IO crates use nothing that could change that.
+//! Tests that the same seed and inputs produce the same bytes in every run and process, and that
+//! the sans-IO crates use no source of nondeterminism.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -90,8 +90,8 @@ fn traces() -> String {
     lines
 }
 
-/// Simulates three founders that admit a fourth bot. Returns the bots' stored state, events and
-/// recordings, as text with hashes.
+/// Simulates three founding members admitting a fourth bot, for a determinism test. Returns a text
+/// summary, with hashes, of the bots' stored state, events and flight recordings.
 fn admission() -> String {
     let files = Rc::<RefCell<Vec<MemoryFile>>>::default();
     let all_files = files.clone();
@@ -131,7 +131,8 @@ fn admission() -> String {
     lines
 }
 
-/// Returns all output that must be identical between runs.
+/// Returns the combined output of the determinism test's simulations, which must be identical in
+/// every process.
 fn deterministic_output() -> String {
     format!("transcript {}\n{}{}", transcript(), admission(), traces())
 }
@@ -202,7 +203,8 @@ const BANNED: [&str; 14] = [
     "dbg!",
 ];
 
-/// The only lines outside of tests that may use `std` or a banned name, by file.
+/// The exceptions to the test that keeps the sans-IO code deterministic: for each file, the source
+/// lines that may use `std` or a banned identifier.
 const STD_ALLOWLIST: [(&str, &[&str]); 8] = [
     // Converts a time that the host has read. No clock is read here.
     (
@@ -248,8 +250,8 @@ const STD_ALLOWLIST: [(&str, &[&str]); 8] = [
     ),
 ];
 
-/// Returns `true` if `line` contains `name` as a whole identifier. A quoted name, such as that of a
-/// feature, does not count.
+/// Returns `true` if the source `line` contains `name` as a whole identifier. An occurrence in
+/// quotes, such as the name of a Cargo feature, does not count.
 fn mentions(line: &str, name: &str) -> bool {
     let is_identifier_char = |c: char| c.is_alphanumeric() || c == '_' || c == '"';
     line.match_indices(name).any(|(index, _)| {
@@ -273,8 +275,8 @@ fn without_tests(text: &str) -> String {
     format!("{code}{}{rest}", "\n".repeat(tests.lines().count() + 3))
 }
 
-/// Returns the lines of a file that use `std` or a banned name, ignoring comments, tests and
-/// allowed lines.
+/// Returns the lines of a source file that break the sans-IO rules by using `std` or a banned
+/// identifier. Comments, tests and allowlisted lines are ignored.
 fn violations(path: &str, text: &str) -> Vec<String> {
     let allowed = STD_ALLOWLIST
         .iter()

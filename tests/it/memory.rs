@@ -1,5 +1,5 @@
-//! Memory bounds: after each attack, the heap that a node retains is compared with what its limits
-//! allow.
+//! Tests of memory bounds: after each simulated attack, the heap memory that a node retains must be
+//! within what its configured limits allow.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +41,8 @@ fn node() -> Node {
     )
 }
 
-/// Returns the heap bytes that a node retains after `attack`, excluding the attacker's own.
+/// Runs `attack` against a node, and returns how many heap bytes the node retains afterwards.
+/// Memory held by the attacking test code is not counted.
 fn retained_bytes(attack: impl FnOnce(&mut Node)) -> i64 {
     let mut kept = None;
     let counted = measure(|| {
@@ -53,8 +54,9 @@ fn retained_bytes(attack: impl FnOnce(&mut Node)) -> i64 {
     counted.bytes_current
 }
 
-/// Polls the node until it is idle, and returns the bytes that it sent on `link`. Unless `reads` is
-/// set, they are not reported as written, which simulates a peer that does not read.
+/// Polls the node under test until it is idle, and returns the bytes that it sent on `link`. If
+/// `reads` is `false`, the writes are never acknowledged, which simulates a peer that does not
+/// read.
 fn drain(node: &mut Node, now: Instant, link: LinkId, reads: bool) -> Vec<u8> {
     let mut sent = Vec::new();
     while let Output::Do(action) = node.poll() {
@@ -73,7 +75,8 @@ fn drain(node: &mut Node, now: Instant, link: LinkId, reads: bool) -> Vec<u8> {
     sent
 }
 
-/// Advances time until the posts of the last two minutes have left the Plumtree cache.
+/// Advances the test's clock until the node has evicted all posts from its two-minute Plumtree
+/// broadcast cache.
 fn expire_post_cache(node: &mut Node, now: Instant) {
     for minute in 1..6 {
         node.handle_timeout(now + minute * Duration::from_secs(60));
@@ -105,7 +108,8 @@ fn dial_as(seed: u8, link_seed: u64) -> Link {
     )
 }
 
-/// Connects the member with this seed to the node, and returns both ends of the open link.
+/// Connects a test member, whose key is derived from `seed`, to the node. Returns the node's id for
+/// the link and the member's link state machine.
 fn connect(node: &mut Node, now: Instant, seed: u8, link_seed: u64) -> (LinkId, Link) {
     let id = node
         .handle_accepted(now, ChannelBinding::None)
@@ -251,8 +255,8 @@ fn handshake_challenge_cache_per_member_is_bounded() {
     assert_bound("challenge strings", bytes, 2 * 8 * KIB + 32 * KIB);
 }
 
-/// Rule L-24: handshake challenges are cached for members only, so non-members cannot use up
-/// memory.
+/// Checks that non-members cannot use up a node's memory by completing handshakes, because
+/// handshake challenges are cached only for members (L-24).
 #[test]
 fn authenticated_non_members_retain_no_memory() {
     let bytes = [4..=13, 4..=253].map(|non_members| {

@@ -71,7 +71,8 @@ fn module_graph() -> BTreeMap<String, BTreeSet<String>> {
     graph
 }
 
-/// Returns the modules that a file names after `crate::`, ignoring comments and its test module.
+/// Returns the top-level modules that a source file refers to through `crate::` paths, ignoring
+/// comments and the file's test module.
 fn used_modules(text: &str) -> Vec<String> {
     let lines: Vec<&str> = text.lines().collect();
     let starts_tests = |pair: &[&str]| {
@@ -141,8 +142,8 @@ fn no_module_imports_from_higher_layer() {
     }
 }
 
-/// Within one library, a type name identifies one type, so that it can be searched for. Test
-/// modules and programs have names of their own.
+/// Checks that no two types in one library have the same name, so that searching for a name finds
+/// one type. Test modules and programs are exempt.
 #[test]
 fn type_names_are_unique() {
     let mut all_names = BTreeSet::new();
@@ -205,8 +206,8 @@ fn declared_types(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Each file in `node/machines` may access only its own state machine. The applicant and admission
-/// files may also read the membership ledger.
+/// Checks that each source file in `node/machines` accesses only its own state machine. As an
+/// exception, the files that handle joining may also read the membership ledger.
 #[test]
 fn state_machines_interact_only_through_router() {
     let mut accesses = 0;

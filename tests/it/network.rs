@@ -1,4 +1,5 @@
-//! Whole nodes in the simulator: links, broadcast and commands under crashes, partitions and load.
+//! Tests of whole nodes in the simulator: links, broadcast and remote commands under crashes,
+//! partitions and load.
 #![cfg(feature = "sim")]
 
 use std::collections::BTreeSet;
@@ -605,7 +606,8 @@ fn backpressure_deadlock_in_ring_closes_one_link() {
     }
 }
 
-/// Returns the maximum latency of 30 posts from bot 1 through bot 0 to bot 2, in milliseconds.
+/// Simulates 30 posts that travel from bot 1 via bot 0 to bot 2, optionally while another member
+/// floods the network, and returns the highest latency in milliseconds.
 fn max_latency_millis(with_flooder: bool) -> u128 {
     let mut net = Network::new(21);
     net.set_crypto(InsecureCrypto);

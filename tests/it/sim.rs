@@ -31,7 +31,8 @@ fn config(count: usize) -> Config {
     )
 }
 
-/// Builds a star around bot 0 in which the last bot is an adversary.
+/// Builds a simulated network with a star topology around bot 0, in which the last bot is
+/// Byzantine.
 fn star(seed: u64, count: usize, attack: Attack) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
     let mut bots: Vec<BotRef> = (1..count).map(|_| net.add_bot(config(count))).collect();
@@ -383,7 +384,8 @@ fn scripted_adversary_sends_arbitrary_link_layer_record() {
     assert_eq!(close_reasons(&net, bots[0]), [PeerError::BadFrame.into()]);
 }
 
-/// Returns the wire encoding of `post` with its author replaced.
+/// Forges a post for a test: returns the wire encoding of `post` with a different author, which
+/// invalidates the signature.
 fn forged(post: &interbot::protocol::broadcast::Post, author: BotId) -> Vec<u8> {
     let (mut bytes, adversary) = (post.message().to_vec(), post.id().author);
     let index = bytes
@@ -668,8 +670,8 @@ fn delivery_invariants_detect_violations() {
     );
 }
 
-/// Runs nine honest bots and the given adversaries in an overlay, and asserts all overlay
-/// invariants.
+/// Simulates nine honest bots and the given adversaries with a self-organising overlay, and asserts
+/// that all overlay invariants hold.
 fn run_overlay_scenario(
     topology: SimTopology,
     adversaries: &[Attack],

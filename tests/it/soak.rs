@@ -2,7 +2,8 @@
 
 use interbot::sim::{ActivityWindows, Scenario};
 
-/// Runs the soak scenario for each seed, with a Byzantine member for even seeds.
+/// Runs the one-year soak simulation once per random seed. Runs with an even seed include a
+/// Byzantine member.
 fn run_soak(bots: usize, seeds: u64) {
     for seed in 1..=seeds {
         let mut scenario = Scenario::soak(bots);

@@ -1,4 +1,5 @@
-//! Trace events: fixed runs compared with golden files, the schema, and the bridge to `tracing`.
+//! Tests of the node's structured trace events: comparison with golden files, conformance to the
+//! schema, and forwarding to the `tracing` crate.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex};
@@ -48,11 +49,11 @@ impl Events {
     }
 }
 
-/// Two nodes that are connected in memory.
+/// A test fixture of two nodes that are connected in memory.
 struct Pair {
     nodes: [Node; 2],
     links: [Option<LinkId>; 2],
-    /// The stored state of the first node.
+    /// The simulated disk of the first of the two test nodes.
     disk: BTreeMap<Bytes, StorageItem>,
     events: Events,
 }
@@ -73,7 +74,8 @@ impl Pair {
         }
     }
 
-    /// Executes the pending actions of both nodes. Each node publishes a post when its link opens.
+    /// Executes the pending actions of both test nodes, and makes each node publish a post when the
+    /// link between them opens.
     fn round(&mut self, millis: u64) {
         let (
             now,
@@ -131,7 +133,8 @@ impl Pair {
     }
 }
 
-/// Traces a link from its dial to a graceful shutdown, with one post in each direction.
+/// Returns the trace events of a golden-file test in which two nodes connect, exchange one post
+/// each, and close the link by a graceful shutdown.
 fn link_lifecycle() -> Vec<TraceEvent> {
     let (config, identities) = config();
     let mut pair = Pair::new(&config, &identities);
@@ -155,8 +158,8 @@ fn link_lifecycle() -> Vec<TraceEvent> {
     pair.events.take()
 }
 
-/// Returns the trace events of a scenario with a restart from stored state, slow storage, and a
-/// peer that exceeds its rate limit.
+/// Returns the trace events of a golden-file test with a restart from stored state, slow storage,
+/// and a peer that exceeds its rate limit.
 fn backpressure() -> Vec<TraceEvent> {
     let (mut config, identities) = config();
     config.limits.max_unpersisted_posts = 1;
@@ -214,8 +217,9 @@ fn backpressure() -> Vec<TraceEvent> {
     pair.events.take()
 }
 
-/// Traces a single founder that amends the rules and then admits an applicant. Byte and storage
-/// events are omitted, because other traces cover them.
+/// Returns the trace events of a golden-file test in which a community's only member changes the
+/// voting rules and then admits a new bot. Events about raw network I/O and storage writes are
+/// filtered out, because other tests cover them.
 fn membership() -> Vec<TraceEvent> {
     static EVENTS: LazyLock<Vec<TraceEvent>> = LazyLock::new(|| {
         let (all, mut events) = (Events::default(), Vec::new());
@@ -278,7 +282,8 @@ fn membership() -> Vec<TraceEvent> {
     EVENTS.clone()
 }
 
-/// Traces two replicas that synchronise, followed by a write to one of them.
+/// Returns the trace events of a golden-file test in which two bots synchronise their key-value
+/// stores, and one then writes a value.
 fn data_sync() -> Vec<TraceEvent> {
     let (config, identities) = config();
     let namespaces = Namespaces::default()
@@ -310,7 +315,8 @@ fn data_sync() -> Vec<TraceEvent> {
         .collect()
 }
 
-/// Traces two bots that exchange HEADs, after which one calls a command on the other.
+/// Returns the trace events of a golden-file test in which two bots exchange status reports
+/// (HEADs), and one then calls a remote command on the other.
 fn command_call() -> Vec<TraceEvent> {
     let (config, identities) = config();
     let mut pair = Pair::new(&config, &identities);

@@ -1,4 +1,4 @@
-//! Attacks on data replication.
+//! Simulated attacks by a Byzantine member on the replication of the key-value store.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -20,8 +20,8 @@ use crate::wire::MessageKind;
 /// Maximum number of received key-value entries that the adversary keeps for replay attacks.
 const MAX_STORED_ENTRIES: usize = 4_096;
 
-/// A Byzantine member's replica of the key-value store. It follows the protocol except where its
-/// attack deviates.
+/// A simulated Byzantine member's replica of the key-value store. It follows the protocol except as
+/// required by the configured attack.
 pub(super) struct DataAdversary {
     attack: Attack,
     id: BotId,
@@ -100,8 +100,8 @@ impl DataAdversary {
         self.drive_replica(now, |replica, now| replica.handle_link_down(now, id))
     }
 
-    /// Handles a data replication message and returns the responses, or returns `None` for any
-    /// other message.
+    /// Lets the simulated adversary handle a data replication message, and returns its responses.
+    /// Returns `None` for other types of message.
     pub(super) fn handle_message(
         &mut self,
         now: Instant,
@@ -126,8 +126,8 @@ impl DataAdversary {
         }))
     }
 
-    /// Picks a random received key-value entry to replay, even if it has since been overwritten or
-    /// deleted.
+    /// Picks a random key-value entry that the simulated adversary received earlier, for a replay
+    /// attack. The entry may since have been overwritten or deleted.
     pub(super) fn replay_entry(&mut self) -> Option<Bytes> {
         let index = random_index(&mut self.rng, self.received.len());
         self.received.get(index).cloned()
@@ -174,7 +174,8 @@ impl DataAdversary {
         messages
     }
 
-    /// Returns the message to send in place of `message`, or `None` to withhold it.
+    /// Applies the simulated attack to an outgoing data replication message. Returns the message to
+    /// send instead, or `None` to withhold it.
     fn tamper(&self, to: LinkId, message: DataMessage) -> Option<DataMessage> {
         if self.attack != Attack::DataReplayer {
             return Some(message);

@@ -24,16 +24,16 @@ use crate::wire::MessageKind;
 /// Maximum number of received HEADs (signed member status reports) that the adversary keeps as
 /// material for forgeries, including outdated ones.
 const MAX_STORED_HEADS: usize = 256;
-/// Time without a newer heartbeat after which the adversary accepts any bot as the root of the
-/// overlay's spanning tree.
+/// How long the simulated adversary waits for a new heartbeat from the root of the overlay's
+/// spanning tree before it accepts another bot as the root.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(200);
 const DAY_MS: i64 = 24 * 3_600_000;
 
-/// Encoded messages and the links to send them on.
+/// The output of a simulated adversary: encoded messages, each with the link to send it on.
 pub(super) type AdversaryOutput = Vec<(LinkId, Bytes)>;
 
-/// The part of a Byzantine member that handles gossip and overlay messages. It follows the protocol
-/// except where its attack deviates.
+/// The part of a simulated Byzantine member that handles gossip and overlay messages. It follows
+/// the protocol except as required by the configured attack.
 pub(super) struct GossipAdversary {
     attack: Attack,
     id: BotId,
@@ -42,15 +42,15 @@ pub(super) struct GossipAdversary {
     started: Instant,
     received: VecDeque<RawHead>,
     rng: Random,
-    /// The address that the adversary advertises.
+    /// The network address that the simulated adversary advertises to the other members.
     address: Option<String>,
-    /// The latest heartbeat of the spanning tree's root, which the adversary claims as its parent,
-    /// and when the heartbeat was received.
+    /// The latest heartbeat from the root of the overlay's spanning tree, with its arrival time.
+    /// The simulated adversary relays it to pose as a direct child of the root.
     heartbeat: Option<(RootHeartbeat, Instant)>,
     /// Open links, with `true` for those that the adversary dialled.
     links: BTreeMap<LinkId, bool>,
-    /// The Plumtree broadcast state. Present only if the adversary forwards posts selectively and
-    /// takes part in the overlay.
+    /// The simulated adversary's Plumtree broadcast state. `None` unless the adversary takes part
+    /// in the overlay and its attack is to forward only some posts.
     plumtree: Option<Plumtree>,
 }
 
@@ -155,7 +155,8 @@ impl GossipAdversary {
         self.drive_heads(now, |heads, now| heads.handle_link_down(now, id))
     }
 
-    /// Handles a gossip message and returns the responses, or `None` for any other message.
+    /// Lets the simulated adversary handle a gossip message, and returns its responses. Returns
+    /// `None` for other types of message.
     pub(super) fn handle_message(
         &mut self,
         now: Instant,
@@ -191,8 +192,8 @@ impl GossipAdversary {
         }))
     }
 
-    /// Returns a message that replays a random received HEAD (a member's signed status) as if it
-    /// were fresh. One in eight is also altered.
+    /// Returns an attack message that presents a random, previously received status report (HEAD)
+    /// of a member as fresh. In one of eight cases the report is also tampered with.
     pub(super) fn forge(&mut self) -> Option<Bytes> {
         let index = random_index(&mut self.rng, self.received.len());
         let mut head = *self.received.get(index)?;
@@ -210,7 +211,8 @@ impl GossipAdversary {
         }))
     }
 
-    /// Forwards a post through Plumtree. Returns `None` if this adversary does not run Plumtree.
+    /// Makes the simulated adversary relay a received post through Plumtree broadcast. Returns
+    /// `None` if this adversary does not run Plumtree.
     pub(super) fn handle_post(
         &mut self,
         now: Instant,
@@ -237,8 +239,8 @@ impl GossipAdversary {
         self.plumtree.is_some()
     }
 
-    /// Returns a POSITION message in which the adversary claims to be a child of the spanning
-    /// tree's root, with room for the maximum number of children.
+    /// Returns an overlay POSITION message with which the simulated adversary lures children: it
+    /// claims to be directly below the spanning tree's root and to have maximum free capacity.
     fn position_message(&self) -> Option<Bytes> {
         let (heartbeat, _) = self.heartbeat?;
         let path = [heartbeat.root, self.id]
@@ -297,7 +299,8 @@ impl GossipAdversary {
         messages
     }
 
-    /// Calls `f` on Plumtree and returns its output, without the posts that the attack withholds.
+    /// Calls `f` on the simulated adversary's Plumtree broadcast state, and returns the resulting
+    /// messages except for the posts that the adversary censors.
     ///
     /// Plumtree considers those posts sent. An attack that withholds all posts also empties IHAVEs.
     fn drive_plumtree(&mut self, f: impl FnOnce(&mut Plumtree)) -> AdversaryOutput {

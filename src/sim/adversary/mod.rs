@@ -1,4 +1,4 @@
-//! Byzantine members, which hold a valid key but deviate from the protocol.
+//! Simulated Byzantine members, which hold a valid key but deviate from the protocol.
 //!
 //! An [`Adversary`] takes the place of a node on a simulated host. It is assembled from the same
 //! state machines as a node, and tampers with their inputs and outputs according to its [`Attack`].
@@ -39,11 +39,13 @@ pub enum Attack {
     /// The adversary does not attack by itself. With the feature `internals`, a test can script its
     /// messages.
     Scripted,
-    /// The adversary signs two different posts for each id, and sends each to half of its links.
+    /// The simulated adversary equivocates: it signs two different posts under each post id, and
+    /// sends each version to half of its peers.
     Equivocator,
-    /// The adversary publishes posts continuously.
+    /// The simulated adversary floods the community by publishing posts continuously.
     Flooder {
-        /// Posts that the flooder publishes per second, rounded up to a multiple of 10.
+        /// The number of posts that the flooding adversary publishes per second, rounded up to a
+        /// multiple of 10.
         posts_per_second: u32,
     },
     /// The adversary completes the handshake and then sends nothing, not even keepalive responses.
@@ -51,37 +53,40 @@ pub enum Attack {
     /// The adversary runs its link timers 1,000 times too fast, so it constantly pings, times out
     /// and rekeys.
     FastClock,
-    /// The adversary resends the last 64 posts that it received on all links, ten times per second.
+    /// Ten times per second, the simulated adversary resends its 64 most recently received posts to
+    /// all its peers.
     Replayer,
-    /// The adversary sends one byte per second.
+    /// The simulated adversary mounts a slowloris attack: it sends only one byte per second on each
+    /// link.
     SlowLoris,
     /// The adversary does not forward the posts and HEADs (signed status reports) of some authors.
     /// In an overlay, it also advertises itself as the best parent in the spanning tree.
     SelectiveForwarder {
-        /// Withholds the messages of about one in this many authors. 1 withholds all.
+        /// The adversary withholds the messages of about one in this many authors. A value of 1
+        /// censors all authors.
         drops_one_in: u32,
     },
     /// The adversary replays other members' HEADs (signed status reports) as fresh, and alters
     /// some, which invalidates their signatures.
     HeadForger,
-    /// The adversary replays superseded key-value entries, withholds others, and claims to have the
-    /// same Merkle root as each neighbour.
+    /// The simulated adversary attacks the replicated store: it replays superseded entries,
+    /// withholds other entries, and echoes each neighbour's Merkle root to appear in sync.
     DataReplayer,
     /// The adversary signs its HEADs (status reports) with timestamps from a wrong wall clock.
     ClockOffset {
-        /// Offset of the wall clock in days.
+        /// The error of the adversary's wall clock, in days.
         days: i32,
     },
-    /// The adversary uses the key of another bot, like a clone of its host that was started a
-    /// minute later.
+    /// The simulated adversary runs under an honest bot's identity key, as if a clone of that bot
+    /// had been started a minute after the original.
     DuplicateIdentity {
         /// Index of the honest bot whose key the adversary uses.
         of: usize,
     },
-    /// The adversary keeps dialling each peer many times in parallel, with a new non-member key for
-    /// each link.
+    /// The simulated adversary mounts a Sybil attack: it keeps opening many parallel connections to
+    /// each peer, each with a new key that is not a member's.
     Sybil {
-        /// Number of concurrent dials per peer.
+        /// The number of connections that the Sybil attacker opens to each peer in parallel.
         links: u32,
     },
 }
@@ -97,7 +102,8 @@ impl Attack {
         }
     }
 
-    /// Returns `true` if this attack withholds the messages of an author, given its first id byte.
+    /// Returns `true` if this simulated attack censors an author's messages. The decision depends
+    /// on the first byte of the author's id.
     pub(super) fn withholds(self, first_id_byte: u8) -> bool {
         match self {
             Self::SelectiveForwarder { drops_one_in } => {
@@ -108,16 +114,17 @@ impl Attack {
     }
 }
 
-/// Maximum number of received posts kept for replay.
+/// Maximum number of received posts that the simulated adversary keeps for replay attacks.
 const MAX_REPLAY_POSTS: usize = 64;
 /// Delay before an adversary redials a peer.
 const REDIAL_INTERVAL: Duration = Duration::from_secs(5);
 
 struct AdversaryLink {
     link: Link,
-    /// Bytes that [`Attack::SlowLoris`] has not sent yet.
+    /// The outgoing bytes that a slowloris attacker ([`Attack::SlowLoris`]) is still holding back.
     withheld: VecDeque<u8>,
-    /// Whether the handshake is over, after which [`Attack::Silent`] sends nothing.
+    /// `true` once this link's handshake is complete, from when an [`Attack::Silent`] adversary
+    /// sends nothing more.
     muted: bool,
 }
 
@@ -138,7 +145,7 @@ struct AdversaryDialTarget {
     dial_at: Instant,
 }
 
-/// A Byzantine member that runs in place of a node.
+/// A simulated Byzantine member, which a simulated host runs instead of an honest node.
 pub struct Adversary {
     attack: Attack,
     config: Config,
@@ -222,7 +229,7 @@ impl Adversary {
         self.attack
     }
 
-    /// Returns the open links and their peers.
+    /// Returns the adversary's open links, each with the id of the peer.
     pub fn links(&self) -> impl Iterator<Item = (LinkId, BotId)> {
         let open = |(id, state): (&LinkId, &Option<AdversaryLink>)| {
             let link = state
@@ -234,8 +241,8 @@ impl Adversary {
         self.links.iter().filter_map(open)
     }
 
-    /// Signs the adversary's next post. If `twin` is `true`, uses a second signer that issues the
-    /// same post ids, in order to equivocate.
+    /// Signs the simulated adversary's next post. If `twin` is `true`, the post is numbered by a
+    /// duplicate sequence counter, so that a test can create two different posts with the same id.
     pub fn sign(&mut self, body: &[u8], twin: bool) -> Post {
         self.sequencers[usize::from(twin)].publish(body)
     }
@@ -254,8 +261,8 @@ impl Adversary {
         sent
     }
 
-    /// Encrypts and sends an arbitrary link-layer record, whose first plaintext byte is the record
-    /// type.
+    /// Makes the simulated adversary encrypt and send an arbitrary link-layer frame. The first byte
+    /// of the plaintext is the frame's type.
     ///
     /// Returns `false` if the link is not open.
     pub fn send_record(&mut self, now: Instant, link: LinkId, plaintext: &[u8]) -> bool {
@@ -455,8 +462,8 @@ impl Adversary {
         }
     }
 
-    /// Converts host time to the time that the adversary passes to its links, which the fast-clock
-    /// attack speeds up.
+    /// Converts the host's time to the time on the simulated adversary's own clock, which runs
+    /// faster if the attack is `FastClock`.
     fn local_time(&self, now: Instant) -> Instant {
         if self.attack != Attack::FastClock {
             return now;
@@ -464,8 +471,8 @@ impl Adversary {
         self.started + now.since(self.started).saturating_mul(1000)
     }
 
-    /// Converts a link's deadline from the adversary's possibly accelerated clock back to host
-    /// time, rounding up.
+    /// Converts a deadline from the simulated adversary's own clock, which may run fast, back to
+    /// the host's time, rounding up.
     fn true_time(&self, local: Instant) -> Instant {
         if self.attack != Attack::FastClock {
             return local;
@@ -615,7 +622,8 @@ impl Adversary {
         }
     }
 
-    /// Sends a link's pending output, unless the attack delays or suppresses it.
+    /// Sends the simulated adversary's pending bytes on a link, unless its attack is to delay or
+    /// suppress them.
     fn flush(&mut self, id: LinkId) {
         let Some(state) = self.links.get_mut(&id).and_then(Option::as_mut) else {
             return;

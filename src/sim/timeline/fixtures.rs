@@ -1,4 +1,5 @@
-//! Sample timelines, shared with the tests of the SVG renderer in `examples/simulator`.
+//! Sample event timelines for testing the sequence diagram renderers, including the SVG renderer in
+//! `examples/simulator`.
 
 use super::{Delivery, EventKind, Instant, Severity, Timeline, TimelineEvent};
 
@@ -60,7 +61,7 @@ pub(super) fn timeline_of(lanes: &[&str], events: Vec<TimelineEvent>) -> Timelin
     }
 }
 
-/// Returns a timeline with every kind of event.
+/// Returns a test fixture for the diagram renderers: a timeline that contains every kind of event.
 pub(super) fn sample_timeline() -> Timeline {
     let mut retransmission = frame(ms(70), 1, 2, "RECORD", Delivery::Arrived(ms(80)));
     if let EventKind::Frame { retransmit, .. } = &mut retransmission.kind {
@@ -87,8 +88,8 @@ pub(super) fn sample_timeline() -> Timeline {
     timeline_of(&["ann", "bob", "cid"], events)
 }
 
-/// Returns a timeline for escaping tests, whose title, lane names, labels and notes all contain
-/// [`HOSTILE_TEXT`].
+/// Returns a test fixture for checking that diagram renderers escape text: a timeline whose title,
+/// bot names, labels and notes all contain [`HOSTILE_TEXT`].
 pub(super) fn hostile_timeline() -> Timeline {
     let events = vec![
         arrives(0, 0, 1, HOSTILE_TEXT),

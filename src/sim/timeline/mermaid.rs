@@ -10,11 +10,11 @@ use super::scene::{FanOut, Scene, SceneItem};
 use super::text::{byte_size, count, one_line, rounded_duration, shorten, wrap};
 use super::{Delivery, Severity, Timeline};
 
-/// Maximum length of a diagram's source: Mermaid's default limit of 50,000 UTF-16 code units, minus
-/// room for the final note.
+/// Maximum length of the generated Mermaid source: Mermaid's default limit of 50,000 UTF-16 code
+/// units, minus room for a closing note about omitted events.
 const MAX_CHARS: usize = 49_500;
 
-/// Maximum number of characters in one label or line.
+/// Maximum number of characters in one label or line of text in a Mermaid diagram.
 const MAX_TEXT_CHARS: usize = 200;
 
 /// Width in pixels at which notes are wrapped, because Mermaid does not wrap text.
@@ -84,7 +84,8 @@ fn utf16_len(text: &str) -> usize {
     text.chars().map(char::len_utf16).sum()
 }
 
-/// Returns the time at which a diagram element ends, from which the next idle period is measured.
+/// Returns the time at which an element of the sequence diagram ends, for measuring the idle gap
+/// before the next element.
 fn end_time(item: &SceneItem<'_>) -> crate::time::Instant {
     match item {
         SceneItem::Run { to, .. } => *to,
@@ -190,7 +191,8 @@ fn frame_label(label: &str, bytes: usize) -> String {
     }
 }
 
-/// Escapes text by replacing all characters outside an allowlist with entity codes.
+/// Escapes text for a Mermaid diagram, by replacing all characters outside an allowlist with entity
+/// codes.
 ///
 /// A denylist would have to track Mermaid's grammar, which recognises comments, directives and
 /// styles anywhere in the input.

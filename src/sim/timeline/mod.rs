@@ -1,4 +1,4 @@
-//! Timelines of a run, and their rendering as Mermaid sequence diagrams.
+//! Event timelines of simulation runs, and their rendering as Mermaid sequence diagrams.
 //!
 //! A [`Timeline`] is plain data. Rendering is deterministic and escapes all text. Events that do
 //! not fit in a diagram are omitted and counted in a final note.
@@ -39,7 +39,7 @@ use alloc::vec::Vec;
 
 use crate::time::Instant;
 
-/// The events of a run, arranged in one lane per bot.
+/// The events of a simulation run, prepared for a sequence diagram with one column (lane) per bot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timeline {
     /// The title of the diagram, which may be empty.
@@ -53,7 +53,8 @@ pub struct Timeline {
 /// One event of a [`Timeline`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimelineEvent {
-    /// The time of the event. For a frame, the time at which it was sent.
+    /// The time of the event in the sequence diagram. For a network frame, this is the time at
+    /// which it was sent.
     pub at: Instant,
     /// The bot at which the event happened, as an index into [`Timeline::lanes`]. Events with an
     /// invalid index are counted but not drawn.
@@ -68,18 +69,18 @@ pub struct TimelineEvent {
 pub enum EventKind {
     /// The bot sent a frame of bytes to another bot.
     Frame {
-        /// Index of the receiving bot's lane in the diagram.
+        /// Index of the receiving bot's column in the sequence diagram.
         to: usize,
-        /// A description of the frame's content, such as `CONNECT`.
+        /// The label of the network frame's arrow in the sequence diagram, such as `CONNECT`.
         label: String,
         /// Size of the frame in bytes.
         bytes: usize,
-        /// Whether and when the frame arrived.
+        /// Whether the network frame reached its receiver, and if so, when.
         delivery: Delivery,
         /// Whether the frame is a retransmission.
         retransmit: bool,
     },
-    /// A text note on a bot's lane in the sequence diagram.
+    /// A text note in a bot's column of the sequence diagram.
     Note {
         /// The text of the note, which a diagram may truncate.
         text: String,
@@ -92,12 +93,14 @@ pub enum EventKind {
     Up,
 }
 
-/// The outcome of sending a frame.
+/// What became of a network frame shown in a sequence diagram: it arrived, was lost, or is still in
+/// flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Delivery {
-    /// The frame arrived at this time. A time before the departure is treated as the departure.
+    /// The network frame arrived at the given time. If that is before the send time, the diagram
+    /// uses the send time.
     Arrived(Instant),
-    /// The frame was lost.
+    /// The network frame was sent but never reached its receiver.
     Lost,
     /// The frame was still in flight at the end of the timeline.
     InFlight,
@@ -106,12 +109,12 @@ pub enum Delivery {
 /// The severity of a note in a sequence diagram.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Severity {
-    /// The note reports a success, such as a link that opened.
+    /// The note in the sequence diagram reports a success, such as a link that opened.
     Success,
-    /// The note gives neutral information.
+    /// The note in the sequence diagram is informational, and reports neither success nor failure.
     #[default]
     Info,
-    /// The note reports a fault or failure.
+    /// The note in the sequence diagram reports a fault or failure.
     Error,
 }
 
@@ -120,7 +123,7 @@ pub enum Severity {
 pub struct LinkLifetime {
     /// Index of the bot that observed the link opening and closing.
     pub bot: usize,
-    /// Index of the bot at the other end.
+    /// Index of the bot at the other end of the link.
     pub peer: usize,
     /// When the link opened.
     pub from: Instant,
@@ -181,8 +184,8 @@ impl Timeline {
         }
     }
 
-    /// Returns a timeline that shows only the given lanes (bots), in the given order, with the
-    /// frames between them.
+    /// Returns a copy of the timeline that shows only the given bots, in the given order, and the
+    /// frames exchanged between them.
     ///
     /// Invalid and repeated lane indices are ignored.
     #[must_use]

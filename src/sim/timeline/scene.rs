@@ -1,5 +1,5 @@
-//! Prepares a timeline for rendering: validates and sorts events, merges repetitions, and caps the
-//! size.
+//! Prepares an event timeline for drawing as a sequence diagram: validates and sorts the events,
+//! merges repeated ones, and limits their number.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -14,34 +14,37 @@ use crate::time::Instant;
 pub const MAX_FRAMES: usize = 2_000;
 /// Maximum number of notes, shutdowns and restarts in a sequence diagram.
 pub const MAX_OTHER_EVENTS: usize = 2_000;
-/// Minimum number of identical, widely spaced frames that are folded into one arrow.
+/// The minimum number of repetitions at which a sequence diagram draws a periodic frame, such as a
+/// keepalive, as a single arrow.
 const MIN_RUN_LENGTH: usize = 4;
 
-/// Identical frames that one bot sent to several bots at the same instant, drawn with one label.
+/// A group of identical network frames that one bot sent to several bots at the same instant. The
+/// sequence diagram draws them with one shared label.
 #[derive(Debug)]
 pub struct FanOut<'a> {
     /// The time at which the frames were sent.
     pub at: Instant,
-    /// Index of the sending bot's lane in the diagram.
+    /// Index of the sending bot's column in the sequence diagram.
     pub lane: usize,
-    /// A description of the frame.
+    /// The text with which the sequence diagram labels the frames' arrows.
     pub label: &'a str,
     /// Size of each frame in bytes.
     pub bytes: usize,
     /// Whether the frames are retransmissions.
     pub retransmit: bool,
-    /// For each frame, the receiving bot's lane, and whether and when the frame arrived.
+    /// One pair per recipient of the frame: the recipient's column in the sequence diagram, and
+    /// whether and when the frame arrived.
     pub targets: Vec<(usize, Delivery)>,
 }
 
 /// A frame, such as a keepalive, that one bot sent periodically to another.
 #[derive(Debug)]
 pub struct RepeatedFrame<'a> {
-    /// Index of the sending bot's lane in the diagram.
+    /// Index of the sending bot's column in the sequence diagram.
     pub lane: usize,
-    /// Index of the receiving bot's lane in the diagram.
+    /// Index of the receiving bot's column in the sequence diagram.
     pub to: usize,
-    /// A description of the frame.
+    /// The text with which the sequence diagram labels the repeated frame's arrow.
     pub label: &'a str,
     /// Size of each frame in bytes.
     pub bytes: usize,
@@ -56,7 +59,8 @@ pub struct RepeatedFrame<'a> {
     reason = "the fields mirror those of `TimelineEvent` and `EventKind`"
 )]
 pub enum SceneItem<'a> {
-    /// One frame, or several identical ones that were sent together.
+    /// A diagram element for one network frame, or for identical frames that a bot sent to several
+    /// bots at once.
     FanOut(FanOut<'a>),
     /// A period that contains only periodic frames, such as keepalives, and is drawn collapsed.
     Run {
@@ -64,7 +68,7 @@ pub enum SceneItem<'a> {
         to: Instant,
         frames: Vec<RepeatedFrame<'a>>,
     },
-    /// A text note on a bot's lane in the sequence diagram.
+    /// A text note in a bot's column of the sequence diagram.
     Note {
         at: Instant,
         lane: usize,
@@ -88,7 +92,8 @@ impl SceneItem<'_> {
     }
 }
 
-/// The items to draw for a [`Timeline`], and statistics that also cover omitted events.
+/// The elements of the sequence diagram for a [`Timeline`], with traffic statistics that also count
+/// the events which are not drawn.
 #[derive(Debug)]
 pub struct Scene<'a> {
     /// The elements to draw in the sequence diagram, in chronological order.
@@ -103,11 +108,13 @@ pub struct Scene<'a> {
     pub lost: usize,
     /// Number of retransmitted frames.
     pub retransmitted: usize,
-    /// Number of frames omitted because of [`MAX_FRAMES`].
+    /// Number of network frames left out of the sequence diagram because it is limited to
+    /// [`MAX_FRAMES`] arrows.
     pub frames_omitted: usize,
     /// The send time of the first frame that was left out of the diagram because of its size limit.
     pub first_omitted_at: Option<Instant>,
-    /// Number of events omitted because of [`MAX_OTHER_EVENTS`].
+    /// Number of notes, shutdowns and restarts left out of the sequence diagram because it is
+    /// limited to [`MAX_OTHER_EVENTS`] of them.
     pub others_omitted: usize,
     /// Number of timeline events that are not drawn because they refer to a lane (bot) that does
     /// not exist.
@@ -254,8 +261,8 @@ impl<'a> Scene<'a> {
 }
 
 impl FanOut<'_> {
-    /// Returns `true` if `other` is the same frame, sent at the same time to an additional bot, so
-    /// that both can share a label.
+    /// Returns `true` if `other` is an identical network frame, sent at the same time to another
+    /// bot, so that the sequence diagram can draw both with one label.
     fn can_merge(&self, other: &FanOut<'_>) -> bool {
         let to = other.targets.first().map(|(to, _)| *to);
         (self.at, self.lane, self.label, self.bytes, self.retransmit)
@@ -271,7 +278,8 @@ impl FanOut<'_> {
     }
 }
 
-/// Returns the median transit time, falling back to the median gap between events and then 1 ns.
+/// Returns the duration that sets a sequence diagram's time scale: the median transit time of its
+/// frames, or failing that the median gap between events, or 1 ns.
 fn typical_transit(events: &[&TimelineEvent]) -> Duration {
     let transit = |event: &&TimelineEvent| match event.kind {
         EventKind::Frame {
@@ -293,8 +301,8 @@ fn typical_transit(events: &[&TimelineEvent]) -> Duration {
 
 type FrameKey<'a> = (usize, usize, &'a str, usize);
 
-/// Returns the sender, receiver, label and size by which repeated frames are grouped, or `None`
-/// unless the event is a frame that arrived and is not a retransmission.
+/// Returns the key by which a sequence diagram groups repeated network frames: sender, receiver,
+/// label and size. Returns `None` for other events, and for undelivered or retransmitted frames.
 fn frame_key<'a>(event: &&'a TimelineEvent) -> Option<FrameKey<'a>> {
     match &event.kind {
         EventKind::Frame {

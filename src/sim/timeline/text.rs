@@ -5,7 +5,8 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// Widths of the printable ASCII characters in hundredths of the font size.
+/// The estimated width of each printable ASCII character in diagram text, in hundredths of the font
+/// size.
 ///
 /// Each is the maximum over DejaVu Sans and Liberation Sans (which has the metrics of Arial and
 /// Helvetica), so measurements are upper bounds.

@@ -1,4 +1,5 @@
-//! Outbound links: unexpected peers at a dialled address, retry-after hints and redial backoff.
+//! Tests of outbound links: an unexpected peer at the dialled address, retry-after hints and redial
+//! backoff.
 
 use super::*;
 
@@ -110,8 +111,8 @@ fn authenticated_retry_after_is_honoured() {
     assert_eq!(retry_at(&drain(&mut node, T0)), at(120_000));
 }
 
-/// Rules L-29 and L-58: a cleartext handshake rejection (KO) can be forged, so its retry-after hint
-/// is capped.
+/// Checks that a client caps the retry-after hint of a cleartext handshake rejection (KO), because
+/// such a rejection can be forged (L-29, L-58).
 #[test]
 fn unauthenticated_retry_after_is_capped_at_one_minute() {
     for (seconds, obeyed) in [(45, 45_000), (3_600, 60_000)] {

@@ -1,4 +1,4 @@
-//! Flow control against peers that do not read, or that exceed their rate limits.
+//! Tests of flow control with peers that do not read, or that exceed their rate limits.
 
 use interbot::UnixMillis;
 use interbot::protocol::broadcast::{Envelope, EnvelopeSeq};
@@ -124,7 +124,8 @@ fn envelopes_count_towards_author_rate_limit() {
     );
 }
 
-/// Rule L-61: the penalty for relaying a forged signature doubles with each offence.
+/// Checks that a peer which relays a forged signature is banned for twice as long after each
+/// offence (L-61).
 #[test]
 fn forged_signature_bans_peer_for_ten_then_twenty_minutes() {
     let mut node = node();
@@ -191,7 +192,8 @@ fn posts_from_many_incarnations_are_delivered_once() {
     assert_eq!(node.stats().broadcast.duplicates, 9);
 }
 
-/// Rule L-49: the keepalive is suspended while a link is not being read.
+/// Checks that a link's keepalive timeout does not fire while the node has paused reading from the
+/// link (L-49).
 #[test]
 fn paused_link_does_not_time_out() {
     let mut node = node_with(|config| config.limits.link_message_rate = Rate::new(1, 10));
@@ -317,7 +319,8 @@ fn slow_reader_is_kept_while_it_makes_progress() {
     );
 }
 
-/// Rule P-10: reading resumes when the congested send queue falls below 8 KiB.
+/// Checks that a node which stopped reading because of a congested send queue resumes only when
+/// that queue falls below 8 KiB (P-10).
 #[test]
 fn reading_resumes_only_when_send_queue_is_below_low_watermark() {
     const POSTS: usize = 100;

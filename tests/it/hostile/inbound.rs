@@ -1,4 +1,4 @@
-//! Inbound links: handshake floods, non-members, duplicate links and invalid messages.
+//! Tests of inbound links: handshake floods, non-members, duplicate links and invalid messages.
 
 use super::*;
 
@@ -245,7 +245,8 @@ fn duplicate_link_is_refused_and_existing_link_is_probed() {
     assert!(has_opened(&steps));
 }
 
-/// Rule L-23: the duplicate check precedes the check for a free slot.
+/// Checks that a second link from the same peer is refused as a duplicate, not for lack of
+/// capacity, even if the server is at its link limit (L-23).
 #[test]
 fn duplicate_link_is_refused_as_already_connected_even_without_free_slots() {
     let mut node = node_with(|config| config.limits.max_inbound_links = 1);
@@ -257,8 +258,8 @@ fn duplicate_link_is_refused_as_already_connected_even_without_free_slots() {
     );
 }
 
-/// Rule L-54: of two links between the same bots, the one that the bot with the lower id dialled is
-/// kept.
+/// Checks that if two bots have two links with each other, the link dialled by the bot with the
+/// lower id is kept (L-54).
 #[test]
 fn duplicate_link_dialled_by_higher_id_is_closed_as_replaced() {
     assert!(id(2) < id(1), "the peer must have the lower id");

@@ -1,5 +1,5 @@
-//! Misbehaving peers and hosts against a whole node. Each case must end in a typed close reason or
-//! error, without affecting other links.
+//! Tests of a whole node against misbehaving peers and hosts. Each misbehaviour must result in a
+//! specific close reason or error, without affecting other links.
 
 mod dials;
 mod flow_control;
@@ -25,7 +25,7 @@ use interbot::{
 
 const T0: Instant = Instant::from_millis(1_000);
 
-/// Returns the instant `millis` milliseconds after [`T0`].
+/// Returns the instant `millis` milliseconds after the test's start time [`T0`].
 fn at(millis: u64) -> Instant {
     Instant::from_millis(1_000 + millis)
 }
@@ -52,7 +52,7 @@ fn node_with(change: impl FnOnce(&mut Config)) -> Node {
     started(config, 1, 9)
 }
 
-/// Starts a node and reports its initial storage writes as durable.
+/// Starts a node for a test, and acknowledges its initial storage writes as durable.
 fn started(config: Config, bot: u8, seed: u8) -> Node {
     let mut node = Node::new(config, &identity(bot), [seed; 32], T0);
     drain(&mut node, T0);
@@ -63,7 +63,7 @@ fn node() -> Node {
     node_with(|_| {})
 }
 
-/// The actions that one call of [`drain`] collected.
+/// The actions that the node under test emitted during one call of the test helper [`drain`].
 #[derive(Debug, Default)]
 struct Drained {
     sent: BTreeMap<LinkId, Vec<u8>>,
@@ -113,7 +113,8 @@ fn drain(node: &mut Node, now: Instant) -> Drained {
     drained
 }
 
-/// A peer with a real key that performs the handshake, and then sends what the test dictates.
+/// A test peer with a real identity key, which performs the handshake and then sends whatever the
+/// test specifies.
 struct ScriptedPeer {
     link: Link,
     id: LinkId,
@@ -179,8 +180,8 @@ fn exchange(
     }
 }
 
-/// Connects a scripted peer to the node. Returns the peer, the node's actions, and the events on
-/// the peer's end of the link.
+/// Connects a test-controlled peer to the node under test. Returns the peer, the actions that the
+/// node emitted, and the link events that the peer saw.
 fn connect_at(
     node: &mut Node,
     seed: u8,
@@ -198,7 +199,8 @@ fn connect_at(
     (scripted, drained, steps)
 }
 
-/// Opens an inbound link from the member with identity `seed`.
+/// Connects a test-controlled member, whose identity key is derived from `seed`, to the node under
+/// test.
 fn connect(node: &mut Node, seed: u8) -> ScriptedPeer {
     let (scripted, _, steps) = connect_at(node, seed, seed, T0);
     assert!(has_opened(&steps));
@@ -214,7 +216,8 @@ fn has_opened(steps: &[LinkStep]) -> bool {
             .all(|step| matches!(step, LinkStep::Message(_)))
 }
 
-/// Returns a signer of posts for the bot with identity `seed`, starting at sequence number `next`.
+/// Returns a signer with which a test creates posts by the bot whose key is derived from `seed`,
+/// starting at sequence number `next`.
 fn author(seed: u8, next: u64) -> PostSequencer {
     author_in_incarnation(7, seed, next)
 }
@@ -239,7 +242,8 @@ fn encoded(post: &Post) -> Vec<u8> {
     post.message().to_vec()
 }
 
-/// Answers the node's pending dial as bot 2, up to the point where bot 2 must admit or refuse it.
+/// Accepts the connection that the node under test is dialling, posing as bot 2. Runs the handshake
+/// until the test has to accept or refuse the node.
 fn answer_dial(node: &mut Node, now: Instant, link_seed: u8) -> ScriptedPeer {
     let Output::Do(Action::Dial { link: link_id, .. }) = node.poll() else {
         panic!("the node dials")

@@ -31,8 +31,8 @@ const VECTORS: [(&str, &str, &str, &str); 8] = [
     ("command-messages", "messages", "refused", ENVELOPE_BODY),
 ];
 
-/// Names of invalid test vectors that the CDDL schema accepts, because they violate only a comment
-/// in it or the layout inside a byte string.
+/// The names of the invalid test vectors that the CDDL schema cannot reject, because the constraint
+/// that they violate is stated only in a comment or concerns the contents of a byte string.
 const NOT_EXPRESSIBLE_IN_CDDL: [&str; 17] = [
     "IHAVE with a truncated id",
     "CONTACTS with invalid UTF-8 in an address",

@@ -1,4 +1,5 @@
-//! Checks the manual against the implementation: the CDDL, the annotated trace and the cited tests.
+//! Tests that the protocol manual matches the implementation: its CDDL schema, its annotated wire
+//! trace, and the test names that it cites.
 
 mod cddl;
 mod cited;

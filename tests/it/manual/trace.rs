@@ -1,4 +1,5 @@
-//! Generates the annotated trace in `src/manual/trace.md` from a real link.
+//! Generates the manual's annotated hex dump of a connection (`src/manual/trace.md`) by running the
+//! real link code.
 //!
 //! Set `INTERBOT_WRITE_GOLDEN=1` to update the page.
 
@@ -16,19 +17,21 @@ use interbot::protocol::link::{
 use interbot::{ChannelBinding, CommunityId, Identity, Instant};
 use zeroize::Zeroizing;
 
-/// The secrets and plaintexts of one end of a link, captured because they are not visible on the
-/// wire.
+/// The keys and plaintexts that one endpoint of a link used, captured so that the manual's
+/// annotated wire trace can show what is not visible on the wire.
 #[derive(Debug, Default)]
 struct Captured {
     ephemeral_secret: Vec<u8>,
-    /// The bytes that this end of the link most recently signed.
+    /// The message that this endpoint of the link signed most recently, captured for the manual's
+    /// annotated wire trace.
     signed: Vec<u8>,
-    /// The key, nonce counter and plaintext of each encryption that has not been written to the
-    /// generated manual page yet.
+    /// The key, nonce counter and plaintext of each captured encryption that has yet to be added to
+    /// the manual's annotated wire trace.
     sealed: Vec<([u8; 32], u64, Vec<u8>)>,
 }
 
-/// A wrapper around [`RustCrypto`] that captures the inputs of its operations.
+/// A test wrapper around the crypto provider [`RustCrypto`] that captures the keys and plaintexts
+/// passed to it.
 #[derive(Clone, Debug, Default)]
 struct CapturingCrypto(Arc<Mutex<Captured>>);
 
@@ -139,8 +142,8 @@ impl Page {
         assert!(rest.is_empty(), "{} bytes have no label", rest.len());
     }
 
-    /// Appends the hex dump of an encrypted frame with the cleartext fields `clear` to the manual
-    /// page, followed by that of its plaintext.
+    /// Appends two hex dumps to the manual's generated wire trace: an encrypted frame, whose
+    /// unencrypted fields are labelled by `clear`, and the frame's plaintext.
     fn sealed(
         &mut self,
         frame: &[u8],
@@ -159,8 +162,8 @@ impl Page {
         self.fields(&text, inside);
     }
 
-    /// Appends the bytes that one end of the link most recently signed to the manual page. They
-    /// must start with the domain separation string `text`.
+    /// Appends the message that one endpoint of the link signed most recently to the manual's
+    /// generated wire trace. The message must start with the domain separation string `text`.
     fn signed(&mut self, by: &CapturingCrypto, text: &str) {
         let signed = by.0.lock().expect("mutex is not poisoned").signed.clone();
         let hash = signed
@@ -180,8 +183,8 @@ fn hex(bytes: &[u8]) -> String {
         .fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
 }
 
-/// Passes `bytes` to the link state machine, and checks that a single call of its `step` consumes
-/// them all.
+/// Feeds received `bytes` to the link state machine, and asserts that it consumes them all in a
+/// single step.
 fn step(link: &mut Link, now: Instant, bytes: &Bytes) -> LinkStep {
     let mut input = &bytes[..];
     let step = link.step(now, &mut input);

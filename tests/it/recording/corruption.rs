@@ -1,4 +1,5 @@
-//! Truncated, corrupted and foreign recordings, and writers that fail.
+//! Tests of the flight recorder with truncated or corrupted recordings, files of the wrong type or
+//! version, and write errors.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -16,7 +17,8 @@ fn recorded() -> Vec<u8> {
     record(None, handshake_and_posts)
 }
 
-/// Splits a recording into its CBOR items: the header, the node's start, and the entries.
+/// Splits a flight recording into its top-level CBOR items: the file header, the node's start
+/// arguments, and the recorded events.
 pub(crate) fn items(mut bytes: &[u8]) -> Vec<Value> {
     std::iter::from_fn(|| ciborium::from_reader(&mut bytes).ok()).collect()
 }
@@ -30,12 +32,13 @@ pub(crate) fn joined(items: &[Value]) -> Vec<u8> {
     out
 }
 
-/// Returns the serde encoding of an enum variant with data.
+/// Builds the CBOR value that serde produces for the enum variant `name` with the payload `item`.
 fn variant(name: &str, item: impl Into<Value>) -> Value {
     Value::Map(vec![(name.into(), item.into())])
 }
 
-/// Returns `true` if `entry` is the enum variant named `kind`.
+/// Returns `true` if the CBOR value `entry` from a flight recording encodes the enum variant named
+/// `kind`.
 pub(crate) fn is_kind(entry: &Value, kind: &str) -> bool {
     entry
         .as_map()
@@ -181,7 +184,8 @@ fn invalid_recording_entry_is_reported_as_malformed() {
     }
 }
 
-/// A writer that fails once this many bytes have been written.
+/// A test writer that simulates a full disk, by failing once the given number of bytes has been
+/// written.
 struct FullDisk(usize);
 
 impl Write for FullDisk {

@@ -1,5 +1,6 @@
-//! The recordings in `tests/recordings`, each of which must replay identically. Add recordings of
-//! bugs there. `INTERBOT_WRITE_GOLDEN=1` regenerates those that are defined in this file.
+//! Tests that each golden flight recording in `tests/recordings` still replays identically. Add
+//! recordings of bugs there. `INTERBOT_WRITE_GOLDEN=1` regenerates the recordings whose scenarios
+//! this file defines.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,7 +18,8 @@ fn directory() -> PathBuf {
     [crate::ROOT, "tests", "recordings"].iter().collect()
 }
 
-/// Runs a scenario on a node, restored from `stored` if that is given, and returns its recording.
+/// Runs a test scenario on a node, and returns the node's flight recording. If `stored` is given,
+/// the node starts from that persisted state.
 pub(crate) fn record(
     stored: Option<Vec<StorageItem>>,
     scenario: impl FnOnce(&mut Harness),
@@ -35,8 +37,8 @@ pub(crate) fn record(
     file.bytes()
 }
 
-/// Runs the scenario for a golden recording: an inbound link, posts in both directions, a keepalive
-/// and a graceful shutdown.
+/// Drives a node through the test scenario from which a golden flight recording is generated: it
+/// accepts a link, exchanges posts and a keepalive, and shuts down gracefully.
 pub(crate) fn handshake_and_posts(harness: &mut Harness) {
     harness.connect_from(2);
     harness.exchange(64);
@@ -70,8 +72,8 @@ fn bad_message(harness: &mut Harness) {
     harness.exchange(4096);
 }
 
-/// Runs the scenario for a golden recording: two dials with TLS channel binding, one of them to an
-/// unreachable address.
+/// Drives a node through the test scenario from which a golden flight recording is generated: it
+/// dials two peers with TLS channel binding, and one of them is unreachable.
 fn dials(harness: &mut Harness) {
     harness.binding = TLS;
     harness

@@ -1,4 +1,5 @@
-//! A test host that runs one recorded node against scripted peers with real keys.
+//! A test harness that runs one node, with a flight recorder attached, against test-controlled
+//! peers that have real keys.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -23,7 +24,8 @@ pub(crate) const COMMUNITY: &str = "recorded";
 pub(crate) const TLS: ChannelBinding =
     ChannelBinding::TlsExporter(*b"thirty-two bytes exported by TLS");
 
-/// Derives a seed from a label, such that its bytes cannot occur in a recording by accident.
+/// Derives a test key seed from a label. The seed looks random, so a test can search a flight
+/// recording for leaked copies without false matches.
 pub(crate) fn seed(of: &str) -> [u8; 32] {
     Sha256::digest(of).into()
 }
@@ -59,8 +61,8 @@ impl Write for MemoryFile {
     }
 }
 
-/// Returns a configuration with members 1 to 4, its recorder, and the file that the recorder
-/// writes.
+/// Returns a node configuration for a test community of bots 1 to 4, the flight recorder attached
+/// to it, and the in-memory file that the recorder writes.
 pub(crate) fn config() -> (Config, MemoryFile, Recorder) {
     let (mut config, file) = (
         Config::new(
@@ -94,13 +96,14 @@ pub(crate) struct ScriptedPeer {
     pub(crate) id: LinkId,
 }
 
-/// A node, its scripted peers, and the host that connects them.
+/// A test harness that acts as the host of one node and connects it to test-controlled peers.
 pub(crate) struct Harness {
     pub(crate) node: Node,
     pub(crate) peers: Vec<ScriptedPeer>,
     pub(crate) now: Instant,
     pub(crate) binding: ChannelBinding,
-    /// `true` if the host calls `handle_written` for the bytes that the node sends.
+    /// `true` if the test harness acknowledges the bytes that the node sends, by calling
+    /// `handle_written`.
     pub(crate) reports_writes: bool,
     /// The stored state of the node.
     pub(crate) disk: BTreeMap<Bytes, StorageItem>,
@@ -125,7 +128,8 @@ impl Harness {
         seed(&format!("peer {}", self.link_count))
     }
 
-    /// Opens a stream from a new scripted peer with the identity of `bot` to the node.
+    /// Connects a new test-controlled peer, which has the identity of `bot`, to the node under
+    /// test.
     pub(crate) fn connect_from(&mut self, bot: u8) {
         let seed = self.link_seed();
         let Ok(index) = self.node.handle_accepted(self.now, self.binding) else {
@@ -221,7 +225,7 @@ impl Harness {
         self.node.handle_timeout(self.now);
     }
 
-    /// Sends a message from the first scripted peer.
+    /// Sends a message to the node under test from the first peer that the test has connected.
     pub(crate) fn send(&mut self, message: &[u8]) {
         if let Some(peer) = self.peers.first_mut() {
             let _ = peer.link.send(self.now, message);

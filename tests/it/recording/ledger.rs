@@ -1,4 +1,5 @@
-//! Recordings of nodes with a ledger, mostly from one long membership scenario.
+//! Tests of recording and replaying nodes that have a membership ledger. Most share one long
+//! scenario of admissions and removals.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -21,7 +22,8 @@ use super::corruption::{is_kind, items, joined};
 use super::harness::MemoryFile;
 use crate::membership::{VotingNetwork, id, identity, rules};
 
-/// The body of the post that bot 0 publishes in the scenario.
+/// The body of a post that is published in the recorded test scenario, and must not appear in any
+/// flight recording.
 const POST: &[u8] = b"a members-only post body";
 
 /// The flight recording of one run of a simulated bot, from its start until it stops.
@@ -52,8 +54,8 @@ fn recorded_network(founders: usize) -> (VotingNetwork, RecordedRuns) {
     )
 }
 
-/// Finished flight recordings, one per run between restarts, each with the index of its simulated
-/// bot.
+/// The completed flight recordings of a test, each with the index of the recorded bot. A bot has
+/// one recording for each time it was started.
 type BotRecordings = Vec<(usize, Vec<u8>)>;
 
 fn finish_recordings(network: VotingNetwork, runs: &RecordedRuns) -> BotRecordings {
@@ -65,15 +67,17 @@ fn finish_recordings(network: VotingNetwork, runs: &RecordedRuns) -> BotRecordin
 
 struct MembershipScenario {
     recordings: BotRecordings,
-    /// Two invitations from the test scenario: one that was used, and one that is still valid.
+    /// Two invitations to the community that were issued in the test scenario: one that was used,
+    /// and one that is still valid.
     invitations: [Invitation; 2],
     proposal: StatementId,
-    /// The community's description in the genesis.
+    /// The free-text description of the test community, as stored in its genesis block.
     description: Bytes,
 }
 
-/// Runs the scenario: there are four founders, bot 4 is invited, bot 5 reuses that invitation and
-/// is sponsored, bot 2 crashes, and bot 3 loses its stored state.
+/// Runs the membership scenario that the replay tests share, and returns the flight recordings of
+/// all bots. Of four founding members, one crashes and one loses its stored state. Two more bots
+/// join: one by invitation, and one by a member's proposal after presenting a used invitation.
 fn run_scenario() -> MembershipScenario {
     let (mut network, runs) = recorded_network(4);
     network.set_default_vote(Vote::Yes);
@@ -277,7 +281,8 @@ fn truncated_ledger_recording_replays_up_to_truncation() {
     }
 }
 
-/// Returns the recordings of a single founder and its invitee, up to the admission.
+/// Simulates a community's only member admitting an invited bot, and returns the flight recordings
+/// of both bots.
 pub(crate) fn founder_and_applicant() -> [Vec<u8>; 2] {
     let (mut network, runs) = recorded_network(1);
     network.set_default_vote(Vote::Yes);

@@ -1,5 +1,5 @@
-//! The flight recorder: what a recording contains, that it replays, and that divergence is
-//! detected.
+//! Tests of the flight recorder: what a recording contains, that it can be replayed, and that a
+//! replay detects differing behaviour.
 
 mod corruption;
 mod golden;

@@ -1,4 +1,5 @@
-//! Recordings of nodes that use the overlay, HEAD gossip and commands.
+//! Tests of recording and replaying nodes that use the overlay, status (HEAD) gossip and remote
+//! commands.
 
 use std::cell::RefCell;
 use std::rc::Rc;

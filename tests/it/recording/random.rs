@@ -1,4 +1,5 @@
-//! Property test: every random sequence of inputs replays identically.
+//! A property test that replaying the flight recording of any random sequence of node inputs
+//! reproduces the same outputs.
 
 use std::time::Duration;
 

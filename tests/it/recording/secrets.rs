@@ -1,4 +1,4 @@
-//! A recording contains neither keys nor post bodies.
+//! Tests that a flight recording contains neither secret keys nor post bodies.
 
 use std::sync::{Arc, Mutex};
 
@@ -10,7 +10,8 @@ use super::harness::{COMMUNITY, Harness, TLS, author, config, id, identity, mess
 
 const BODIES: [&str; 2] = ["body of the inbound post", "body of the outbound post"];
 
-/// A crypto provider that remembers every secret that it receives or derives.
+/// A test crypto provider that remembers every secret that it receives or derives, so that a flight
+/// recording can be searched for leaks.
 #[derive(Clone, Debug, Default)]
 struct Spy(Arc<Mutex<Vec<[u8; 32]>>>);
 
@@ -58,7 +59,8 @@ impl Ephemeral for SpyEphemeral {
     }
 }
 
-/// Runs a node with one inbound and one outbound link. Returns its recording and all its secrets.
+/// Runs a test node with one inbound and one outbound link. Returns the node's flight recording,
+/// and the secrets that must not appear in it.
 fn run(binding: ChannelBinding) -> (Vec<u8>, Vec<[u8; 32]>) {
     let (spy, (mut config, file, _)) = (Spy::default(), config());
     config.crypto = Arc::new(spy.clone());
