@@ -320,8 +320,7 @@ pub enum Action {
         /// The address to connect to. It is opaque to the node, and comes from [`Node::dial`], an
         /// invitation or the overlay's address book.
         address: String,
-        /// `true` if the address to dial may have been supplied by another member, so the host
-        /// should treat it as untrusted.
+        /// `true` if the address to dial may have been supplied by another member.
         ///
         /// To prevent server-side request forgery, the host must then connect to only one of the
         /// resolved IP addresses, and never to a loopback, link-local, multicast or unspecified

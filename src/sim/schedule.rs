@@ -624,7 +624,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shrink_keeps_only_steps_needed_to_fail() {
+    fn shrinking_fault_schedule_keeps_only_steps_needed_to_fail() {
         let mut schedule = Schedule::default();
         for n in 0..100 {
             schedule.push(

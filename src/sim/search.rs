@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn app_panic_yields_counterexample() {
+    fn panic_in_simulated_app_is_reported_as_counterexample() {
         let counterexample = chat_scenario()
             .test_app([1], |_| PanickingApp(0), |_| Ok(()))
             .expect_err("some bot receives three of the 20 messages");

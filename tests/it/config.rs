@@ -93,7 +93,7 @@ fn config_with_genesis_of_other_community_fails_to_deserialise() {
 }
 
 #[test]
-fn genesis_signed_with_insecure_crypto_replays_but_fails_to_deserialise() {
+fn genesis_with_fake_signatures_is_accepted_in_recording_but_not_in_config() {
     let mut config = config(genesis(1, &InsecureCrypto));
     assert!(decode::<Config>(&encode(&config)).is_err());
 

@@ -121,7 +121,7 @@ fn signature_with_non_canonical_scalar_is_rejected() {
 /// Checks that the crate's own Ed25519 checks reject a non-canonical scalar, so that the
 /// `legacy_compatibility` feature of `ed25519-dalek` cannot weaken verification.
 #[test]
-fn strict_checks_reject_non_canonical_scalar_without_dalek() {
+fn own_ed25519_checks_reject_non_canonical_scalar_independently_of_dalek() {
     let key = *Identity::from_seed([1; 32]).id().as_bytes();
     let signature = RustCrypto.signer(&[1; 32]).sign(b"message");
     assert!(passes_strict_checks(&key, &signature));

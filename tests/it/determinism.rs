@@ -299,7 +299,7 @@ fn violations(path: &str, text: &str) -> Vec<String> {
 }
 
 #[test]
-fn sans_io_check_detects_planted_violations() {
+fn source_check_for_sans_io_rules_detects_planted_violations() {
     for line in [
         "use std::{env, fs, thread, time};",
         "use std::time::Instant;",

@@ -163,7 +163,7 @@ fn assert_bound(name: &str, bytes: i64, bound: i64) {
 }
 
 #[test]
-fn half_open_flood_retains_memory_for_at_most_256_links() {
+fn flood_of_half_open_connections_retains_memory_for_at_most_256() {
     let hello = dial_as(2, 1).take_output();
     let bytes = retained_bytes(|node| {
         for n in 0..10_000u64 {
@@ -286,7 +286,7 @@ fn authenticated_non_members_retain_no_memory() {
 }
 
 #[test]
-fn ping_flood_with_unread_echoes_closes_link() {
+fn peer_that_floods_pings_without_reading_replies_is_disconnected() {
     let limits = Limits::default();
     let max = i64::try_from(limits.send_window_bytes + limits.queue_max_bytes)
         .expect("the size fits an i64");

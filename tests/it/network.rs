@@ -51,7 +51,7 @@ fn close_reasons(net: &Network, bot: BotRef) -> Vec<CloseReason> {
 }
 
 #[test]
-fn posts_reach_every_bot_once_in_author_order() {
+fn posts_reach_every_bot_once_in_per_author_fifo_order() {
     let (mut net, bots) = tree(1, 15);
     for n in 0..30u32 {
         for author in [bots[0], bots[7], bots[14]] {
@@ -72,7 +72,7 @@ fn posts_reach_every_bot_once_in_author_order() {
 }
 
 #[test]
-fn broadcast_in_cycle_terminates() {
+fn broadcast_terminates_in_cyclic_topology() {
     let mut net = Network::new(2);
     let bots = net.add_members("test", 3);
     for index in 0..3 {
@@ -217,7 +217,7 @@ fn post_ids_stay_unique_across_crashes() {
 }
 
 #[test]
-fn restart_after_shutdown_keeps_delivery_cursors_and_post_counter() {
+fn restart_after_shutdown_remembers_delivered_posts_and_own_sequence_number() {
     let mut net = Network::new(20);
     let config = Config::new(
         CommunityId::from_name("test"),
@@ -358,7 +358,7 @@ fn simultaneous_dials_keep_link_dialled_by_lower_id() {
 }
 
 #[test]
-fn duplicate_link_is_refused_until_dead_link_times_out() {
+fn reconnecting_peer_is_refused_until_its_dead_link_times_out() {
     let mut net = Network::new(9);
     let bots = net.add_members("test", 2);
     let mut slow = PathConfig::default();
@@ -421,7 +421,7 @@ fn client_only_bot_dials_but_accepts_no_links() {
 }
 
 #[test]
-fn stalled_peer_is_closed_without_loss_for_others() {
+fn peer_that_stops_reading_is_disconnected_and_others_lose_no_posts() {
     let (mut net, bots) = tree(11, 7);
     net.set_reads_paused(bots[2], bots[0], true);
     let mut published = 0u64;
@@ -452,7 +452,7 @@ fn stalled_peer_is_closed_without_loss_for_others() {
 }
 
 #[test]
-fn bursty_reader_does_not_time_out() {
+fn peer_that_reads_in_bursts_does_not_time_out() {
     let (mut net, bots) = tree(14, 3);
     let mut published = 0;
     // Bot 1 reads for one second in nine, so keepalive responses are delayed behind the queued
@@ -505,7 +505,7 @@ fn link_on_saturated_slow_network_does_not_time_out() {
 }
 
 #[test]
-fn backpressure_reaches_author_without_loss() {
+fn backpressure_propagates_to_publisher_without_losing_posts() {
     let (mut net, bots) = tree(12, 7);
     net.set_latency(Duration::from_millis(200));
     let (mut published, mut busy) = (0u64, 0);
@@ -573,7 +573,7 @@ fn unreachable_peer_is_redialled_with_backoff() {
 }
 
 #[test]
-fn backpressure_deadlock_in_ring_closes_one_link() {
+fn backpressure_deadlock_in_ring_is_broken_by_closing_one_link() {
     for seed in 0..10 {
         let mut net = Network::new(200 + seed);
         let bots = net.add_members("test", 6);
@@ -662,7 +662,7 @@ fn flooding_member_does_not_delay_other_posts() {
 }
 
 #[test]
-fn paused_members_stay_in_head_table_and_become_fresh_again() {
+fn suspended_members_stay_in_status_table_and_are_up_to_date_after_resuming() {
     for seed in 0..10 {
         let mut net = Network::new(seed);
         let all: Vec<BotId> = (0..12)
@@ -880,7 +880,7 @@ fn age_of_status_report_advances_without_traffic() {
 }
 
 #[test]
-fn host_dial_and_overlay_dial_share_one_link() {
+fn manual_and_automatic_dials_to_same_peer_result_in_one_link() {
     let mut net = Network::new(10);
     let config = Config::new(
         CommunityId::from_name("test"),
@@ -913,7 +913,7 @@ fn host_dial_and_overlay_dial_share_one_link() {
 }
 
 #[test]
-fn member_evicted_from_address_book_is_found_through_bot_info() {
+fn member_evicted_from_address_book_is_redialled_at_its_gossiped_address() {
     let mut net = Network::new(11);
     let all: Vec<BotId> = (0..100)
         .map(|index| Network::identity_of(index).id())
@@ -1082,7 +1082,7 @@ fn broadcast_command_calls_are_rate_limited_at_first_hop() {
 }
 
 #[test]
-fn bulk_import_replicates_within_an_hour() {
+fn bulk_import_into_key_value_store_replicates_within_an_hour() {
     let mut net = Network::new(9);
     net.set_crypto(InsecureCrypto);
     net.enable_fast_mode();
@@ -1143,7 +1143,7 @@ fn overlay_stops_dialling_after_shutdown() {
 }
 
 #[test]
-fn backlog_published_while_isolated_is_delivered_completely() {
+fn posts_published_while_isolated_are_all_delivered_after_reconnecting() {
     let (mut net, bots) = unlinked(12, 2);
     net.crash(bots[1]);
     for second in 0..8_u32 {
@@ -1176,7 +1176,7 @@ fn backlog_published_while_isolated_is_delivered_completely() {
 }
 
 #[test]
-fn mass_garbage_collection_uses_at_most_half_of_output_queue() {
+fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
     const START: u64 = 1_800_000_000_000;
     let identity = Identity::from_seed([1; 32]);
     let quota = Quota::new(3_000, 1 << 20, 6_000);

@@ -90,7 +90,7 @@ fn simulated_crash_happens_at_requested_fault_point() {
 }
 
 #[test]
-fn torn_write_is_detected_and_restarts_post_numbering() {
+fn torn_disk_write_is_detected_and_resets_post_sequence_numbers() {
     let (mut net, bots) = pair(2);
     let before = net.publish(bots[1], b"first").expect("publish succeeds");
     net.run_for(SECOND);
@@ -187,7 +187,7 @@ fn one_way_network_block_delays_delivery_until_lifted() {
 }
 
 #[test]
-fn links_survive_short_host_pause_but_not_long_one() {
+fn links_survive_short_host_suspension_but_not_long_one() {
     let (mut net, bots) = pair(4);
     net.pause(bots[1], 20 * SECOND);
     net.publish(bots[0], b"meanwhile")
@@ -255,7 +255,7 @@ fn bandwidth_limit_delays_delivery() {
 }
 
 #[test]
-fn equivocated_post_is_delivered_once_per_bot() {
+fn each_bot_delivers_only_one_of_two_conflicting_posts_with_same_id() {
     let (mut net, bots) = star(7, 4, Attack::Equivocator);
     net.dial(bots[3], bots[1]);
     net.run_for(5 * SECOND);
@@ -327,7 +327,7 @@ fn replay_and_fast_clock_attacks_do_not_affect_honest_bots() {
 }
 
 #[test]
-fn selective_forwarder_drops_relayed_posts() {
+fn selective_forwarding_adversary_drops_posts_it_should_relay() {
     let mut net = Network::new(11);
     let first = net.add_bot(config(3));
     let middle = net.add_adversary(config(3), Attack::SelectiveForwarder { drops_one_in: 1 });
@@ -397,7 +397,7 @@ fn forged(post: &interbot::protocol::broadcast::Post, author: BotId) -> Vec<u8> 
 }
 
 #[test]
-fn forged_post_closes_link_and_does_not_consume_post_id() {
+fn forged_post_closes_link_and_does_not_block_genuine_post_with_same_id() {
     let (mut net, bots) = star(14, 4, Attack::Scripted);
     // Impersonate each of the hub's other peers.
     for author in [bots[1], bots[2]] {
@@ -570,7 +570,7 @@ fn mutual_dials_leave_one_link_per_pair_after_faults() {
 }
 
 #[test]
-fn example_scenarios_pass_and_injected_bug_is_found() {
+fn example_simulation_scenarios_pass_and_injected_bug_is_found() {
     let mut names = Vec::new();
     for file in std::fs::read_dir(Path::new(crate::ROOT).join("examples/simulator/scenarios"))
         .expect("scenario directory exists")
@@ -631,7 +631,7 @@ fn example_scenarios_pass_and_injected_bug_is_found() {
 }
 
 #[test]
-fn delivery_invariants_detect_violations() {
+fn simulator_detects_violations_of_post_delivery_invariants() {
     // An adversary in the middle of the chain withholds all posts from both ends.
     let mut scenario = Scenario::new(3);
     scenario.topology = SimTopology::Chain;
@@ -700,7 +700,7 @@ fn run_overlay_scenario(
 }
 
 #[test]
-fn overlay_invariants_detect_violations() {
+fn simulator_detects_violations_of_overlay_invariants() {
     let violated = |scenario: &Scenario| -> BTreeSet<Invariant> {
         scenario
             .run(1)
@@ -733,7 +733,7 @@ fn overlay_invariants_detect_violations() {
 }
 
 #[test]
-fn validly_signed_heads_are_accepted_despite_clock_offset() {
+fn signed_status_reports_are_accepted_despite_wrong_sender_clock() {
     let run = run_overlay_scenario(
         SimTopology::PeerToPeer,
         &[
@@ -758,7 +758,7 @@ fn validly_signed_heads_are_accepted_despite_clock_offset() {
 }
 
 #[test]
-fn duplicate_identity_is_reported_to_original_bot() {
+fn bot_is_notified_if_another_bot_uses_its_identity_key() {
     let kinds = [
         ScheduleStep::Stop { bot: 9 },
         ScheduleStep::Restart { bot: 9 },
@@ -789,7 +789,7 @@ fn duplicate_identity_is_reported_to_original_bot() {
 }
 
 #[test]
-fn idle_tree_overlay_opens_few_links() {
+fn idle_spanning_tree_overlay_rarely_opens_new_links() {
     let mut quiet = Scenario::new(25);
     quiet.topology = SimTopology::Hub;
     quiet.seconds = 7_200;
@@ -1024,7 +1024,7 @@ fn json_type_error_names_key_and_expected_type() {
 }
 
 #[test]
-fn vacuous_simulation_scenario_is_rejected() {
+fn scenario_whose_invariants_would_pass_vacuously_is_rejected() {
     let error_for = |change: fn(&mut Scenario)| {
         let mut scenario = Scenario::new(3);
         change(&mut scenario);
@@ -1160,7 +1160,7 @@ fn panic_in_simulation_is_reported_as_violation_and_shrunk() {
 }
 
 #[test]
-fn overlapping_host_pauses_end_at_latest_deadline() {
+fn host_with_overlapping_suspensions_resumes_when_last_one_ends() {
     let (mut net, bots) = pair(3);
     net.pause(bots[1], 5 * SECOND);
     net.run_for(SECOND);
@@ -1173,7 +1173,7 @@ fn overlapping_host_pauses_end_at_latest_deadline() {
 }
 
 #[test]
-fn faulty_run_of_fifty_bots_is_deterministic() {
+fn simulation_of_fifty_bots_with_faults_is_deterministic() {
     let mut scenario = Scenario::new(50);
     scenario.faults.crashes = 10;
     scenario.faults.partitions = 2;
@@ -1201,7 +1201,7 @@ fn faulty_run_of_fifty_bots_is_deterministic() {
 }
 
 #[test]
-fn manual_handshake_diagram_matches_simulation() {
+fn handshake_diagram_in_manual_matches_simulation() {
     let mut net = Network::new(1);
     net.enable_fast_mode();
     net.enable_log();
@@ -1276,7 +1276,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn default_invariants_hold_under_random_schedules(
+    fn default_invariants_hold_under_random_fault_schedules(
         seed in 0..1_000u64,
         steps in proptest::collection::vec(any_timed_step(), 0..60),
         ring: bool,

@@ -106,7 +106,7 @@ fn hostile_text_is_escaped_in_html_and_svg() {
 }
 
 #[test]
-fn empty_input_renders_placeholder() {
+fn diagram_without_data_renders_placeholder() {
     for lanes in [&[][..], &["ann"], &["ann", "bob"]] {
         let page = html(&timeline_of(lanes, vec![]));
         assert_well_formed(&page);
@@ -369,7 +369,7 @@ fn diagram_collapses_idle_period_and_shows_its_duration() {
 }
 
 #[test]
-fn restart_without_earlier_crash_is_drawn_as_initial_outage() {
+fn diagram_shows_bot_as_initially_down_if_restart_has_no_earlier_crash() {
     let timeline = timeline_of(
         &["ann", "bob"],
         vec![
@@ -389,7 +389,7 @@ fn restart_without_earlier_crash_is_drawn_as_initial_outage() {
 }
 
 #[test]
-fn plot_curve_caption_shows_completion_time_or_percentage_reached() {
+fn plot_labels_curve_with_time_of_reaching_100_percent_or_with_final_percentage() {
     let done = Series {
         name: "done".into(),
         points: vec![(ms(0), 0.0), (ms(40), 1.0), (ms(50), 1.0)],

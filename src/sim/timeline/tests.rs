@@ -35,7 +35,7 @@ fn hostile_text_is_escaped_in_mermaid() {
 }
 
 #[test]
-fn cropping_timeline_preserves_in_flight_frames_and_outages() {
+fn cropping_diagram_to_time_range_keeps_in_flight_frames_and_ongoing_outages() {
     let part = sample_timeline().between(ms(95), ms(60_005));
     let expected = vec![
         event_at(95, 0, EventKind::Down),

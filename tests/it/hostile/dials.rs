@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn dial_answered_by_wrong_member_closes_and_retries() {
+fn dial_that_reaches_wrong_member_is_closed_and_retried() {
     let mut node = node();
     node.dial(T0, id(2), "somewhere")
         .expect("the bot is a member");
@@ -51,7 +51,7 @@ fn dial_answered_by_wrong_member_closes_and_retries() {
 }
 
 #[test]
-fn dial_answered_by_non_member_or_own_key_reveals_nothing() {
+fn client_aborts_handshake_silently_if_server_is_non_member_or_itself() {
     for (responder, error) in [(8, PeerError::WrongPeer), (1, PeerError::SelfConnection)] {
         let mut node = node();
         node.dial(T0, id(2), "somewhere")
@@ -177,7 +177,7 @@ fn redial_backoff_doubles_and_resets_after_stable_link() {
 }
 
 #[test]
-fn dial_to_linked_peer_waits_until_link_closes() {
+fn dial_to_already_connected_peer_is_deferred_until_existing_link_closes() {
     let mut node = node();
     let scripted = connect(&mut node, 2);
     node.dial(T0, id(2), "somewhere")

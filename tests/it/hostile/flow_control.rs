@@ -6,7 +6,7 @@ use interbot::protocol::broadcast::{Envelope, EnvelopeSeq};
 use super::*;
 
 #[test]
-fn stalled_reader_is_closed_even_with_late_timers() {
+fn peer_that_stops_reading_is_disconnected_even_if_timers_fire_late() {
     for seed in 0..20 {
         let mut node = started(config(&[1, 2, 3, 4]), 1, seed);
         let stalled_peer = connect(&mut node, 2);
@@ -33,7 +33,7 @@ fn stalled_reader_is_closed_even_with_late_timers() {
 }
 
 #[test]
-fn post_flood_pauses_link_and_closes_it_if_pause_is_ignored() {
+fn post_flood_pauses_reading_and_closes_link_if_host_keeps_reading() {
     let mut node = node_with(|config| config.limits.link_message_rate = Rate::new(10, 10));
     let (mut scripted, other) = (connect(&mut node, 2), connect(&mut node, 3));
     let mut sequencer = author(2, 1);
@@ -66,7 +66,7 @@ fn post_flood_pauses_link_and_closes_it_if_pause_is_ignored() {
 }
 
 #[test]
-fn author_rate_limit_does_not_affect_other_authors() {
+fn rate_limiting_one_author_does_not_affect_other_authors() {
     let mut node = node_with(|config| config.limits.max_author_posts = 5);
     let mut scripted = connect(&mut node, 2);
     let (mut sender, mut calm) = (author(2, 1), author(3, 1));
@@ -93,7 +93,7 @@ fn author_rate_limit_does_not_affect_other_authors() {
 }
 
 #[test]
-fn envelopes_count_towards_author_rate_limit() {
+fn routed_messages_count_towards_per_author_rate_limit() {
     let wall = UnixMillis(1_700_000_000_000);
     let mut node = node_with(|config| {
         config.limits.max_author_posts = 40;
@@ -172,7 +172,7 @@ fn rate_limited_publish_fails_until_publish_ready_event() {
 }
 
 #[test]
-fn posts_from_many_incarnations_are_delivered_once() {
+fn posts_from_author_with_many_restarts_are_delivered_once() {
     let mut node = node();
     let mut scripted = connect_at(&mut node, 2, 102, T0).0;
     let posts: Vec<Vec<u8>> = (1..10)
@@ -195,7 +195,7 @@ fn posts_from_many_incarnations_are_delivered_once() {
 /// Checks that a link's keepalive timeout does not fire while the node has paused reading from the
 /// link (L-49).
 #[test]
-fn paused_link_does_not_time_out() {
+fn link_does_not_time_out_while_reading_is_paused() {
     let mut node = node_with(|config| config.limits.link_message_rate = Rate::new(1, 10));
     let (mut scripted, mut sequencer) = (connect(&mut node, 2), author(2, 1));
     for _ in 0..50 {
@@ -228,7 +228,7 @@ fn paused_link_does_not_time_out() {
 }
 
 #[test]
-fn unread_link_is_closed_when_send_queue_overflows() {
+fn link_to_peer_that_does_not_read_is_closed_when_send_queue_overflows() {
     let mut node = node();
     let (mut stalled_peer, mut sender) = (connect(&mut node, 2), connect(&mut node, 3));
     let _ = &mut stalled_peer;
@@ -265,7 +265,7 @@ fn unread_link_is_closed_when_send_queue_overflows() {
 }
 
 #[test]
-fn slow_reader_is_kept_while_it_makes_progress() {
+fn slowly_reading_peer_stays_connected_while_it_makes_progress() {
     let mut node = node();
     let (slow, mut sender) = (connect(&mut node, 2), connect(&mut node, 3));
     let mut sequencer = author(3, 1);
@@ -361,7 +361,7 @@ fn reading_resumes_only_when_send_queue_is_below_low_watermark() {
 }
 
 #[test]
-fn posts_delayed_by_slow_storage_fit_send_queues() {
+fn burst_of_posts_released_by_slow_storage_does_not_overflow_send_queue() {
     for (bytes, max) in [(60_000, 30), (1_200, 1_024)] {
         let mut node = node();
         connect(&mut node, 2);
@@ -392,7 +392,7 @@ fn posts_delayed_by_slow_storage_fit_send_queues() {
 }
 
 #[test]
-fn local_suspend_with_queued_messages_closes_no_link() {
+fn waking_from_system_sleep_with_unsent_messages_closes_no_link() {
     let mut node = node();
     let slow = connect(&mut node, 2);
     for _ in 0..4 {

@@ -7,7 +7,7 @@ fn is_idle(node: &mut Node) -> bool {
 }
 
 #[test]
-fn disconnect_closes_inbound_link() {
+fn disconnecting_peer_also_closes_its_inbound_link() {
     let mut node = node();
     let member = connect(&mut node, 2);
     node.disconnect(T0, id(2));
@@ -152,7 +152,7 @@ fn input_for_closed_link_is_ignored() {
 }
 
 #[test]
-fn publish_ready_is_emitted_after_output_queue_drains() {
+fn node_signals_that_publishing_can_resume_after_output_queue_drains() {
     let mut node = node_with(|config| config.limits.max_queued_outputs = 1);
     node.publish(T0, b"one").expect("publishing is not blocked");
     assert_eq!(node.publish(T0, b"two"), Err(PublishError::Busy));
@@ -183,7 +183,7 @@ fn extreme_timeouts_do_not_panic() {
 }
 
 #[test]
-fn clock_at_maximum_does_not_busy_loop() {
+fn clock_at_maximum_value_does_not_cause_busy_loop() {
     let end = Instant::from_nanos(u64::MAX);
     let mut node = node();
     node.dial(end, id(2), "nowhere")

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn half_open_flood_is_capped_and_spares_open_links() {
+fn flood_of_half_open_connections_is_capped_and_spares_established_links() {
     let mut node = node();
     let mut member = connect(&mut node, 2);
     let mut closed = 0;
@@ -44,7 +44,7 @@ fn half_open_flood_is_capped_and_spares_open_links() {
 }
 
 #[test]
-fn silent_streams_are_evicted_before_started_handshakes() {
+fn connections_that_sent_nothing_are_evicted_before_handshakes_in_progress() {
     let mut node = node_with(|config| config.limits.max_pending_handshakes = 3);
     let under_way = |node: &mut Node, link_seed| {
         let link = node
@@ -68,7 +68,7 @@ fn silent_streams_are_evicted_before_started_handshakes() {
 }
 
 #[test]
-fn replayed_connect_flood_does_not_lock_out_members() {
+fn flood_of_replayed_handshake_requests_does_not_lock_out_members() {
     let mut node = node();
     let recorded = dial_as(2, LinkKind::Member, 1).take_output();
     for ms in 0..60_000u64 {
@@ -92,7 +92,7 @@ fn replayed_connect_flood_does_not_lock_out_members() {
 }
 
 #[test]
-fn accept_fails_without_handshake_slots() {
+fn inbound_connection_is_refused_if_pending_handshake_limit_is_zero() {
     let mut node = node_with(|config| config.limits.max_pending_handshakes = 0);
     assert_eq!(
         node.handle_accepted(T0, ChannelBinding::None),
@@ -101,7 +101,7 @@ fn accept_fails_without_handshake_slots() {
 }
 
 #[test]
-fn oldest_silent_stream_is_evicted_first() {
+fn oldest_connection_that_sent_nothing_is_evicted_first() {
     let mut node = node_with(|config| config.limits.max_pending_handshakes = 3);
     let mut slots = [0, 1, 2]
         .map(|_| {
@@ -123,7 +123,7 @@ fn oldest_silent_stream_is_evicted_first() {
 }
 
 #[test]
-fn handshake_flood_is_rejected_in_cleartext_before_signing() {
+fn handshake_flood_is_rejected_in_cleartext_before_server_computes_signature() {
     let mut node = node_with(|config| config.limits.handshake_rate = Rate::new(1, 3));
     let mut refused = 0;
     for link_seed in 0..10 {
@@ -169,7 +169,7 @@ fn slow_handshake_times_out_after_five_seconds() {
 }
 
 #[test]
-fn non_members_and_applicants_are_refused_without_ledger() {
+fn node_with_fixed_member_list_refuses_non_members_and_join_requests() {
     for (seed, kind) in [
         (8, LinkKind::Member),
         (8, LinkKind::Applicant),
@@ -198,7 +198,7 @@ fn non_members_and_applicants_are_refused_without_ledger() {
 
 /// Rule L-24: a client that reuses a handshake challenge is disconnected without a response.
 #[test]
-fn reused_challenge_closes_link_without_response() {
+fn reused_handshake_challenge_closes_link_without_response() {
     let mut node = node();
     let (first, ..) = connect_at(&mut node, 2, 77, T0);
     node.handle_disconnected(T0, first.id);
@@ -213,7 +213,7 @@ fn reused_challenge_closes_link_without_response() {
 }
 
 #[test]
-fn duplicate_link_is_refused_and_existing_link_is_probed() {
+fn duplicate_link_is_refused_and_existing_link_is_checked_for_liveness() {
     let mut node = node();
     let mut first = connect(&mut node, 2);
     let (_, drained, steps) = connect_at(&mut node, 2, 99, T0);
@@ -248,7 +248,7 @@ fn duplicate_link_is_refused_and_existing_link_is_probed() {
 /// Checks that a second link from the same peer is refused as a duplicate, not for lack of
 /// capacity, even if the server is at its link limit (L-23).
 #[test]
-fn duplicate_link_is_refused_as_already_connected_even_without_free_slots() {
+fn duplicate_link_is_refused_as_already_connected_even_at_link_limit() {
     let mut node = node_with(|config| config.limits.max_inbound_links = 1);
     connect(&mut node, 2);
     let (_, drained, _) = connect_at(&mut node, 2, 99, T0);
@@ -261,7 +261,7 @@ fn duplicate_link_is_refused_as_already_connected_even_without_free_slots() {
 /// Checks that if two bots have two links with each other, the link dialled by the bot with the
 /// lower id is kept (L-54).
 #[test]
-fn duplicate_link_dialled_by_higher_id_is_closed_as_replaced() {
+fn of_two_duplicate_links_the_one_dialled_by_higher_bot_id_is_closed() {
     assert!(id(2) < id(1), "the peer must have the lower id");
     let mut node = node();
     node.dial(T0, id(2), "somewhere")
@@ -324,7 +324,7 @@ fn invalid_message_closes_only_its_own_link() {
 }
 
 #[test]
-fn non_member_and_own_posts_are_dropped_and_counted() {
+fn received_posts_authored_by_non_member_or_self_are_dropped_and_counted() {
     let mut node = node();
     let mut scripted = connect(&mut node, 2);
     for post in [
@@ -345,7 +345,7 @@ fn non_member_and_own_posts_are_dropped_and_counted() {
 }
 
 #[test]
-fn crossing_dials_leave_one_link_per_peer() {
+fn simultaneous_mutual_dials_leave_one_link_per_peer() {
     // Give the peer the lower id, so that the link which it dials wins (L-54).
     let (ours, peer) = if id(1) > id(2) { (1, 2) } else { (2, 1) };
     let mut node = started(config(&[1, 2]), ours, 9);

@@ -137,7 +137,7 @@ fn number(items: &[Value]) -> u64 {
 }
 
 #[test]
-fn vectors_match_cddl_and_cover_every_message() {
+fn test_vectors_match_cddl_schema_and_cover_every_message_type() {
     let (schema, mut numbers) = (Schema::read(), BTreeSet::new());
     for (rule, name, bytes) in valid_messages() {
         assert_eq!(schema.validate_bytes(rule, &bytes), Ok(()), "{name}");
@@ -149,7 +149,7 @@ fn vectors_match_cddl_and_cover_every_message() {
 }
 
 #[test]
-fn cddl_rejects_modified_messages() {
+fn cddl_schema_rejects_mutated_test_vectors() {
     let schema = Schema::read();
     for (rule, name, bytes) in valid_messages() {
         let message: Value = ciborium::from_reader(&bytes[..]).expect("valid CBOR");
@@ -209,7 +209,7 @@ fn cddl_rejects_invalid_vectors() {
 }
 
 #[test]
-fn cddl_excerpts_in_manual_match_file() {
+fn cddl_excerpts_in_manual_match_schema_file() {
     let (file, mut seen) = (cddl(), 0);
     for page in fs::read_dir(manual())
         .expect("the manual")

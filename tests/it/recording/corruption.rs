@@ -79,7 +79,7 @@ fn altered_output_in_recording_makes_replay_diverge() {
 }
 
 #[test]
-fn missing_extra_or_wrong_crypto_response_makes_replay_diverge() {
+fn missing_extra_or_wrong_recorded_crypto_result_makes_replay_diverge() {
     let all = items(&recorded());
     // Skip the last input, where a missing response looks like a crash of the host.
     let last = all
@@ -231,7 +231,7 @@ fn write_error_stops_recording_but_not_node() {
 }
 
 #[test]
-fn recorder_refuses_second_node() {
+fn flight_recorder_cannot_be_reused_for_second_node() {
     let (config, file, recorder) = config();
     let first = Node::new(config.clone(), &identity(1), seed("node"), Instant::ZERO);
     let second = Node::new(config, &identity(1), seed("other"), Instant::ZERO);

@@ -208,7 +208,7 @@ fn replay_supports_stepping_and_yields_trace_events() {
 }
 
 #[test]
-fn replay_with_lower_link_limit_diverges_at_link_up() {
+fn replay_with_lower_link_limit_diverges_from_recording_when_link_opens() {
     let bytes = record(None, handshake_and_posts);
     let mut replay = Replay::with_config(
         Recording::read(&bytes).expect("the recording is valid"),

@@ -218,7 +218,7 @@ fn contains(file: &[u8], needle: &[u8]) -> bool {
 }
 
 #[test]
-fn ledger_recordings_contain_no_key_or_invitation_token() {
+fn recordings_of_membership_changes_contain_no_secret_key_or_invitation_token() {
     for (bot, bytes) in &SCENARIO.recordings {
         for index in 0..6u8 {
             // The identity seeds and the random seeds of the nodes.
@@ -309,7 +309,7 @@ fn origin(config: &mut Config) -> &mut Origin {
 }
 
 #[test]
-fn replay_with_other_voting_rules_or_clock_diverges_at_storage_write() {
+fn replay_with_changed_voting_rules_or_clock_differs_from_recorded_storage_write() {
     let other = diverges(SCENARIO.recording(0), |config| {
         let Origin::Genesis { genesis, .. } = origin(config) else {
             panic!("the bot is a founder")
@@ -370,7 +370,7 @@ fn replay_with_zero_applicant_limit_diverges_when_applicant_connects() {
 }
 
 #[test]
-fn replay_with_lost_signing_history_diverges_at_storage_write() {
+fn replay_with_signing_history_marked_lost_differs_from_recorded_storage_write() {
     let divergence = diverges(SCENARIO.recording(1), |config| {
         let Origin::Genesis { journal, .. } = origin(config) else {
             panic!("the bot is a founder")
@@ -457,7 +457,7 @@ fn recording_with_undecodable_genesis_is_malformed() {
 }
 
 #[test]
-fn failed_restore_replays_as_failed_restore() {
+fn replay_reproduces_recorded_failure_to_restore_node_from_storage() {
     let (mut network, runs) = recorded_network(1);
     network.run(5);
     let disk: Vec<StorageItem> = network.bots[0]
@@ -573,7 +573,7 @@ proptest! {
 }
 
 #[test]
-fn expired_invitation_and_declined_applicant_replay_identically() {
+fn recordings_of_expired_invitation_and_declined_join_request_replay_identically() {
     let (mut network, runs) = recorded_network(1);
     let invitation = network.do_at(0, |node, now| {
         assert!(

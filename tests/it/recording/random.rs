@@ -122,7 +122,7 @@ proptest! {
     })]
 
     #[test]
-    fn random_run_replays_identically(
+    fn recording_of_random_inputs_replays_identically(
         steps in proptest::collection::vec(step(), 0..40),
         tight: bool,
     ) {

@@ -88,7 +88,7 @@ fn datagram(from: usize, text: &'static str) -> Input<Bytes, u8> {
 }
 
 #[test]
-fn connect_notifies_dialler_then_acceptor() {
+fn simulated_connect_notifies_dialling_node_before_accepting_node() {
     let (mut sim, first) = Recorder::new(LINK);
     let link = sim.connect(2, 1, LINK);
     let up = |peer, is_outbound| Input::LinkUp {
@@ -147,7 +147,7 @@ fn disconnect_drops_messages_and_notifies_both_ends_once() {
 }
 
 #[test]
-fn close_delivers_sent_messages_before_link_down() {
+fn graceful_close_delivers_sent_messages_before_reporting_link_down() {
     let (mut sim, link) = Recorder::new(LinkConfig {
         bandwidth: Some(1_000),
         ..LINK
@@ -163,7 +163,7 @@ fn close_delivers_sent_messages_before_link_down() {
 }
 
 #[test]
-fn crash_is_noticed_after_detection_time() {
+fn peer_notices_crash_after_configured_detection_delay() {
     for detection in [0, 500] {
         let (mut sim, link) = Recorder::new(LinkConfig {
             crash_detection: ms(detection),
@@ -223,7 +223,7 @@ fn write_stays_pending_until_explicit_sync_if_disk_latency_is_unset() {
 }
 
 #[test]
-fn crash_keeps_selected_pending_writes() {
+fn simulated_crash_keeps_only_pending_writes_chosen_by_test() {
     let (mut sim, _) = Recorder::new(LINK);
     for (write, key) in (1..).zip(["a", "b", "c"]) {
         sim.net.persist(0, write, key.into(), "value".into());
@@ -252,7 +252,7 @@ fn partition_breaks_links_and_bounces_datagrams_until_healed() {
 }
 
 #[test]
-fn held_datagrams_are_delivered_or_dropped_on_demand() {
+fn test_can_deliver_or_drop_chosen_in_flight_datagrams() {
     let (mut sim, _) = Recorder::new(LINK);
     for text in ["a", "b", "c"] {
         sim.net.send_datagram(0, 2, Duration::MAX, text.into());
@@ -292,7 +292,7 @@ fn simulated_message_loss_depends_only_on_seed() {
 }
 
 #[test]
-fn new_deadline_replaces_previous_one() {
+fn new_timer_deadline_replaces_previous_one() {
     let (mut sim, _) = Recorder::new(LINK);
     sim.set_deadline(0, ms(5));
     sim.set_deadline(0, ms(20));
@@ -303,7 +303,7 @@ fn new_deadline_replaces_previous_one() {
 }
 
 #[test]
-fn suspension_delays_inputs_and_stops_only_monotonic_clock() {
+fn suspending_node_delays_inputs_and_stops_monotonic_but_not_wall_clock() {
     let (mut sim, link) = Recorder::new(LINK);
     sim.set_deadline(1, ms(30));
     sim.net.set_clock_offset_ms(1, -7);
@@ -360,7 +360,7 @@ fn deadline_that_never_advances_is_reported_as_livelock() {
 }
 
 #[test]
-fn failure_report_contains_seed() {
+fn failing_simulation_reports_its_random_seed() {
     let net = TestNetwork::<Bytes>::new(0, 4_711);
     assert!(format!("{net:?}").contains("seed: 4711"));
 }
