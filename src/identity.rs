@@ -42,7 +42,7 @@ pub enum IdError {
     /// copied.
     #[error("{what} must have {expected} characters, found {found}")]
     InvalidLength {
-        /// A description of the value that was being parsed, such as "a bot id".
+        /// The kind of id or key that failed to parse, such as "a bot id", for the error message.
         what: &'static str,
         /// The number of characters that the text form of the id or key must have.
         expected: usize,
@@ -52,7 +52,7 @@ pub enum IdError {
     /// The text does not start with the required Bech32m prefix.
     #[error("{what} must start with `{prefix}1`")]
     InvalidPrefix {
-        /// A description of the value that was being parsed, such as "a bot id".
+        /// The kind of id or key that failed to parse, such as "a bot id", for the error message.
         what: &'static str,
         /// The required Bech32m prefix, without the separator `1`.
         prefix: &'static str,
@@ -60,7 +60,7 @@ pub enum IdError {
     /// The Bech32m text has a wrong checksum or an invalid character. It was probably mistyped.
     #[error("invalid character or checksum in {what}")]
     InvalidChecksum {
-        /// A description of the value that was being parsed, such as "a bot id".
+        /// The kind of id or key that failed to parse, such as "a bot id", for the error message.
         what: &'static str,
     },
     /// The bytes are a non-canonical encoding of an Ed25519 point.
@@ -69,8 +69,8 @@ pub enum IdError {
     /// The bytes do not encode a point on the Ed25519 curve.
     #[error("Ed25519 public key is not a point on the curve")]
     NotOnCurve,
-    /// The key has small or mixed order, so its signatures do not identify a single signer. Normal
-    /// key generation never produces such a key; do not admit it as a member.
+    /// The Ed25519 public key has small or mixed order, so its signatures do not identify a single
+    /// signer. Normal key generation never produces such a key; do not admit it as a member.
     #[error("Ed25519 public key has small or mixed order")]
     WeakKey,
 }
@@ -224,7 +224,8 @@ impl Identity {
         Self { seed, id }
     }
 
-    /// Creates an identity that has an id but no matching secret key, for replaying a recording.
+    /// Creates a bot identity that has an id but no matching secret key, for replaying a recorded
+    /// run of that bot.
     #[cfg(feature = "sim")]
     pub(crate) fn without_secret(id: BotId) -> Self {
         Self {
@@ -270,7 +271,8 @@ impl Identity {
         self.id
     }
 
-    /// Returns a signer for this identity's key, for example to sign a genesis as a founder.
+    /// Returns a signer for this identity's key, with which a founder can, for example, sign the
+    /// genesis block of a community.
     #[must_use]
     pub fn signer(&self, crypto: &dyn CryptoProvider) -> Box<dyn Signer> {
         crypto.signer(&self.seed)
@@ -303,7 +305,8 @@ pub struct CommunityId(
 );
 
 impl CommunityId {
-    /// Creates a community id from 32 random bytes, or from the hash of the community's genesis.
+    /// Creates a community id from 32 random bytes, or from the hash of the genesis block of the
+    /// community's membership ledger.
     #[must_use]
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)

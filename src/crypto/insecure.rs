@@ -92,7 +92,8 @@ impl Aead for InsecureAead {
     }
 }
 
-/// Computes one round of a folded-multiply hash, as in wyhash.
+/// Computes one round of the non-cryptographic hash behind the mock crypto provider: a folded
+/// multiply, as in wyhash.
 const fn step(state: u64, a: u64, b: u64) -> u64 {
     let product = (state ^ a ^ 0x9e37_79b9_7f4a_7c15) as u128 * (b ^ 0xa076_1d64_78bd_642f) as u128;
     (product as u64) ^ ((product >> 64) as u64)

@@ -86,7 +86,8 @@ mod tests {
     use super::*;
     use crate::identity::Identity;
 
-    /// Returns the public key for a seed, and its signature over `b"message"`.
+    /// Returns the Ed25519 public key of the test identity `seed`, and that key's signature over
+    /// `b"message"`.
     fn key_and_signature(seed: u8) -> ([u8; 32], [u8; 64]) {
         let identity = Identity::from_seed([seed; 32]);
         let signature = identity.signer(&RustCrypto).sign(b"message");

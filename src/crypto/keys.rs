@@ -50,7 +50,8 @@ pub(crate) fn is_wire_key(bytes: &[u8; 32]) -> bool {
     is_canonical(bytes) && !is_small_order(bytes)
 }
 
-/// Checks the conditions of rule L-9 that precede the Ed25519 verification equation.
+/// Checks the key and signature encodings as strict Ed25519 verification requires (rule L-9),
+/// without evaluating the verification equation.
 ///
 /// Returns `true` if `key` and the signature's R are canonical and not of small order, and the
 /// signature's s is less than the group order ℓ. Ed25519 libraries differ in which of these checks

@@ -51,7 +51,8 @@ pub const TAG_LEN: usize = 16;
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[repr(u8)]
 pub enum CipherSuite {
-    /// AES-256-GCM. Selected if both sides prefer it, typically because they have AES instructions.
+    /// The AES-256-GCM cipher suite. A handshake selects it if both peers prefer it, typically
+    /// because they have AES instructions.
     Aes256Gcm = 1,
     /// ChaCha20-Poly1305 (RFC 8439).
     ChaCha20Poly1305 = 2,
@@ -103,14 +104,14 @@ pub trait CryptoProvider: fmt::Debug + Send + Sync {
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool;
     /// Creates an AEAD cipher of the given suite with the given key.
     fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead>;
-    /// A hook for record and replay: receives random or derived bytes that are not secret, and may
-    /// overwrite them.
+    /// Lets a session recorder capture non-secret random or derived bytes, and lets a replay
+    /// overwrite them with the recorded ones.
     ///
     /// The flight recorder logs these bytes, and a replay restores them without knowing the secret
     /// seed. Other providers should keep the default, which does nothing.
     fn observe_random(&self, _bytes: &mut [u8]) {}
-    /// A hook for record and replay: receives the result of a comparison that involves a secret,
-    /// and returns the result to use.
+    /// Lets a session recorder capture the result of a comparison that involves a secret. Returns
+    /// the result to use, which in a replay is the recorded one.
     ///
     /// The flight recorder logs the result, and a replay restores it without knowing the secret.
     /// Other providers must keep the default, which returns `is_equal`.
@@ -119,7 +120,8 @@ pub trait CryptoProvider: fmt::Debug + Send + Sync {
     }
 }
 
-/// The crypto providers of one node, split by purpose so that a recorder can wrap them separately.
+/// The crypto providers of one node, split by purpose so that a session recorder can intercept each
+/// separately for later replay.
 #[derive(Clone, Debug)]
 pub struct CryptoProviders {
     /// The crypto provider for link handshakes, link encryption and broadcast posts.
@@ -240,8 +242,8 @@ impl Random {
         }
     }
 
-    /// Passes all further non-secret random output to [`CryptoProvider::observe_random`] of
-    /// `crypto`.
+    /// Makes this random number generator pass its non-secret output to
+    /// [`CryptoProvider::observe_random`] of `crypto`, for recording and replay.
     pub(crate) fn observed_by(self, crypto: &Arc<dyn CryptoProvider>) -> Self {
         Self {
             observer: Some(crypto.clone()),
@@ -249,7 +251,8 @@ impl Random {
         }
     }
 
-    /// Fills `out` with random bytes that may appear in a recording. Use [`Self::secret`] for keys.
+    /// Fills `out` with non-secret random bytes, which may be saved in a session recording. Use
+    /// [`Self::secret`] for keys.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn fill(&mut self, out: &mut [u8]) {
         self.stream.fill_bytes(out);

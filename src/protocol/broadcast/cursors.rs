@@ -1,4 +1,5 @@
-//! Per-author delivery cursors, which make the delivery of posts at most once (P-7).
+//! Delivery cursors: the id of the last post accepted from each author, which ensures that no post
+//! is delivered twice (P-7).
 
 use alloc::collections::BTreeMap;
 use core::fmt;

@@ -1,4 +1,5 @@
-//! Signs outgoing envelopes, and applies replay protection and rate limits to incoming ones (S-7).
+//! Signs outgoing envelopes (the wrappers of remote command messages), and applies replay
+//! protection and rate limits to incoming ones (S-7).
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,12 +20,14 @@ const BROADCAST_RATE: Rate = Rate {
     per_second: 2,
     burst: 40,
 };
-/// Number of recently sent envelope bodies that are tracked to recognise retransmissions.
+/// Number of recently sent command messages that are remembered in order to recognise when this bot
+/// is retransmitting one.
 ///
 /// Equals the maximum number of pending command calls.
 const MAX_TRACKED_SENDS: usize = 256;
 
-/// Replay window and rate limit for the envelopes of one author's latest incarnation.
+/// The anti-replay window and rate limit for the envelopes (signed command messages) that one
+/// member has sent since its last restart.
 ///
 /// The state is kept per author so that no other member can evict it, which would let an envelope
 /// circulate forever.
@@ -34,17 +37,18 @@ struct AuthorState {
     broadcast_limit: TokenBucket,
 }
 
-/// Signing key and counter for outgoing envelopes, and per-author state for incoming envelopes.
+/// The state for envelopes (signed command messages): this bot's signing key and counter, and the
+/// replay and rate limit state of each sender.
 pub(super) struct EnvelopeState {
     local_id: BotId,
     community: CommunityId,
     crypto: Arc<dyn CryptoProvider>,
     signer: Box<dyn Signer>,
-    /// Number of envelopes that this bot has signed since startup.
+    /// Number of envelopes (signed command messages) that this bot has signed since startup.
     sent_count: u32,
     authors: BTreeMap<BotId, AuthorState>,
-    /// The recently sent envelopes, newest first: a truncated hash of recipient and body, and the
-    /// number of retransmissions.
+    /// The command messages that this bot sent recently, newest first. Each is a truncated hash of
+    /// its recipient and body, with its number of retransmissions.
     recent_sends: VecDeque<([u8; 8], usize)>,
 }
 
@@ -66,7 +70,8 @@ impl EnvelopeState {
         }
     }
 
-    /// Signs an envelope for `to`, or for all members if `to` is `None`.
+    /// Wraps a command message in a signed envelope addressed to `to`, or to all members if `to` is
+    /// `None`.
     ///
     /// Also returns how many times the same body was recently sent to the same recipient.
     pub(super) fn sign(
@@ -128,7 +133,8 @@ impl EnvelopeState {
         self.authors.get(&envelope.author()).is_some_and(is_old)
     }
 
-    /// Adds a verified envelope to its author's replay window.
+    /// Marks the sequence number of a verified envelope (signed command message) as seen in its
+    /// author's anti-replay window.
     ///
     /// Returns `false` if the envelope is for all members and exceeds [`BROADCAST_RATE`].
     pub(super) fn mark_seen(&mut self, now: Instant, envelope: &Envelope) -> bool {
@@ -149,7 +155,7 @@ impl EnvelopeState {
         envelope.recipient().is_some() || author.broadcast_limit.try_consume(now)
     }
 
-    /// Discards the replay state of authors that are not in `members`.
+    /// Discards the anti-replay windows of message authors that are not in `members`.
     pub(super) fn retain_members(&mut self, members: &BTreeSet<BotId>) {
         self.authors.retain(|author, _| members.contains(author));
     }

@@ -1,4 +1,5 @@
-//! Wire format and signatures of posts (P-2) and envelopes (S-7).
+//! Wire format and signatures of posts (application broadcasts, P-2) and envelopes (wrappers of
+//! command messages, S-7).
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -34,8 +35,8 @@ const POST_KIND: SignedKind = SignedKind {
 pub struct PostId {
     /// The member that signed the post.
     pub author: BotId,
-    /// The author's incarnation number when it signed the post, which identifies one run between
-    /// restarts.
+    /// The incarnation number of the post's author at the time of signing. This number increases
+    /// whenever the author restarts.
     ///
     /// This is the author's start time in Unix seconds, or its previous incarnation plus one if
     /// that is greater. It increases with every restart, even if the author's stored state was
@@ -145,18 +146,20 @@ const ENVELOPE_KIND: SignedKind = SignedKind {
     max_body: MAX_ENVELOPE_BODY,
 };
 
-/// Sequence number of an envelope.
+/// The sequence number of an envelope (signed command message), by which receivers detect replays.
 ///
 /// Contains the version of the author's latest HEAD, so that receivers can recognise stale
 /// envelopes without relying on a clock (S-7.2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EnvelopeSeq {
-    /// The incarnation number in the latest status report (HEAD) of the envelope's author.
+    /// The sender's incarnation (restart) number, taken from its latest status report (HEAD) when
+    /// it signed the envelope.
     pub incarnation: u64,
-    /// The sequence number of the latest status report (HEAD) of the envelope's author.
+    /// The sequence number that the sender's latest status report (HEAD) had when the sender signed
+    /// the envelope.
     pub head_seq: u32,
-    /// Counter of the envelopes that the author has signed since it started. A retransmission gets
-    /// a new value.
+    /// Number of envelopes (signed command messages) that the sender has signed since it started. A
+    /// retransmission gets a new value.
     pub count: u32,
 }
 
@@ -262,15 +265,16 @@ impl Envelope {
 
 redacted_debug!(Envelope: author(), recipient(), seq());
 
-/// The encoding parameters in which posts and envelopes differ.
+/// The encoding parameters of one kind of signed broadcast message: either a post or an envelope (a
+/// command message wrapper).
 struct SignedKind {
     /// The number that identifies the message type, encoded as the first element of the CBOR array.
     number: u64,
     /// Domain separation string that precedes the community id in the signed bytes.
     domain: &'static [u8],
-    /// Length in bytes of the fixed header that precedes the body.
+    /// Length in bytes of the fixed header that precedes the body of a signed broadcast message.
     header_len: usize,
-    /// Maximum length of the body in bytes.
+    /// Maximum length in bytes of the body of this kind of signed broadcast message.
     max_body: usize,
 }
 
@@ -331,7 +335,7 @@ impl SignedMessage {
         &self.message
     }
 
-    /// Returns `N` bytes of the payload's header, starting at `offset`.
+    /// Returns `N` bytes of the fixed header of a signed broadcast message, starting at `offset`.
     fn bytes_at<const N: usize>(&self, offset: usize) -> [u8; N] {
         *self.payload()[offset..]
             .first_chunk()

@@ -51,8 +51,8 @@ use crate::protocol::link::PeerError;
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now};
 
-/// Maximum number of status reports (HEADs) that an author may have published since signing an
-/// envelope. Older envelopes are dropped (S-7.2).
+/// Replay limit for envelopes (signed command messages): one is dropped if its author has published
+/// more than this many status reports (HEADs) since signing it (S-7.2).
 ///
 /// Six HEADs take about half an hour, or a few seconds if the author's state changes constantly.
 const MAX_HEAD_LAG: u32 = 6;
@@ -60,7 +60,8 @@ const MAX_HEAD_LAG: u32 = 6;
 /// An output of [`Broadcast`]. The enum is exhaustive because the caller must handle every variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BroadcastAction {
-    /// Perform an action of the [`Plumtree`] layer.
+    /// An action of the [`Plumtree`] broadcast tree that the caller must perform, such as
+    /// forwarding a message.
     Plumtree(PlumtreeAction),
     /// Posts are waiting for this link. Call [`Broadcast::next_message`] while the link has
     /// capacity.
@@ -88,7 +89,8 @@ pub enum BroadcastAction {
         /// The body of the envelope, an encoded command message.
         body: Bytes,
     },
-    /// A new message is being broadcast. The overlay uses this signal for eclipse detection (N-7).
+    /// This bot has sent or received a new broadcast message. The overlay watches the gaps between
+    /// these to detect an eclipse attack (N-7).
     Activity {
         /// `true` if this bot is the author of the message.
         is_local: bool,
@@ -108,7 +110,7 @@ pub struct BroadcastStats {
     pub non_members: u64,
     /// Number of posts and envelopes that were dropped because their author exceeded a rate limit.
     pub rate_limited: u64,
-    /// Number of messages that neighbours announced but did not supply on request.
+    /// Number of broadcast messages that neighbours announced by id but did not supply on request.
     pub missed: u64,
 }
 
@@ -116,8 +118,8 @@ pub struct BroadcastStats {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PublishError {
-    /// The body, whose length in bytes is given, exceeds [`MAX_POST_BODY`]. Split it into several
-    /// posts.
+    /// The post's body exceeds [`MAX_POST_BODY`]. Holds the body's length in bytes. Split the body
+    /// into several posts.
     #[error("post body of {0} bytes exceeds the limit of {MAX_POST_BODY} bytes")]
     TooLong(usize),
     /// Links are congested, storage is lagging, or this bot has reached its rate limit for posts.
@@ -130,12 +132,13 @@ pub enum PublishError {
 /// Broadcast state of an open link to a member.
 struct MemberLink {
     peer: BotId,
-    /// Sequence number of the last of this bot's old, unsent posts that [`Broadcast::next_message`]
-    /// returned for this link.
+    /// Progress of sending this bot's backlog (its posts that no link has carried yet) on this
+    /// link: the sequence number of the last such post handed out.
     last_backlog_seq: u64,
 }
 
-/// State machine that publishes, validates, forwards and delivers posts and envelopes.
+/// The broadcast state machine, which publishes, validates, forwards and delivers application posts
+/// and signed command messages (envelopes).
 pub struct Broadcast {
     local_id: BotId,
     sequencer: PostSequencer,
@@ -147,8 +150,8 @@ pub struct Broadcast {
     author_rate_limit: usize,
     links: BTreeMap<LinkId, MemberLink>,
     outgoing: OutgoingPosts,
-    /// Id of the in-flight storage write of delivery cursors (each author's last accepted post).
-    /// Received posts are delivered once it is durable.
+    /// Id of the pending storage write that saves the last accepted post of each author. Received
+    /// posts reach the application only after this write is durable.
     cursor_write: Option<u64>,
     last_write: u64,
     stats: BroadcastStats,
@@ -372,8 +375,8 @@ impl Broadcast {
         self.plumtree.handle_message(now, link, message);
     }
 
-    /// Runs the reorder and Plumtree timers that are due at `now`. Early or repeated calls are
-    /// harmless.
+    /// Runs the broadcast timers that are due at `now`, for out-of-order posts and for Plumtree.
+    /// Early or repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.sequencer.reorder.handle_timeout(now);
         self.plumtree.handle_timeout(now);
@@ -430,8 +433,8 @@ impl Broadcast {
             .or_else(|| self.plumtree.poll().map(BroadcastAction::Plumtree))
     }
 
-    /// Returns the next of this bot's old, unsent posts to send on `link`, or `None` if there is
-    /// none.
+    /// Returns the next post to send on `link` from this bot's backlog of posts that no link has
+    /// carried yet, or `None` if there is none.
     ///
     /// Backlog posts are local posts that were never sent and are too old to be announced by IHAVE,
     /// so no neighbour would request them (P-5).
@@ -447,8 +450,8 @@ impl Broadcast {
         Some(post)
     }
 
-    /// Starts one batched write of the delivery cursors that have advanced, unless such a write is
-    /// in flight.
+    /// Starts one batched storage write that saves the last accepted post of each author, if any
+    /// has changed and no such write is pending.
     ///
     /// Call this after processing each input. Returns `true` if there are actions to
     /// [`poll`](Self::poll).
@@ -508,7 +511,8 @@ impl Broadcast {
         self.route_envelope(now, None, &envelope, retries, heads);
     }
 
-    /// Returns `true` if `link` is open and carries full broadcast messages, not only their ids.
+    /// Returns `true` if `link` is open and is an eager Plumtree link, which carries full broadcast
+    /// messages instead of only their ids.
     #[must_use]
     pub fn is_eager(&self, link: LinkId) -> bool {
         self.plumtree.is_eager(link)
@@ -561,8 +565,8 @@ impl Broadcast {
         &self.sequencer
     }
 
-    /// Passes a new message to Plumtree. `from` is the link on which it arrived, or `None` for a
-    /// local message.
+    /// Hands a new broadcast message to Plumtree for forwarding. `from` is the link on which the
+    /// message arrived, or `None` if this bot wrote it.
     fn disseminate(
         &mut self,
         now: Instant,
@@ -587,7 +591,8 @@ impl Broadcast {
         self.last_write
     }
 
-    /// Sends an envelope towards its recipient (S-8).
+    /// Routes an envelope (signed command message) towards the member to which it is addressed
+    /// (S-8).
     ///
     /// `from` is the link on which the envelope arrived, or `None` for a local one. `retries` is
     /// the number of earlier transmissions of the same body.
@@ -642,7 +647,8 @@ impl Broadcast {
     }
 }
 
-/// Length of the fixed window in which each author's messages are counted (P-15).
+/// Length of the fixed time window in which each author's broadcast messages are counted for rate
+/// limiting (P-15).
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 
 /// Fixed-window rate counters for the posts and envelopes of each author.
@@ -678,8 +684,8 @@ impl AuthorRates {
     }
 }
 
-/// Returns `true` if `from` is a member and has published at most [`MAX_HEAD_LAG`] status reports
-/// (HEADs) since signing the envelope (S-7.2).
+/// Checks that an envelope (signed command message) is recent: its author `from` is a member and
+/// has published at most [`MAX_HEAD_LAG`] status reports since signing it (S-7.2).
 fn is_current(heads: &Heads, from: BotId, envelope_seq: EnvelopeSeq) -> bool {
     let latest = heads
         .get(&from)

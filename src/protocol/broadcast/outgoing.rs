@@ -7,7 +7,8 @@ use super::plumtree::ANNOUNCE_PERIOD;
 use crate::macros::debug;
 use crate::time::Instant;
 
-/// Maximum number of unsent local posts. Above it, the oldest are dropped.
+/// Maximum number of this bot's posts that may wait for their first transmission. Above it, the
+/// oldest are dropped.
 const MAX_UNSENT: usize = 8_192;
 /// Maximum total body size of unsent local posts: half the capacity of a link's send queue.
 const MAX_UNSENT_BYTES: usize = 512 * 1024;
@@ -15,12 +16,12 @@ const MAX_UNSENT_BYTES: usize = 512 * 1024;
 /// The queues that hold this bot's posts between publication and their first transmission.
 #[derive(Default)]
 pub(super) struct OutgoingPosts {
-    /// Posts whose sequence number is not durable yet, each with the id of the write that it waits
-    /// for.
+    /// This bot's posts that cannot be sent until their sequence number is persisted, each with the
+    /// id of the storage write that persists it.
     unpersisted: VecDeque<(u64, Post)>,
     unpersisted_bytes: usize,
-    /// Durable posts that no link has carried, by sequence number, each with the time at which it
-    /// became durable.
+    /// This bot's posts that are ready to send but have not gone out on any link, by sequence
+    /// number, each with the time at which it became ready.
     unsent: BTreeMap<u64, (Instant, Post)>,
     unsent_bytes: usize,
 }
@@ -32,8 +33,8 @@ impl OutgoingPosts {
         self.unpersisted.push_back((write, post));
     }
 
-    /// Marks the oldest unpersisted post as durable and returns it, if its write id is at most
-    /// `durable`.
+    /// Releases this bot's oldest post that is waiting for storage, and returns it, if the id of
+    /// the storage write that it waits for is at most `durable`.
     ///
     /// The post is retained until [`Self::mark_sent`] is called or the limits for unsent posts
     /// evict it.
@@ -65,8 +66,8 @@ impl OutgoingPosts {
         }
     }
 
-    /// Returns the first unsent post after `after_seq` that is too old for Plumtree to announce on
-    /// a new link, and must therefore be sent directly (P-5).
+    /// Returns this bot's first unsent post with a sequence number above `after_seq` that is too
+    /// old for Plumtree to announce on a new link, and must therefore be sent in full (P-5).
     pub(super) fn next_backlog(&self, now: Instant, after_seq: u64) -> Option<&Post> {
         self.unsent
             .range(after_seq + 1..)
@@ -79,7 +80,8 @@ impl OutgoingPosts {
         (self.unpersisted.len(), self.unpersisted_bytes)
     }
 
-    /// Iterates over the durable posts that no link has carried, oldest first.
+    /// Iterates over this bot's posts that are ready to send but have not gone out on any link,
+    /// oldest first.
     pub(super) fn unsent(&self) -> impl ExactSizeIterator<Item = &Post> {
         self.unsent.values().map(|(_, post)| post)
     }

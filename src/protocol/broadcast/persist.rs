@@ -1,5 +1,5 @@
-//! Storage items of the broadcast protocol: the local post counter and one delivery cursor per
-//! author.
+//! Persistence of the broadcast protocol's state: the sequence number of this bot's next post, and
+//! the id of the last post accepted from each author.
 
 use alloc::string::String;
 
@@ -34,7 +34,8 @@ pub(super) fn counter_item(local_id: &BotId, counter: PostCounter) -> KeyValue {
     )
 }
 
-/// Encodes a delivery cursor as a storage item with the body `author ‖ incarnation ‖ seq`.
+/// Encodes the id of an author's last accepted post as a storage item with the body
+/// `author ‖ incarnation ‖ seq`.
 pub(super) fn cursor_item(local_id: &BotId, last: PostId) -> KeyValue {
     let author = last.author.as_bytes();
     let key = storage::item_key(CURSOR_PREFIX, &author[..16]);
@@ -51,7 +52,8 @@ pub(super) fn cursor_item(local_id: &BotId, last: PostId) -> KeyValue {
 /// The key of a storage item that could not be restored, and the cause of the failure.
 pub(crate) type BadStorageItem = (String, ItemError);
 
-/// Restores the post counter and the delivery cursors from storage items, ignoring unrelated keys.
+/// Restores this bot's post counter and the id of each author's last accepted post from storage
+/// items, ignoring unrelated keys.
 ///
 /// The counter is `None` if no post was ever published.
 pub(super) fn read(

@@ -1,5 +1,5 @@
-//! The reorder buffer, which delivers each author's posts in order and only after they are durably
-//! marked as delivered (P-7).
+//! The reorder buffer, which delivers each author's posts in order. A post is delivered only after
+//! storage has marked it as delivered, so a crash cannot repeat it (P-7).
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -26,8 +26,8 @@ const MAX_BUFFERED_TOTAL: Usage = Usage {
     posts: 4_096,
     bytes: 8 << 20,
 };
-/// Limit for in-order posts that are waiting for storage. Above it, the node stops reading from
-/// links.
+/// Limit on received posts that await a storage write before they can be delivered. Above it, the
+/// node stops reading from links.
 const MAX_READY: Usage = Usage {
     posts: 8_192,
     bytes: 4 << 20,
@@ -65,8 +65,8 @@ struct ReceivedPost {
 
 /// State of an author that has out-of-order posts in the reorder buffer.
 struct AuthorGap {
-    /// When the gap in an author's post sequence opened, or when a post last arrived that precedes
-    /// a buffered one.
+    /// When the wait for an author's missing posts last made progress: either when the wait began,
+    /// or when one of the missing posts arrived.
     progress_at: Instant,
     buffered: Usage,
 }
@@ -81,7 +81,8 @@ pub struct ReorderBuffer {
     out_of_order: BTreeMap<PostId, ReceivedPost>,
     gaps: BTreeMap<BotId, AuthorGap>,
     out_of_order_usage: Usage,
-    /// In-order posts that are held back until storage has durably marked them as delivered.
+    /// Received posts that are in order, and will be delivered once a storage write has durably
+    /// marked them as delivered.
     ready: VecDeque<ReceivedPost>,
     ready_usage: Usage,
     /// Number of posts at the front of `ready` that the in-flight storage write marks as delivered.
@@ -89,8 +90,8 @@ pub struct ReorderBuffer {
 }
 
 impl ReorderBuffer {
-    /// How long a post waits for its predecessors, measured from the last progress in filling the
-    /// gap (P-7).
+    /// How long an out-of-order post waits for its author's earlier posts. The wait restarts
+    /// whenever one of those arrives (P-7).
     ///
     /// This allows for one GRAFT that times out and a retry with another neighbour.
     pub const REORDER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -168,8 +169,8 @@ impl ReorderBuffer {
             .min()
     }
 
-    /// Starts a storage write that marks all in-order posts as delivered, and returns the id of
-    /// each author's last such post to persist.
+    /// Starts a storage write that marks all received in-order posts as delivered. Returns the data
+    /// to persist: the id of each author's latest such post.
     ///
     /// Returns an empty list if no post is ready or a write is already in flight. The next write
     /// then covers all posts that arrived in the meantime.
@@ -210,7 +211,8 @@ impl ReorderBuffer {
         self.ready_usage.exceeds(&MAX_READY)
     }
 
-    /// Returns `true` if the post `id` does not have to wait for a predecessor.
+    /// Returns `true` if the received post `id` can be delivered without waiting for an earlier
+    /// post of the same author.
     ///
     /// That includes sequence number 1, with which an author restarts after losing its stored
     /// state.
@@ -241,8 +243,8 @@ impl ReorderBuffer {
         Some(received_at.max(gap.progress_at) + Self::REORDER_TIMEOUT)
     }
 
-    /// Moves the buffered posts of `author` to the delivery queue, as long as the next one is in
-    /// order, has timed out or exceeds a buffer limit.
+    /// Moves the out-of-order posts of `author` to the delivery queue until it reaches one that
+    /// must still wait for earlier posts. A timeout or a full buffer ends that wait.
     fn release(&mut self, now: Instant, author: BotId) {
         while let Some(gap) = self.gaps.get(&author) {
             let Some(first) = self.buffered_ids(&author).next().copied() else {

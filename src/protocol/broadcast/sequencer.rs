@@ -23,8 +23,8 @@ pub struct PostCounter {
 }
 
 impl PostCounter {
-    /// Returns the post counter for a start at Unix time `now_secs`, continuing from the stored
-    /// counter `last` (P-3).
+    /// Returns the counter with which this bot numbers its posts after starting at Unix time
+    /// `now_secs`. It continues from `last`, the counter stored by the previous run (P-3).
     ///
     /// The incarnation is at least `now_secs`, so post ids stay unique even if `last` is outdated
     /// or missing.
@@ -62,8 +62,8 @@ pub struct PostSequencer {
     signer: Box<dyn Signer>,
     members: Arc<BTreeSet<BotId>>,
     pub(super) counter: PostCounter,
-    /// Received posts that are waiting for earlier posts or for their delivery cursor to be
-    /// persisted.
+    /// Received posts that are not delivered yet, because they await earlier posts of their author
+    /// or the storage write that marks them as delivered.
     pub reorder: ReorderBuffer,
 }
 
@@ -112,7 +112,8 @@ impl PostSequencer {
         MessageId::from_signature(&signature)
     }
 
-    /// Raises the incarnation of future posts to `incarnation`. A lower value has no effect.
+    /// Raises the incarnation (restart) number that this bot puts in its future posts to
+    /// `incarnation`. A lower value has no effect.
     pub fn raise_incarnation(&mut self, incarnation: u64) {
         self.counter.incarnation = self.counter.incarnation.max(incarnation);
     }

@@ -10,7 +10,8 @@ use super::*;
 use crate::crypto::RustCrypto;
 use crate::wire::CborError;
 
-/// Creates a post sequencer whose identity and members are derived from the given key seeds.
+/// Creates a test instance of the component that numbers and validates posts. The keys of the local
+/// bot and of the members are derived from the given seeds.
 fn sequencer(seed: u8, members: &[u8]) -> PostSequencer {
     let identity = |seed| Identity::from_seed([seed; 32]);
     let members = Arc::new(members.iter().map(|seed| identity(*seed).id()).collect());
@@ -29,7 +30,8 @@ fn sequencer(seed: u8, members: &[u8]) -> PostSequencer {
     )
 }
 
-/// Decodes `bytes` as a post and returns the sequencer's verdict on it.
+/// Decodes `bytes` as a post, and returns whether the test receiver classifies it as new,
+/// duplicate, forged or from a non-member.
 fn classify_bytes(sequencer: &PostSequencer, bytes: &Bytes) -> Result<PostVerdict, CborError> {
     Post::decode(bytes).map(|post| sequencer.classify(&post))
 }

@@ -19,11 +19,14 @@ pub const MAX_CALLS: usize = 256;
 
 /// The delay before a command call is first retransmitted. It doubles with each further attempt.
 const INITIAL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Caps the retransmission interval at 32 seconds.
+/// Maximum number of times that the retransmission interval of a command call doubles, which caps
+/// the interval at 32 seconds.
 const MAX_BACKOFF_EXPONENT: u8 = 4;
-/// How long a [`CallTarget::Any`] call waits for one candidate before it also tries the next.
+/// How long a command call that any one member may run ([`CallTarget::Any`]) waits for a
+/// candidate's response before it also tries the next candidate.
 const NEXT_CANDIDATE_DELAY: Duration = Duration::from_secs(1);
-/// Spaces out the retransmissions of a [`CallTarget::All`] call to avoid a burst.
+/// Delay between the per-member retransmissions of a command call to all members
+/// ([`CallTarget::All`]), so that they are not sent at once.
 const BROADCAST_RETRY_STAGGER: Duration = Duration::from_millis(10);
 /// How many READY messages (cookie challenges) from one callee trigger an immediate retransmission
 /// of the call. After that the normal backoff applies, so that a callee cannot make us retransmit
@@ -57,18 +60,21 @@ impl Callee {
 pub(super) struct OpenCall {
     call: Call,
     target: CallTarget,
-    /// The member selected to run a [`CallTarget::Any`] call. It never changes once it is set.
+    /// The member selected to run a command call that any one member may run ([`CallTarget::Any`]).
+    /// The selection never changes.
     chosen: Option<BotId>,
     callees: BTreeMap<BotId, Callee>,
     deadline: Instant,
-    /// `true` until a [`CallTarget::All`] call has been broadcast.
+    /// `true` if this command call addresses all members ([`CallTarget::All`]) and its initial
+    /// broadcast has not been sent yet.
     needs_broadcast: bool,
     /// When the outgoing call next needs attention, to be retransmitted or ended.
     due_at: Instant,
 }
 
 impl OpenCall {
-    /// Recomputes `due_at`. A call without pending callees is due immediately, so that it ends.
+    /// Recomputes when this outgoing command call next needs attention. If no callee's result is
+    /// pending, that is now, so that the call ends.
     fn update_due_at(&mut self, now: Instant) {
         let next_send = self
             .callees
@@ -82,7 +88,8 @@ impl OpenCall {
         };
     }
 
-    /// Returns the message to retransmit to `to`: QUERY if it accepted the call, otherwise CALL.
+    /// Returns the message to retransmit to the callee `to`: a status request (QUERY) if that
+    /// callee has accepted the command call, and otherwise the CALL itself.
     fn message_for(&self, to: BotId, callee: &Callee) -> CommandMessage {
         if callee.status == Some(CallStatus::Accepted) {
             return CommandMessage::Query(self.call.id);
@@ -139,7 +146,8 @@ impl Commands {
         Ok(id)
     }
 
-    /// Returns the members that `request` addresses, each with the time of its first unicast.
+    /// Returns the members that a command call addresses, each with the time at which the call is
+    /// first sent to that member individually.
     fn select_callees(&mut self, request: &CallRequest) -> BTreeMap<BotId, Callee> {
         let mut candidates: Vec<BotId> = self
             .members
@@ -206,7 +214,8 @@ impl Commands {
         self.choose_callee(id, from);
     }
 
-    /// Commits a [`CallTarget::Any`] call to `member`, unless it is committed already.
+    /// Selects `member` to run a command call that any one member may run ([`CallTarget::Any`]),
+    /// unless a member was already selected.
     fn choose_callee(&mut self, id: CallId, member: BotId) {
         let Some(open) = self.calls.get_mut(&id) else {
             return;

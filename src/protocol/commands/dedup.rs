@@ -19,8 +19,8 @@ const MAX_BYTES_PER_CALLER: usize = 512 * 1024;
 /// The deduplication table's size limit in bytes for all callers together. It equals 32 times the
 /// per-caller limit.
 const MAX_TOTAL_BYTES: usize = 16 * 1024 * 1024;
-/// Even if the deduplication table is full, each caller may use the table's total size limit
-/// divided by this number. That is enough for one running command.
+/// Divisor that gives each caller's guaranteed share of the command deduplication table's total
+/// size. The share fits one running command, and is available even if the table is full.
 const GUARANTEED_SHARE_DIVISOR: usize = 512;
 /// The bytes that each call in the deduplication table is charged in addition to its result, to
 /// cover its overhead in memory and on disk.
@@ -31,7 +31,8 @@ const ENTRY_OVERHEAD: usize = 256;
 pub(super) struct DedupEntry {
     pub(super) created_at: UnixMillis,
     pub(super) expires_at: UnixMillis,
-    /// [`CallStatus::Accepted`] while the invocation is running, then a final status.
+    /// The status of the incoming command call: [`CallStatus::Accepted`] while the command is
+    /// running, and then its final status.
     pub(super) status: CallStatus,
 }
 
@@ -64,8 +65,8 @@ struct CallerEntries {
     size: usize,
 }
 
-/// The calls of one caller that were evicted from the deduplication table together, and the
-/// caller's new horizon: the latest expiry time among its evicted calls.
+/// The result of evicting one caller's command calls from the deduplication table: the evicted
+/// calls, and the latest expiry time of any call evicted for that caller.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Eviction {
     pub(super) caller: BotId,
@@ -153,8 +154,8 @@ impl DedupTable {
         evictions
     }
 
-    /// Evicts the completed calls of `caller` that expired at or before `cutoff`. Returns `None` if
-    /// there are none.
+    /// Evicts from the deduplication table the completed command calls of `caller` that expired at
+    /// or before `cutoff`. Returns `None` if there are none.
     fn evict_expired(&mut self, caller: &BotId, cutoff: UnixMillis) -> Option<Eviction> {
         let entries = self.callers.get_mut(caller)?;
         let mut evicted = Vec::new();
@@ -184,8 +185,8 @@ impl DedupTable {
             .collect()
     }
 
-    /// Raises the time up to which calls of `caller` are rejected as expired to at least `horizon`,
-    /// when restoring stored state.
+    /// Restores a caller's replay protection from storage, so that its command calls that expire at
+    /// or before `horizon` are rejected.
     pub(super) fn raise_horizon(&mut self, caller: BotId, horizon: UnixMillis) {
         let entries = self.callers.entry(caller).or_default();
         entries.horizon = entries.horizon.max(horizon);

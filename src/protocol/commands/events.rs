@@ -17,9 +17,9 @@ use crate::time::Instant;
 pub enum CommandAction {
     /// Sign `message` and send it. Best-effort delivery is sufficient.
     Send {
-        /// The recipient, or `None` for all members.
+        /// The member to which the command message is sent, or `None` for all members.
         to: Option<BotId>,
-        /// The message to send.
+        /// The remote command request or response to send.
         message: CommandMessage,
     },
     /// Make a storage item durable, then call
@@ -77,7 +77,8 @@ impl CommandEvent {
         }
     }
 
-    /// Returns the member that caused the event, or `None` for [`Ended`](Self::Ended).
+    /// Returns the other member involved in this command event, or `None` if the event is the
+    /// [end](Self::Ended) of an outgoing call.
     #[must_use]
     pub const fn peer(&self) -> Option<BotId> {
         match self {
@@ -109,7 +110,7 @@ pub struct Invocation {
     pub name: CommandName,
     /// The caller's arguments. The library does not interpret or validate them.
     pub arguments: Bytes,
-    /// The estimated time at which the caller stops waiting.
+    /// The estimated time at which the member that called the command stops waiting for its result.
     ///
     /// The application should cancel the handler then, because the invocation stops counting
     /// towards the concurrency limits and its result is no longer accepted.
@@ -132,7 +133,7 @@ pub enum HandlerResult {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RespondError {
-    /// The invocation is unknown, has been responded to, or has passed its deadline.
+    /// The incoming command call is unknown, already has a response, or has passed its deadline.
     #[error("invocation is unknown or has already ended")]
     NotRunning,
     /// The result exceeds 16 KiB. The invocation is still running, so respond again with a smaller
@@ -190,11 +191,12 @@ pub enum CallError {
     /// The timeout is shorter than 1 millisecond or longer than 24 hours.
     #[error("call timeout must be between 1 ms and 24 hours")]
     InvalidTimeout,
-    /// The target is this bot or a non-member, this bot is the only member, or no other member
-    /// advertises the command. Choose another member, or retry once one advertises the command.
+    /// The command call has no valid callee: it names this bot or a non-member, there is no other
+    /// member, or none advertises the command. Choose another member, or retry later.
     #[error("no other member matches the call target")]
     NoTarget,
-    /// 256 calls are in progress already. Retry after one of them has ended.
+    /// This bot already has the maximum of 256 outgoing command calls in progress. Retry after one
+    /// of them has ended.
     #[error("limit of 256 concurrent calls reached")]
     TooManyCalls,
 }

@@ -27,7 +27,8 @@ pub struct CallId(
     #[cfg_attr(feature = "serde", serde(with = "crate::ids::as_bytes"))] pub [u8; 16],
 );
 
-/// A stateless freshness token, which a caller echoes to prove that it still waits for a call.
+/// A stateless token that a callee issues and the caller echoes, to prove that a command call is
+/// current and not a replay.
 ///
 /// Only the callee that issued a cookie can verify it. It is valid for one minute (K-3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +39,7 @@ pub struct Cookie(pub [u8; 24]);
 pub struct Call {
     /// The id of the call, which is the same in all retransmissions.
     pub id: CallId,
-    /// The callee, or `None` for all members.
+    /// The member that is asked to run the command, or `None` for all members.
     pub to: Option<BotId>,
     /// When the call was made, by the caller's wall clock.
     pub created_at: UnixMillis,
@@ -140,7 +141,8 @@ impl CallStatus {
 pub enum CommandMessage {
     /// CALL: asks the recipient to run a command.
     Call(Call),
-    /// READY: the callee will run the call if the caller retransmits it with this cookie.
+    /// The READY message, a cookie challenge: the callee will run the command if the caller
+    /// retransmits its call with this cookie.
     Ready {
         /// The id of the command call for which the cookie was issued.
         call: CallId,
@@ -222,7 +224,8 @@ impl CommandMessage {
     }
 }
 
-/// Reads the fields of a CALL. `message` is the buffer of `reader`, which the arguments share.
+/// Decodes the fields of a command CALL message. The call's arguments are a zero-copy slice of
+/// `message`, the buffer that `reader` reads.
 fn read_call(message: &Bytes, reader: &mut CborReader<'_>) -> Result<Call, CborError> {
     let call = Call {
         id: CallId(*reader.byte_array()?),

@@ -57,8 +57,8 @@ pub const MAX_COMMANDS_PER_MEMBER: usize = 256;
 
 /// How often expired entries are evicted from the deduplication table.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
-/// How long the deduplication table keeps a call after it expired, in milliseconds. The expiry time
-/// comes from the caller's clock, which may differ from ours by this much.
+/// How long the deduplication table keeps a command call after its expiry time, in milliseconds.
+/// This margin allows for clock skew between caller and callee.
 const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// The state machine that makes this bot's calls and serves the calls of other members.
@@ -125,7 +125,8 @@ pub struct Commands {
     rate_limits: BTreeMap<BotId, RateLimits>,
     /// This bot's outgoing command calls that are still in progress, by call id.
     calls: BTreeMap<CallId, OpenCall>,
-    /// Actions that are released once the given write is durable (persist-before-send).
+    /// Output actions that are held back until a storage write is durable, each with the id of that
+    /// write (persist-before-send).
     awaiting_durability: VecDeque<(u64, CommandAction)>,
     /// The invocations that the application is executing, with their deadlines.
     running: BTreeMap<InvocationId, Instant>,
@@ -351,8 +352,8 @@ impl Commands {
         self.enqueue_after_writes(CommandAction::Send { to, message });
     }
 
-    /// Queues `action` until all writes issued so far are durable (K-1). A message that is already
-    /// queued is not queued again.
+    /// Holds back `action` until all storage writes issued so far are durable (K-1). A message that
+    /// is already held back is not queued again.
     fn enqueue_after_writes(&mut self, action: CommandAction) {
         let is_duplicate = matches!(action, CommandAction::Send { .. })
             && self

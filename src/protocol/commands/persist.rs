@@ -1,5 +1,5 @@
-//! Persistence of the deduplication table: one storage item per incoming call, and one per caller
-//! for its horizon (the latest expiry time among its evicted calls).
+//! Persistence of the deduplication table for incoming command calls. It stores one item per call,
+//! and for each caller the latest expiry time among the calls evicted from the table.
 //!
 //! The body of a call item is the caller's id (32 bytes), the call id (16), the creation and expiry
 //! times (8 each, big-endian), the status code (1) and the status detail. The body of a horizon
@@ -24,7 +24,7 @@ const CALL_PREFIX: &str = "command/call/";
 /// among its calls that were evicted from the deduplication table.
 const HORIZON_PREFIX: &str = "command/horizon/";
 
-/// Returns `prefix` followed by a hash of `parts`, truncated so that the key fits in 64 bytes.
+/// Builds a storage key of at most 64 bytes from `prefix` and a truncated hash of `parts`.
 fn hashed_key(prefix: &str, parts: &[&[u8]]) -> Bytes {
     storage::item_key(prefix, &sha256(parts)[..20])
 }
@@ -37,7 +37,7 @@ fn horizon_key(caller: &BotId) -> Bytes {
     hashed_key(HORIZON_PREFIX, &[caller.as_bytes()])
 }
 
-/// Returns `true` if the storage item with `key` belongs to this state machine.
+/// Returns `true` if the storage item with `key` belongs to the remote command protocol.
 pub(super) fn is_command_key(key: &[u8]) -> bool {
     key.starts_with(CALL_PREFIX.as_bytes()) || key.starts_with(HORIZON_PREFIX.as_bytes())
 }

@@ -35,8 +35,8 @@ const MAX_RUNNING: usize = 64;
 /// How far ahead of our clock a command call may be dated, in milliseconds, and still run without a
 /// cookie exchange to prove its freshness.
 const MAX_FRESH_SKEW_MS: u64 = 60_000;
-/// How far ahead of our clock a command call may be dated at all, in milliseconds. This limits how
-/// long a caller whose clock was temporarily wrong can have its later calls rejected as expired.
+/// Maximum time in milliseconds by which a command call may be dated ahead of the local clock. It
+/// bounds how long a caller is locked out after its fast clock is corrected.
 const MAX_CLOCK_SKEW_MS: u64 = 24 * 60 * 60 * 1000;
 /// How long a freshness cookie that was issued to a caller stays valid. This exceeds a caller's
 /// longest retransmission interval.
@@ -91,7 +91,8 @@ impl Commands {
         }
     }
 
-    /// Handles a call that is not in the deduplication table.
+    /// Handles an incoming command call that this bot has not seen before, according to its
+    /// deduplication table.
     ///
     /// Returns `None` if a response has been queued. Otherwise returns a status that is safe to
     /// send without storing it, because it is not final or follows from the stored horizon.
@@ -247,8 +248,8 @@ impl Commands {
         Ok(())
     }
 
-    /// Returns a cookie: the time of issue (8 bytes), then a keyed hash (16 bytes) of that time,
-    /// the caller and the call. Verifying it needs no state besides the key.
+    /// Creates an anti-replay cookie for a command call: the time of issue (8 bytes), then a keyed
+    /// hash (16 bytes) of that time, the caller and the call. Verifying it needs only the key.
     fn make_cookie(&self, caller: &BotId, call: &CallId, issued_at: Instant) -> Cookie {
         let issued_at = issued_at.as_nanos().to_be_bytes();
         let hash = sha256(&[

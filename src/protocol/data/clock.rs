@@ -33,7 +33,8 @@ pub(super) fn next_version(
     EntryVersion((last.0 + 1).min(VERSION_LIMIT.0 - 1))
 }
 
-/// Returns `true` if `version` is more than [`MAX_AHEAD_MS`] ahead of `now`.
+/// Returns `true` if the hybrid logical clock timestamp `version` is more than [`MAX_AHEAD_MS`]
+/// ahead of the wall-clock time `now`.
 pub(super) const fn is_future(now: UnixMillis, version: EntryVersion) -> bool {
     version.time().0 > now.0.saturating_add(MAX_AHEAD_MS)
 }

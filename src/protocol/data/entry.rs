@@ -27,8 +27,8 @@ pub const MAX_VALUE_LEN: usize = 64 * 1024 - 512;
 const MAX_ENTRY_LEN: usize =
     FIXED_FIELDS_LEN + 2 + MAX_NAMESPACE_LEN + MAX_KEY_LEN + 4 + 32 + SIGNATURE_LEN;
 
-/// Total length in bytes of a signed entry's fixed-size fields `flags`, `author`, `version`,
-/// `since` and `expiry`.
+/// Total length in bytes of the fixed-size fields of an encoded key-value entry: `flags`, `author`,
+/// `version`, `since` and `expiry`.
 const FIXED_FIELDS_LEN: usize = 1 + 32 + 8 + 8 + 8;
 const SIGNATURE_LEN: usize = 64;
 
@@ -51,8 +51,8 @@ pub enum Value {
 }
 
 impl Value {
-    /// Returns the representation of `bytes` in an entry: inline up to 32 bytes, otherwise a blob
-    /// reference.
+    /// Converts `bytes` to the form in which a key-value entry holds a value: the bytes themselves
+    /// if there are at most 32, and otherwise their hash and length.
     ///
     /// Returns `None` if `bytes` is longer than [`MAX_VALUE_LEN`].
     #[must_use]
@@ -69,8 +69,8 @@ impl Value {
         })
     }
 
-    /// Returns the length of the value in bytes. For a blob, this is the length that its author
-    /// declared.
+    /// Returns the length in bytes of a key-value entry's value. For a separately stored value
+    /// (blob), this is the length that the entry's author declared.
     #[must_use]
     pub fn length(&self) -> usize {
         match self {
@@ -94,13 +94,13 @@ impl Value {
 pub(crate) struct UnsignedEntry<'a> {
     pub(crate) author: BotId,
     pub(crate) version: EntryVersion,
-    /// Version of the original write. Equal to `version` unless the author has re-signed the entry
-    /// to keep it from being garbage-collected (E-8).
+    /// Timestamp of the original write. It equals `version`, unless the author has later re-signed
+    /// the key-value entry to keep it from being garbage-collected (E-8).
     pub(crate) since: EntryVersion,
     pub(crate) expiry: Option<UnixMillis>,
     pub(crate) namespace: &'a str,
     pub(crate) key: &'a str,
-    /// The value, or `None` for a tombstone.
+    /// The value to write under the key, or `None` for a deletion (tombstone).
     pub(crate) value: Option<&'a Value>,
 }
 
@@ -176,7 +176,8 @@ impl SignedEntry {
         Self::validate_first(bytes).map(|length| Self(Bytes::copy_from_slice(&bytes[..length])))
     }
 
-    /// Validates the entry at the start of `bytes` and returns its encoded length.
+    /// Validates the encoding of the signed key-value entry at the start of `bytes`, and returns
+    /// the entry's length in bytes.
     fn validate_first(bytes: &[u8]) -> Result<usize, DecodeError> {
         let mut r = FixedReader::new(bytes);
         let flags = r.u8()?;
@@ -217,7 +218,7 @@ impl SignedEntry {
         }
     }
 
-    /// Returns the canonical encoding, including the signature.
+    /// Returns the canonical encoding of this key-value entry, including its signature.
     #[must_use]
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) const fn bytes(&self) -> &Bytes {
@@ -236,7 +237,8 @@ impl SignedEntry {
         EntryVersion(u64::from_be_bytes(self.array(33)))
     }
 
-    /// Returns the version of the original write, which decides last-writer-wins conflicts.
+    /// Returns the timestamp at which the value was first written, even if the entry was re-signed
+    /// later. Last-writer-wins conflicts are decided by this timestamp.
     ///
     /// It is less than [`version`](Self::version) if the author has renewed the entry, that is,
     /// signed the same content again before collecting garbage (E-8).
@@ -320,8 +322,8 @@ impl SignedEntry {
         Self(Bytes::copy_from_slice(&self.0))
     }
 
-    /// Returns the namespace and key as bytes. They sort like the strings, and spare index lookups
-    /// the UTF-8 check.
+    /// Returns the entry's namespace and key as raw bytes, which sort in the same order as the
+    /// strings but need no UTF-8 validation.
     pub(super) fn namespace_and_key(&self) -> (&[u8], &[u8]) {
         let length_prefixed = |offset: usize| &self.0[offset + 1..][..self.0[offset].into()];
         let namespace = length_prefixed(FIXED_FIELDS_LEN);
@@ -358,7 +360,8 @@ impl SignedEntry {
         &self.0[..self.0.len() - SIGNATURE_LEN]
     }
 
-    /// Returns the `N` bytes at `offset`, which the entry format guarantees to exist.
+    /// Returns the `N` bytes at `offset` in the encoded key-value entry. Decoding has already
+    /// checked that they exist.
     fn array<const N: usize>(&self, offset: usize) -> [u8; N] {
         *self.0[offset..]
             .first_chunk()

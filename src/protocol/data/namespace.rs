@@ -8,16 +8,18 @@ use super::entry::is_valid_namespace;
 use crate::identity::BotId;
 use crate::time::UnixMillis;
 
-/// How a read combines the values that different members wrote under the same key.
+/// How a read of the replicated key-value store combines the values that different members wrote
+/// under the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum MergePolicy {
-    /// Each member has its own value for each key. A read names the author.
+    /// A merge policy under which each member has its own value for each key, so a read must
+    /// specify whose value it wants.
     PerAuthor,
     /// The most recent write or deletion by any member wins. Ties go to the greater author id.
     LastWriterWins,
-    /// A value takes effect once at least this many current members have written that same value
-    /// under the key.
+    /// A merge policy under which a value takes effect once at least this many current members have
+    /// written that same value under the key.
     ///
     /// If several values qualify, the one with the most authors wins, and then the one with the
     /// smallest hash.
@@ -138,8 +140,8 @@ pub(super) struct NamespaceId(pub(super) u8);
 )]
 pub struct Namespaces(Vec<NamespaceConfig>);
 
-/// Reserved namespace in which each author publishes its garbage collection floors: the versions up
-/// to which its entries are void. Its keys are the names of the other namespaces.
+/// Reserved namespace for garbage collection markers. In it, an author declares for each other
+/// namespace a version up to which that author's entries are void.
 pub(super) const FLOOR_NAMESPACE: &str = "floor";
 
 /// Maximum number of declared namespaces. A [`NamespaceId`] must fit in one byte.
@@ -257,7 +259,8 @@ impl Namespaces {
         &self.0[usize::from(ns.0)]
     }
 
-    /// Returns how many entries of one author a replica keeps, including tombstones (E-4.2).
+    /// Returns the maximum number of entries, including tombstones, that a replica keeps per author
+    /// in a namespace (E-4.2).
     pub(super) fn max_entries(&self, ns: NamespaceId) -> u32 {
         self.config(ns).quota.entries.saturating_mul(2)
     }
@@ -273,8 +276,8 @@ impl Namespaces {
 pub enum AuthorStatus {
     /// The author is a current member.
     Member,
-    /// The author was removed from the community. Its entries are accepted if dated at most one day
-    /// after `until`.
+    /// The author was removed from the community at the time `until`. Replicas accept only its
+    /// entries dated at most one day after that.
     Former {
         /// The timestamp of the membership ledger block that removed the author from the community.
         until: UnixMillis,
@@ -283,7 +286,8 @@ pub enum AuthorStatus {
     Unknown,
 }
 
-/// The current and former members of a community, as authors of entries.
+/// The current and former members of a community, which are the bots whose entries the replicated
+/// key-value store may accept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members(BTreeMap<BotId, AuthorStatus>);
 

@@ -1,5 +1,5 @@
-//! Plumtree's message cache: recent messages for serving GRAFTs, and the peers that have each
-//! (S-5).
+//! Plumtree's message cache, which holds recent broadcast messages for serving GRAFT requests, and
+//! tracks which peers have each message (S-5).
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -9,18 +9,19 @@ use bytes::Bytes;
 use super::message::MessageId;
 use crate::time::Instant;
 
-/// How long a cached message is announced on newly opened links (S-1, S-5).
+/// How long after its arrival a broadcast message is still announced by id to newly linked peers
+/// (S-1, S-5).
 ///
 /// This exceeds the time needed to detect a dead link and replace it.
 pub(crate) const ANNOUNCE_PERIOD: Duration = Duration::from_secs(120);
-/// How long a message stays cached. Exceeds [`ANNOUNCE_PERIOD`], so that announced ids are still
-/// recognised.
+/// How long a broadcast message stays in the Plumtree cache. This exceeds [`ANNOUNCE_PERIOD`], so
+/// that an id that a peer announces late is still recognised.
 const CACHE_TTL: Duration = Duration::from_secs(180);
 /// Minimum interval between evictions of expired messages, which are batched to amortise their
 /// cost.
 const MIN_EVICTION_INTERVAL: Duration = Duration::from_secs(30);
-/// Maximum total size of cached messages in bytes (S-5.2). Above it, the oldest are reduced to
-/// their ids.
+/// Maximum total size in bytes of the messages in the Plumtree cache (S-5.2). Above it, only the
+/// ids of the oldest messages are kept.
 pub(super) const MAX_CACHE_BYTES: usize = 4 << 20;
 /// Maximum number of messages in the Plumtree cache: about as many 500-byte messages as fit in
 /// [`MAX_CACHE_BYTES`].
@@ -72,7 +73,8 @@ pub(super) struct CacheEntry {
     accepted_at: Instant,
     /// Peers that have sent or announced the message, or to which it was sent.
     pub(super) holders: PeerSet,
-    /// The encoded message. Empty if the message is ignored or its bytes were evicted.
+    /// The bytes of the cached broadcast message. Empty if the message must not be forwarded, or if
+    /// only its id was kept to save memory.
     pub(super) bytes: Bytes,
 }
 
@@ -86,18 +88,19 @@ impl CacheEntry {
 /// A FIFO cache of broadcast messages, bounded by age, count and total size.
 #[derive(Debug, Default)]
 pub(super) struct MessageCache {
-    /// Ids of the cached messages in order of acceptance, parallel to `entries`.
+    /// Ids of the cached broadcast messages in order of arrival, at the same indices as in
+    /// `entries`.
     ///
     /// The ids are stored separately so that a lookup scans only a few cache lines.
     ids: VecDeque<MessageId>,
     entries: VecDeque<CacheEntry>,
-    /// Number of cached messages, counted from the newest, whose ids may still have to be announced
-    /// on lazy links.
+    /// How many of the newest cached broadcast messages may still have to be announced by id
+    /// (IHAVE) on lazy links.
     pub(super) unannounced: usize,
     /// Total size of the cached messages in bytes.
     bytes: usize,
-    /// Number of cached messages, counted from the oldest, that were reduced to their ids to
-    /// respect [`MAX_CACHE_BYTES`].
+    /// How many of the oldest cached broadcast messages have had their bytes discarded, keeping
+    /// only their ids, to respect [`MAX_CACHE_BYTES`].
     stripped: usize,
     evict_at: Option<Instant>,
 }
@@ -134,8 +137,8 @@ impl MessageCache {
             .and_then(|index| self.entries.get_mut(index))
     }
 
-    /// Notes that the peers in `slot` announced a message, and returns `true` if the message is
-    /// cached.
+    /// Marks the peer in `slot` as having a broadcast message that it announced. Returns `true` if
+    /// the message is in the cache.
     ///
     /// The holders are updated only while the message is unannounced, because they serve to
     /// suppress IHAVEs.
@@ -166,8 +169,8 @@ impl MessageCache {
             .map(|(message_id, _)| *message_id)
     }
 
-    /// Forgets which cached messages the peers in `slot` have, so that their index in the peer
-    /// table can be reused.
+    /// Forgets which cached broadcast messages the peer in `slot` has, so that its index in the
+    /// peer table can be reused.
     pub(super) fn remove_holder(&mut self, slot: PeerSet) {
         for entry in &mut self.entries {
             entry.holders.remove(slot);

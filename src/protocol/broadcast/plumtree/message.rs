@@ -38,7 +38,8 @@ impl fmt::Debug for MessageId {
     }
 }
 
-/// Version counter of a link's eager or lazy mode, which resolves concurrent changes (S-4).
+/// A counter that increases whenever a Plumtree link switches between eager and lazy, so that both
+/// peers agree on which switch is the latest (S-4).
 ///
 /// The change with the greater version wins. If the versions are equal, GRAFT wins over PRUNE.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,21 +49,22 @@ pub struct ModeVersion(pub u32);
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PlumtreeMessage {
-    /// GRAFT: makes the link eager and requests missing messages.
+    /// Plumtree's GRAFT message, which makes the link eager (it carries full messages) and requests
+    /// missing messages.
     Graft {
-        /// The version counter of the link's eager or lazy mode after this GRAFT, which orders
-        /// concurrent changes.
+        /// The link's mode counter, incremented for this switch to eager push, by which the two
+        /// peers order concurrent mode changes.
         version: ModeVersion,
         /// Ids of the requested messages: at most [`MAX_IDS`], possibly none.
         ids: Vec<MessageId>,
     },
-    /// PRUNE: makes the link lazy.
+    /// Plumtree's PRUNE message, which makes the link lazy (it carries only message ids).
     Prune {
-        /// The version counter of the link's eager or lazy mode after this PRUNE, which orders
-        /// concurrent changes.
+        /// The link's mode counter, incremented for this switch to lazy push, by which the two
+        /// peers order concurrent mode changes.
         version: ModeVersion,
-        /// Id of the duplicate that caused the PRUNE, if the sender had also sent that message on
-        /// this link.
+        /// Id of the duplicate broadcast message that caused this PRUNE. Present only if the
+        /// PRUNE's sender had itself sent that message on this link.
         duplicate: Option<MessageId>,
     },
     /// IHAVE: announces messages that the sender can supply.

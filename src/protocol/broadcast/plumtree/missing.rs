@@ -11,11 +11,11 @@ use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::time::Instant;
 
-/// Maximum number of announced but unreceived messages that are tracked for the peer that announced
-/// them first. Further new ids from that peer are ignored.
+/// Per-peer limit on the tracked broadcast messages that the peer was the first to announce and
+/// that have not arrived. Beyond it, new ids from that peer are ignored.
 const MAX_OUTSTANDING: u16 = 512;
-/// Minimum interval between batches of GRAFTs, which keeps them within the peers' rate limit
-/// (S-5.1).
+/// Minimum interval between batches of Plumtree GRAFT requests, so that this bot stays within its
+/// peers' rate limit for GRAFTs (S-5.1).
 const MIN_GRAFT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A message that was announced by IHAVE and has not been received.
@@ -41,13 +41,14 @@ pub(super) struct MissingSet {
     entries: BTreeMap<MessageId, MissingMessage>,
     /// When the next batch of GRAFTs is due, or `None` if no message is missing.
     request_at: Option<Instant>,
-    /// Number of messages that were abandoned because no announcer supplied them.
+    /// Number of announced broadcast messages that this bot gave up on because no announcing peer
+    /// supplied them.
     pub(super) missed: u64,
 }
 
 impl MissingSet {
-    /// Handles the announcement of an unknown message by the peer in `slot`, starting the GRAFT
-    /// timer if it is the first.
+    /// Handles an IHAVE from the peer in `slot` for a message that this bot lacks. The first such
+    /// announcement starts the timer for requesting the message.
     pub(super) fn handle_announcement(
         &mut self,
         now: Instant,
@@ -117,7 +118,8 @@ impl MissingSet {
         }
     }
 
-    /// Returns the message ids to request with GRAFT at `now`, by peer slot.
+    /// Returns the ids of the missing broadcast messages that are due to be requested with GRAFT at
+    /// `now`, grouped by the peer to ask.
     ///
     /// A message is abandoned once all its announcers have been asked and have timed out.
     pub(super) fn due_requests(
@@ -195,8 +197,8 @@ impl MissingSet {
 }
 
 impl MissingMessage {
-    /// Returns the link of the only peer that announced this missing message, if that link opened
-    /// recently and at least one other link did not.
+    /// Returns the link of the peer that announced this missing message, provided that no other
+    /// peer announced it, the link is newly opened, and this bot also has an older link.
     ///
     /// In that case all established neighbours lack the
     /// message or are withholding it (N-6.5).
@@ -210,8 +212,8 @@ impl MissingMessage {
             .map(|(_, peer)| peer.id)
     }
 
-    /// Returns the index of the next peer from which to request a missing message: first the peer
-    /// that announced it first, then the unasked announcer with the lowest GRAFT timeout.
+    /// Selects the next peer to ask for a missing broadcast message. The first peer that announced
+    /// it is asked first, then the other announcers in order of their round-trip-based timeout.
     fn next_candidate(&self, peers: &PeerSlots) -> Option<usize> {
         if self.requested_at.is_none() {
             return Some(self.first_announcer);

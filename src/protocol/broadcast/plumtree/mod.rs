@@ -39,18 +39,18 @@ use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::time::Instant;
 
-/// Minimum interval between batches of IHAVEs. The first id after a pause is announced immediately
-/// (S-2.2).
+/// Minimum interval between batches of Plumtree IHAVE announcements. After an idle period, the
+/// first message id is announced immediately (S-2.2).
 const IHAVE_INTERVAL: Duration = Duration::from_millis(50);
 /// If an IHAVE on a lazy link arrives this much earlier than the full message on an eager link, the
 /// lazy link replaces the eager one in the tree (S-10).
 const OPTIMIZATION_THRESHOLD: Duration = Duration::from_millis(50);
-/// Size at which the response to one GRAFT stops, to limit amplification. The remaining ids are
-/// announced again (S-3.4).
+/// Limit in bytes on the messages sent in response to one GRAFT request, against amplification.
+/// Requested messages beyond it are announced again instead (S-3.4).
 const MAX_GRAFT_RESPONSE_BYTES: usize = 64 * 1024;
 
-/// Maximum number of message ids announced on a new link (S-1.2). Equals the number of missing
-/// messages that the receiver tracks per peer.
+/// Maximum number of recent broadcast message ids that are announced to a newly linked peer
+/// (S-1.2). A receiver tracks no more missing messages per peer than this.
 const MAX_INITIAL_IDS: usize = 512;
 
 /// An output of [`Plumtree`]. The enum is exhaustive because the caller must handle every variant.
@@ -71,15 +71,16 @@ pub enum PlumtreeAction {
         /// The GRAFT, PRUNE or IHAVE to send.
         message: PlumtreeMessage,
     },
-    /// A Plumtree link became eager (full messages) or lazy (ids only). Status gossip is relayed on
-    /// eager links, and the overlay avoids closing them.
+    /// A Plumtree link switched between eager (full messages) and lazy (ids only). Other layers
+    /// need to know, because gossip uses eager links and the overlay avoids closing them.
     ModeChanged {
         /// The link whose mode changed.
         link: LinkId,
         /// `true` if the link now carries full messages, `false` if it carries only their ids.
         is_eager: bool,
     },
-    /// The peer on a newly opened link announced its recent messages (N-6.4, N-7.1).
+    /// A newly linked peer sent the ids of the broadcast messages that it has seen recently (N-6.4,
+    /// N-7.1).
     BacklogAnnounced {
         /// The link on which the IHAVE arrived.
         link: LinkId,
@@ -95,11 +96,13 @@ pub enum PlumtreeAction {
         /// The link on which the message arrived.
         link: LinkId,
     },
-    /// A peer was caught withholding a message, and the overlay should replace it (S-6).
+    /// A neighbour was caught not forwarding a broadcast message, so the overlay should replace
+    /// that neighbour (S-6).
     Withholding {
         /// The link to the withholding peer.
         link: LinkId,
-        /// Number of times that withholding has been detected on this link.
+        /// Number of times that the peer on this link has been caught not forwarding a broadcast
+        /// message.
         offences: u8,
     },
 }
@@ -245,8 +248,8 @@ impl Plumtree {
         self.prune(slot, was_sent.then_some(message_id));
     }
 
-    /// Handles a message that was dropped but might become acceptable, such as one from an unknown
-    /// member.
+    /// Handles a broadcast message that this bot had to drop but might accept later, for example
+    /// because its author is not yet known as a member.
     ///
     /// Exempts the sender from withholding detection, because the same message may later be
     /// accepted from another peer (S-6.3).
@@ -270,8 +273,8 @@ impl Plumtree {
         self.missing.clear(&mut self.peers);
     }
 
-    /// Makes a link eager (GRAFT) or lazy (PRUNE) at the caller's request. Does nothing if the peer
-    /// supports only flooding.
+    /// Switches a Plumtree link to eager (by GRAFT) or lazy (by PRUNE). Does nothing if the peer
+    /// does not support lazy push.
     pub fn set_eager(&mut self, now: Instant, link_id: LinkId, is_eager: bool) {
         self.advance_time(now);
         let Some(slot) = self.peers.slot_of(link_id) else {
@@ -424,8 +427,8 @@ impl Plumtree {
             .any(|(_, peer)| peer.id == link_id && peer.is_eager())
     }
 
-    /// Makes the link in `slot` eager and requests `ids` on it, sending GRAFT only if necessary
-    /// (S-3.3).
+    /// Makes the Plumtree link of the peer in `slot` eager and requests the messages `ids` from
+    /// that peer, sending GRAFT only if necessary (S-3.3).
     fn graft(&mut self, slot: usize, ids: Vec<MessageId>) {
         let Some(peer) = self.peers.get_mut(slot) else {
             return;
@@ -447,8 +450,8 @@ impl Plumtree {
         }
     }
 
-    /// Makes the link in `slot` lazy and sends PRUNE, unless it is already lazy or the peer
-    /// supports only flooding.
+    /// Makes the Plumtree link of the peer in `slot` lazy by sending PRUNE, unless the link is
+    /// already lazy or the peer does not support lazy push.
     fn prune(&mut self, slot: usize, duplicate: Option<MessageId>) {
         let Some(peer) = self.peers.get_mut(slot) else {
             return;
@@ -463,8 +466,8 @@ impl Plumtree {
         }
     }
 
-    /// Optimises the broadcast tree after a previously announced message has arrived from the peer
-    /// at index `from`.
+    /// Applies Plumtree's tree optimisation, which swaps a slow eager link for a faster lazy one,
+    /// after an announced message has arrived from the peer at index `from`.
     ///
     /// A response to GRAFT yields a round-trip sample. An unrequested message that arrived well
     /// after its IHAVE makes the two links swap modes (S-10).
@@ -522,8 +525,8 @@ impl Plumtree {
         }
     }
 
-    /// Announces unannounced messages to the peers that lack them, at most once per
-    /// [`IHAVE_INTERVAL`] (S-2.2).
+    /// Sends IHAVE for newly cached broadcast messages to the peers that lack them, at most once
+    /// per [`IHAVE_INTERVAL`] (S-2.2).
     fn flush_ihaves(&mut self) {
         if self.cache.unannounced == 0
             || self

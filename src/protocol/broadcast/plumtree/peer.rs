@@ -12,8 +12,8 @@ use crate::time::Instant;
 const MAX_IDS_PER_SECOND: u16 = 1_000;
 /// Maximum number of GRAFTs with requests that are served per peer and second (S-5.1).
 const MAX_GRAFTS_PER_SECOND: u16 = 20;
-/// How long a peer is not suspected of withholding broadcasts after it sent a message that this bot
-/// could not accept yet (S-6.3).
+/// Grace period in which a peer is not suspected of withholding broadcasts. It starts when the peer
+/// sends a message that this bot cannot accept yet (S-6.3).
 ///
 /// This exceeds the two minutes for which other peers announce that message.
 const EXEMPTION_PERIOD: Duration = Duration::from_secs(180);
@@ -32,8 +32,8 @@ pub(super) struct PlumtreePeer {
     pub(super) id: LinkId,
     opened_at: Instant,
     counters: RateCounters,
-    /// The Plumtree mode of the link, as a version counter and an "is eager" flag. Both ends
-    /// converge to the greatest pair (S-4).
+    /// Whether the Plumtree link is eager, paired with a counter of mode changes. The two peers
+    /// agree on the mode by each keeping the greatest pair (S-4).
     mode: (ModeVersion, bool),
     /// `true` once the peer has sent a Plumtree control message. Until then the link stays eager
     /// (S-1.3).
@@ -47,8 +47,8 @@ pub(super) struct PeerScore {
     pub(super) rtt: RttEstimator,
     /// Number of messages that this peer was the first to announce and that have not arrived yet.
     pub(super) outstanding: u16,
-    /// The broadcast message that this peer is suspected of withholding: the last one forwarded to
-    /// it after this bot had to request it elsewhere.
+    /// The broadcast message that this peer is suspected of withholding: one that this bot had to
+    /// request from another peer, and then forwarded to this peer.
     ///
     /// Links are FIFO, so a PRUNE that cites this message without a preceding copy proves that the
     /// peer withheld it (S-6).
@@ -82,15 +82,16 @@ impl PlumtreePeer {
         }
     }
 
-    /// Suspects the peer of withholding a message that this bot had to request elsewhere and is now
-    /// forwarding to it. Does nothing if the peer is exempt.
+    /// Marks the peer as possibly withholding a broadcast message, because this bot had to request
+    /// the message from another peer. Does nothing while the peer is exempt from suspicion.
     pub(super) fn suspect(&mut self, now: Instant, message_id: MessageId) {
         if now >= self.score.exempt_until {
             self.score.suspected = Some(message_id);
         }
     }
 
-    /// Exempts the peer from new suspicions of withholding for [`EXEMPTION_PERIOD`].
+    /// Stops suspecting the peer of withholding further broadcast messages for
+    /// [`EXEMPTION_PERIOD`].
     pub(super) fn exempt(&mut self, now: Instant) {
         self.score.exempt_until = now + EXEMPTION_PERIOD;
     }
@@ -102,7 +103,8 @@ impl PlumtreePeer {
         }
     }
 
-    /// Handles the peer's claim, in a PRUNE, that it sent `message_id` on this link.
+    /// Checks a suspicion of withholding against a PRUNE in which the peer claims to have already
+    /// sent the broadcast message `message_id` to this bot.
     ///
     /// Returns the peer's new offence count if that message is under suspicion, and `None`
     /// otherwise.
@@ -115,7 +117,8 @@ impl PlumtreePeer {
         Some(self.score.offences)
     }
 
-    /// Returns `true` if the link opened so recently that it may be a short-lived discovery link.
+    /// Returns `true` if the link opened so recently that it may be a temporary link for peer
+    /// discovery.
     pub(super) fn is_new(&self, now: Instant) -> bool {
         now < self.opened_at + NEW_LINK_PERIOD
     }
@@ -163,8 +166,8 @@ impl PlumtreePeer {
         self.mode.0
     }
 
-    /// Makes the link eager or lazy locally, and returns the incremented mode version to send to
-    /// the peer.
+    /// Switches the local side of a Plumtree link to eager or lazy, and returns the incremented
+    /// counter of mode changes to send to the peer.
     pub(super) fn set_mode(&mut self, is_eager: bool) -> ModeVersion {
         let version = ModeVersion(self.mode.0.0.saturating_add(1));
         self.mode = (version, is_eager);
@@ -196,7 +199,7 @@ impl PlumtreePeer {
 pub(super) struct PeerSlots(Vec<Option<PlumtreePeer>>);
 
 impl PeerSlots {
-    /// Stores a peer in the lowest free slot, and returns that slot.
+    /// Stores a peer at the lowest free index of the Plumtree peer table, and returns that index.
     pub(super) fn insert(&mut self, peer: PlumtreePeer) -> usize {
         let free = self
             .0
@@ -210,8 +213,8 @@ impl PeerSlots {
         free
     }
 
-    /// Removes the peer on link `id`, and returns its former slot, or `None` if the link is
-    /// unknown.
+    /// Removes the peer on link `id` from the Plumtree peer table, and returns its former index, or
+    /// `None` if the link is unknown.
     pub(super) fn remove(&mut self, id: LinkId) -> Option<usize> {
         let slot = self.slot_of(id)?;
         self.0[slot] = None;
@@ -270,8 +273,8 @@ impl RttEstimator {
         }
     }
 
-    /// Returns three round-trip times plus four deviations, clamped to [`GRAFT_TIMEOUT_BOUNDS`]
-    /// (S-3.2).
+    /// Returns how long to wait for an announced message before requesting it: three round-trip
+    /// times plus four deviations, clamped to [`GRAFT_TIMEOUT_BOUNDS`] (S-3.2).
     fn graft_timeout(self) -> Duration {
         let micros = match self.smoothed {
             // Without a sample, assume a round-trip time of 100 ms.

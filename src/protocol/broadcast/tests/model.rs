@@ -7,8 +7,8 @@ use stateright::{Checker, Model, Property};
 use super::*;
 use crate::crypto::InsecureCrypto;
 
-/// Posts from two incarnations of one author arrive in any order and with duplicates, while the
-/// receiver may crash at any step.
+/// Model-checks that an author's posts are delivered in order and at most once, even if the author
+/// restarts, the network reorders and duplicates them, and the receiver crashes.
 #[test]
 fn delivery_is_fifo_and_at_most_once_across_crashes() {
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -28,8 +28,8 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
     }
     type State = Vec<Step>;
     impl Receiver {
-        /// Replays `steps`, and returns the sequence numbers of the delivered posts in delivery
-        /// order.
+        /// Replays a sequence of model checker steps on a receiver, and returns the sequence
+        /// numbers of the posts that it delivers, in delivery order.
         fn delivered(&self, steps: &State) -> Vec<u64> {
             let start = |cursors: DeliveryCursors| {
                 let (members, counter) = (self.members.clone(), PostCounter::resume(None, 1));

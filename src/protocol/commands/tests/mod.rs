@@ -81,8 +81,8 @@ fn status_message(call: CallId, status: CallStatus) -> CommandMessage {
     CommandMessage::Status { call, status }
 }
 
-/// Returns a call of the command `say` on all members, made at the start of the test, with `number`
-/// as its id.
+/// Returns a test call with the id `number`, which asks all members to run the command named `say`
+/// and is dated at the start of the test.
 fn call(number: u64) -> Call {
     let mut id = [0; 16];
     id[..8].copy_from_slice(&number.to_be_bytes());

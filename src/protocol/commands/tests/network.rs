@@ -1,4 +1,5 @@
-//! A property test of four bots under an adversarial schedule.
+//! A property test of remote command calls among four simulated bots, with random message loss,
+//! replays, restarts and clock jumps.
 //!
 //! The network loses, duplicates, reorders and replays messages. Bots have wrong clocks, crash
 //! between any two actions, and lose writes that are not durable. The statuses that callers receive
@@ -22,11 +23,12 @@ struct Bot {
 #[derive(Default)]
 struct History {
     targets: BTreeMap<InvocationId, CallTarget>,
-    /// The invocations that started on each bot, with their results.
+    /// The command calls that each simulated bot started to execute, with their results.
     started: BTreeMap<(usize, InvocationId), Option<HandlerResult>>,
-    /// The statuses that callers received, each with the callee that reported it.
+    /// The command call statuses that the simulated callers received, each with the callee that
+    /// reported it.
     statuses: Vec<(usize, InvocationId, CallStatus)>,
-    /// Every message that was sent, with its sender and recipient.
+    /// Every command message sent in the simulation, with the indices of its sender and recipient.
     sent: Vec<(usize, usize, Bytes)>,
     /// A counter of the handlers' responses so far, used to give each command call a unique result.
     responses: u64,
@@ -72,8 +74,8 @@ impl Simulation for CommandSim {
         }
     }
 
-    /// Does nothing, because the test's random schedule decides when actions are executed and
-    /// timers fire.
+    /// Does nothing: in this test the random schedule, not the simulated network, decides when a
+    /// bot's actions are executed and its timers fire.
     fn poll(&mut self, _bot: usize) -> Option<Duration> {
         None
     }
@@ -206,7 +208,8 @@ impl CommandSim {
         }
     }
 
-    /// Executes the next action of `bot`. Returns `false` if it has none.
+    /// Executes the next pending output action of the simulated `bot`. Returns `false` if there is
+    /// none.
     fn execute_action(&mut self, bot: usize) -> bool {
         let Some(action) = self.bots[bot].commands.poll() else {
             return false;
@@ -277,7 +280,7 @@ impl CommandSim {
         }
     }
 
-    /// Advances time in one jump, so that timers can fire late.
+    /// Advances the simulated time by `ms` milliseconds in one jump, so that timers can fire late.
     fn wait(&mut self, ms: u64) {
         self.run_for(Duration::from_millis(ms));
         for bot in 0..BOTS {
@@ -288,8 +291,8 @@ impl CommandSim {
         }
     }
 
-    /// Executes all actions, syncs all disks and delivers all messages once. Returns `false` if
-    /// there was no action and no message.
+    /// Runs one fault-free round of the simulation: executes all actions, makes all writes durable
+    /// and delivers all messages. Returns `false` if there was no action and no message.
     fn run_round(&mut self) -> bool {
         let mut made_progress = false;
         for bot in 0..BOTS {
@@ -305,7 +308,8 @@ impl CommandSim {
         made_progress
     }
 
-    /// Runs without faults, and responds to all invocations, until all bots are idle.
+    /// Runs the simulation without faults, responding to every incoming command call, until all
+    /// bots are idle.
     fn run_until_idle(&mut self) {
         while self.run_round() || self.bots.iter().any(|bot| !bot.running.is_empty()) {
             for bot in 0..BOTS {
@@ -318,8 +322,8 @@ impl CommandSim {
 }
 
 impl History {
-    /// Asserts that no call addressed to any one member ran on two bots, and that every status that
-    /// a caller received matches what happened.
+    /// Asserts that each command call meant for a single member ran on at most one simulated bot,
+    /// and that every status reported to a caller was true.
     fn assert_consistent(&self) {
         for (id, target) in &self.targets {
             if *target == CallTarget::Any {

@@ -13,45 +13,50 @@ const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// One step of a randomised test schedule. `command` is an index into [`COMMANDS`].
 #[derive(Clone, Debug)]
 pub(super) enum Step {
-    /// Makes a bot call a command. A `target` below [`BOTS`] addresses that bot, `BOTS` addresses
-    /// all bots, and a greater value addresses any one.
+    /// A test step in which a bot calls a remote command. A `target` below [`BOTS`] is the callee's
+    /// index, `BOTS` means all bots, and a greater value means any one bot.
     Call {
         bot: usize,
         target: usize,
         command: usize,
         timeout_ms: u64,
     },
-    /// Executes up to `count` of a bot's pending actions.
+    /// A test step that executes up to `count` of a simulated bot's pending output actions.
     Execute { bot: usize, count: u8 },
-    /// Delivers a message that is in flight.
+    /// A test step that delivers one of the messages in flight.
     Deliver(Index),
-    /// Drops a message that is in flight.
+    /// A test step that drops one of the messages in flight.
     Drop(Index),
-    /// Replays a previously sent message, whatever its original recipient, to the given bot.
+    /// A test step that replays a previously sent message to the given bot, whatever its original
+    /// recipient.
     Replay(Index, usize),
-    /// Makes a bot's pending writes durable.
+    /// A test step that makes a simulated bot's pending storage writes durable.
     SyncDisk(usize),
-    /// Makes a bot's application respond to its latest incoming command call.
+    /// A test step in which a bot's application responds to its latest incoming command call.
     Respond { bot: usize, response: Response },
-    /// Advances time, and then fires all timers.
+    /// A test step that advances the simulated time by `ms` milliseconds, and then fires all
+    /// timers.
     Wait { ms: u64 },
-    /// Moves a bot's wall clock.
+    /// A test step that shifts a simulated bot's wall clock by `by_ms` milliseconds.
     JumpClock { bot: usize, by_ms: i64 },
-    /// Restarts a bot. Bit `n` of `survivors` is set if its `n`th pending write reaches the disk.
+    /// A test step that crashes and restarts a bot. Bit `n` of `survivors` is set if the bot's
+    /// `n`th pending storage write reaches the disk.
     Restart { bot: usize, survivors: u64 },
-    /// Grants or revokes the permission of all members to call a command on one bot.
+    /// A test step that grants or revokes the permission of all members to call a command on one
+    /// bot.
     SetGranted {
         bot: usize,
         command: usize,
         is_granted: bool,
     },
-    /// Registers or unregisters a command.
+    /// A test step that registers or unregisters a remote command on one bot.
     SetRegistered {
         bot: usize,
         command: usize,
         is_registered: bool,
     },
-    /// Executes all actions, syncs all disks and delivers all messages, once.
+    /// A test step that executes all pending actions, makes all storage writes durable and delivers
+    /// all messages in flight.
     Round,
 }
 

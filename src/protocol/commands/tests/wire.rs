@@ -48,7 +48,8 @@ fn examples() -> Vec<(&'static str, CommandMessage)> {
     all
 }
 
-/// Returns encodings that a decoder must reject, each with a description.
+/// Returns malformed command messages that a decoder must reject, each with a description, for the
+/// test vectors.
 fn refused() -> Vec<(&'static str, Bytes)> {
     let (good, id) = (call(1), call(1).id);
     let changed = [

@@ -33,22 +33,22 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay before announcing the Merkle root after a bulk merge, so that one STATUS message covers
 /// many entries.
 const STATUS_DEBOUNCE: Duration = Duration::from_millis(200);
-/// How long this bot waits for a neighbour to start a sync session, if the neighbour should be the
-/// initiator.
+/// How long this bot waits for a neighbour to start a sync session when it is the neighbour's turn
+/// to initiate one.
 const INITIATOR_WAIT: Duration = Duration::from_secs(5);
 /// Minimum interval between the sync sessions that one neighbour's Merkle root announcements
 /// trigger.
 const MIN_SESSION_INTERVAL: Duration = Duration::from_secs(5);
-/// Base of the exponential backoff after sync sessions that neither delivered entries nor converged
-/// capped at [`MAX_SESSION_BACKOFF`].
+/// Initial backoff after a sync session that neither delivered entries nor made the replicas equal
+/// . It grows exponentially up to [`MAX_SESSION_BACKOFF`].
 const SESSION_BACKOFF: Duration = Duration::from_secs(20);
 const MAX_SESSION_BACKOFF: Duration = Duration::from_secs(3_600);
 /// Time for which a neighbour's Merkle root must differ from the local one before
 /// [`DataEvent::Diverged`] is emitted.
 const DIVERGENCE_REPORT_DELAY: Duration = Duration::from_secs(300);
 
-/// Maximum time in milliseconds by which a cutoff, the timestamp as of which Merkle roots are
-/// compared, may be ahead of the wall clock.
+/// Limit in milliseconds on how far in the future a Merkle root's cutoff may lie. The
+/// cutoff is the timestamp of the newest writes that the root covers.
 ///
 /// Entries further ahead are already accepted by some bots and still deferred by others.
 const MAX_CUTOFF_AHEAD_MS: u64 = crate::protocol::data::MAX_AHEAD_MS / 2;
@@ -81,22 +81,22 @@ impl Replica {
         }
     }
 
-    /// Returns the latest timestamp as of which bots can compare Merkle roots despite a few minutes
-    /// of clock skew.
+    /// Returns the latest timestamp that may be used as the cutoff for comparing Merkle roots with
+    /// other bots, allowing for a few minutes of clock skew.
     fn max_cutoff(&self) -> EntryVersion {
         EntryVersion::at(UnixMillis(
             self.now.wall.0.saturating_add(MAX_CUTOFF_AHEAD_MS),
         ))
     }
 
-    /// Returns the version as of which Merkle roots are computed for queries and periodic
-    /// announcements.
+    /// Returns the cutoff timestamp for the Merkle roots that this bot queries and periodically
+    /// announces. Newer entries are left out of those roots.
     pub(super) fn cutoff(&self) -> EntryVersion {
         self.watermark.cutoff().min(self.max_cutoff())
     }
 
-    /// Returns the version up to which every synchronised member should have all entries, allowing
-    /// for delays and clock skew.
+    /// Returns the timestamp up to which every synchronised member should have received all
+    /// key-value entries, allowing for delays and clock skew.
     pub(super) fn settled_version(&self) -> EntryVersion {
         self.watermark
             .settled()
@@ -109,16 +109,16 @@ impl Replica {
         self.peers.values().any(|peer| peer.summary.is_some())
     }
 
-    /// Returns `true` if `summary` is as of a recent version, and its Merkle root equals that of
-    /// the local replica as of the same version.
+    /// Returns `true` if the Merkle root that a peer reported in `summary` has a recent cutoff
+    /// timestamp, and equals the local root at the same cutoff.
     pub(super) fn matches_local_root(&mut self, summary: &RootSummary) -> bool {
         summary.cutoff >= self.settled_version()
             && summary.root.is_some()
             && summary.root == self.root_at(summary.cutoff)
     }
 
-    /// Returns the local Merkle root as of the version `cutoff`, or `None` if the undo log does not
-    /// reach back that far.
+    /// Returns the Merkle root that the local replica would have without the writes newer than
+    /// `cutoff`, or `None` if its undo log does not reach back that far.
     pub(super) fn root_at(&mut self, cutoff: EntryVersion) -> Option<Root> {
         if cutoff >= self.store.newest() {
             Some(self.store.root())
@@ -127,8 +127,8 @@ impl Replica {
         }
     }
 
-    /// Announces the Merkle root as of the latest possible version, for when no entries are in
-    /// flight to this neighbour.
+    /// Sends a neighbour the local Merkle root, including even the newest writes. This is for when
+    /// no entries are still in flight to that neighbour.
     pub(super) fn send_status(&mut self, link: LinkId) {
         self.send_status_at(link, self.max_cutoff());
     }
@@ -143,8 +143,8 @@ impl Replica {
         self.send(link, DataMessage::Status(summary));
     }
 
-    /// Announces the local Merkle root to each neighbour that was last sent a different one
-    ///
+    /// Announces the local Merkle root to each neighbour for which it has changed since the last
+    /// announcement.
     fn announce_status(&mut self) {
         let summary = self.root_summary(self.cutoff());
         let others = self

@@ -1,4 +1,5 @@
-//! Transfer and storage of blobs, the values that are too long to be inline.
+//! Transfer and storage of blobs: values of the replicated key-value store that are too long to be
+//! embedded in their entries.
 //!
 //! Blobs are content-addressed by their BLAKE3 hash, fetched from neighbours, and kept in the
 //! host's storage. A neighbour that lacks a requested blob asks its own neighbours, so blobs also
@@ -29,24 +30,26 @@ const BLOB_ID_LEN: usize = 24;
 /// Maximum number of blobs requested from one neighbour at a time. This many saturate a link
 /// without starving other traffic.
 const MAX_REQUESTED_BLOBS: usize = 16;
-/// Maximum total length of the blobs requested from one neighbour. It fits two of maximum size.
+/// Maximum total size in bytes of the blobs requested from one neighbour at a time, enough for two
+/// blobs of maximum size.
 const MAX_REQUESTED_BYTES: usize = 128 * 1024;
-/// Maximum number of pending blob requests from one neighbour, twice what an honest one sends.
+/// Maximum number of a neighbour's blob requests that may be pending. An honest neighbour has at
+/// most half as many outstanding.
 const MAX_INBOUND_REQUESTS: usize = 2 * MAX_REQUESTED_BLOBS;
 /// Maximum bytes of blobs held in memory for sending to one neighbour. It must cover everything
 /// that an honest neighbour requests at once, or the rest would stall until the next input.
 const MAX_OUTGOING_BYTES: usize = 2 * MAX_REQUESTED_BYTES;
-/// Maximum number of missing blobs that are tracked. Further ones are found by scanning the store
-/// again.
+/// Maximum number of missing blobs (large values still to be fetched) that are tracked at a time.
+/// Any others are found later by rescanning the store.
 const MAX_MISSING: usize = 4_096;
-/// Time to wait for the next fragment of a requested blob. The slowest supported link
-/// delivers one in this time.
+/// Time to wait for the next fragment of a requested blob. It is long enough to transfer
+/// one fragment over the slowest supported link.
 const BLOB_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a blob that this bot wrote is reported as awaiting its first transfer. A limit is
-/// needed because a neighbour that already has the blob never requests it.
+/// How long a locally written blob counts as unsent if no neighbour requests it. A neighbour that
+/// already has the blob never will, so the wait needs a limit.
 const PENDING_BLOB_TIMEOUT: Duration = Duration::from_secs(30);
-/// Number of times that fetching every tracked missing blob must fail at all neighbours (about half
-/// a minute) before the full tracking table is refilled with other missing blobs.
+/// Number of failed fetch attempts per blob (about half a minute) after which the bounded table of
+/// missing blobs is refilled, so that unavailable blobs do not block the others.
 const MAX_FAILED_ROUNDS: u32 = 3;
 /// Delay before retrying a blob that no neighbour had. It doubles each time, up to
 /// [`MAX_FETCH_BACKOFF`].
@@ -105,7 +108,8 @@ struct MissingBlob {
     /// Number of neighbours that failed to deliver the blob in the current attempt.
     peers_tried: usize,
     failed_rounds: u32,
-    /// End of the backoff, or `None` if the blob is in [`BlobIndex::ready`] or has been requested.
+    /// When fetching this missing blob is retried, or `None` if the blob is already queued in
+    /// [`BlobIndex::ready`] or requested.
     retry_at: Option<Instant>,
 }
 
@@ -129,9 +133,11 @@ pub(super) struct BlobIndex {
     /// When timed-out blobs are next removed from `pending`, the list of locally written blobs not
     /// yet sent.
     prune_pending_at: Instant,
-    /// Blobs that the application is waiting for.
+    /// Hashes of the blobs (large values) that the application has asked to load and has not
+    /// received yet.
     awaited: BTreeSet<ValueHash>,
-    /// Storage keys with an outstanding `LoadBlob` action.
+    /// Storage keys of the blobs that the host has been asked to read from storage and has not
+    /// returned yet.
     loading: BTreeSet<Bytes>,
 }
 
@@ -166,7 +172,8 @@ impl BlobIndex {
         self.missing.range_mut((*hash, 0)..=(*hash, u32::MAX))
     }
 
-    /// Stops tracking a blob as missing, and returns the tree keys of the entries that refer to it.
+    /// Stops tracking a blob as missing, and returns the Merkle tree keys of the key-value entries
+    /// whose value it is.
     fn remove_missing(&mut self, hash: &ValueHash) -> Vec<TreeKey> {
         let blobs: Vec<BlobRef> = self.missing_of(hash).map(|(blob, _)| *blob).collect();
         blobs
@@ -213,7 +220,8 @@ pub(super) struct BlobTransfers {
     /// Deadline for the neighbour to send the next fragment of a requested blob.
     deadline: Option<Instant>,
     inbound_requests: Vec<InboundRequest>,
-    /// Blobs being sent to the neighbour. `sent` bytes of the first one have been sent.
+    /// The blobs queued for sending to the neighbour, in order. The field `sent` counts how many
+    /// bytes of the first blob have been sent.
     outgoing: VecDeque<(ValueHash, Bytes)>,
     sent: usize,
 }
@@ -223,8 +231,8 @@ pub(super) struct BlobTransfers {
 struct InboundRequest {
     hash: ValueHash,
     length: u32,
-    /// When the neighbour is notified that this bot cannot supply the requested blob, if it is
-    /// still missing by then.
+    /// Deadline for this bot to obtain a blob that a neighbour requested. If the blob is still
+    /// missing then, the neighbour gets a negative response.
     deadline: Instant,
 }
 
@@ -302,8 +310,8 @@ impl BlobTransfers {
 impl Replica {
     // ---- Fetching blobs ----
 
-    /// Stores the blob that came with an accepted entry or, if `value` is empty, schedules its
-    /// fetch.
+    /// Stores `value`, the blob that arrived with an accepted key-value entry. If `value` is empty,
+    /// schedules a fetch of the blob instead.
     pub(super) fn store_or_fetch_blob(
         &mut self,
         signed: &SignedEntry,
@@ -331,7 +339,8 @@ impl Replica {
         self.blobs.remove_missing(&hash);
     }
 
-    /// Schedules the fetch of a blob, or marks the store for a later scan if too many are missing.
+    /// Schedules the fetch of a missing blob. If too many are already tracked, sets a flag to
+    /// rescan the store for missing blobs later.
     fn add_missing(&mut self, entry: TreeKey, blob: BlobRef, source: Option<LinkId>) {
         if self.blobs.missing.len() >= MAX_MISSING {
             if !self.blobs.missing_overflowed {
@@ -391,7 +400,8 @@ impl Replica {
         }
     }
 
-    /// Requests missing blobs from neighbours whose request window has room.
+    /// Requests missing blobs from those neighbours that have not reached the limit on outstanding
+    /// blob requests.
     pub(super) fn request_missing_blobs(&mut self) {
         let is_exhausted = |missing: &MissingBlob| {
             missing.retry_at.is_some() && missing.failed_rounds >= MAX_FAILED_ROUNDS
@@ -444,7 +454,8 @@ impl Replica {
         }
     }
 
-    /// Notifies the application and the requesting neighbours that no linked peer has the blob.
+    /// Reports that fetching a blob failed at every neighbour, both to the application and to the
+    /// neighbours that asked this bot for the blob.
     fn fail_fetch(&mut self, blob: BlobRef) {
         let hash = blob.0;
         let stored = self
@@ -746,7 +757,8 @@ impl Replica {
         }
     }
 
-    /// Loads the requested blobs that fit in the neighbours' send queues.
+    /// Asks the host to read from storage the blobs that neighbours have requested, as far as their
+    /// send queues have room.
     pub(super) fn load_requested_blobs(&mut self) {
         let mut to_load = Vec::new();
         for peer in self.peers.values() {
@@ -774,7 +786,8 @@ impl Replica {
         }
     }
 
-    /// Verifies a blob that the host has read from storage, and delivers it.
+    /// Verifies a blob that the host has read from storage, and passes it to the application or the
+    /// neighbours that requested it.
     pub(super) fn accept_loaded_blob(&mut self, key: &Bytes, value: Option<Bytes>) {
         if !self.blobs.loading.remove(key) {
             return;

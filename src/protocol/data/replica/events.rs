@@ -42,8 +42,8 @@ pub enum DataAction {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum DataEvent {
-    /// An entry of the replicated store changed or expired, was deferred or applied because of its
-    /// future date, or was purged.
+    /// An event from the replicated key-value store: an entry changed, expired or was purged, or a
+    /// future-dated entry was held back or became due.
     Store(StoreEvent),
     /// The local replica's synchronisation state changed, for example from fetching to
     /// synchronised.
@@ -94,7 +94,8 @@ impl DataEvent {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum SyncState {
-    /// No linked peer replicates data.
+    /// The local replica cannot synchronise, because no connected peer takes part in data
+    /// replication.
     NoPeers,
     /// The bot has asked all members for their Merkle roots and is waiting for their responses.
     Querying,
@@ -103,8 +104,8 @@ pub enum SyncState {
         /// The neighbour from which the missing entries are being fetched.
         from: BotId,
     },
-    /// The bot has asked the other members for their Merkle roots again, to confirm that they now
-    /// match its own.
+    /// After fetching entries, the bot is asking the other members for their Merkle roots again, to
+    /// confirm that its replica now matches theirs.
     Confirming,
     /// Reachable members have confirmed the local Merkle root. Neighbours now push new entries as
     /// they are written.

@@ -27,14 +27,14 @@ pub enum DataMessage {
     Entry {
         /// The encoded [`SignedEntry`](crate::protocol::data::SignedEntry).
         signed: Bytes,
-        /// The entry's value, if it is too long to be inline. Empty otherwise, or if the receiver
-        /// must request it separately.
+        /// The value of the pushed entry, if it is too long to be embedded in the entry itself.
+        /// Empty if it is embedded, or if the receiver must request it separately.
         value: Bytes,
     },
     /// A flooded query that asks all members for their Merkle roots.
     RootQuery(RootQuery),
-    /// Reports a member's Merkle root in response to a flooded query. It is routed along the
-    /// query's reverse path.
+    /// A member's response to a flooded query, reporting its Merkle root. The response is routed
+    /// back along the path that the query took.
     RootReport(RootReport),
     /// An encoded request from the initiator of a Merkle-tree sync session to the responder.
     SyncRequest(Bytes),

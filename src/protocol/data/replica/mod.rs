@@ -92,7 +92,8 @@ pub struct Replica {
     peers: BTreeMap<LinkId, DataPeer>,
     /// New entries that have not been pushed to all neighbours yet.
     push_queue: PushQueue,
-    /// Rate limit on the new entries of each author that this bot accepts by push.
+    /// Per-author rate limit on the new key-value entries that this bot accepts when neighbours
+    /// push them.
     author_rate: Rate,
     author_buckets: BTreeMap<BotId, TokenBucket>,
     query_router: QueryRouter,
@@ -108,13 +109,13 @@ pub struct Replica {
     report: MergeReport,
     /// The synchronisation state that was last reported to the application in [`DataEvent::State`].
     reported_state: SyncState,
-    /// The large value of the local write in progress, kept so that it can be pushed together with
-    /// its entry.
+    /// The hash and bytes of a large value that this bot is currently writing, kept so that the
+    /// value can be pushed to neighbours together with its entry.
     new_blob: Option<(ValueHash, Bytes)>,
     last_write: u64,
     durable: u64,
-    /// Sequence number of the storage write that persists this bot's newest entry. Messages queued
-    /// after it wait until it is durable.
+    /// Id of the storage write that persists this bot's newest key-value entry. Messages queued
+    /// later are not sent until that write is durable.
     last_own_write: u64,
     outbox: VecDeque<DataAction>,
 }
@@ -193,7 +194,8 @@ impl Replica {
         self.drive();
     }
 
-    /// Handles a closed link. Its sync session ends, and its blob requests go to other neighbours.
+    /// Handles the closing of a link: ends any sync session on it, and moves its outstanding blob
+    /// requests to other neighbours.
     pub fn handle_link_down(&mut self, now: Now, link: LinkId) {
         self.update_time(now);
         if let Some(peer) = self.peers.remove(&link) {
@@ -367,8 +369,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Sets how this bot treats a namespace, and fetches or deletes the namespace's large values
-    /// (blobs) accordingly.
+    /// Sets whether this bot applies, only reports, or ignores the changes in a namespace, and
+    /// fetches or deletes the namespace's large values (blobs) accordingly.
     pub fn set_local_policy(&mut self, now: Now, namespace: &str, policy: LocalPolicy) {
         self.update_time(now);
         self.store.set_local_policy(namespace, policy);
@@ -431,7 +433,8 @@ impl Replica {
 
     // ---- Accessors ----
 
-    /// Returns the entry store, for reading values and their provenance.
+    /// Returns the replica's store of signed key-value entries, for reading values and finding out
+    /// who wrote them.
     #[must_use]
     pub const fn store(&self) -> &EntryStore {
         &self.store
@@ -597,7 +600,8 @@ impl Replica {
         self.members.status(bot) == AuthorStatus::Member
     }
 
-    /// Queues a message behind the entries that are waiting to be pushed.
+    /// Queues a message for a neighbour, to be sent after the key-value entries that are already
+    /// waiting to be pushed to it.
     fn send(&mut self, link: LinkId, message: DataMessage) {
         if let Some(peer) = self.peers.get_mut(&link) {
             peer.enqueue(message, self.push_queue.end(), self.last_own_write);
@@ -625,7 +629,8 @@ impl Replica {
         });
     }
 
-    /// Runs all work that is due and queues the resulting actions. Every input ends with this call.
+    /// Runs all replication work that is due, and queues the resulting output actions. Every input
+    /// handler of the replica calls this last.
     fn drive(&mut self) {
         self.store.handle_timeout(self.now.wall);
         self.drain_store();
@@ -653,7 +658,8 @@ impl Replica {
         }
     }
 
-    /// Translates the store's pending actions into actions of the replica.
+    /// Drains the output actions of the key-value store, and converts them into output actions of
+    /// the replication state machine.
     fn drain_store(&mut self) {
         while let Some(action) = self.store.poll() {
             match action {

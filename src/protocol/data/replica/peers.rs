@@ -1,5 +1,5 @@
-//! Per-neighbour replication state: send queues, a rate limit on the work that it causes, and its
-//! last known Merkle root.
+//! Replication state for each neighbour: the send queues, a rate limit on the work that the
+//! neighbour causes, and the neighbour's last known Merkle root.
 
 use alloc::collections::VecDeque;
 
@@ -24,14 +24,14 @@ const PEER_WORK_RATE: Rate = Rate {
 };
 /// Tokens deducted from a neighbour's rate limit for responding to one of its sync requests.
 const RESPONSE_COST: u32 = 4;
-/// Number of entries that a neighbour may upload in excess of its rate limit. This covers those in
-/// flight when throttling starts.
+/// Number of entries by which a neighbour's uploads in a sync session may exceed its rate limit.
+/// This allows for the entries already in flight when throttling starts.
 const MAX_UPLOAD_DEBT: u64 = 10_000;
 /// Maximum number of control messages queued for one neighbour, enough for the Merkle root queries
 /// and reports of 1,000 bots that start at once. Further messages are dropped.
 const MAX_CONTROL_MESSAGES: usize = 2_048;
-/// Size in bytes of the unsent sync responses to a neighbour at which its further requests must
-/// wait. It fits two responses of maximum size.
+/// Size in bytes of the unsent sync responses for a neighbour above which this bot stops serving
+/// that neighbour's requests. Two responses of maximum size fit.
 const MAX_RESPONSE_BACKLOG: usize = 32 * 1024;
 /// Maximum number of a neighbour's queued sync requests, twice what an honest initiator has
 /// outstanding.
@@ -65,8 +65,8 @@ pub(super) struct DataPeer {
     /// The send queue that the round-robin scheduler served last: 0 for entries and control
     /// messages, 1 for sync responses, 2 for blobs.
     round_robin: u8,
-    /// `true` from when the host is notified that this link has messages to send until its queues
-    /// are drained.
+    /// `true` if the host has been notified that this link has messages to send, and has not
+    /// drained them yet.
     host_notified: bool,
     pub(super) work_bucket: TokenBucket,
     /// The Merkle root and replica state that the neighbour last announced.
@@ -79,15 +79,16 @@ pub(super) struct DataPeer {
     pub(super) last_request_at: Option<Instant>,
     /// Time since which the neighbour's Merkle root has differed from the local one.
     pub(super) diverged_since: Option<Instant>,
-    /// Set once `DataEvent::Diverged` has been emitted for the current divergence.
+    /// `true` once the application has been notified that this neighbour's Merkle root persistently
+    /// differs from the local one.
     pub(super) divergence_reported: bool,
     /// Number of consecutive sync sessions with the neighbour that neither delivered entries nor
-    /// converged.
+    /// made the two replicas equal.
     pub(super) unproductive_sessions: u32,
     /// Number of consecutive sync sessions with the neighbour that were aborted.
     pub(super) aborted_sessions: u32,
-    /// Merkle tree key of the neighbour's first entry that the local store rejected or deferred
-    /// since the latest sync session started.
+    /// Merkle tree key of the first entry from this neighbour that the local store did not accept,
+    /// counting from the start of the latest sync session.
     pub(super) first_rejected: Option<TreeKey>,
     /// The Merkle root that this bot last announced to the neighbour.
     pub(super) announced_root: Option<Root>,
@@ -147,8 +148,8 @@ impl DataPeer {
             .any(|queued| matches!(queued.message, DataMessage::SyncRequest(_)))
     }
 
-    /// Removes this bot's queued sync requests, so that those of successive sessions do not
-    /// accumulate.
+    /// Removes the unsent sync requests queued for this neighbour, so that requests from successive
+    /// sync sessions do not accumulate.
     pub(super) fn clear_unsent_requests(&mut self) {
         self.control
             .retain(|queued| !matches!(queued.message, DataMessage::SyncRequest(_)));
@@ -175,7 +176,7 @@ impl DataPeer {
         Some(request)
     }
 
-    /// Returns when throttled requests can be served again.
+    /// Returns when the neighbour's rate limit next allows its queued sync requests to be served.
     ///
     /// Returns `None` if there are none, or if they are waiting for room on the link.
     pub(super) fn unthrottle_at(&self) -> Option<Instant> {
@@ -196,8 +197,8 @@ impl DataPeer {
         self.responses.push_back((needs_write, response));
     }
 
-    /// Returns `true` if a message has become ready and `HasMessages` has not been emitted for it
-    /// yet.
+    /// Returns `true` if a message is ready for this neighbour and the host has not been notified
+    /// of that yet.
     pub(super) fn should_notify_host(
         &mut self,
         link: LinkId,
@@ -225,7 +226,8 @@ impl DataPeer {
         self.host_notified
     }
 
-    /// Returns the next message for this neighbour, serving the three queues round-robin.
+    /// Returns the next replication message for this neighbour, taking turns among pushed entries
+    /// and control messages, sync responses, and blob fragments.
     pub(super) fn next(&mut self, link: LinkId, push_queue: &PushQueue, durable: u64) -> Outgoing {
         for _ in 0..3 {
             self.round_robin = (self.round_robin + 1) % 3;

@@ -20,7 +20,8 @@ struct QueuedEntry {
     signed: SignedEntry,
     value: Bytes,
     from: Option<LinkId>,
-    /// Storage write that must be durable before the entry is sent.
+    /// Id of the storage write that must be durable before this key-value entry is pushed to
+    /// neighbours.
     needs_write: u64,
 }
 
@@ -33,8 +34,8 @@ impl QueuedEntry {
 /// The queue of recently accepted entries that are to be pushed to the neighbours, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct PushQueue {
-    /// Absolute position of the oldest entry in the push queue. The neighbours' cursors use the
-    /// same numbering.
+    /// Position of the oldest entry still in the push queue, counted over all entries ever queued.
+    /// Each neighbour's read position is counted the same way.
     first: u64,
     items: VecDeque<QueuedEntry>,
     bytes: usize,
@@ -46,8 +47,8 @@ pub(super) enum Outgoing {
     Message(DataMessage),
     /// No message is ready to be sent.
     Idle,
-    /// Entries were evicted from the push queue before the neighbour received them. It must be sent
-    /// the Merkle root instead, so that it syncs.
+    /// The neighbour fell so far behind that entries left the push queue before it received them.
+    /// Send it the local Merkle root, so that it catches up by a sync session.
     Lagged,
 }
 

@@ -19,8 +19,8 @@ const MAX_ROUTES: usize = 2_048;
 /// Time window in which a member may flood two queries for Merkle roots: one to find differences
 /// and one to confirm the result.
 const QUERY_RATE_WINDOW: Duration = Duration::from_secs(10);
-/// Maximum difference from the local wall clock for a query to count as fresh instead of as a
-/// possible replay.
+/// Maximum difference in milliseconds between a flooded query's timestamp and the local wall clock.
+/// A query outside this range is treated as a possible replay.
 const MAX_FRESH_SKEW_MS: u64 = 10 * 60 * 1000;
 /// Community size above which only a random sample of the members responds to a query for Merkle
 /// roots.
@@ -43,8 +43,9 @@ struct QueryRoute {
 /// One member's newest query for Merkle roots, and the state of its query rate limit.
 struct Requester {
     newest: RootQuery,
-    /// Arrival times of the member's last two queries with a current timestamp. Stale ones are
-    /// counted separately, so that replaying old queries cannot exhaust its rate limit.
+    /// Arrival times of a member's last two flooded queries with a current timestamp, for rate
+    /// limiting. Stale queries are counted separately, so that replays cannot exhaust the limit
+    ///
     fresh: [Option<Instant>; 2],
     stale: [Option<Instant>; 2],
 }
@@ -58,17 +59,19 @@ pub(super) struct QueryRouter {
     requesters: BTreeMap<BotId, Requester>,
 }
 
-/// The result of checking a received query against the routing table.
+/// The result of checking whether a received query for Merkle roots is new, a duplicate, outdated
+/// or over its rate limit.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum QueryCheck {
     /// The query is new. Accept it if its signature is valid.
     New,
     /// The query has already arrived by another path.
     Duplicate,
-    /// The received query is older than this one from the same requester. Sending this one back
-    /// lets a requester whose clock went backwards choose a greater timestamp.
+    /// The received query is outdated: holds a newer query from the same requester. The newer one
+    /// is sent back, so that a requester whose clock went backwards can choose a greater timestamp.
     Superseded(RootQuery),
-    /// The requester has exceeded its rate limit.
+    /// The member that flooded the query for Merkle roots has exceeded its rate limit for such
+    /// queries.
     RateLimited,
 }
 
@@ -152,19 +155,22 @@ impl QueryRouter {
         Some(route.upstream.map_or(NextHop::Local, NextHop::Link))
     }
 
-    /// Marks `member` as having reported for this query, so that duplicates are dropped.
+    /// Notes that `member` has responded to a flooded query for Merkle roots, so that duplicates of
+    /// its response are dropped.
     pub(super) fn mark_reported(&mut self, query: &RootQueryId, member: BotId) {
         if let Some(route) = self.routes.get_mut(query) {
             route.reporters.insert(member);
         }
     }
 
-    /// Removes the state of requesters that are no longer members.
+    /// Discards the deduplication and rate limit state for flooded queries from bots that are no
+    /// longer members.
     pub(super) fn retain_members(&mut self, is_member: impl Fn(&BotId) -> bool) {
         self.requesters.retain(|requester, _| is_member(requester));
     }
 
-    /// Removes expired routes, and the oldest route if the table is full.
+    /// Removes the expired reverse paths of flooded queries from the routing table, and also the
+    /// oldest path if the table is full.
     fn expire_routes(&mut self, now: Instant) {
         let is_old = |(at, _): &(Instant, RootQueryId)| now.since(*at) >= ROUTE_LIFETIME;
         while self.order.front().is_some_and(is_old) || self.order.len() >= MAX_ROUTES {
@@ -184,8 +190,8 @@ pub(super) enum NextHop {
     Link(LinkId),
 }
 
-/// Returns `true` if `member` is in the pseudo-random sample that must respond to the query, in a
-/// community of `members` members.
+/// Returns `true` if `member` belongs to the pseudo-random sample of members that must respond to a
+/// flooded Merkle root query. `members` is the community's size.
 ///
 /// The requester's neighbours report even if they are not sampled.
 pub(super) fn is_sampled(query: &RootQueryId, member: &BotId, members: usize) -> bool {

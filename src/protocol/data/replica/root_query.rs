@@ -17,15 +17,15 @@ const IS_SYNCHRONISED: u8 = 1;
 const HAS_ROOT: u8 = 2;
 const HAS_NEWER_ENTRIES: u8 = 4;
 
-/// A replica's Merkle root as of a cutoff version, with its size and sync state, as announced to
-/// other members.
+/// What a replica announces about itself to other members: its Merkle root over the writes up to a
+/// cutoff timestamp, its entry count and its synchronisation state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RootSummary {
-    /// The version at which [`root`](Self::root) was computed. Newer entries may still be in flight
-    /// and are excluded.
+    /// The timestamp of the newest writes that the reported Merkle [`root`](Self::root) covers.
+    /// Newer writes are excluded, because they may still be propagating.
     pub cutoff: EntryVersion,
-    /// Merkle root as of the cutoff version, or `None` if the sender's undo log no longer reaches
-    /// back that far.
+    /// The sender's Merkle root over the writes up to the cutoff timestamp, or `None` if the sender
+    /// can no longer reconstruct so old a state.
     pub root: Option<Root>,
     /// Current number of entries in the sender's replica, including those too recent to be covered
     /// by the reported Merkle root.
@@ -35,8 +35,8 @@ pub struct RootSummary {
     pub newest: EntryVersion,
     /// `true` unless the sender knows that it is missing entries and is catching up.
     pub is_synchronised: bool,
-    /// `true` if the sender has held entries newer than the requested cutoff version for over six
-    /// seconds, which shows that the requester is behind.
+    /// `true` if the reporting member has held entries newer than the query's cutoff timestamp for
+    /// over six seconds, which shows that the querying member is missing writes.
     pub has_newer_entries: bool,
 }
 
@@ -177,8 +177,8 @@ pub struct RootReport {
     pub query: RootQueryId,
     /// The member whose Merkle root is reported, and that signed the report.
     pub member: BotId,
-    /// The member's Merkle root as of the version that the query specified, with its size and sync
-    /// state.
+    /// The responding member's Merkle root at the cutoff timestamp that the query specified, with
+    /// its entry count and synchronisation state.
     pub summary: RootSummary,
     signature: [u8; 64],
 }

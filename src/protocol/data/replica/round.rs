@@ -26,17 +26,17 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time to wait for the Merkle roots of more distant members once all neighbours have reported
 /// theirs. It allows for ten hops.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum time to wait for a neighbour that is syncing from this bot, before initiating a session
-/// with it.
+/// Maximum time for which this bot postpones its own sync session with a neighbour while that
+/// neighbour is still fetching entries from this bot.
 const MAX_SERVING_WAIT: Duration = Duration::from_secs(60);
 /// Time allowed for synced entries to propagate before the members are asked for their Merkle roots
 /// again.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(3);
-/// Minimum time between a bot's Merkle root query and its second-next one, because other bots
-/// forward only two in ten seconds.
+/// Length of the window in which a bot floods at most two queries for Merkle roots, because other
+/// bots forward only two per ten seconds.
 const QUERY_PAIR_INTERVAL: Duration = Duration::from_millis(10_500);
 /// Interval at which a synchronised bot compares Merkle roots with all members, plus up to 25 %
-/// jitter. It bounds how long entries can be missing unnoticed by any neighbour.
+/// jitter. This detects entries that the bot and all its neighbours lack.
 const ROUND_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Delay before retrying a synchronisation round in which the members did not confirm the local
 /// Merkle root. It doubles each time, up to 256 times this value.
@@ -44,7 +44,8 @@ const ROUND_BACKOFF: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// No synchronisation round is in progress. The next one starts at `until`.
+    /// The bot is not comparing its Merkle root with those of the other members. The next
+    /// comparison starts at `until`.
     Idle { until: Instant },
     /// A synchronisation round is in progress, and its next query for Merkle roots is sent at
     /// `until`.
@@ -55,9 +56,8 @@ enum Phase {
     Syncing,
 }
 
-/// Number of failed synchronisation rounds after which one member with the same Merkle root
-/// suffices as confirmation, even against a majority. By then the neighbours have
-/// delivered nothing for over a minute.
+/// Number of failed attempts to get the local Merkle root confirmed by a majority, after which one
+/// matching member suffices. By then, syncing has yielded nothing for over a minute.
 const MAX_UNCONFIRMED_ROUNDS: u32 = 3;
 
 /// How many members agreed with the local Merkle root in one synchronisation round, disagreed, or
@@ -69,8 +69,8 @@ struct RoundTally {
     /// Number of members that reported a different Merkle root and may have entries that this bot
     /// lacks.
     mismatching: u32,
-    /// Number of members whose sync session did not converge, or that could not compute their
-    /// Merkle root as of the requested version.
+    /// Number of members for which comparing Merkle roots was inconclusive, because a sync session
+    /// did not converge or the member could not compute its root at the requested timestamp.
     inconclusive: u32,
 }
 
@@ -81,8 +81,8 @@ impl RoundTally {
         self.matching > self.mismatching && (self.matching > 1 || self.inconclusive == 0)
     }
 
-    /// Returns `true` if at least one member confirms the local Merkle root, and no more contradict
-    /// it than confirm it.
+    /// Returns `true` if at least one member reported the same Merkle root as this bot, and the
+    /// members that disagree do not outnumber those that agree.
     ///
     /// This suffices once all neighbours have had a session, so that one Byzantine member cannot
     /// block confirmation.
@@ -91,7 +91,8 @@ impl RoundTally {
     }
 }
 
-/// State of the current or most recent synchronisation round.
+/// State of the current or latest synchronisation round, in which this bot compares Merkle roots
+/// with all members and fetches what it lacks.
 #[derive(Debug)]
 pub(super) struct SyncRound {
     phase: Phase,
@@ -100,12 +101,12 @@ pub(super) struct SyncRound {
     queries_sent: u32,
     /// When this bot sent its last two queries for Merkle roots, oldest first, for rate limiting.
     query_times: [Option<Instant>; 2],
-    /// The id of this bot's latest query for Merkle roots, and the version as of which it requested
-    /// them.
+    /// The id of this bot's latest query for the members' Merkle roots, and the cutoff timestamp at
+    /// which those roots are to be computed.
     query: Option<(RootQueryId, EntryVersion)>,
     reports: BTreeMap<BotId, RootSummary>,
-    /// Set if members have reported Merkle roots since the last check of whether the result is
-    /// already decided.
+    /// `true` if more members have reported their Merkle roots since this bot last checked whether
+    /// it has enough reports to decide if it is in sync.
     has_new_reports: bool,
     /// Outcome of the sync session with each neighbour in the current synchronisation round.
     pub(super) outcomes: BTreeMap<BotId, SyncOutcome>,
@@ -174,8 +175,8 @@ impl Replica {
         }
     }
 
-    /// Starts a synchronisation round now, unless another member has confirmed the local Merkle
-    /// root.
+    /// Starts comparing Merkle roots with all members now, unless another member has already
+    /// confirmed that the local root matches its own.
     pub(super) fn start_round_if_unconfirmed(&mut self) {
         if self.round.confirmations == Some(0) && self.has_other_members() {
             self.round.confirmations = None;
@@ -185,8 +186,8 @@ impl Replica {
         }
     }
 
-    /// Marks the replica as possibly incomplete, and schedules a synchronisation round in 3 to 5
-    /// seconds.
+    /// Marks the replica as possibly missing entries, and schedules a comparison of Merkle roots
+    /// with all members in 3 to 5 seconds.
     pub(super) fn mark_unsynchronised(&mut self) {
         self.round.confirmations = None;
         let jitter = Duration::from_millis(self.random.below(2_000));
@@ -254,7 +255,8 @@ impl Replica {
         }
     }
 
-    /// Returns `true` if another member may exist that has entries this bot lacks.
+    /// Returns `true` if the community may have another member, from which this bot could be
+    /// missing key-value entries.
     fn has_other_members(&self) -> bool {
         !self.is_member(&self.local_id) || self.members.current().count() > 1
     }
@@ -484,8 +486,8 @@ impl Replica {
         tally
     }
 
-    /// Returns `true` if the neighbour should initiate the sync session, because it is catching up
-    /// and has fewer entries.
+    /// Returns `true` if the neighbour rather than this bot should initiate their sync session,
+    /// because the neighbour is catching up and has fewer entries.
     fn peer_should_initiate(&self, link: LinkId) -> bool {
         let Some(peer) = self.peers.get(&link) else {
             return false;
@@ -591,8 +593,8 @@ impl Replica {
             .map(|(link, _)| link)
     }
 
-    /// Marks the replica as synchronised, schedules the next synchronisation round, and collects
-    /// garbage if that is safe.
+    /// Marks the replica as synchronised, schedules the next comparison of Merkle roots with all
+    /// members, and garbage-collects obsolete entries if that is safe.
     fn become_synchronised(&mut self, tally: RoundTally) {
         self.round.confirmations = Some(tally.matching);
         self.round.mismatches = tally.inconclusive + tally.mismatching;

@@ -22,11 +22,11 @@ use crate::time::Instant;
 
 /// A sync session is aborted if the responder sends no response for this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Base time limit of a sync session while another neighbour is waiting for its turn. It allows
-/// many round trips on a slow link.
+/// Time limit of a sync session while this bot is waiting to sync with another neighbour, before
+/// extensions for progress. It allows many round trips on a slow link.
 const CONTENDED_SESSION_TIMEOUT: Duration = Duration::from_secs(10);
-/// Base time limit of a sync session while no other neighbour is waiting. It keeps a deliberately
-/// slow responder from blocking the next synchronisation round.
+/// Time limit of a sync session while no other neighbour is waiting, before extensions for
+/// progress. It keeps a deliberately slow peer from blocking synchronisation.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time added to a sync session's deadline for each accepted entry. A long session must thus
 /// deliver 50 entries (about 10 kB) per second.
@@ -44,8 +44,8 @@ pub(super) struct SyncSession {
     last_activity: Instant,
     /// Number of entries from this sync session that the local store has accepted.
     accepted: u64,
-    /// Set if the store rejected or deferred an entry. The replicas then differ even if the session
-    /// converges.
+    /// `true` if the local store did not accept an entry from this sync session, in which case the
+    /// two replicas still differ when the session completes.
     has_rejected: bool,
     reported_progress: u64,
 }
@@ -146,8 +146,8 @@ impl Replica {
         self.send_sync_requests(link, out);
     }
 
-    /// Restarts the sync session's response timeout if the sent `message` is a sync request, or if
-    /// one is still queued behind it.
+    /// Restarts the sync session's response timeout after `message` was sent, if it is a sync
+    /// request or a sync request is still waiting in the send queue.
     ///
     /// The responder must not be blamed for time that requests spend in the local send queue.
     pub(super) fn on_message_sent(&mut self, now: Instant, link: LinkId, message: &DataMessage) {
@@ -382,8 +382,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Responds to the neighbour's next queued request, unless it is throttled or too many
-    /// responses are queued.
+    /// Responds to a neighbour's next queued sync request, unless the neighbour is over its rate
+    /// limit or too many responses to it are still unsent.
     pub(super) fn respond_to_next_request(&mut self, now: Instant, link: LinkId) {
         let Some(peer) = self.peers.get_mut(&link) else {
             return;

@@ -1,5 +1,5 @@
-//! The watermark: a slightly delayed entry version, used as the cutoff at which Merkle roots are
-//! compared.
+//! The watermark: an entry timestamp from a few seconds ago. Replicas compare Merkle roots over the
+//! writes up to it, so that writes still in flight cause no mismatch.
 //!
 //! Only entries below the watermark have had time to reach all members, so roots are compared
 //! there.
@@ -9,8 +9,8 @@ use core::time::Duration;
 use crate::protocol::data::EntryVersion;
 use crate::time::Instant;
 
-/// Interval at which the store's newest version is sampled: half of the time allowed for an entry
-/// to reach all members. A network of 1,000 bots has about ten hops of 100 ms.
+/// Interval at which the timestamp of the store's newest entry is sampled. It is half the time
+/// allowed for a write to reach all members, which takes ten hops of 100 ms among 1,000 bots.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Recent samples of the newest entry version in the store, used to tell which entries have had
@@ -32,8 +32,8 @@ impl Watermark {
         }
     }
 
-    /// Samples the store's newest entry version for each sampling time up to `now`. `newest` is
-    /// that version before the current input.
+    /// Adds `newest`, the timestamp of the store's newest entry before the current input, to the
+    /// sample history once for each sampling interval that has elapsed by `now`.
     pub(super) fn advance(&mut self, now: Instant, newest: EntryVersion) {
         let steps = now.since(self.sampled_at).as_millis() / SAMPLE_INTERVAL.as_millis();
         if steps == 0 {
@@ -46,20 +46,20 @@ impl Watermark {
         self.sampled_at = now;
     }
 
-    /// Sets the whole sampled version history to `newest`, after a sync session has delivered
-    /// entries that need no more time to propagate.
+    /// Overwrites all past samples of the store's newest entry timestamp with `newest`. This
+    /// follows a sync session, whose entries need no more time to propagate.
     pub(super) fn reset(&mut self, newest: EntryVersion) {
         self.samples = [newest; 4];
     }
 
-    /// Returns the newest version as of two to four seconds ago, which synchronised members should
-    /// also have.
+    /// Returns the timestamp of the entry that was the store's newest two to four seconds ago.
+    /// Synchronised members should have all entries up to it.
     pub(super) const fn cutoff(&self) -> EntryVersion {
         self.samples[1]
     }
 
-    /// Returns the newest version as of six to eight seconds ago, which even members with a lagging
-    /// cutoff should have.
+    /// Returns the timestamp of the entry that was the store's newest six to eight seconds ago.
+    /// Even members that lag slightly should have all entries up to it.
     pub(super) const fn settled(&self) -> EntryVersion {
         self.samples[3]
     }

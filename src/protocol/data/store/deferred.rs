@@ -1,4 +1,5 @@
-//! Verified entries that are dated in the future and wait to become due (E-6).
+//! Verified key-value entries that are dated in the future, and are held back until the local clock
+//! catches up (E-6).
 
 use alloc::collections::BTreeMap;
 
@@ -15,8 +16,8 @@ pub(super) const MAX_DEFERRED_PER_AUTHOR: usize = 32;
 #[derive(Clone, Debug)]
 pub(super) struct DeferredEntry {
     pub(super) signed: SignedEntry,
-    /// Set on a future-dated entry of this bot that it has since overwritten. When the entry
-    /// becomes due, the bot rewrites the key with a higher version instead of merging it (E-7.2).
+    /// `true` if this bot wrote the future-dated entry and has overwritten its key since. When the
+    /// entry becomes due, the bot writes the key again with a higher version (E-7.2).
     pub(super) is_superseded: bool,
 }
 

@@ -25,9 +25,9 @@ pub enum MergeOutcome {
     /// The entry is dated more than 10 minutes in the future and was not inserted (E-6). The
     /// author's clock or the local clock is wrong.
     Deferred,
-    /// The received entry is not admissible. Its namespace is undeclared, its author is not
-    /// authorised or is over twice its quota, its version is out of range, or it is an invalid
-    /// garbage collection marker (GC floor).
+    /// The received entry was rejected: its namespace is undeclared, its author is unauthorised or
+    /// over twice its quota, its version is out of range, or it is an invalid garbage collection
+    /// marker.
     Rejected,
     /// The signature is invalid. An honest bot never forwards such an entry.
     InvalidSignature,
@@ -61,28 +61,27 @@ pub enum WriteError {
     /// The key that was to be deleted has no value in the replicated store.
     #[error("key to delete does not exist")]
     NotFound,
-    /// This bot already has as many keys in the namespace as
-    /// [`Quota::entries`](crate::Quota::entries) allows. The field is that limit.
+    /// The write would exceed this bot's quota of keys in the namespace. Holds the limit,
+    /// [`Quota::entries`](crate::Quota::entries).
     ///
     /// Delete some keys, or raise the quota on every bot.
     #[error("namespace quota of {0} entries reached")]
     EntryQuotaExceeded(u32),
-    /// This bot's values in the namespace would exceed
-    /// [`Quota::bytes`](crate::Quota::bytes). The field is that limit.
+    /// The write would exceed this bot's quota of value bytes in the namespace. Holds the limit,
+    /// [`Quota::bytes`](crate::Quota::bytes).
     ///
     /// Delete some keys, or raise the quota on every bot.
     #[error("namespace quota of {0} bytes exceeded")]
     ByteQuotaExceeded(u64),
-    /// This bot's keys and tombstones in the namespace have reached twice
-    /// [`Quota::entries`](crate::Quota::entries). The field is that doubled limit.
+    /// This bot has too many keys and tombstones together in the namespace. Holds the limit, which
+    /// is twice [`Quota::entries`](crate::Quota::entries).
     ///
     /// Tombstones are collected after a few days, provided that more than half of the members are
     /// online. Wait for that, or raise the quota on every bot.
     #[error("namespace limit of {0} entries reached (including tombstones)")]
     TombstoneQuotaExceeded(u32),
-    /// This bot has used up
-    /// [`Quota::writes_per_hour`](crate::Quota::writes_per_hour) in the namespace.
-    /// The field is the limit, which is doubled for deletions.
+    /// This bot has used up its hourly write quota in the namespace. Holds the limit:
+    /// [`Quota::writes_per_hour`](crate::Quota::writes_per_hour), or twice that for a deletion.
     ///
     /// Retry later, or raise the quota on every bot.
     #[error("namespace limit of {0} writes per hour reached")]
@@ -108,7 +107,7 @@ pub enum StoreAction {
     Notify(StoreEvent),
 }
 
-/// A change in the entry store that the application did not request.
+/// A change in the replicated key-value store that was not caused by the local application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
@@ -137,10 +136,11 @@ pub enum StoreEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ValueSource {
-    /// One member wrote the value. The version is that of the original write.
+    /// The value that was read comes from a single member's write. Holds that member and the
+    /// timestamp of the write.
     Member(BotId, EntryVersion),
-    /// This many current members wrote the same value, in a namespace where a value needs a minimum
-    /// number of writers.
+    /// The value that was read was written identically by this many current members, in a namespace
+    /// where a value takes effect only with enough agreeing writers.
     Members(u32),
     /// The value is a local override, which is not replicated and takes precedence over all
     /// entries.
@@ -156,7 +156,8 @@ pub struct ResolvedValue {
     /// Whether the value comes from one member, from several agreeing members, or from a local
     /// override.
     pub source: ValueSource,
-    /// `true` if the bot should act on the value automatically.
+    /// `true` if the namespace's local policy allows the bot to act on this replicated value
+    /// automatically.
     ///
     /// It is `false` if the namespace's local policy is not `Apply`, or if the value is only one
     /// author's contribution to a last-writer-wins or threshold key.
@@ -169,7 +170,8 @@ pub struct ResolvedValue {
 pub struct Provenance {
     /// Merge policy of the key's namespace.
     pub merge_policy: MergePolicy,
-    /// The effective value on this bot, including any local override.
+    /// The value that a read of the key returns on this bot, taking any local override into
+    /// account.
     pub effective: Option<ResolvedValue>,
     /// The value that results from the replicated entries alone, ignoring local overrides.
     pub replicated: Option<ResolvedValue>,

@@ -18,14 +18,14 @@ use crate::protocol::data::namespace::{AuthorStatus, FLOOR_NAMESPACE, MergePolic
 use crate::time::UnixMillis;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-/// Minimum time in milliseconds by which a garbage collection floor (the version up to which an
-/// author's entries are void) must precede the entry that publishes it (E-9.2).
+/// Minimum age in milliseconds of the entries that a garbage collection marker may void, measured
+/// from the marker's own timestamp (E-9.2).
 ///
 /// New entries stay above the floor even if the clock is one day fast when the floor is written and
 /// one day slow afterwards.
 const MIN_FLOOR_AGE_MS: u64 = 2 * DAY_MS;
-/// Number of obsolete entries up to which garbage collection does not bother to re-sign older live
-/// entries in order to drop them.
+/// Number of obsolete entries that garbage collection tolerates before it re-signs older live
+/// entries, which it must do to drop everything up to a given timestamp.
 const RENEWAL_THRESHOLD: usize = 32;
 
 /// Returns the version up to which a garbage collection marker voids its author's entries, or
@@ -64,8 +64,8 @@ impl EntryStore {
             .is_some_and(|floor| version <= floor)
     }
 
-    /// Removes `author`'s entries up to the version that it has declared garbage-collected, its GC
-    /// floor (E-9.1).
+    /// Removes the entries that `author` has declared void with a garbage collection marker, which
+    /// are all those up to a given version (E-9.1).
     pub(super) fn remove_below_floor(
         &mut self,
         ns: NamespaceId,
@@ -105,8 +105,8 @@ impl EntryStore {
         }
     }
 
-    /// Garbage-collects one namespace: raises the version up to which this bot's entries are void,
-    /// or re-signs old live entries so that a later call can.
+    /// Garbage-collects this bot's entries in one namespace by declaring all up to some version
+    /// void. Old entries that are still live are first re-signed with a newer version.
     fn collect_namespace(&mut self, now: UnixMillis, ns: NamespaceId) {
         let own = self.index.by_author(ns, &self.local_id);
         let (needed, garbage): (Vec<&SignedEntry>, Vec<&SignedEntry>) =

@@ -1,4 +1,5 @@
-//! In-memory storage of signed entries, indexed by tree key, by name, by version and by expiry.
+//! In-memory storage of signed key-value entries, indexed by Merkle tree key, by namespace and key,
+//! by version and by expiry time.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -12,7 +13,8 @@ use crate::protocol::data::ids::{EntryVersion, TreeKey};
 use crate::protocol::data::namespace::{NamespaceId, Namespaces};
 use crate::time::UnixMillis;
 
-/// Index into [`EntryIndex::slots`]. It is reused after its entry is removed.
+/// The position of a stored key-value entry in the arena [`EntryIndex::slots`]. A position is
+/// reused after its entry is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct EntrySlot(u32);
 
@@ -170,8 +172,8 @@ impl EntryIndex {
             .take_while(move |signed| signed.namespace() == name && signed.author() == author)
     }
 
-    /// Returns the newest version of `author` in a namespace, or version 0 if it has no entries
-    /// there.
+    /// Returns the version of `author`'s newest entry in a namespace, or version 0 if the author
+    /// has no entries there.
     pub(super) fn newest_version(&self, ns: NamespaceId, author: &BotId) -> EntryVersion {
         let end = self.version_position(ns, author, (EntryVersion(u64::MAX), EntrySlot(u32::MAX)));
         let last = self

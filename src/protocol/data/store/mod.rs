@@ -69,8 +69,8 @@ pub struct EntryStore {
     log: UndoLog,
     /// Newest entry version written by this bot (index 0) and by any other author (index 1).
     newest: [EntryVersion; 2],
-    /// The version that this bot gave its last write. It can be less than that of an earlier write,
-    /// after the clock was set back.
+    /// The timestamp that this bot gave its latest key-value write. If the wall clock was set back,
+    /// an earlier write may have a greater one.
     last_issued: EntryVersion,
     deferred: DeferredEntries,
     overrides: BTreeMap<persist::OverrideKey, Option<Value>>,
@@ -79,7 +79,8 @@ pub struct EntryStore {
     write_windows: BTreeMap<NamespaceId, (UnixMillis, u32)>,
     /// Time of the last garbage collection.
     last_gc: UnixMillis,
-    /// Time up to which [`StoreEvent::Expired`] has been emitted.
+    /// Time up to which the application has been notified of expired key-value entries, by
+    /// [`StoreEvent::Expired`].
     expired_until: UnixMillis,
     outbox: VecDeque<StoreAction>,
 }
@@ -248,7 +249,8 @@ impl EntryStore {
         self.tree.root()
     }
 
-    /// Returns the Merkle root without the changes newer than `cutoff`.
+    /// Returns the Merkle root that the store would have without the writes newer than the
+    /// timestamp `cutoff`.
     ///
     /// Returns `None` if the undo log, which holds 4,096 changes, does not reach back that far.
     pub(crate) fn root_at(&mut self, cutoff: EntryVersion) -> Option<Root> {
@@ -287,8 +289,8 @@ impl EntryStore {
 
     // ---- Validation ----
 
-    /// Runs the admission checks that need only the received entry and the member list. Returns the
-    /// entry's namespace if they pass.
+    /// Checks whether a received key-value entry is acceptable, as far as the entry itself and the
+    /// member list can tell. If so, returns the entry's namespace.
     fn validate(&self, signed: &SignedEntry) -> Option<NamespaceId> {
         let ns = self.index.namespaces.find(signed.namespace())?;
         let names_declared_namespace = || {
@@ -301,7 +303,8 @@ impl EntryStore {
         is_valid.then_some(ns)
     }
 
-    /// Returns `true` if an entry of `author` with this version is authorised (E-3.1).
+    /// Returns `true` if `author` was allowed to write at the timestamp `version`, as a current
+    /// member or as a former one that had not long been removed (E-3.1).
     fn is_authorised(&self, author: &BotId, version: EntryVersion) -> bool {
         match self.members.status(author) {
             AuthorStatus::Member => true,
@@ -331,8 +334,8 @@ impl EntryStore {
 
     // ---- Mutation ----
 
-    /// Inserts a verified entry, and removes any entries that then exceed its author's quota or
-    /// that it marks as garbage-collected.
+    /// Inserts a verified key-value entry. Then evicts entries if its author is over quota or, if
+    /// the new entry is a garbage collection marker, removes the entries that it voids.
     fn insert(&mut self, ns: NamespaceId, signed: &SignedEntry, entry: TreeEntry) {
         let old = match self.tree.insert(entry) {
             Insertion::New => None,
@@ -358,8 +361,8 @@ impl EntryStore {
         }
     }
 
-    /// Evicts `author`'s entries, greatest Merkle tree key first, until at most twice its quota
-    /// remain (E-4.2).
+    /// Evicts `author`'s entries in a namespace, greatest Merkle tree key first, until the author
+    /// has at most twice as many as the quota allows (E-4.2).
     fn enforce_entry_limit(
         &mut self,
         ns: NamespaceId,
@@ -373,8 +376,8 @@ impl EntryStore {
         }
     }
 
-    /// Removes an entry. `cause` is the version of the entry that displaced it, if any, for the
-    /// undo log.
+    /// Removes a key-value entry from the store. `cause` is the version of the write that caused
+    /// the removal, if any, under which the undo log files the change.
     fn remove(&mut self, tree_key: &TreeKey, cause: Option<EntryVersion>) {
         if let Some(old) = self.tree.remove(tree_key) {
             if let Some(version) = cause {
@@ -391,8 +394,8 @@ impl EntryStore {
 
     // ---- Deferred entries and expiry ----
 
-    /// Verifies a future-dated entry and holds it back until it is due, if its author's limit of
-    /// such entries allows (E-6).
+    /// Verifies a future-dated entry and holds it back until it is due, unless too many entries of
+    /// the same author are already held back (E-6).
     fn defer(&mut self, signed: &SignedEntry, entry: &TreeEntry) -> MergeOutcome {
         if signed.namespace() == FLOOR_NAMESPACE {
             // E-9.2: a future floor is dropped instead of deferred.

@@ -5,8 +5,8 @@
 
 use alloc::vec::Vec;
 
-/// Maximum number of items in one chunk of the chunked sorted list. Shifting half a chunk costs
-/// less than a cache miss.
+/// Maximum number of items in one chunk of the chunked sorted list. At this size, moving items to
+/// make room for an insertion costs less than a cache miss.
 const MAX_CHUNK_LEN: usize = 512;
 /// Number of items by which a chunk's capacity grows. A small step keeps unused capacity low.
 const CHUNK_GROWTH: usize = 32;

@@ -1,5 +1,5 @@
-//! Implementation of [`SyncStore`] for the entry store. The payload of an entry is its signed
-//! encoding.
+//! Lets sync sessions reconcile the key-value store, by implementing [`SyncStore`] for it. Entries
+//! are transferred in their signed encoding.
 
 use bytes::Bytes;
 

@@ -12,14 +12,16 @@ pub(super) const MAX_LOGGED_CHANGES: usize = 4096;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct UndoLog {
-    /// The previous entry of each changed key, indexed by the version that caused the change.
+    /// For each logged change to the Merkle tree, the entry that the key held before, indexed by
+    /// the version of the write that caused the change.
     previous: BTreeMap<(EntryVersion, TreeKey), Option<TreeEntry>>,
     /// Newest entry version whose change has been evicted from the undo log.
     truncated_at: EntryVersion,
 }
 
 impl UndoLog {
-    /// Logs that `key` held `before` until an entry with `version` changed it.
+    /// Adds a Merkle tree change to the undo log: `key` held the entry `before` until a write with
+    /// `version` changed it.
     pub(super) fn append(
         &mut self,
         version: EntryVersion,

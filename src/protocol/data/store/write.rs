@@ -17,8 +17,8 @@ use crate::time::UnixMillis;
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
 impl EntryStore {
-    /// Signs and inserts a value for `key`. Queues the entry's storage item, followed by
-    /// [`StoreAction::Announce`].
+    /// Writes a value under `key` as a new signed entry. Queues the action that persists the entry,
+    /// and then the one that pushes it to the neighbours ([`StoreAction::Announce`]).
     ///
     /// # Errors
     ///
@@ -194,8 +194,8 @@ impl EntryStore {
         }
     }
 
-    /// Returns `true` if most other authors have entries in the future, which indicates that the
-    /// local clock is slow (E-7.4).
+    /// Returns `true` if most other authors have entries that appear future-dated, which indicates
+    /// that the local clock is slow (E-7.4).
     fn is_clock_behind(&self, now: UnixMillis) -> bool {
         if !is_future(now, self.newest[1]) {
             return false;
@@ -211,8 +211,8 @@ impl EntryStore {
         2 * others.values().filter(|is_ahead| **is_ahead).count() > others.len()
     }
 
-    /// Remembers a future-dated entry of this bot that is about to be overwritten. Peers are
-    /// holding it back, so the key must be rewritten when it becomes due.
+    /// Remembers a future-dated entry of this bot before overwriting it. Peers will apply the old
+    /// entry when it becomes due, so this bot must then write the key again.
     fn defer_superseded(&mut self, signed: &SignedEntry) {
         let deferred = DeferredEntry {
             signed: signed.clone(),
@@ -221,8 +221,8 @@ impl EntryStore {
         self.insert_deferred(deferred_id(signed, signed.hash(&self.community)), deferred);
     }
 
-    /// Holds back a future-dated entry and persists it. Deletes from storage any held-back entry
-    /// that this evicts.
+    /// Holds back a future-dated entry until it is due, and persists it. If another held-back entry
+    /// is evicted to make room, deletes that one from storage.
     pub(super) fn insert_deferred(&mut self, id: DeferredId, deferred: DeferredEntry) {
         self.persist_deferred(&id, &deferred);
         if let Some(evicted) = self.deferred.insert(id, deferred) {
@@ -254,8 +254,8 @@ impl EntryStore {
         }
     }
 
-    /// Returns `true` if `signed` is a write by this bot that it has overwritten since its clock
-    /// was corrected.
+    /// Returns `true` if `signed` is an entry that this bot wrote while its clock was fast, and has
+    /// overwritten since the clock was corrected.
     ///
     /// That is the case if a superseded deferred entry for the same key has at least the same
     /// version.
@@ -307,8 +307,8 @@ impl EntryStore {
         Ok(ns)
     }
 
-    /// Returns `true` if another author's write to a last-writer-wins key is in the future, so that
-    /// a local write could not win.
+    /// Returns `true` if another author has a future-dated write to this last-writer-wins key,
+    /// which would win against a local write made now.
     fn has_future_write(&self, now: UnixMillis, ns: NamespaceId, key: &str) -> bool {
         let is_future_write = |stored: &SignedEntry| {
             stored.author() != self.local_id && is_future(now, stored.since())
@@ -317,8 +317,8 @@ impl EntryStore {
             && self.index.by_key(ns, key).any(is_future_write)
     }
 
-    /// Counts a local write in the namespace's one-hour window. Fails if the window already has
-    /// `max` writes.
+    /// Counts a local write against the namespace's hourly rate limit. Fails if `max` writes were
+    /// already made in the current one-hour window.
     fn count_write(
         &mut self,
         now: UnixMillis,
@@ -338,7 +338,8 @@ impl EntryStore {
     }
 }
 
-/// Checks that an inline value has at most 32 bytes, and that a blob has 33 to 65,024.
+/// Checks the size of a value to be written: at most 32 bytes if it is embedded in its entry, and
+/// 33 to 65,024 bytes if it is a separate blob.
 pub(super) fn check_value(value: &Value) -> Result<(), WriteError> {
     let is_valid = match value {
         Value::Inline(bytes) => bytes.len() <= MAX_INLINE_LEN,

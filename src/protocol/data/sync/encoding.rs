@@ -30,7 +30,8 @@ pub(super) enum SyncRequest {
         count: u32,
         cells: Vec<u64>,
     },
-    /// Delivers entries to the responder, encoded by [`encode_entries`]. It has no response.
+    /// A sync request that uploads entries, encoded by [`encode_entries`], to the responder. The
+    /// responder sends no reply.
     Upload(Bytes),
 }
 
@@ -91,8 +92,9 @@ pub(super) enum SyncResponse {
         hash: SubtreeHash,
         estimator: DiffEstimator,
     },
-    /// A delta that turns the initiator's Merkle subtree into the one with `hash`: remove the keys
-    /// whose fingerprints are in `absent`, then insert `entries`.
+    /// A sync response that lists how the responder's Merkle subtree differs. Removing the keys
+    /// whose fingerprints are in `absent` and inserting `entries` must yield the subtree hash
+    /// `hash`.
     Difference {
         hash: SubtreeHash,
         absent: Vec<KeyFingerprint>,
@@ -202,7 +204,8 @@ pub(super) fn decode_entries(
     Ok(received)
 }
 
-/// Appends Upload requests for `entries` to `out`, filling each up to the message size limit.
+/// Appends to `out` the sync requests that upload `entries` to the responder, filling each request
+/// up to the message size limit.
 pub(super) fn upload(store: &impl SyncStore, entries: &[TreeEntry], out: &mut Vec<Bytes>) {
     let mut payloads = Vec::new();
     for payload in entries.iter().filter_map(|entry| store.encode_entry(entry)) {

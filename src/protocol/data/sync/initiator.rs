@@ -1,4 +1,5 @@
-//! The initiator of a sync session: its state and its request strategy (D-8 to D-15).
+//! The initiator of a Merkle-tree sync session, which decides which subtrees to request from the
+//! responder and how (D-8 to D-15).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -18,7 +19,8 @@ use crate::wire::DecodeError;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use = "received entries and the outcome are reported only once"]
 pub struct SyncProgress {
-    /// Entries that are new or newer at the responder, verified against its subtree hashes.
+    /// The received entries that the local Merkle tree lacks or has in an older version. They have
+    /// been verified against the sync responder's subtree hashes.
     ///
     /// The caller must merge them into its tree before the next call to
     /// [`SyncInitiator::handle_response`].
@@ -36,8 +38,8 @@ pub struct SyncProgress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SyncOutcome {
-    /// The two Merkle trees are equal, provided that the caller merges every entry that it has
-    /// received.
+    /// The sync session succeeded: the two Merkle trees are equal once the caller has merged all
+    /// received entries.
     Converged,
     /// The two Merkle trees still differ after all known differences were exchanged.
     ///
@@ -82,10 +84,10 @@ pub struct SyncInitiator {
     /// Changes received in the sync session but not yet verified against a Merkle hash (D-11): the
     /// responder's entry for each key, or `None` if it has none.
     pub(super) staged: BTreeMap<TreeKey, Option<ReceivedEntry>>,
-    /// Verified entries that the sync response being handled has delivered, and that the caller has
-    /// not merged into the Merkle tree yet.
+    /// Entries from the current sync response that are verified, but that the caller has not merged
+    /// into the local Merkle tree yet.
     pub(super) unmerged: Vec<TreeEntry>,
-    /// The hash of its whole Merkle tree that the sync responder last reported.
+    /// The root hash of the sync responder's Merkle tree, as last reported.
     pub(super) remote_hash: Option<SubtreeHash>,
     /// The remote and local Merkle tree hashes after the previous pass over the tree, to detect a
     /// lack of progress.
@@ -106,7 +108,7 @@ pub(super) struct OutstandingRequest {
     /// Dimensions of the IBLT sketch in the request, or `None` if the request asked for all entries
     /// of the subtree.
     pub(super) shape: Option<SketchShape>,
-    /// Local hash of the subtree when the request was sent.
+    /// The hash that the local Merkle subtree had when the sync request for it was sent.
     pub(super) local_hash: SubtreeHash,
 }
 
@@ -133,15 +135,16 @@ impl SubtreeTask {
         }
     }
 
-    /// Returns the number of entries that the responder is expected to send.
+    /// Returns the estimated number of entries that the sync responder will send for this Merkle
+    /// subtree.
     fn expected(&self) -> u64 {
         self.remote_count.min(self.diff_estimate).into()
     }
 }
 
 impl SyncInitiator {
-    /// Starts the session, and appends the first requests to `out`. The caller must send them in
-    /// order.
+    /// Starts the sync session, and appends its first requests to `out`. The caller must send them
+    /// to the responder in order.
     ///
     /// `diff_estimate` is the expected number of differing entries, or 0 if the trees are probably
     /// equal or nothing is known. A good estimate, such as the difference of the entry counts,
@@ -159,8 +162,8 @@ impl SyncInitiator {
         }
     }
 
-    /// Handles a response, and appends any further requests to `out`. The caller must send them in
-    /// order.
+    /// Handles a response in a sync session, and appends any follow-up requests to `out`. The
+    /// caller must send them in order.
     ///
     /// The caller must merge [`SyncProgress::received`] into `store` before the next call. A
     /// response that matches no outstanding request is ignored.
@@ -324,7 +327,8 @@ impl SyncInitiator {
         self.send_request(store, SubtreeTask::new(Prefix::ALL, 0, 0), Some(shape), out);
     }
 
-    /// Sends requests for pending subtrees until the request window is full.
+    /// Sends sync requests for the Merkle subtrees still to be reconciled, until the limit on
+    /// outstanding requests or expected entries is reached.
     fn request_subtrees(&mut self, store: &mut impl SyncStore, out: &mut Vec<Bytes>) {
         while self.outcome.is_none()
             && self.outstanding.len() < MAX_OUTSTANDING_REQUESTS
@@ -390,13 +394,15 @@ impl SyncInitiator {
         }
     }
 
-    /// Returns `true` if there are outstanding or pending requests besides the one being handled.
+    /// Returns `true` if the sync session has requests to send or responses to await, apart from
+    /// the response being handled.
     pub(super) fn has_other_requests(&self) -> bool {
         self.outstanding.len() > 1 || !self.tasks.is_empty()
     }
 
-    /// Replaces a Merkle subtree that awaits reconciliation by its descendants `bits` levels down,
-    /// each expected to have `diff_estimate` differences. The smallest prefix is requested first.
+    /// Splits the reconciliation of a Merkle subtree into one task per descendant subtree `bits`
+    /// levels down, each expected to have `diff_estimate` differences. They are requested in key
+    /// order.
     fn split(&mut self, task: &SubtreeTask, bits: u32, diff_estimate: u32) {
         if u32::from(task.prefix.bits()) + bits > 255 {
             // No honest tree has this many entries with such a long common prefix.
@@ -446,7 +452,8 @@ impl SyncInitiator {
     }
 }
 
-/// Returns the key that a change affects, and its entry after the change.
+/// Returns the Merkle tree key that a change affects, and the entry under that key afterwards, or
+/// `None` for a removal.
 fn key_and_entry(change: &TreeChange) -> (TreeKey, Option<&TreeEntry>) {
     match change {
         TreeChange::Put(entry) => (entry.key, Some(entry)),

@@ -25,7 +25,8 @@ use encoding::SyncRequest;
 /// Maximum length of a sync request or response, in bytes.
 pub const MAX_SYNC_MESSAGE_LEN: usize = 16_128;
 
-/// The data that a sync session reconciles: a [`Tree`], and a codec for the entries in it.
+/// A store that a sync session can reconcile with a peer's: it provides a Merkle [`Tree`], and
+/// encodes and decodes the tree's entries for transfer.
 ///
 /// The bytes that are transferred for an entry are its *payload*. Payloads are concatenated without
 /// framing, so the encoding must be self-delimiting. A payload must not be empty, and must be at
@@ -57,8 +58,8 @@ pub trait SyncStore {
 pub struct ReceivedEntry {
     /// The Merkle tree key, version and hash that were computed from the received bytes.
     pub entry: TreeEntry,
-    /// The entry as it was transferred in the sync session. In a community's store, this is the
-    /// encoded signed entry.
+    /// The bytes of the entry as transferred in the sync session. For the replicated key-value
+    /// store, these are the encoded entry with its signature.
     pub payload: Bytes,
 }
 

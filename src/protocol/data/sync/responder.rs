@@ -13,8 +13,8 @@ use crate::wire::DecodeError;
 /// (D-7). That takes less than a millisecond.
 const MAX_UNCACHED_SKETCH_ENTRIES: u32 = 8_192;
 
-/// If two replicas' entry counts differ by an amount in this range, that is probably the number of
-/// differing entries, so the responder sends no set-difference estimator (D-5).
+/// Range of small gaps between two replicas' entry counts. Such a gap probably equals the number of
+/// differing entries, so the sync responder omits its set-difference estimator (D-5).
 const SMALL_COUNT_GAP: core::ops::RangeInclusive<u32> = 1..=16;
 
 /// Handles one request of a sync session as the responder.
@@ -63,8 +63,8 @@ pub fn respond(
     Ok(Vec::new())
 }
 
-/// Builds the sync response for a Merkle subtree: all its entries if the initiator's IBLT sketch
-/// `cells` is empty (D-3), and otherwise the differences decoded from it (D-4).
+/// Builds the sync response for a Merkle subtree. It lists the differences decoded from the
+/// initiator's IBLT sketch `cells` (D-4), or all entries if the sketch is empty (D-3).
 ///
 /// Returns `None` if the sketch is too short, or the response would be too long or too expensive.
 fn difference(

@@ -1,4 +1,5 @@
-//! Verification of the responder's responses against its subtree hashes (D-9 to D-12).
+//! Verifies the entries that a sync session receives against the Merkle subtree hashes that the
+//! responder reported (D-9 to D-12).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -33,7 +34,8 @@ struct SubtreeDelta {
 }
 
 impl SyncInitiator {
-    /// Applies the response to an outstanding request, and returns the entries that it verified.
+    /// Processes the response to an outstanding sync request, and returns the received entries that
+    /// could be verified against a Merkle hash.
     pub(super) fn process_response(
         &mut self,
         store: &mut impl SyncStore,
@@ -137,8 +139,8 @@ impl SyncInitiator {
         });
     }
 
-    /// Returns the buffered, unverified entries if applying them yields the responder's hash of the
-    /// whole Merkle tree.
+    /// Verifies the entries buffered in a sync session, and returns them if applying them to the
+    /// local Merkle tree yields the responder's root hash.
     pub(super) fn verify_staged(
         &mut self,
         store: &mut impl SyncStore,
@@ -158,8 +160,8 @@ impl SyncInitiator {
             .unwrap_or_default()
     }
 
-    /// Checks that applying the responder's changes to the local Merkle subtree yields the hash
-    /// that it stated (D-10).
+    /// Checks that applying the changes in a sync response to the local Merkle subtree yields the
+    /// subtree hash that the response claims (D-10).
     ///
     /// On success, uploads the entries that the responder needs and returns those that the local
     /// side needs (D-12). On failure, stages the delta (D-11) and returns `None`.

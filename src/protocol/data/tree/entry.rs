@@ -53,7 +53,8 @@ impl TreeEntry {
         }
     }
 
-    /// Returns `true` if this entry wins against `other`, which has the same key (T-1).
+    /// Returns `true` if this Merkle tree entry supersedes `other`, an entry for the same key, by
+    /// having a greater version or, on a tie, a greater hash (T-1).
     pub(super) fn is_newer(&self, other: &Self) -> bool {
         (self.version, self.hash) > (other.version, other.hash)
     }
@@ -70,7 +71,8 @@ pub enum Insertion {
     Unchanged,
 }
 
-/// A hypothetical change for [`Tree::root_after`](super::Tree::root_after).
+/// A hypothetical insertion or removal in a Merkle tree, whose effect on the root hash
+/// [`Tree::root_after`](super::Tree::root_after) can predict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TreeChange {
     /// Sets a key's entry in the Merkle tree, even if the tree has a newer one.

@@ -53,8 +53,8 @@ impl SubtreeHash {
         (sorted && in_subtree).then(|| Self::from_sorted(entries, prefix.bits()))
     }
 
-    /// Computes the hash of entries whose keys are strictly ascending and share their first `depth`
-    /// bits.
+    /// Computes the Merkle hash of the subtree that contains `entries`. Their keys must be strictly
+    /// ascending and share their first `depth` bits.
     pub(super) fn from_sorted(entries: &[TreeEntry], depth: u16) -> Self {
         if entries.len() <= MAX_BUCKET_LEN {
             return Self::from_bucket(entries);
@@ -109,7 +109,8 @@ impl SubtreeHash {
     }
 }
 
-/// The padded SHA-256 input for a branch: the domain string and the two child hashes.
+/// The padded SHA-256 input for hashing an inner node of the Merkle tree: a domain separation
+/// string and the two child hashes.
 pub(super) struct BranchHasher([[u8; 64]; 2]);
 
 impl BranchHasher {

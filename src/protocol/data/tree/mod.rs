@@ -141,7 +141,8 @@ impl Tree {
         self.subtree_hash_after(&Prefix::ALL, changes).root()
     }
 
-    /// Returns the hash of the entries whose keys start with `prefix`.
+    /// Returns the Merkle hash of the subtree that contains the entries whose keys start with
+    /// `prefix`.
     ///
     /// Two trees have the same entries under a prefix exactly if these hashes are equal.
     #[cfg_attr(feature = "internals", visibility::make(pub))]

@@ -15,8 +15,8 @@ use alloc::vec::Vec;
 
 use super::entry::{Prefix, TreeEntry};
 
-/// Number of cells in the longest IBLT sketch. The entries that it can decode roughly fill one sync
-/// response.
+/// Number of cells in the largest IBLT sketch. It decodes about as many differing entries as fit in
+/// one sync response.
 pub(crate) const MAX_CELLS: usize = 2 * MAX_ROW_LEN;
 
 /// Number of cells in each of the two rows of the longest IBLT sketch.
@@ -25,18 +25,18 @@ const MAX_ROW_LEN: usize = 72;
 /// Depth of the subtrees for which a large Merkle tree caches IBLT sketches. The sketches of
 /// shallower subtrees are sums of these.
 const CACHED_PREFIX_BITS: u16 = 6;
-/// Number of entries from which a Merkle tree caches one IBLT sketch per subtree instead of one
-/// overall. From this size, the cache costs few bytes per entry.
+/// Number of entries at which a Merkle tree starts to cache one IBLT sketch per subtree instead of
+/// one for the whole tree. From this size on, the cache costs few bytes per entry.
 const LARGE_TREE_LEN: usize = 4_096;
 
-/// One checksum (a single-cell IBLT) for each subtree of depth [`ESTIMATOR_BITS`]. A checksum
-/// almost certainly differs between two trees if its subtree does.
+/// The set-difference estimator: one checksum for each Merkle subtree at depth [`ESTIMATOR_BITS`].
+/// If two trees differ in a subtree, its checksums almost certainly differ too.
 pub(crate) type EstimatorCells = [u64; 1 << ESTIMATOR_BITS];
 /// Depth of the Merkle subtrees for which the set-difference estimator keeps one checksum each.
 const ESTIMATOR_BITS: u32 = 9;
 
-/// The dimensions of an IBLT sketch: either a single cell, or two rows in each of which an entry
-/// maps to two cells.
+/// The dimensions of an IBLT sketch. A sketch is either a single cell or two rows of cells, and
+/// each entry maps to two cells per row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SketchShape {
     rows: [usize; 2],
@@ -137,7 +137,8 @@ impl KeyFingerprint {
         Self(u32::from_be_bytes([a, b, c, d]))
     }
 
-    /// Returns the 32-bit prefix that identifies the subtree of all keys with this fingerprint.
+    /// Returns the 32-bit key prefix of the Merkle subtree that contains all keys with this
+    /// fingerprint (their first 32 bits).
     pub(crate) fn prefix(self) -> Prefix {
         let mut key = [0; 32];
         key[..4].copy_from_slice(&self.0.to_be_bytes());
@@ -152,8 +153,8 @@ pub(crate) struct SketchCodec {
     /// Key of the hash function that maps entries to IBLT cells. Both sides of a sync session must
     /// use the same key.
     key: u64,
-    /// Selects the 8-byte word of an entry's hash from which the entry's weight (its multiplier in
-    /// IBLT cells) is derived.
+    /// Index of the 8-byte word of an entry's content hash that determines the multiplier with
+    /// which the entry is added to IBLT cells.
     hash_word: usize,
 }
 

@@ -10,8 +10,8 @@ use super::trie::{NodeId, Trie};
 /// A Merkle subtree as it would be after some changes, computed without modifying the tree.
 struct SpeculativeSubtree {
     hash: SubtreeHash,
-    /// The subtree's entries if it is a leaf bucket, so that its parent can be collapsed into a
-    /// bucket too. Empty for a branch.
+    /// The entries of the hypothetically changed Merkle subtree if it is a leaf bucket, or empty if
+    /// it is a branch. They are needed in case its parent shrinks to a leaf too.
     bucket: Vec<TreeEntry>,
 }
 
@@ -30,7 +30,8 @@ impl SpeculativeSubtree {
 }
 
 impl Trie {
-    /// Returns the hash of a subtree after `changes`.
+    /// Returns the hash that a Merkle subtree would have after `changes`, without modifying the
+    /// tree.
     ///
     /// The changes must lie within `prefix` and have strictly ascending keys. The trie must have
     /// been refreshed.
@@ -89,7 +90,8 @@ impl Trie {
     }
 }
 
-/// Applies `changes` to `entries`. Both inputs and the result are in key order.
+/// Applies insertions and removals to a list of Merkle tree entries. Both inputs and the result are
+/// sorted by key.
 fn apply_changes<'a>(
     entries: impl Iterator<Item = &'a TreeEntry>,
     changes: &[TreeChange],

@@ -12,7 +12,8 @@ use super::compact_vec::CompactVec;
 use super::entry::{Insertion, Prefix, TreeEntry, key_bit};
 use super::hash::{BranchHasher, MAX_BUCKET_LEN, SubtreeHash};
 
-/// Identifies a node by the index of its parent branch and its side (left or right).
+/// Identifies a node of the Merkle trie by the index of its parent branch and by whether it is the
+/// left or the right child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NodeId(u32);
 
@@ -46,7 +47,7 @@ struct TrieNode {
     count: u32,
 }
 
-/// Flag for a node whose hash must be recomputed.
+/// Flag bit for a Merkle trie node whose hash is out of date and must be recomputed.
 const STALE: u32 = 1 << 31;
 /// Flag bit for a trie node that is an inner branch instead of a leaf bucket.
 const BRANCH: u32 = 1 << 30;
@@ -83,7 +84,7 @@ struct ChildHashes([SubtreeHash; 2]);
 /// how many are in use.
 type Bucket = [u32; MAX_BUCKET_LEN];
 
-/// The position at which a key is stored or would be inserted.
+/// The position in the Merkle trie at which a key is stored or would be inserted.
 struct KeyPosition {
     node: NodeId,
     depth: u16,
@@ -234,7 +235,8 @@ impl Trie {
         hasher.finish()
     }
 
-    /// Returns the hash of the subtree at `prefix`. The trie must have been refreshed.
+    /// Returns the hash of the Merkle subtree at `prefix`. All outdated hashes must have been
+    /// recomputed with `refresh` first.
     pub(super) fn subtree_hash(&self, prefix: &Prefix) -> SubtreeHash {
         match self.covering_node(prefix) {
             (id, cover) if cover == *prefix => self.node_hash(id),
@@ -246,8 +248,8 @@ impl Trie {
         self.hashes[id.branch()].0[id.side()]
     }
 
-    /// Returns a hasher loaded with the hashes of a branch's children. The trie must have been
-    /// refreshed.
+    /// Returns a hasher for a Merkle trie branch, loaded with the hashes of its two children. Those
+    /// hashes must be up to date.
     pub(super) fn branch_hasher(&self, children: [NodeId; 2]) -> BranchHasher {
         BranchHasher::new(&self.hashes[children[0].branch()].0)
     }
@@ -298,7 +300,8 @@ impl Trie {
         buckets.flatten().copied()
     }
 
-    /// Descends to the bucket for `key`, and locates the key in it.
+    /// Descends the trie to the leaf bucket for `key`, and returns the position at which the key is
+    /// stored or would be inserted.
     fn find(&self, key: &TreeKey) -> KeyPosition {
         let (mut id, mut depth) = (NodeId::ROOT, 0);
         while let Some(branch) = self.node(id).branch() {
@@ -337,8 +340,8 @@ impl Trie {
         &mut self.branches[id.branch()][id.side()]
     }
 
-    /// Marks the top `levels` nodes on the path to `key` as stale, and applies `change` to their
-    /// counts.
+    /// Marks the hashes of the top `levels` trie nodes on the path to `key` as outdated, and
+    /// applies `change` to each node's entry count.
     fn invalidate_path(&mut self, key: &TreeKey, levels: u16, change: impl Fn(u32) -> u32) {
         let mut id = NodeId::ROOT;
         for depth in 0..levels {

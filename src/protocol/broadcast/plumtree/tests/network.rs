@@ -117,7 +117,8 @@ impl PlumtreeSim {
         nodes.filter(|node| node.received.contains(&id)).count()
     }
 
-    /// Returns `true` if both ends of every link agree on whether it is eager.
+    /// Returns `true` if, for every link in the simulated Plumtree network, the two nodes agree on
+    /// whether it is eager or lazy.
     fn link_modes_agree(&self) -> bool {
         self.net.links().all(|(link, ends)| {
             let [a, b] = ends.map(|node| self.nodes[node].plumtree.is_eager(LinkId(link.0)));
@@ -152,8 +153,8 @@ fn each_node_gets_one_copy_after_tree_converges() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Many nodes publish concurrently while links fail. Afterwards both ends of each link agree on
-    /// its mode, and a broadcast needs fewer than three copies per node.
+    /// Tests that Plumtree survives link failures during concurrent broadcasts: afterwards peers
+    /// agree on which links are eager, and a broadcast needs fewer than three copies per node.
     #[test]
     fn broadcasts_reach_all_nodes_under_link_failures(
         seed: u64,

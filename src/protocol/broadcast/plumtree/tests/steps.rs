@@ -21,7 +21,8 @@ fn actions(plumtree: &mut Plumtree) -> Vec<PlumtreeAction> {
     .collect()
 }
 
-/// Drains all Plumtree actions, and returns the link and `is_eager` of each mode change.
+/// Drains the actions of the Plumtree under test, and returns each switch between eager and lazy as
+/// a link and its new `is_eager` flag.
 fn mode_changes(plumtree: &mut Plumtree) -> Vec<(LinkId, bool)> {
     let mode_change = |action| {
         if let PlumtreeAction::ModeChanged { link, is_eager } = action {

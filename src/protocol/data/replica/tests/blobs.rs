@@ -10,7 +10,7 @@ use crate::protocol::data::sync::SyncStore;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Returns `length` bytes that depend on `seed`.
+/// Returns a deterministic test value of `length` bytes, derived from `seed`.
 fn blob(seed: u8, length: usize) -> Bytes {
     (0..length)
         .map(|i| (i as u8).wrapping_mul(seed).wrapping_add((i / 256) as u8))

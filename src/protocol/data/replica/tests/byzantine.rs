@@ -12,8 +12,8 @@ use crate::wire::FixedReader;
 const SECOND: Duration = Duration::from_secs(1);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Returns a message interceptor that applies `modify` to every Merkle root summary that `bot`
-/// sends about its own replica.
+/// Returns a message interceptor for a simulated attack, which makes `bot` lie about its replica by
+/// applying `modify` to each Merkle root summary that it sends.
 fn forge_summaries(
     bot: usize,
     mut modify: impl FnMut(&mut Rng, &mut RootSummary) + 'static,
@@ -41,7 +41,8 @@ fn random_root(rng: &mut Rng) -> Option<Root> {
     Some(Root(root))
 }
 
-/// Returns the ways in which `bot` can misrepresent its data, each with a description.
+/// Returns the simulated attacks in which a Byzantine `bot` lies about its replicated data, each
+/// with a description.
 fn attacks(bot: usize) -> Vec<(&'static str, Interceptor<DataMessage>)> {
     let claim_newest = forge_summaries(bot, |rng, summary| {
         summary.newest = EntryVersion(u64::MAX);
@@ -100,7 +101,8 @@ fn link_to(sim: &ReplicaSim, bot: usize, peer: usize) -> LinkId {
     LinkId(link.0)
 }
 
-/// Returns how many keys of `author` are readable on `bot`.
+/// Returns how many of the keys written by `author` can be read from the replica of the simulated
+/// `bot`.
 fn count_keys(sim: &mut ReplicaSim, bot: usize, author: usize) -> usize {
     let (now, author) = (sim.clock(bot), Some(identity(author).id()));
     let keys = sim.replica(bot).store().list(now.wall, "notes");
@@ -113,8 +115,8 @@ fn delete(sim: &mut ReplicaSim, bot: usize, key: &str) {
         .unwrap();
 }
 
-/// Runs each attack from several positions in small communities. The honest bots must sync at the
-/// start, and again after one of them has missed writes.
+/// Tests that honest replicas synchronise, both at startup and after missing writes, for each
+/// simulated attack by a Byzantine member and several positions of that member in the network.
 #[test]
 fn honest_members_sync_despite_byzantine_member() {
     for attack in 0..attacks(0).len() {
@@ -201,8 +203,8 @@ fn merkle_root_query_is_verified_and_forwarded_once() {
     assert_eq!(receive(decode(&from_non_member)), dropped, "non-member");
 }
 
-/// A member's latest flooded query must count as a duplicate however old it is. Otherwise two bots
-/// that both know it would send it back and forth without end.
+/// Tests that a member's latest flooded query is dropped as a duplicate however old it is.
+/// Otherwise two bots that have both seen the query would bounce it between them forever.
 #[test]
 fn latest_merkle_root_query_is_deduplicated_however_old() {
     let mut sim = ReplicaSim::new(2, 1);
@@ -311,8 +313,8 @@ fn stalling_responder_is_abandoned_after_ten_minutes() {
     assert!((600..=620).contains(&elapsed.as_secs()), "{elapsed:?}");
 }
 
-/// Restarts `bot` as a Byzantine member that stores no entries, claims to be synchronised, and does
-/// not forward the root queries of other members.
+/// Restarts the simulated `bot` as a Byzantine member that stores no entries, claims to be
+/// synchronised, and drops other members' queries for Merkle roots.
 fn restart_as_empty_byzantine(sim: &mut ReplicaSim, bot: usize) {
     sim.crash(bot);
     sim.net.disk_mut(bot).items.clear();
@@ -335,8 +337,8 @@ fn restart_as_empty_byzantine(sim: &mut ReplicaSim, bot: usize) {
     );
 }
 
-/// A Byzantine member can neither remove entries nor resurrect deleted ones, as the hub of a star
-/// or as the only peer of a restarted bot.
+/// Tests that a Byzantine member can neither remove key-value entries nor resurrect deleted ones,
+/// even as the hub of a star topology or the only peer of a restarted bot.
 #[test]
 fn byzantine_member_cannot_remove_or_resurrect_entries() {
     let assert_complete = |sim: &mut ReplicaSim, bots: &[usize]| {
@@ -402,8 +404,8 @@ fn replayed_entry_is_not_resurrected_after_tombstone_collection() {
     assert_eq!(count_keys(&mut sim, 1, 0), 0);
 }
 
-/// An entry can refer to another author's blob and state a wrong length. The bots that relay the
-/// entry or serve the blob are not at fault.
+/// Tests that a malicious entry which declares a wrong length for another author's blob neither
+/// blocks that blob's replication nor closes links between honest bots.
 #[test]
 fn entry_with_wrong_blob_length_does_not_block_blob_or_close_link() {
     let value: Bytes = (0..5_000_u32).map(|i| i as u8).collect();

@@ -234,8 +234,8 @@ fn non_replicating_neighbour_is_not_counted_as_merkle_root_mismatch() {
     assert_eq!(status.mismatches, 0);
 }
 
-/// The writer's clock is just under ten minutes ahead of bot 0, and just over ten minutes ahead of
-/// bots 1 and 2. Those two defer each entry for some seconds, while bot 0 applies it immediately.
+/// Tests that replicas synchronise although a writer's clock is about ten minutes fast, so that
+/// some bots briefly defer its entries as future-dated while another applies them at once.
 #[test]
 fn clock_skew_near_ten_minute_limit_does_not_prevent_sync() {
     let mut sim = ReplicaSim::new(4, 6);
@@ -259,8 +259,8 @@ fn clock_skew_near_ten_minute_limit_does_not_prevent_sync() {
     );
 }
 
-/// Both trees contain entries that are dated minutes ahead. The restarted bot has lost its undo
-/// log, so it cannot compute its root at a cutoff before those entries.
+/// Tests that a restarted bot does not keep resyncing with an identical replica when both hold
+/// future-dated entries, which the restarted bot can no longer exclude from its Merkle root.
 #[test]
 fn restarted_replica_with_equal_merkle_root_does_not_resync_repeatedly() {
     let mut sim = ReplicaSim::new(3, 1);
@@ -326,7 +326,8 @@ fn bot_with_wrong_clock_does_not_report_synced() {
     }
 }
 
-/// Models a rolling upgrade, in which only two bots have declared a new namespace so far.
+/// Tests that replicas report being synchronised during a rolling upgrade in which only two bots
+/// have declared a new namespace so far.
 #[test]
 fn replicas_report_synced_when_minority_declares_extra_namespace() {
     let mut sim = ReplicaSim::new(10, 5);

@@ -1,4 +1,5 @@
-//! Test vectors for the data messages, and a check that corrupted messages have no effect.
+//! Test vectors for the data replication messages, and a check that corrupted messages have no
+//! effect on a replica.
 
 use bytes::BytesMut;
 use interbot_testkit::vectors::{check, hex, with};
@@ -30,7 +31,7 @@ fn id(seed: u8) -> BotId {
     identity(seed).id()
 }
 
-/// Returns an empty replica in a community of the members 1, 2 and 3.
+/// Returns an empty test replica for a community that consists of the test members 1, 2 and 3.
 fn bot(seed: u8) -> Replica {
     let quota = Quota {
         entries: 4,
@@ -69,7 +70,8 @@ fn signed_entry(seed: u8, version: u64, key: &str, value: &[u8]) -> SignedEntry 
 }
 
 const VERSION: u64 = WALL << 16 | 1;
-/// A value that is too long to be stored inline.
+/// A test value that is too long to be embedded in its key-value entry, and is therefore stored as
+/// a separate blob.
 const BLOB: &[u8] = &[7; 40];
 
 fn inline_entry() -> SignedEntry {
@@ -136,8 +138,8 @@ fn upload_request(entry: &SignedEntry) -> Bytes {
     [&[2][..], entry.bytes()].concat().into()
 }
 
-/// Drains `bot` and returns its lasting effects: its Merkle root, its storage actions, and the
-/// messages that it forwards to test member 2.
+/// Drains the replica under test, and returns what a received message could have affected: the
+/// Merkle root, the storage actions, and the messages forwarded to test member 2.
 fn drain_effects(bot: &mut Replica) -> (Root, Vec<DataAction>, Vec<DataMessage>) {
     let actions = core::iter::from_fn(|| bot.poll());
     let actions = actions
@@ -155,7 +157,8 @@ fn drain_effects(bot: &mut Replica) -> (Root, Vec<DataAction>, Vec<DataMessage>)
     (bot.store.root(), actions, sent)
 }
 
-/// Returns the replica of test member 3, newly started and linked to members 1 and 2.
+/// Returns the replica that receives the messages under test. It belongs to test member 3, has just
+/// started, and is linked to members 1 and 2.
 fn receiver() -> Replica {
     let mut bot = bot(3);
     for peer in [1, 2] {
@@ -172,7 +175,7 @@ fn receive(bot: &mut Replica, peer: u8, message: DataMessage) {
     drain_effects(bot);
 }
 
-/// Returns the latest sync request that `bot` has queued for member 1.
+/// Returns the latest sync request that the replica under test has queued for test member 1.
 fn sync_request(bot: &mut Replica) -> Bytes {
     let sent = core::iter::from_fn(|| bot.next_message(now().instant, LinkId(1)));
     let requests = sent.filter_map(|sent| {

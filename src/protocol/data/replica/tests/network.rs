@@ -23,7 +23,8 @@ pub(super) fn community() -> CommunityId {
     CommunityId::from_name("test")
 }
 
-/// Returns one namespace per merge policy, with quotas that no test reaches.
+/// Returns the key-value namespaces for replication tests: one per merge policy, with quotas that
+/// no test reaches.
 pub(super) fn namespaces() -> Namespaces {
     let quota = Quota {
         entries: 200_000,
@@ -162,7 +163,8 @@ impl ReplicaSim {
         self.bots[bot].replica.as_mut().expect("bot is down")
     }
 
-    /// Calls `f` on the replica of `bot`, and then executes the resulting actions.
+    /// Calls `f` on the replica of the simulated `bot`, and then executes the output actions that
+    /// result.
     pub(super) fn with<R>(&mut self, bot: usize, f: impl FnOnce(&mut Replica, Now) -> R) -> R {
         let now = self.clock(bot);
         let result = f(self.replica(bot), now);
@@ -182,7 +184,8 @@ impl ReplicaSim {
         });
     }
 
-    /// Connects two bots by a link with a random latency from 10 to 49 ms and a 32 KiB window.
+    /// Connects two simulated bots by a link with a random latency from 10 to 49 ms and a 32 KiB
+    /// send window.
     pub(super) fn link(&mut self, from: usize, to: usize) -> Link {
         let config = LinkConfig {
             bandwidth: Some(self.bandwidth),
@@ -192,8 +195,8 @@ impl ReplicaSim {
         self.connect(from, to, config)
     }
 
-    /// Links `bots` into a tree with the given fan-out, rooted at the first. A fan-out of 1 gives a
-    /// chain.
+    /// Connects the simulated `bots` in a tree topology with the given fan-out, rooted at the first
+    /// bot. A fan-out of 1 gives a chain.
     pub(super) fn connect_tree(&mut self, bots: core::ops::Range<usize>, fan_out: usize) {
         for offset in 1..bots.len() {
             self.link(bots.start + (offset - 1) / fan_out, bots.start + offset);
@@ -219,8 +222,8 @@ impl ReplicaSim {
         );
     }
 
-    /// Runs until `bots` are [synced](Self::is_synced), and returns the elapsed time. Panics if
-    /// that takes `timeout` or longer.
+    /// Runs the simulation until the replicas of `bots` are [synced](Self::is_synced), and returns
+    /// the elapsed time. Panics if that takes `timeout` or longer.
     #[track_caller]
     pub(super) fn run_until_synced(&mut self, bots: &[usize], timeout: Duration) -> Duration {
         let start = self.net.now();
@@ -270,7 +273,8 @@ impl ReplicaSim {
         self.bots[bot].replica = Some(replica);
     }
 
-    /// Handles a message, and closes the link on a protocol violation as a node would.
+    /// Delivers a message to a simulated bot's replica, and closes the link if the message violates
+    /// the protocol, as a real node would.
     fn receive(&mut self, bot: usize, link: Link, bytes: &Bytes) {
         let (now, message) = (self.clock(bot), DataMessage::decode(bytes).unwrap());
         let replica = self.replica(bot);
@@ -288,7 +292,8 @@ impl ReplicaSim {
         }
     }
 
-    /// Sends the queued messages of `bot` until the window of `link` is full.
+    /// Sends the queued messages of the simulated `bot` on `link` until the link's send window is
+    /// full.
     fn fill_window(&mut self, bot: usize, link: Link) {
         let now = self.clock(bot).instant;
         while self.net.is_writable(bot, link)

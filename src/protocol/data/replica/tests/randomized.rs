@@ -1,4 +1,5 @@
-//! Seeded random scenarios: partitions with writes on both sides, and crashes at any moment.
+//! Randomised replication tests: network partitions with writes on both sides, and crashes at
+//! arbitrary moments.
 
 use alloc::collections::BTreeMap;
 
@@ -27,7 +28,8 @@ fn run_for_random_time(sim: &mut ReplicaSim, max_ms: u64) {
     sim.run_for(duration);
 }
 
-/// Returns the bots that are connected to `start`, including `start`.
+/// Returns the simulated bots in the same connected component of the network as `start`, including
+/// `start`.
 fn component(sim: &ReplicaSim, start: usize) -> Vec<usize> {
     let mut bots = vec![start];
     while let Some((_, [a, b])) = sim
@@ -40,8 +42,8 @@ fn component(sim: &ReplicaSim, start: usize) -> Vec<usize> {
     bots
 }
 
-/// Partitions a random tree-shaped network once or twice. Each time both sides write to the same
-/// keys, and are then reconnected at a random bot. All bots must end with the same values.
+/// Runs one random test in which a tree-shaped network is partitioned once or twice, both sides
+/// write the same keys, and the partition heals. Asserts that all bots end with the same values.
 fn run_partition_scenario(seed: u64) {
     let bots = Rng::with_seed(seed).fork().usize(2..9);
     let mut sim = ReplicaSim::new(bots, seed);
@@ -92,7 +94,8 @@ fn run_partition_scenario(seed: u64) {
     }
 }
 
-/// Crashes bots at random while they write, keeping a random prefix of their pending writes.
+/// Runs one random test in which simulated bots crash while writing, and only a random prefix of
+/// their pending storage writes reaches the disk.
 ///
 /// A durable write must survive. All bots must end with the value that its author recovered, which
 /// shows that no bot sent an entry that it then lost.

@@ -14,11 +14,11 @@ use super::*;
 enum Operation {
     Write(u8, &'static str, u8, u8),
     Delete(u8, &'static str, u8),
-    /// The member leaves the community.
+    /// A test operation in which the simulated member with this index leaves the community.
     Leave(u8),
 }
 
-/// Clock offset of each member, in minutes.
+/// The wall-clock skew of each simulated member, in minutes.
 const SKEW: [i64; 4] = [0, 4, -4, 5];
 
 /// One simulated day: a bit mask of the members that are online, and the operations that they
@@ -52,7 +52,7 @@ fn days(max: usize) -> impl Strategy<Value = Vec<Day>> {
     })
 }
 
-/// Returns the wall-clock time of member `bot` at the true time `now`.
+/// Returns what the skewed wall clock of the simulated member `bot` shows at the true time `now`.
 fn clock(now: UnixMillis, bot: usize) -> UnixMillis {
     UnixMillis(now.0.saturating_add_signed(SKEW[bot] * MINUTE as i64))
 }
@@ -118,7 +118,8 @@ impl StoreGroup {
         }
     }
 
-    /// Exchanges all entries between the members in the bit mask `online`.
+    /// Simulates a full sync, in which the members in the bit mask `online` exchange all their
+    /// key-value entries.
     fn exchange_all(&mut self, online: u8) {
         let online: Vec<usize> = (0..4).filter(|bot| online & 1 << bot != 0).collect();
         for bot in &online {

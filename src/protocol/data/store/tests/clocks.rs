@@ -1,4 +1,4 @@
-//! Clock skew and clock corrections (E-5 to E-7).
+//! Tests of the key-value store under clock skew and clock corrections (E-5 to E-7).
 
 use super::*;
 use crate::protocol::data::store::deferred::MAX_DEFERRED_PER_AUTHOR;
@@ -298,8 +298,8 @@ fn lww_tombstone_survives_clock_rollback() {
     assert_consistent(&store);
 }
 
-/// A key is written twice while the writer's clock is fast. The peer holds back both future-dated
-/// entries, and the first becomes due before the second.
+/// Tests that two writes made with a fast clock, and overwritten after the clock was corrected,
+/// stay overwritten at a peer as each of them becomes due.
 #[test]
 fn each_overwritten_future_dated_write_stays_overwritten_when_due() {
     let (mut author, mut other) = (store(1), store(2));
@@ -341,8 +341,8 @@ fn each_overwritten_future_dated_write_stays_overwritten_when_due() {
     assert_consistent(&other);
 }
 
-/// A fast clock is repaired even if one peer was fast too, as when two bots on one computer share
-/// the same wrong clock.
+/// Tests that a bot rewrites its future-dated entries after its fast clock is corrected, even if
+/// one peer had the same wrong clock, as two bots on one computer would.
 #[test]
 fn future_dated_writes_are_repaired_even_if_one_peer_clock_was_also_fast() {
     let mut author = store(1);

@@ -11,8 +11,8 @@ fn members() -> Members {
     Members::new([1, 2, 3].map(id)).with_former(id(4), UnixMillis(T0.0 - 3 * DAY))
 }
 
-/// Generates entries and two delivery orders: one with every entry twice, and one with a random
-/// subset.
+/// Generates property test input: key-value entries and two delivery orders, one with every entry
+/// twice and one with a random subset.
 fn deliveries() -> impl Strategy<Value = (Vec<SignedEntry>, Vec<usize>, Vec<usize>)> {
     deliveries_of(any_entry())
 }

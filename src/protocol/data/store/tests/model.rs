@@ -6,7 +6,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Computes the expected tree entries from the set of received entries and the member list.
+/// The reference model of the key-value store: computes which entries its Merkle tree should
+/// contain, given all received entries and the member list.
 pub(super) fn expected_tree(seen: &[SignedEntry], members: &Members) -> Vec<TreeEntry> {
     let hasher = TreeKeyHasher::new(&community());
     let mut newest: BTreeMap<TreeKey, &SignedEntry> = BTreeMap::new();
@@ -71,8 +72,8 @@ pub(super) fn any_floor_entry() -> impl Strategy<Value = SignedEntry> {
     })
 }
 
-/// Generates an entry from the week before [`T0`], using few keys to provoke conflicts. Authors 1
-/// to 4 are members, and 5 is not.
+/// Generates a random key-value entry for property tests, dated in the week before [`T0`]. Few keys
+/// are used, to provoke conflicts, and one of the five authors is not a member.
 pub(super) fn any_entry() -> impl Strategy<Value = SignedEntry> {
     let namespace = prop_oneof![Just("notes"), Just("topics"), Just("bans")];
     let value = prop_oneof![

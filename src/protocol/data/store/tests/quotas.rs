@@ -1,4 +1,5 @@
-//! Quotas (E-4): enforcement on local writes and on received entries.
+//! Tests that the key-value store enforces per-member quotas, both on local writes and on received
+//! entries (E-4).
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Restoring a store from its storage items, including after a crash.
+//! Tests of restoring the key-value store from storage, including after a crash.
 
 use alloc::collections::BTreeMap;
 
@@ -207,8 +207,8 @@ fn restore_ignores_unrelated_items() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Simulates a crash after every storage write. Entries already pushed to neighbours must
-    /// survive, and the restored Merkle root must match once all writes are applied.
+    /// Tests that after a crash following any storage write, the key-value store still has every
+    /// entry that it pushed to neighbours, and that a complete restore gives the same Merkle root.
     #[test]
     fn entries_sent_to_peers_survive_crash_after_any_storage_write(
         signed_entries in vec(any_entry(), 1..20),

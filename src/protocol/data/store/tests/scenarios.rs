@@ -1,4 +1,5 @@
-//! The `scenarios` section of `data-entries.json`: step-by-step behaviour of one store.
+//! Generates the `scenarios` section of the test vector file `data-entries.json`: scripted inputs
+//! to one key-value store, with the expected results.
 
 use serde_json::{Value as Json, json};
 
@@ -193,8 +194,8 @@ fn last_writer_wins() -> Scenario {
         .read(10, key, None, None)
 }
 
-/// Returns the last-writer-wins scenario: when the winning write expires, the older value does not
-/// reappear, and ties go to the greater author id regardless of the entry hash.
+/// Returns the test vector scenario for last-writer-wins. It shows that an older value does not
+/// reappear when the winning write expires, and that ties go to the greater author id.
 fn last_writer_wins_expiry_and_tie() -> Scenario {
     let (a, b) = (["topics", "a"], ["topics", "b"]);
     let [smaller, larger] = if id(2) < id(3) { [2, 3] } else { [3, 2] };
@@ -227,8 +228,8 @@ fn last_writer_wins_expiry_and_tie() -> Scenario {
         .read(10, b, None, Some(&text))
 }
 
-/// Returns the scenario in which the value written by the most authors wins. Ties go to the
-/// smallest hash, not to the smallest value.
+/// Returns the test vector scenario in which the value written by the most authors wins, and ties
+/// go to the value with the smallest hash.
 fn threshold_of_one() -> Scenario {
     let key = ["marks", "a"];
     let pairs = ('a'..='y')

@@ -1,4 +1,5 @@
-//! Generates `data-entries.json`, which the specification describes under "Entry vectors".
+//! Generates the test vector file `data-entries.json` for signed key-value entries. The
+//! specification describes it under "Entry vectors".
 
 use serde_json::{Value as Json, json};
 
@@ -18,8 +19,8 @@ pub(super) fn sign(
     sign_renewed(seed, [version; 2], expiry, names, value)
 }
 
-/// Signs a test entry with real Ed25519. Its original write time `since` may be earlier than its
-/// `version`.
+/// Signs a key-value entry for the test vectors, with real Ed25519. The original write time `since`
+/// is earlier than `version` for a re-signed entry.
 pub(super) fn sign_renewed(
     seed: u8,
     [version, since]: [EntryVersion; 2],
@@ -39,7 +40,8 @@ pub(super) fn sign_renewed(
     unsigned.sign(&community(), &*RustCrypto.signer(&[seed; 32]))
 }
 
-/// Returns valid entries that cover every variant and every length limit.
+/// Returns valid key-value entries for the test vectors, covering every kind of entry and every
+/// length limit.
 fn entries() -> Vec<(&'static str, SignedEntry)> {
     let (version, expiry) = (
         EntryVersion((BASE_MS << 16) + 3),
@@ -111,8 +113,8 @@ fn entry_vector((name, signed): &(&str, SignedEntry)) -> Json {
     })
 }
 
-/// Returns entries with one defect each. Malformed ones are validly signed, so that only the defect
-/// causes rejection.
+/// Returns test vectors of key-value entries that must be rejected, each for one defect. Malformed
+/// entries are validly signed, so that only the defect causes rejection.
 fn invalid_entries() -> Vec<Json> {
     let all = entries();
     let of = |name: &str| {

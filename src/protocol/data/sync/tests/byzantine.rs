@@ -6,7 +6,8 @@ use super::super::encoding::{RequestTag, SyncRequest, SyncResponse, encode_entri
 use super::*;
 use crate::protocol::data::tree::{KeyFingerprint, SketchShape, SubtreeHash};
 
-/// Runs a session in which `tamper` rewrites each honest response.
+/// Runs a test sync session against a simulated Byzantine responder, whose responses are honest
+/// ones rewritten by `tamper`.
 ///
 /// Returns the outcome, the number of requests, and the initiator's store.
 fn run_against(

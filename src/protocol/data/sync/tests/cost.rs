@@ -1,4 +1,5 @@
-//! Round trips and bytes per session, for several kinds and sizes of difference.
+//! Tests of how many round trips and bytes a Merkle-tree sync session needs, for several kinds and
+//! sizes of difference between the trees.
 
 use super::*;
 
@@ -14,7 +15,8 @@ enum DiffKind {
     Both,
 }
 
-/// The round trips and the bytes that several sync sessions needed, each sorted in ascending order.
+/// The measured costs of several test sync sessions: their round trip counts and their byte counts,
+/// each sorted in ascending order.
 #[derive(Debug)]
 struct Costs {
     trips: Vec<usize>,

@@ -21,7 +21,8 @@ fn test_hash(domain: &[u8], number: u64) -> [u8; 32] {
     sha256(&[domain, &number.to_be_bytes()])
 }
 
-/// Returns the given version of test entry `number`.
+/// Returns a deterministic Merkle tree entry for tests, with a key derived from `number` and the
+/// given version.
 fn entry(number: u64, version: u64) -> TreeEntry {
     let hash = EntryHash(test_hash(b"header", number << 8 | version));
     TreeEntry {
@@ -31,8 +32,8 @@ fn entry(number: u64, version: u64) -> TreeEntry {
     }
 }
 
-/// A test store for sync sessions, which transfers bare Merkle tree entries. It refuses to merge
-/// those in `rejected`.
+/// A test store for sync sessions that holds only Merkle tree entries (key, version and hash),
+/// without values. It refuses to merge the entries listed in `rejected`.
 #[derive(Clone, Debug)]
 struct TestStore {
     tree: Tree,
@@ -88,7 +89,8 @@ struct Cost {
     received: usize,
 }
 
-/// Runs a session to its end. Each round trip delivers all pending requests and then all responses.
+/// Runs a test sync session between two stores until it ends. Each simulated round trip delivers
+/// all pending requests and then all responses.
 fn run_session(
     initiator: &mut TestStore,
     responder: &mut TestStore,
@@ -100,7 +102,8 @@ fn run_session(
     finish_session(&mut session, initiator, responder, outbound)
 }
 
-/// Runs a started session to its end, beginning with the requests in `outbound`.
+/// Runs an already started test sync session until it ends, first delivering the requests in
+/// `outbound`.
 fn finish_session(
     session: &mut SyncInitiator,
     initiator: &mut TestStore,

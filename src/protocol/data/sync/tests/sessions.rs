@@ -1,4 +1,5 @@
-//! Sessions between honest peers, including interruptions and concurrent writes.
+//! Tests of Merkle-tree sync sessions between honest peers, including interruptions and concurrent
+//! writes.
 
 use proptest::prelude::*;
 
@@ -201,8 +202,8 @@ fn session_catches_up_despite_concurrent_writes() {
     assert_converges(&mut initiator, &mut responder, 0);
 }
 
-/// Generates entries from a small set of key fingerprints and weights, to provoke collisions in
-/// IBLT sketches.
+/// Generates Merkle tree entries for property tests from only a few key prefixes and hash values,
+/// so that they collide in IBLT sketches.
 fn colliding_entry() -> impl Strategy<Value = TreeEntry> {
     let fingerprint =
         prop_oneof![3 => any::<u32>(), 2 => 0..4_u32, 1 => (0..4_u32).prop_map(|top| top << 30)];
@@ -232,8 +233,8 @@ fn store_pairs() -> impl Strategy<Value = (TestStore, TestStore)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
-    /// After a session with interruptions and concurrent writes, one session in each direction
-    /// gives both sides the newest version of every key.
+    /// Tests that even after an interrupted sync session with concurrent writes, one further
+    /// session in each direction leaves both trees with the newest version of every key.
     #[test]
     fn sessions_in_both_directions_converge_any_two_trees(
         (mut initiator, mut responder) in store_pairs(),

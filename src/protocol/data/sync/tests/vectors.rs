@@ -1,4 +1,5 @@
-//! Generates `data-sync.json`, which the specification describes under "Sync session vectors".
+//! Generates the test vector file `data-sync.json` for Merkle-tree sync sessions. The specification
+//! describes it under "Sync session vectors".
 
 use serde_json::{Value, json};
 

@@ -12,7 +12,8 @@ use crate::protocol::data::{EntryHash, EntryVersion};
 
 const SEED: [u8; 32] = [7; 32];
 
-/// Returns entry `number` of the deterministic set that the test vectors use.
+/// Returns the Merkle tree entry with index `number` in the deterministic sequence that the test
+/// vectors use.
 fn entry(number: u64) -> TreeEntry {
     let hash = |domain: &[u8]| sha256(&[domain, &number.to_be_bytes()]);
     TreeEntry {

@@ -1,4 +1,5 @@
-//! Property tests against a reference model: a `BTreeMap` and the specification's hash definition.
+//! Property tests of the Merkle tree against a reference model, which is a `BTreeMap` hashed
+//! exactly as the specification defines.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -117,8 +118,8 @@ enum TreeStep {
     Insert(TreeEntry),
     Remove(TreeKey),
     Root,
-    /// A test operation that checks the Merkle hash predicted for these changes, for the subtree of
-    /// this depth that contains the first change.
+    /// A test operation that checks the hash predicted for a Merkle subtree after hypothetical
+    /// changes. Holds the subtree's depth and the changes, the first of which selects the subtree.
     HashAfter(u16, Vec<TreeChange>),
 }
 

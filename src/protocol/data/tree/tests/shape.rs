@@ -1,4 +1,4 @@
-//! The trie's canonical shape, and its behaviour under adversarial keys.
+//! Tests that the Merkle trie has a canonical shape and copes with adversarially chosen keys.
 
 use super::*;
 
@@ -13,7 +13,8 @@ fn with_key(key: TreeKey) -> TreeEntry {
     TreeEntry { key, ..entry(0) }
 }
 
-/// Returns the number of branches above the bucket that contains `key`.
+/// Returns the depth at which `key` is stored in the Merkle trie: the number of branch nodes above
+/// its leaf bucket.
 fn depth(tree: &Tree, key: &TreeKey) -> u16 {
     tree.trie.covering_node(&Prefix::new(key, 256)).1.bits()
 }
@@ -161,7 +162,7 @@ fn keys_forcing_deep_trie_path_leave_other_subtrees_unchanged() {
     );
 }
 
-/// Iterates over the other subtrees at the same depth as `prefix`.
+/// Iterates over the key prefixes of all other Merkle subtrees at the same depth as `prefix`.
 fn sibling_prefixes(prefix: &Prefix) -> impl Iterator<Item = Prefix> {
     let prefix = *prefix;
     let all = (0..=255).step_by(256 >> prefix.bits()).map(move |first| {

@@ -1,4 +1,5 @@
-//! Generates `data-tree.json`, which the specification describes under "Tree vectors".
+//! Generates the test vector file `data-tree.json` for the Merkle tree. The specification describes
+//! it under "Tree vectors".
 
 use serde_json::{Value, json};
 
