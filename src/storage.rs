@@ -17,7 +17,8 @@ use bytes::Bytes;
 use crate::crypto::sha256;
 use crate::identity::BotId;
 
-/// The version of the storage format. A host must not modify stored state with a higher version.
+/// The version of the storage format that this library writes. A host must not modify stored state
+/// that was written in a newer format.
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) const FORMAT_VERSION: u8 = 1;
 /// Length in bytes of the header of a stored value: the format version and the bot id.
@@ -141,8 +142,8 @@ impl StoredState {
         matching.into_iter().collect()
     }
 
-    /// Returns a copy of the storage items that were loaded at startup and have not been taken out
-    /// yet.
+    /// Returns a copy of the storage items that were loaded at startup and that no state machine
+    /// has consumed yet.
     pub(crate) fn to_vec(&self) -> Vec<StorageItem> {
         self.0
             .iter()

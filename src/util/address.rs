@@ -2,7 +2,8 @@
 
 use core::net::{IpAddr, Ipv6Addr};
 
-/// Returns the prefix by which per-source limits count: the whole IPv4 address, or the IPv6 /64.
+/// Returns the address prefix that counts as one source for connection and rate limits: the whole
+/// IPv4 address, or the IPv6 /64.
 pub fn source_prefix(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),

@@ -7,8 +7,8 @@ use core::cmp::Ordering;
 /// of the same author.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeadOrder {
-    /// The received HEAD (gossiped status report) has a higher version than the stored one, or none
-    /// of its author is stored.
+    /// The received HEAD (gossiped status report) has a higher version than the stored one, or is
+    /// the first one received from its author.
     Newer,
     /// The received HEAD (gossiped status report) has the same version as the stored one, and
     /// arrived over fewer hops.

@@ -16,18 +16,19 @@ pub struct ReplayWindow {
 const WORDS: usize = 8;
 
 impl ReplayWindow {
-    /// The number of sequence numbers that the window covers, which bounds the tolerated
-    /// reordering.
+    /// The number of sequence numbers that the anti-replay window covers, which bounds how far
+    /// messages may be reordered.
     pub const WIDTH: u64 = 64 * WORDS as u64;
 
-    /// Returns the highest accepted sequence number (0 if none) and the bitmap, in which bit k
-    /// stands for that number minus k.
+    /// Returns the state of the anti-replay window: the highest accepted sequence number (0 if
+    /// none), and a bitmap in which bit k is set if the number k below it was accepted.
     #[must_use]
     pub const fn parts(&self) -> (u64, [u64; WORDS]) {
         (self.highest, self.bitmap)
     }
 
-    /// Returns `true` if `seq` was already accepted, is below the window, or is 0.
+    /// Returns `true` if the anti-replay window rejects the sequence number `seq`, because it was
+    /// already accepted, is too old or is 0.
     #[must_use]
     pub const fn is_seen(&self, seq: u64) -> bool {
         if seq == 0 {
@@ -40,8 +41,8 @@ impl ReplayWindow {
         back >= Self::WIDTH || self.bitmap[(back / 64) as usize] & (1 << (back % 64)) != 0
     }
 
-    /// Marks `seq` as seen. Returns `false`, and changes nothing, if it [is seen](Self::is_seen)
-    /// already.
+    /// Adds the sequence number `seq` to the anti-replay window. Returns `false`, and changes
+    /// nothing, if it [counts as seen](Self::is_seen) already.
     pub fn insert(&mut self, seq: u64) -> bool {
         if self.is_seen(seq) {
             return false;
@@ -105,7 +106,8 @@ mod tests {
         }
     }
 
-    /// A model in which sequence numbers arrive in any order and any number of times.
+    /// A model for checking the anti-replay window exhaustively, in which sequence numbers arrive
+    /// in any order and any number of times.
     struct WindowModel;
 
     /// Sequence numbers near the edges of the anti-replay window, which the model checker delivers
@@ -116,7 +118,8 @@ mod tests {
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
     struct WindowState {
         window: ReplayWindow,
-        /// All accepted sequence numbers, as an unbounded reference set.
+        /// Every sequence number that the anti-replay window has accepted, which the model checker
+        /// uses as a reference.
         accepted: Vec<u64>,
         is_wrong: bool,
     }

@@ -8,7 +8,8 @@ use crate::time::Instant;
 #[derive(Clone, Debug)]
 pub struct Deadlines<K> {
     by_key: BTreeMap<K, Instant>,
-    /// The entries of `by_key`, ordered by deadline.
+    /// The same timers as in the map `by_key`, ordered by deadline so that the earliest is found
+    /// quickly.
     by_time: BTreeSet<(Instant, K)>,
 }
 

@@ -35,7 +35,7 @@ pub struct TokenBucket {
     refilled_at: Instant,
 }
 
-/// The value of one token in the unit of `TokenBucket::level`.
+/// One whole token, in the billionths of a token in which a token bucket keeps its balance.
 const TOKEN: i128 = 1_000_000_000;
 
 impl TokenBucket {
@@ -75,7 +75,8 @@ impl TokenBucket {
         Some(now + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)))
     }
 
-    /// Returns the number of whole tokens owed as of the last update, or 0 if there is no debt.
+    /// Returns by how many whole tokens the bucket's balance was negative at its last update, or 0
+    /// if it was not negative.
     #[must_use]
     pub fn debt(&self) -> u64 {
         u64::try_from((-self.level).max(0) / TOKEN).unwrap_or(u64::MAX)

@@ -107,7 +107,8 @@ impl<'a> CborReader<'a> {
         }
     }
 
-    /// Reads the head of an item of type `major` and returns its argument (value or length).
+    /// Reads the header of a CBOR item of the major type `major`, and returns the integer value or
+    /// length that it encodes.
     fn head(&mut self, major: u8) -> Result<u64, CborError> {
         let (&first, rest) = self.0.split_first().ok_or(CborError::UnexpectedEnd)?;
         if first >> 5 != major {
@@ -160,7 +161,8 @@ impl CborWriter<'_> {
         self
     }
 
-    /// Writes the head of an item of type `major`, with `value` in its shortest form.
+    /// Writes the header of a CBOR item of the major type `major`, encoding its integer value or
+    /// length `value` in the shortest form.
     fn head(&mut self, major: u8, value: u64) -> &mut Self {
         let major = major << 5;
         match value {

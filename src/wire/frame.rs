@@ -10,8 +10,8 @@ pub const HEADER_LEN: usize = 5;
 /// Maximum length in bytes of the plaintext in one encrypted record on a link.
 pub const MAX_PLAINTEXT: usize = 64 * 1024;
 
-/// The number of bytes by which a read buffer's capacity may exceed twice the frame's body length
-/// and still be reused.
+/// Allowance in bytes for reusing an oversized read buffer: the buffer is reused for a frame if its
+/// capacity is at most twice the frame's body length plus this.
 const MAX_SLACK: usize = 1024;
 
 /// The type of a frame. The discriminant is its number on the wire.
@@ -24,7 +24,8 @@ pub enum FrameKind {
     ConnectAck = 2,
     /// ACK, the client's second handshake message.
     Ack = 3,
-    /// An unauthenticated refusal, which the server may send instead of CONNECT+ACK.
+    /// An unauthenticated refusal of the handshake, which the server may send instead of its normal
+    /// response (CONNECT+ACK).
     CleartextKo = 4,
     /// A record that is encrypted under the link's application keys.
     Record = 16,
@@ -90,9 +91,11 @@ pub struct FrameReader {
     header: [u8; HEADER_LEN],
     header_len: usize,
     body: BytesMut,
-    /// The size of the allocation behind `body`. A message that is split off keeps all of it alive.
+    /// The capacity in bytes of the buffer allocated for frame bodies. A message that is split off
+    /// the buffer keeps the whole allocation alive.
     capacity: usize,
-    /// `true` if `body` was returned as a frame and must be cleared before the next one.
+    /// `true` if the buffered frame was already returned to the caller, so the buffer must be
+    /// cleared before the next frame is read.
     done: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The registry of message numbers. The router uses it to select the state machine for a message.
+//! The registry of message numbers, which identify message types on the wire. The node uses it to
+//! route each received message to the right state machine.
 //!
 //! An unknown number closes the link (rule P-1). A new message must therefore be negotiated through
 //! the protocol version or a capability.
@@ -27,7 +28,8 @@ macro_rules! table {
             }
         }
 
-        /// The message numbers, with one module per [`MessageKind`].
+        /// The numbers that identify message types on the wire, with one module per subprotocol
+        /// ([`MessageKind`]).
         #[cfg_attr(not(feature = "internals"), allow(dead_code))]
         #[allow(missing_docs, reason = "the manual defines each message")]
         pub mod number {
@@ -48,7 +50,8 @@ table! {
     Apply apply { APPLY = 22 }
     /// The status of an application to join, which the sponsor sends to the applicant.
     Receipt receipt { RECEIPT = 23 }
-    /// Merkle-tree data sync.
+    /// A message that replicates the shared key-value store, by pushing entries or by Merkle-tree
+    /// sync.
     Data data {
         STATUS = 41 ENTRY = 42 ROOT_QUERY = 43 ROOT_REPORT = 44
         SYNC_REQUEST = 45 SYNC_RESPONSE = 46 BLOB_REQUEST = 47 BLOB_FRAGMENT = 48
@@ -65,8 +68,8 @@ table! {
     Overlay overlay { POSITION = 63 ROLE = 64 REFUSE = 65 CONTACTS = 66 }
     /// Remote command calls and their responses, which travel inside envelopes.
     Command command { CALL = 70 READY = 71 STATUS = 72 QUERY = 73 }
-    /// The cluster protocol of `interbot-cluster`. It uses links of its own, so a node rejects
-    /// these messages.
+    /// A message of the separate protocol in the crate `interbot-cluster`. That protocol has its
+    /// own connections, so a node rejects these messages.
     Cluster cluster {
         JOIN = 80 AVAILABILITY = 81 REFERRAL = 82 EXPECT = 83 JOIN_STATUS = 84 DIRECTORY = 85
         RENEW = 86 ACK = 87 REQUEST_VOTE = 88 VOTE = 89 STALE_TERM = 90 CONTROLLERS = 91

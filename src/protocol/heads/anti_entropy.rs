@@ -1,4 +1,5 @@
-//! Anti-entropy for the HEAD table, which repairs HEADs that the push missed (H-10, H-11, H-15).
+//! Anti-entropy for the table of member status reports (HEADs), which repairs the reports that push
+//! gossip failed to deliver (H-10, H-11, H-15).
 //!
 //! A round narrows a difference down from a digest of the whole table (DIGEST) to digests of
 //! buckets (BUCKETS), and then to individual HEADs (SUMMARIES). Digests cover only HEADs signed
@@ -13,12 +14,14 @@ use super::message::{DigestParams, HeadMessage, HeadSummary, MAX_REQUESTED, MAX_
 use super::table::{self, MemberIndex};
 use crate::ids::LinkId;
 
-/// Minimum age in seconds of the status reports (HEADs) that an anti-entropy digest covers, which
-/// gives pushed ones time to arrive (H-10.1).
+/// Minimum age in seconds of the status reports (HEADs) that an anti-entropy digest covers. Younger
+/// reports may still be spreading by push gossip (H-10.1).
 const CUTOFF_LAG_SECS: u64 = 5;
-/// Interval between anti-entropy rounds on a lazy link, before ± 20 % of jitter (H-15.2).
+/// Interval between anti-entropy rounds on a lazy link, which carries no relayed gossip, before ±
+/// 20 % of jitter (H-15.2).
 const LAZY_DIGEST_INTERVAL: Duration = Duration::from_secs(10);
-/// Interval between anti-entropy rounds on an eager link, before ± 20 % of jitter (H-15.2).
+/// Interval between anti-entropy rounds on an eager link, on which gossip is also pushed, before ±
+/// 20 % of jitter (H-15.2).
 const EAGER_DIGEST_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay before the next anti-entropy round after a mismatch. Doubles with each consecutive
 /// mismatch (H-15.3).
@@ -75,8 +78,8 @@ impl Heads {
         peer.digest_at = peer.is_initiator.then_some(next);
     }
 
-    /// Schedules an anti-entropy round after [`MISMATCH_RETRY_DELAY`] on every link that this bot
-    /// dialled.
+    /// Schedules an anti-entropy round, due after [`MISMATCH_RETRY_DELAY`], with every neighbour to
+    /// which this bot opened the connection.
     pub(super) fn schedule_digests(&mut self) {
         for peer in self.peers.values_mut().filter(|peer| peer.is_initiator) {
             peer.digest_at = Some(self.now.instant + MISMATCH_RETRY_DELAY);
@@ -104,8 +107,8 @@ impl Heads {
         differs
     }
 
-    /// Handles a peer's per-bucket digests of its HEAD table, by sending summaries of the local
-    /// HEADs in the buckets that differ (H-11.2).
+    /// Handles a peer's per-bucket anti-entropy digests. For each bucket that differs, responds
+    /// with the authors and versions of the status reports (HEADs) stored locally (H-11.2).
     pub(super) fn handle_buckets(&mut self, from: LinkId, params: DigestParams, remote: &[u32]) {
         let bits = remote.len().trailing_zeros() as u8;
         let local = self.table.bucket_digests(params, bits);
@@ -162,8 +165,8 @@ impl Heads {
         }
     }
 
-    /// Handles SUMMARIES by sending the HEADs that the peer lacks and requesting those that this
-    /// bot lacks (H-11.3, H-11.4).
+    /// Handles a peer's anti-entropy list of the status reports (HEADs) that it holds: sends the
+    /// reports that the peer lacks, and requests those that this bot lacks (H-11.3, H-11.4).
     pub(super) fn handle_summaries(
         &mut self,
         from: LinkId,

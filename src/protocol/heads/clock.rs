@@ -43,8 +43,8 @@ impl ClockCheck {
 }
 
 impl Heads {
-    /// Compares the local wall clock with those of the members that have fresh HEADs, if a check is
-    /// due.
+    /// Checks for local clock skew, if a check is due, by comparing the wall clock with the
+    /// timestamps in other members' recent status reports (HEADs).
     ///
     /// Uses the median offset, so a minority of wrong or Byzantine clocks cannot cause a false
     /// alarm.

@@ -38,8 +38,8 @@ pub enum HeadAction {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum HeadEvent {
-    /// A member came online: its HEAD arrived for the first time, after a restart, or after an hour
-    /// without one.
+    /// A member came online: this bot received a status report (HEAD) from it for the first time,
+    /// after the member restarted, or after an hour without one.
     ///
     /// A HEAD that is itself an hour old or more does not cause this event.
     Appeared {
@@ -50,10 +50,10 @@ pub enum HeadEvent {
         /// Number of bots that relayed the HEAD, according to an unsigned hint.
         hops: u8,
     },
-    /// A member's new [`BotInfo`](super::BotInfo) has arrived. Read it with
-    /// [`Heads::info`](super::Heads::info).
+    /// A member's new metadata ([`BotInfo`](super::BotInfo)), such as its addresses and commands,
+    /// has arrived. Read it with [`Heads::info`](super::Heads::info).
     InfoAvailable {
-        /// The member that the bot info describes.
+        /// The member whose metadata (software, addresses and commands) has arrived.
         member: BotId,
     },
     /// A member reports a different member list than this bot at the same ledger height.
@@ -72,7 +72,8 @@ pub enum HeadEvent {
     Equivocation {
         /// The member that equivocated.
         member: BotId,
-        /// The two conflicting HEADs, in canonical order.
+        /// The proof of equivocation: two different status reports (HEADs) signed with the same
+        /// version, in canonical order.
         proof: Box<[Head; 2]>,
     },
     /// This bot's stored state was restored from an older copy or was lost (H-8, H-13).
@@ -157,11 +158,11 @@ pub struct HeadEntry {
     pub head: Head,
     /// Estimated time since the author sent the HEAD, in whole seconds.
     pub age: Duration,
-    /// Number of bots that relayed the HEAD, according to an unsigned hint. 0 for neighbours and
-    /// for this bot.
+    /// Number of bots that relayed the status report (HEAD), according to an unsigned hop count. 0
+    /// if its author is a neighbour or this bot.
     pub hops: u8,
-    /// The neighbour that delivered the HEAD first, which is the next hop towards its author.
-    /// `None` for this bot's own HEAD.
+    /// The neighbour that first delivered this status report (HEAD), and thus the next hop towards
+    /// the report's author. `None` for this bot's own report.
     pub via: Option<BotId>,
 }
 

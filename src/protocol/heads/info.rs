@@ -14,11 +14,13 @@ use crate::wire::{DecodeError, FixedReader};
 
 /// Maximum size of encoded bot info in bytes. Every bot stores the bot info of every member.
 pub const MAX_INFO_LEN: usize = 2_048;
-/// Maximum number of entries in each list of a [`BotInfo`].
+/// Maximum number of addresses, of features and of commands that a member may list in its published
+/// metadata ([`BotInfo`]).
 pub const MAX_LIST_LEN: usize = 32;
 
 hash_id! {
-    /// Hash of encoded bot info: SHA-256, truncated to 16 bytes.
+    /// The hash that identifies a member's encoded metadata (bot info): SHA-256, truncated to 16
+    /// bytes.
     ///
     /// An author could find a collision with about 2^64 hashes, but could use it only to misreport
     /// its own metadata.
@@ -75,13 +77,15 @@ pub struct BotInfo {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BotInfoError {
-    /// A string in the bot info, whose length in bytes is given, exceeds 255 bytes.
+    /// A string in a bot's published metadata exceeds 255 bytes. Holds the string's length in
+    /// bytes.
     #[error("bot info string of {0} bytes exceeds the limit of 255 bytes")]
     TextTooLong(usize),
-    /// A list in the bot info, whose length is given, has more than 32 entries.
+    /// A list in a bot's published metadata has more than 32 entries. Holds the list's length.
     #[error("bot info list of {0} entries exceeds the limit of {MAX_LIST_LEN} entries")]
     ListTooLong(usize),
-    /// The encoded bot info, whose size in bytes is given, exceeds 2,048 bytes.
+    /// A bot's published metadata exceeds 2,048 bytes when encoded. Holds the encoded size in
+    /// bytes.
     #[error("bot info of {0} bytes exceeds the limit of {MAX_INFO_LEN} bytes")]
     TooLarge(usize),
 }

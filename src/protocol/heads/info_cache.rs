@@ -11,8 +11,8 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::time::Instant;
 
-/// Time to wait for requested bot info before asking on another link. Doubles with each attempt
-/// (H-12.3).
+/// Time to wait for a member's metadata (bot info) from one neighbour before asking another.
+/// Doubles with each attempt (H-12.3).
 const INFO_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of attempts to fetch a member's metadata (bot info) by its hash. The member's
 /// next HEAD restarts the attempts.
@@ -21,8 +21,8 @@ const MAX_ATTEMPTS: u32 = 8;
 /// State of the request for a member's metadata (bot info) whose hash appears in a HEAD but is not
 /// cached.
 struct PendingInfo {
-    /// The link on which to request missing bot info first, because the HEAD with its hash arrived
-    /// there. `None` after the first request.
+    /// The link to ask first for a member's missing metadata: the one that delivered the status
+    /// report (HEAD) which refers to it. `None` after the first request.
     first_source: Option<LinkId>,
     attempts: u32,
     /// When the request for a member's missing metadata (bot info) is retried on another link.
@@ -90,8 +90,8 @@ impl InfoCache {
         self.known.get(hash)
     }
 
-    /// Caches received bot info, and returns its hash, the links waiting for it and the members
-    /// that it describes.
+    /// Caches a member's metadata (bot info) received from a neighbour. Returns its hash, the links
+    /// that are waiting for it, and the members that published it.
     ///
     /// Returns `None` and caches nothing if the bot info was not requested (H-12.4).
     pub(super) fn handle_response(
@@ -110,14 +110,16 @@ impl InfoCache {
         self.pending.retain(|hash, _| is_referenced(hash));
     }
 
-    /// Removes a closed link from the links that are waiting for bot info.
+    /// Removes a closed link from the lists of peers that are waiting for this bot to fetch member
+    /// metadata (bot info).
     pub(super) fn remove_link(&mut self, id: LinkId) {
         for pending in self.pending.values_mut() {
             pending.waiting.retain(|waiting| *waiting != id);
         }
     }
 
-    /// Returns the bot info hashes to request at `now`, by link. Retries rotate through `links`.
+    /// Returns the hashes of the missing member metadata (bot info) to request at `now`, grouped by
+    /// link. Each retry uses the next of `links`.
     pub(super) fn due_requests(
         &mut self,
         now: Instant,

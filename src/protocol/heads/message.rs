@@ -14,7 +14,7 @@ use crate::wire::{CborError, CborReader, CborWriter};
 
 /// Maximum number of HEADs in one message. About 9 kB, which limits head-of-line blocking.
 pub const MAX_HEADS_PER_MESSAGE: usize = 64;
-/// Maximum number of HEAD summaries in one SUMMARIES message.
+/// Maximum number of status reports (HEADs) that one anti-entropy SUMMARIES message may list.
 pub const MAX_SUMMARIES: usize = 512;
 /// Maximum number of members that one request for HEADs (GET_HEADS) may name, and of hashes in one
 /// request for bot info (GET_INFO).
@@ -22,7 +22,8 @@ pub const MAX_REQUESTED: usize = 64;
 /// Maximum number of buckets into which anti-entropy divides the HEAD table.
 pub const MAX_BUCKETS: usize = 1_024;
 
-/// A HEAD in transit, with the unsigned hints that each relay updates (H-14).
+/// A signed status report (HEAD) as it is gossiped, with an unsigned hop count and age that each
+/// relay updates (H-14).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RelayedHead {
     /// Number of bots that have relayed the HEAD. This is an untrusted hint.
@@ -39,8 +40,8 @@ pub struct DigestParams {
     /// Random salt for an anti-entropy digest, so that an attacker cannot precompute HEADs whose
     /// hashes cancel out in it.
     pub salt: u32,
-    /// Cutoff time of an anti-entropy digest, in Unix seconds. HEADs signed shortly after it may be
-    /// in flight and are left out of the digest.
+    /// Cutoff time of an anti-entropy digest, in Unix seconds. Status reports (HEADs) signed
+    /// shortly after this time may still be in flight, so the digest omits them.
     pub cutoff: u32,
 }
 
@@ -78,7 +79,8 @@ pub enum HeadMessage {
         /// of buckets is a power of two.
         digests: Vec<u32>,
     },
-    /// SUMMARIES: responds to BUCKETS by listing the sender's HEADs in the buckets that differ.
+    /// SUMMARIES: the third step of anti-entropy, which lists the authors and versions of the
+    /// sender's status reports (HEADs) in the buckets whose digests differ.
     Summaries {
         /// Base-2 logarithm of the number of buckets into which anti-entropy divides the HEAD
         /// table.
@@ -103,7 +105,8 @@ pub enum HeadMessage {
 /// Length in bytes of an encoded [`HeadSummary`]: author id prefix, incarnation, sequence number
 /// and truncated hash.
 const SUMMARY_LEN: usize = PREFIX_LEN + 16;
-/// Number of CBOR array items in a full HEADS message: the message number and three per HEAD.
+/// Maximum length of the CBOR array that encodes a batch of status reports (HEADS message): one
+/// item for the message number and three per report.
 const MAX_HEADS_ITEMS: u64 = 1 + 3 * MAX_HEADS_PER_MESSAGE as u64;
 
 impl HeadMessage {

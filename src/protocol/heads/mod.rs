@@ -71,7 +71,8 @@ pub struct Heads {
     /// The latest equivocation proof against each author, with its time of arrival (H-9).
     proofs: BTreeMap<BotId, ([Head; 2], Instant)>,
     peers: BTreeMap<LinkId, HeadPeer>,
-    /// How long a new HEAD is held back so that it can be relayed in a batch.
+    /// How long a newly received status report (HEAD) is held back so that it can be relayed in a
+    /// batch with others.
     relay_delay: Duration,
     /// When the current batch of HEADs is relayed, or `None` if no HEAD is waiting.
     relay_at: Option<Instant>,
@@ -201,8 +202,8 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Replaces the member list and the epoch (ledger height and hash) that identifies it.
-    /// `members` must be sorted and should include this bot.
+    /// Replaces the member list, together with the `epoch` (ledger height and block hash) that
+    /// identifies that list. `members` must be sorted and should include this bot.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn set_members(&mut self, now: Now, epoch: Epoch, members: Arc<[BotId]>) {
         self.advance_time(now);
@@ -233,8 +234,8 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Sets the root hash of this bot's shared data, and whether other members have confirmed that
-    /// the data is complete.
+    /// Sets two fields of this bot's status report: the Merkle root of its replicated data, and
+    /// whether other members have confirmed that the data is complete.
     ///
     /// The values are published with the next HEAD. They trigger a HEAD only if the bot is now
     /// synchronised and its last HEAD reported otherwise. Every write changes all members' roots,
@@ -248,8 +249,8 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Sets the number of further links that this bot accepts. Only a change to or from zero makes
-    /// it publish a new status report (H-3.1).
+    /// Sets the number of further links that this bot advertises it will accept. A new status
+    /// report is published only if the number changes to or from zero (H-3.1).
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn set_free_slots(&mut self, now: Now, free: u8) {
         self.advance_time(now);
@@ -261,7 +262,8 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Sets the capability bits in this bot's HEAD, which are the same as in the handshake.
+    /// Sets the capability flags that this bot advertises in its status report (HEAD). They are the
+    /// same flags as in the link handshake.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn set_capabilities(&mut self, now: Now, capabilities: u8) {
         self.advance_time(now);
@@ -269,7 +271,8 @@ impl Heads {
         self.run_due_tasks();
     }
 
-    /// Replaces this bot's published bot info.
+    /// Replaces the metadata (software, addresses and commands) that this bot publishes to all
+    /// members.
     ///
     /// # Errors
     ///
@@ -328,8 +331,8 @@ impl Heads {
         .min()
     }
 
-    /// Iterates over the newest HEAD of each member that has one, in order of id. Includes this bot
-    /// once it has published.
+    /// Iterates over the newest known status report (HEAD) of each member, in order of member id.
+    /// This bot's own is included once it has published one.
     pub fn iter(&self) -> impl Iterator<Item = HeadEntry> {
         self.table.iter().map(|(_, entry)| self.to_entry(entry))
     }
@@ -346,16 +349,16 @@ impl Heads {
         Some(self.to_entry(self.table.get(self.table.index_of(member)?)?))
     }
 
-    /// Returns the bot info of `member`, or `None` if it has none, it has not arrived or it cannot
-    /// be decoded.
+    /// Returns the metadata (bot info) that `member` publishes, or `None` if the member publishes
+    /// none, or the metadata has not arrived or cannot be decoded.
     #[must_use]
     pub fn info(&self, member: &BotId) -> Option<BotInfo> {
         let entry = self.table.get(self.table.index_of(member)?)?;
         BotInfo::from_bytes(self.info_cache.get(&entry.head.state().info_hash)?).ok()
     }
 
-    /// Returns the version of this bot's latest HEAD. Its `seq` is 0 before the first HEAD of an
-    /// incarnation.
+    /// Returns the version of this bot's latest status report (HEAD). The sequence number is 0
+    /// until the first report after a restart is published.
     #[must_use]
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) const fn version(&self) -> HeadVersion {
@@ -369,8 +372,8 @@ impl Heads {
         &self.local.state
     }
 
-    /// Converts an entry of the HEAD table to its public type, computing the HEAD's age at the time
-    /// of the last input.
+    /// Converts a stored status report (HEAD) to the form that the public API returns, with the
+    /// report's age as of the last input.
     fn to_entry(&self, entry: &TableEntry) -> HeadEntry {
         let age = Duration::from_secs(entry.age_at(self.now.instant).into());
         HeadEntry {
@@ -415,7 +418,7 @@ impl Heads {
         }
     }
 
-    /// Sends the GET_INFO requests that are due (H-12.3).
+    /// Sends the requests for missing member metadata (GET_INFO) that are due (H-12.3).
     fn request_missing_info(&mut self) {
         let links: Vec<LinkId> = self.peers.keys().copied().collect();
         for (link, hashes) in self.info_cache.due_requests(self.now.instant, &links) {

@@ -11,8 +11,8 @@ use crate::identity::BotId;
 use crate::macros::debug;
 use crate::time::Instant;
 
-/// Maximum number of HEAD gossip control messages queued per link, which excludes HEADS and INFO. A
-/// responsive peer needs one or two.
+/// Maximum number of gossip control messages, such as anti-entropy digests and requests, that are
+/// queued per link. A responsive peer needs one or two.
 const MAX_QUEUED_MESSAGES: usize = 32;
 /// Maximum number of responses with member metadata (INFO) that are queued per link.
 const MAX_QUEUED_INFO: usize = 1_024;
@@ -21,8 +21,8 @@ const MAX_QUEUED_INFO: usize = 1_024;
 pub(super) struct HeadPeer {
     pub(super) id: BotId,
     pub(super) is_eager: bool,
-    /// Members whose newest HEAD is ready to be sent. The HEAD is looked up once the link has
-    /// capacity.
+    /// Members whose newest status report (HEAD) is due to be sent on this link. Each report is
+    /// looked up only when the link has capacity, so it is never outdated.
     pub(super) due: BTreeSet<MemberIndex>,
     /// Members whose newest HEAD is being held back briefly, to be relayed on this link in a batch.
     pub(super) delayed: BTreeSet<MemberIndex>,
@@ -31,8 +31,8 @@ pub(super) struct HeadPeer {
     pub(super) is_initiator: bool,
     /// When the next anti-entropy round is due on this link, or `None` if none is scheduled.
     pub(super) digest_at: Option<Instant>,
-    /// `true` until the first anti-entropy digest has been sent on this link while it is an eager
-    /// Plumtree link.
+    /// `true` until this bot has sent its first anti-entropy digest on this link while the link is
+    /// eager (carries pushed gossip).
     pub(super) is_first_round: bool,
     /// Number of consecutive anti-entropy rounds with a mismatch. Determines the retry backoff
     /// (H-15.3).
@@ -60,8 +60,8 @@ impl HeadPeer {
         }
     }
 
-    /// Queues a message, or drops it if the queue is full. The next anti-entropy round repairs the
-    /// loss.
+    /// Queues a gossip message for this peer, or drops it if the queue is full. The next
+    /// anti-entropy round repairs the loss.
     pub(super) fn queue_message(&mut self, message: HeadMessage) {
         if self.messages.len() < MAX_QUEUED_MESSAGES {
             self.messages.push_back(message);

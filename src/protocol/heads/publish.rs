@@ -1,5 +1,5 @@
-//! Publishes and persists this bot's own HEAD (H-2 to H-4), and detects state rollback (H-13) and
-//! duplicate use of its key (H-8).
+//! Publishes and persists this bot's own status report (HEAD, H-2 to H-4), and detects a rollback
+//! of its stored state (H-13) or another process using its key (H-8).
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -20,33 +20,36 @@ use crate::time::{Instant, Now};
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// Minimum interval between two HEADs of this bot (H-3.3).
 const MIN_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
-/// Seconds by which a HEAD's reported age may be too low, because each relay rounds it down
-/// (H-8.1).
+/// Allowance in seconds for error in the reported age of a gossiped status report (HEAD), which
+/// each relay rounds down (H-8.1).
 const AGE_ERROR_SECS: u64 = 3;
 
-/// How long rollback detection continues after the first message from a neighbour (H-13.2).
+/// How long this bot keeps checking whether its stored state was rolled back, counted from the
+/// first message that it receives from a neighbour (H-13.2).
 ///
 /// By then neighbours have reported this bot's previous HEAD, and no longer announce broadcasts
 /// from before its start.
 const ROLLBACK_DETECTION_PERIOD: Duration = Duration::from_secs(130);
-/// Maximum number of ranges of HEAD versions that are tracked to detect a rollback of this bot's
-/// stored state. Each restart without a link adds one.
+/// Maximum number of tracked ranges of status report versions that this bot believes it never
+/// signed, for detecting a storage rollback. Each restart without a connection adds a range.
 const MAX_UNKNOWN_RANGES: usize = 4;
 /// Length in bytes of a stored [`HeadVersion`]: 8 for the incarnation and 4 for the sequence
 /// number.
 const VERSION_LEN: usize = 12;
 
-/// This bot's own HEAD: its contents, version and publication schedule, and the state of rollback
-/// detection.
+/// The state of this bot's own status report (HEAD): its contents, version and publication
+/// schedule, and the check for a rollback of the stored state.
 pub(super) struct LocalHead {
     pub(super) state: HeadState,
     /// The status that this bot reported in its last published HEAD.
     pub(super) published: HeadState,
     pub(super) version: HeadVersion,
-    /// `true` once the incarnation is persisted, so that a restart cannot reuse it (H-2.2).
+    /// `true` once this run's incarnation number is persisted, so that a restart cannot reuse the
+    /// number (H-2.2).
     pub(super) is_durable: bool,
     started_at: Instant,
-    /// Ranges of HEAD versions that this bot never signed according to its stored state.
+    /// Ranges of status report (HEAD) versions that this bot never signed, according to its stored
+    /// state. Receiving an own report with such a version proves a storage rollback.
     ///
     /// A valid HEAD in one of them proves a rollback. The ranges are persisted so that the
     /// detection survives a run without any link (H-13.2).
@@ -54,8 +57,8 @@ pub(super) struct LocalHead {
     /// When this bot stops checking for a rollback of its stored state, or `None` if no neighbour
     /// has sent a message yet.
     detection_ends_at: Option<Instant>,
-    /// `true` if, in this run or shortly before it, a neighbour has sent a HEAD of this bot that
-    /// its stored state does not account for, which proves a rollback.
+    /// `true` if a rollback of this bot's stored state was detected in this run or shortly before
+    /// it: a neighbour held a status report that this bot signed but does not remember.
     pub(super) rollback_detected: bool,
     /// `true` if this bot's status has changed in a way that requires publishing a new HEAD
     /// (H-3.1).
@@ -69,8 +72,8 @@ pub(super) struct LocalHead {
 }
 
 impl LocalHead {
-    /// Starts a new incarnation after the one in the storage item `stored`. An unreadable item
-    /// counts as absent.
+    /// Creates the state of this bot's own status report (HEAD), with an incarnation number above
+    /// the one saved in `stored`. An unreadable storage item counts as absent.
     ///
     /// The item holds the last version, then the start and end of each unknown range, then one
     /// extra byte if a rollback was detected.
@@ -131,14 +134,16 @@ impl LocalHead {
         }
     }
 
-    /// Applies `change` to the local state, and schedules a new HEAD if the state then differs.
+    /// Applies `change` to this bot's status, and schedules a new status report (HEAD) if the
+    /// status actually changed.
     pub(super) fn update(&mut self, change: impl FnOnce(&mut HeadState)) {
         let before = self.state;
         change(&mut self.state);
         self.is_changed |= self.state != before;
     }
 
-    /// Returns when the next local HEAD is due, or `None` while the incarnation is not durable.
+    /// Returns when this bot's next status report (HEAD) is due, or `None` while its new
+    /// incarnation number is not yet persisted.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         let at = if self.is_changed {
             self.rate_limited_until
@@ -154,13 +159,15 @@ impl Heads {
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) const STORAGE_KEY: &[u8] = b"heads/incarnation";
 
-    /// Persists a new incarnation, and suspends publication until that write is durable (H-2.2).
+    /// Persists this bot's new incarnation number, and publishes no status report (HEAD) until that
+    /// write is durable (H-2.2).
     pub(super) fn persist_incarnation(&mut self) {
         self.local.is_durable = false;
         self.persist_version();
     }
 
-    /// Requests a write of the local HEAD version and the state of rollback detection.
+    /// Asks the host to persist the version of this bot's latest status report (HEAD), along with
+    /// the state needed to detect a storage rollback.
     fn persist_version(&mut self) {
         self.last_write += 1;
         let mut body = Vec::new();
@@ -236,8 +243,8 @@ impl Heads {
         self.evict_unreferenced_info();
     }
 
-    /// Starts the [`ROLLBACK_DETECTION_PERIOD`] on the first call, and ends rollback detection once
-    /// it has elapsed.
+    /// Ends the check for a rollback of this bot's stored state once [`ROLLBACK_DETECTION_PERIOD`]
+    /// has elapsed since the first call of this function.
     pub(super) fn expire_rollback_detection(&mut self) {
         if self.local.unknown_ranges.is_empty() {
             return;
@@ -262,8 +269,8 @@ impl Heads {
         self.local.rollback_detected
     }
 
-    /// Checks whether a received HEAD of this bot has a version that the stored state does not
-    /// account for (H-13).
+    /// Checks whether a received status report (HEAD) signed by this bot has a version that the bot
+    /// does not remember signing, which reveals a storage rollback (H-13).
     ///
     /// # Errors
     ///
@@ -289,8 +296,8 @@ impl Heads {
         Ok(())
     }
 
-    /// Raises this bot's incarnation number above `incarnation`, so that its new HEADs supersede
-    /// those signed with that number.
+    /// Raises this bot's incarnation number above `incarnation`, so that its future status reports
+    /// (HEADs) supersede any signed under that number.
     fn start_incarnation_after(&mut self, incarnation: u64) {
         self.local.version = HeadVersion {
             incarnation: incarnation.saturating_add(1),
@@ -300,7 +307,8 @@ impl Heads {
         self.persist_incarnation();
     }
 
-    /// Handles a valid HEAD that is signed with this bot's key and is newer than its own (H-8).
+    /// Handles a valid status report (HEAD) that was signed with this bot's key but is newer than
+    /// any that this process has published (H-8).
     pub(super) fn handle_newer_own_head(&mut self, head: Head, age: u32) {
         let HeadVersion { incarnation, .. } = head.version();
         let uptime_secs = self.now.instant.since(self.local.started_at).as_secs();

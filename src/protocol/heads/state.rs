@@ -12,8 +12,8 @@ use crate::wire::{DecodeError, FixedReader};
 
 /// Length of an encoded HEAD in bytes, including its signature.
 pub const HEAD_LEN: usize = 138;
-/// Length of the id prefix that identifies a HEAD's author. Matching another member's 96-bit prefix
-/// is infeasible.
+/// Length in bytes of the prefix of the author's id in an encoded status report (HEAD). Generating
+/// a key with another member's 96-bit prefix is infeasible.
 pub(super) const PREFIX_LEN: usize = 12;
 /// Length in bytes of an encoded HEAD without its signature.
 const BODY_LEN: usize = HEAD_LEN - 64;
@@ -26,8 +26,8 @@ const DOMAIN: &[u8] = b"interbot head 1\0";
 /// `incarnation`, then by `seq` (H-1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HeadVersion {
-    /// The incarnation number of the HEAD's author: its start time in Unix seconds, or its previous
-    /// incarnation plus one if that is greater (H-2).
+    /// The incarnation number of the status report's author: the Unix time in seconds at which the
+    /// author started, or its previous incarnation plus one if that is greater (H-2).
     pub incarnation: u64,
     /// Sequence number of the status report (HEAD) since its author's last restart, starting at 1.
     pub seq: u32,
@@ -39,14 +39,14 @@ pub struct HeadVersion {
 pub struct Epoch {
     /// Block height of the membership ledger of the HEAD's author, or 0 if it has no ledger.
     pub height: u32,
-    /// Prefix of the id of the ledger block at `height`. Without a ledger, prefix of a hash of all
-    /// member ids.
+    /// The first 8 bytes of the id of the membership ledger block at `height`. In a community with
+    /// a static member list, the first 8 bytes of a hash of all member ids.
     pub id: [u8; 8],
 }
 
 impl Epoch {
-    /// Returns the epoch of a static member list, for a community without a ledger. The order of
-    /// `members` is irrelevant.
+    /// Returns the identifier (epoch) of a static member list, for a community that has no
+    /// membership ledger. The order of `members` is irrelevant.
     #[must_use]
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn of_list<'a>(members: impl IntoIterator<Item = &'a BotId>) -> Self {
@@ -71,13 +71,14 @@ pub struct HeadState {
     pub epoch: Epoch,
     /// Prefix of the Merkle root of the member's shared data, or zeros if it shares none.
     pub data_root: [u8; 16],
-    /// Hash of the member's bot info, or zeros if it has none.
+    /// Hash of the member's published metadata (software, addresses and commands), or zeros if it
+    /// publishes none.
     pub info_hash: BotInfoHash,
     /// The low seven capability bits that the member announces in the handshake.
     pub capabilities: u8,
     /// `true` if other members have confirmed that the member has all shared data.
     pub is_synchronised: bool,
-    /// Number of further links that the member accepts.
+    /// Number of additional connections that the reporting member is willing to accept.
     pub free_slots: u8,
 }
 
@@ -177,8 +178,7 @@ impl Head {
         &self.bytes[..BODY_LEN]
     }
 
-    /// Decodes the reported status and the signing time of a HEAD, which follow the author's id
-    /// prefix and the version.
+    /// Decodes the member status and the signing time from an encoded status report (HEAD).
     fn decode_body(&self) -> Result<(HeadState, UnixMillis), DecodeError> {
         let mut r = FixedReader::new(&self.bytes[PREFIX_LEN + 12..BODY_LEN]);
         let epoch = Epoch {
@@ -210,8 +210,8 @@ impl fmt::Debug for Head {
     }
 }
 
-/// Returns the bytes that a HEAD's signature covers. They contain the author's full id instead of
-/// its prefix.
+/// Returns the bytes that the signature of a status report (HEAD) covers. They include the author's
+/// full id, although the report carries only a prefix of it.
 fn signed_bytes(community: &CommunityId, author: &BotId, body: &[u8]) -> Box<[u8]> {
     [
         DOMAIN,

@@ -10,8 +10,8 @@ use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::time::Instant;
 
-/// An anti-entropy digest leaves out the HEADs that were signed up to this many seconds after its
-/// cutoff time (H-10.2).
+/// Length in seconds of the window after an anti-entropy digest's cutoff time in which status
+/// reports (HEADs) count as too recent to be included in the digest (H-10.2).
 ///
 /// A HEAD dated even later comes from a wrong clock, and is included regardless of its time.
 const MAX_AHEAD_SECS: u32 = 60;
@@ -26,17 +26,18 @@ pub(super) struct TableEntry {
     pub(super) head: Head,
     /// When the HEAD was received or, for this bot's own HEAD, signed.
     pub(super) received_at: Instant,
-    /// Reported age of the HEAD at `received_at`, in seconds.
+    /// Age in seconds that the relaying neighbour reported for this status report (HEAD) when it
+    /// arrived.
     pub(super) age: u32,
     /// Lowest hop count with which the HEAD was received.
     pub(super) hops: u8,
     /// The neighbour that delivered the HEAD first, or `None` if this bot signed it.
     pub(super) via: Option<BotId>,
-    /// Rate limiter state for the author's HEADs: when the next one would be due without any burst
-    /// allowance (H-6.4).
+    /// Rate limiter state for one author's status reports (HEADs): the theoretical arrival time of
+    /// the next report, ignoring the burst allowance (H-6.4).
     pub(super) next_accept_at: Instant,
-    /// `true` if there is an equivocation proof against this HEAD's incarnation, which excludes it
-    /// from digests.
+    /// `true` if the author is proven to have equivocated in the incarnation in which it signed
+    /// this status report (HEAD). Anti-entropy digests then omit the report.
     pub(super) has_equivocated: bool,
     /// First 8 bytes of the hash of the HEAD's body.
     tag: u64,
@@ -109,7 +110,8 @@ impl TableEntry {
         }
     }
 
-    /// Returns the summary that represents this HEAD in a SUMMARIES message.
+    /// Returns the author, version and truncated hash by which anti-entropy lists this status
+    /// report (HEAD).
     pub(super) fn summary(&self) -> HeadSummary {
         let raw = RawHead(*self.head.as_bytes());
         HeadSummary {
@@ -132,8 +134,8 @@ fn tag(head: &Head) -> u64 {
         .fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
-/// Mixes a HEAD's truncated hash with the salt, using the non-linear SplitMix64 finaliser, so that
-/// hashes cannot be chosen to cancel out in a sum.
+/// Salts the truncated hash of a status report (HEAD) with the non-linear SplitMix64 finaliser, so
+/// that an attacker cannot choose reports that cancel out in an anti-entropy digest.
 const fn mix(tag: u64, salt: u32) -> u64 {
     let mut z = tag ^ (salt as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -264,7 +266,8 @@ impl HeadTable {
     }
 }
 
-/// Returns which of 2^`bits` buckets contains `member`, namely the first `bits` bits of its id.
+/// Returns the index of the anti-entropy bucket, out of 2^`bits`, that contains `member`. The index
+/// is the first `bits` bits of the member's id.
 pub(super) fn bucket_of(member: &BotId, bits: u8) -> u16 {
     let [first, second, ..] = *member.as_bytes();
     (u32::from(u16::from_be_bytes([first, second])) >> (16 - u32::from(bits.min(16)))) as u16

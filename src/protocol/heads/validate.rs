@@ -20,10 +20,11 @@ const MAX_PROOFS: usize = 64;
 /// Rate limit for one author's status reports (HEADs): the average interval at which new ones are
 /// accepted (H-6.4).
 const ACCEPT_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of new HEADs of one author that are accepted in a burst (H-6.4).
+/// Burst size of the per-author rate limit: how many new status reports (HEADs) of one author are
+/// accepted in quick succession (H-6.4).
 const ACCEPT_BURST: u32 = 5;
-/// How long all HEADs of an author, and further proofs against it, are ignored after it has
-/// equivocated (H-9).
+/// How long after an author has equivocated this bot ignores the author's status reports (HEADs)
+/// and any further equivocation proofs against that author (H-9).
 ///
 /// This limits how often one member can cause a proof to be flooded.
 const EQUIVOCATION_PENALTY: Duration = Duration::from_secs(60);
@@ -152,8 +153,8 @@ impl Heads {
         })
     }
 
-    /// Returns `true` if there is an equivocation proof against the member at `index` for this or a
-    /// later incarnation.
+    /// Returns `true` if this bot holds proof that the member at `index` equivocated in the given
+    /// incarnation (run between restarts) or a later one.
     fn has_equivocated(&self, index: MemberIndex, version: HeadVersion) -> bool {
         let proof = self
             .table
@@ -257,8 +258,8 @@ impl Heads {
         }
     }
 
-    /// Adds a member's new HEAD to the next batch on all eager links, except to its sender and its
-    /// author (H-7.1).
+    /// Schedules a member's new status report (HEAD) for the next gossip batch on all eager links,
+    /// except the links to the report's author and to the neighbour that sent it (H-7.1).
     fn schedule_relay(&mut self, from: LinkId, index: MemberIndex) {
         let author = self.table.member(index);
         for (link, peer) in &mut self.peers {
@@ -332,8 +333,8 @@ impl Heads {
         Ok(())
     }
 
-    /// Caches requested bot info, forwards it to the peers that are waiting for it, and notifies
-    /// the application.
+    /// Handles member metadata (bot info) that this bot requested: caches it, forwards it to the
+    /// peers that are waiting for it, and notifies the application.
     fn handle_info(&mut self, info: Bytes) {
         let Some((hash, waiting, authors)) = self.info_cache.handle_response(info) else {
             debug!("dropping unrequested bot info");

@@ -1,11 +1,12 @@
-//! The replay cache for the reversed-string challenge (rule L-24).
+//! The replay cache for handshake challenge strings, which a client sends and the server returns
+//! reversed (rule L-24).
 
 use alloc::collections::VecDeque;
 
 use super::key_schedule::short_hash;
 
-/// A FIFO cache of the last [`CAPACITY`](Self::CAPACITY) challenge strings, stored as keyed 8-byte
-/// hashes.
+/// A replay cache of the last [`CAPACITY`](Self::CAPACITY) handshake challenge strings, stored in
+/// FIFO order as keyed 8-byte hashes.
 #[derive(Clone, Debug, Default)]
 pub struct ChallengeCache(VecDeque<u64>);
 
@@ -13,7 +14,8 @@ impl ChallengeCache {
     /// The number of handshake challenge strings that one replay cache remembers (rule L-24).
     pub const CAPACITY: usize = 1024;
 
-    /// Adds a challenge string to the cache. Returns `false` if it is already present.
+    /// Adds a handshake challenge string to the replay cache. Returns `false` if the string was
+    /// already there.
     ///
     /// `key` keys the hash, and must be the same in every call on this cache.
     pub fn insert(&mut self, key: &[u8; 32], string: &str) -> bool {

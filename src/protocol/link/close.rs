@@ -12,15 +12,16 @@ pub enum CloseCode {
     /// applying to join.
     #[error("link exceeded its time limit")]
     Timeout,
-    /// No link slot is free, or a rate limit is exceeded. The peer may retry later.
+    /// The link is refused or closed because the bot has reached its connection limit or a rate
+    /// limit. The peer may retry later.
     #[error("no capacity for another link")]
     Full,
     /// The bot has reached its connection limit, and needs the capacity for a peer with a higher
     /// priority.
     #[error("link slot is needed for a peer with higher priority")]
     LowerPriority,
-    /// The peer belongs to another branch of the overlay's spanning tree, or a temporary link for
-    /// peer discovery has ended.
+    /// The link is not needed, because the peer belongs to another branch of the overlay's spanning
+    /// tree or the link was opened only for peer discovery.
     #[error("peer is not needed as an overlay neighbour")]
     OtherBranch,
     /// The peer's key does not belong to a member of the community.
@@ -93,16 +94,16 @@ pub enum PeerError {
     /// state.
     #[error("malformed or unexpected frame")]
     BadFrame,
-    /// The MAC in CONNECT is wrong. The client has a different community id, or the two hosts
-    /// disagree about the channel binding, for example because only one of them uses TLS.
+    /// The MAC in the first handshake message (CONNECT) is wrong. The client has a different
+    /// community id, or the peers disagree on the channel binding, as when only one uses TLS.
     #[error("wrong community or channel binding")]
     BadTag,
     /// The handshake found no acceptable cipher suite, or the server selected a protocol version or
     /// suite that is not allowed.
     #[error("version or cipher suite negotiation failed")]
     BadOffer,
-    /// An identity proof or record failed AEAD authentication. It was modified, replayed or
-    /// reordered.
+    /// An encrypted handshake message or record failed AEAD authentication, because it was
+    /// modified, replayed or reordered.
     #[error("decryption failed")]
     DecryptFailed,
     /// A signature is invalid under the strict verification rule (L-9), or its key is weak.
@@ -117,11 +118,11 @@ pub enum PeerError {
     /// The peer presented the local bot's own id.
     #[error("peer has our own id")]
     SelfConnection,
-    /// The handshake's challenge string is empty, too long, not UTF-8, a palindrome or reused, or
-    /// the server did not return it reversed.
+    /// The challenge string that the client sends in the handshake is empty, too long, not UTF-8, a
+    /// palindrome or reused, or the server failed to send it back reversed.
     #[error("invalid challenge string")]
     BadChallenge,
-    /// An ECHO does not match the oldest outstanding PING.
+    /// A keepalive response (ECHO) does not contain the nonce of the oldest outstanding PING.
     #[error("unexpected keepalive echo")]
     BadEcho,
     /// No valid record arrived within the keepalive timeout.
@@ -140,8 +141,8 @@ pub enum PeerError {
     /// P-11).
     #[error("send queue stalled")]
     Stalled,
-    /// The peer far exceeded the link's message rate limit, and the host did not pause reading
-    /// (rule P-9).
+    /// The peer sent messages far faster than the link's rate limit allows, which can happen only
+    /// if the host did not pause reading from the stream (rule P-9).
     #[error("rate limit exceeded")]
     RateLimitExceeded,
     /// The peer repeatedly failed to forward broadcast messages.
@@ -154,10 +155,12 @@ pub enum PeerError {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum CloseReason {
-    /// The local side closed the link, and sent this code if the state of the link allowed it.
+    /// This bot closed the link for the given reason. The close code was also sent to the peer, if
+    /// the link was in a state to send it.
     #[error("link closed locally: {0}")]
     Local(CloseCode),
-    /// The peer closed or refused the link with an authenticated CLOSE or KO.
+    /// The peer closed the link or refused the handshake, with an authenticated message (CLOSE or
+    /// KO).
     #[error("link closed by the peer: {code}")]
     Peer {
         /// The close code that the peer sent.

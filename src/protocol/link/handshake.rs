@@ -43,12 +43,14 @@ pub struct HandshakeConfig {
     suites: Vec<CipherSuite>,
     params: PeerParams,
     params_bytes: Vec<u8>,
-    /// Disables the self-connection check, so that a test can impersonate the other side.
+    /// A test-only switch that lets a handshake succeed although the peer presents the local bot's
+    /// own id, so that tests can simulate impersonation.
     #[cfg(test)]
     skip_self_check: bool,
 }
 
-/// The credentials in [`PeerParams`] exceed 1,024 bytes. Holds their length in bytes.
+/// The credentials that a bot would present in its handshakes ([`PeerParams`]) exceed 1,024 bytes.
+/// Holds their length in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("credentials have {0} bytes, the limit is {MAX_CREDENTIALS_LEN}")]
 pub struct CredentialsTooLong(pub usize);
@@ -89,7 +91,8 @@ impl HandshakeConfig {
         config.with_params(params)
     }
 
-    /// Returns a copy of the configuration that advertises `params`.
+    /// Returns a copy of this handshake configuration in which the advertised capabilities, ledger
+    /// position and credentials are replaced by `params`.
     ///
     /// # Errors
     ///
@@ -138,13 +141,13 @@ impl HandshakeConfig {
 
 redacted_debug!(HandshakeConfig: id, suites);
 
-/// The role of one end of a link.
+/// Whether a bot is the client or the server of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Side {
-    /// The end that dialled the connection.
+    /// The bot opened the connection, and is the client in the handshake.
     Client,
-    /// The end that accepted the connection.
+    /// The bot accepted the connection, and is the server in the handshake.
     Server,
 }
 
@@ -155,7 +158,7 @@ pub enum Side {
 pub struct AuthenticatedPeer {
     /// The authenticated id of the peer.
     pub peer: BotId,
-    /// The role of the local end of the link.
+    /// Whether the local bot is the client or the server of the link.
     pub side: Side,
     /// Whether the client connected as a member or as an applicant for membership. Both handshake
     /// signatures cover this.
@@ -167,7 +170,8 @@ pub struct AuthenticatedPeer {
     /// The capabilities, ledger position and credentials that the peer advertised and signed in the
     /// handshake.
     pub params: PeerParams,
-    /// The final transcript hash, `th4`. It is equal at both ends and unique to the link.
+    /// The hash of the complete handshake transcript (`th4` in the specification). Both peers
+    /// compute the same value, and it is unique to the link.
     pub transcript: [u8; 32],
 }
 
@@ -179,8 +183,8 @@ pub(super) struct RecordLayer {
     pub(super) opener: Opener,
 }
 
-/// Writes a frame that consists of the cleartext `head` and the local bot's encrypted identity
-/// proof.
+/// Writes a handshake frame that consists of the cleartext `head`, followed by the local bot's id,
+/// parameters and transcript signature in encrypted form.
 fn write_proof(
     config: &HandshakeConfig,
     suite: CipherSuite,
@@ -203,7 +207,8 @@ fn write_proof(
     out.put_slice(&tag);
 }
 
-/// Decrypts and decodes the peer's identity proof. The caller must verify its signature.
+/// Decrypts and decodes the id, parameters and transcript signature that the peer sent in the
+/// handshake. The caller must verify the signature.
 fn open_proof<'a>(
     config: &HandshakeConfig,
     suite: CipherSuite,
@@ -230,7 +235,8 @@ fn open_proof<'a>(
     Ok((proof, params))
 }
 
-/// Client state: CONNECT was sent, and CONNECT+ACK is expected.
+/// The client's handshake state after sending the first message (CONNECT), while it waits for the
+/// server's response (CONNECT+ACK).
 pub(super) struct WaitConnectAck {
     prologue: Prologue,
     channel_bound: bool,
@@ -281,7 +287,8 @@ impl WaitConnectAck {
         }
     }
 
-    /// Processes CONNECT+ACK, and writes ACK and the challenge string to `out`.
+    /// Processes the server's handshake response (CONNECT+ACK), and writes the client's
+    /// authentication (ACK) and a random challenge string to `out`.
     ///
     /// The server is fully authenticated before the client reveals its identity (rule L-19).
     pub(super) fn handle_connect_ack(
@@ -355,15 +362,15 @@ impl WaitConnectAck {
         })
     }
 
-    /// Returns `true` if the server may select the cipher suite `suite`. AES requires that the
-    /// client prefers it (rule L-36).
+    /// Returns `true` if the client accepts the server's choice of cipher suite. The server may
+    /// choose AES only if that is the client's first preference (rule L-36).
     fn is_suite_allowed(&self, config: &HandshakeConfig, suite: CipherSuite) -> bool {
         suite == CipherSuite::ChaCha20Poly1305 || config.suites.first() == Some(&suite)
     }
 }
 
-/// Client handshake state: ACK and the challenge string were sent, and the server's OK (admission)
-/// or KO (refusal) is expected.
+/// The client's handshake state after authenticating itself and sending its challenge string, while
+/// it waits for the server's admission (OK) or refusal (KO).
 pub(super) struct WaitVerdict {
     authenticated: AuthenticatedPeer,
     records: RecordLayer,
@@ -371,7 +378,8 @@ pub(super) struct WaitVerdict {
 }
 
 impl WaitVerdict {
-    /// Seals arbitrary plaintext in place of the CHALLENGE record, to simulate a malicious client.
+    /// Replaces the client's first encrypted record, which normally holds the handshake challenge
+    /// string, with arbitrary plaintext, so that tests can simulate a malicious client.
     #[cfg(test)]
     pub(super) fn reseal_first(
         &mut self,
@@ -383,8 +391,8 @@ impl WaitVerdict {
         self.records.sealer.seal_with(now, out, write);
     }
 
-    /// Processes the server's admission (OK) or refusal (KO), and returns the state for the open
-    /// link after a valid OK.
+    /// Processes the server's final handshake message, an admission (OK) or a refusal (KO). After a
+    /// valid admission, returns the state of the established link.
     pub(super) fn handle_verdict(
         mut self,
         header: &[u8; HEADER_LEN],
@@ -409,7 +417,8 @@ impl WaitVerdict {
     }
 }
 
-/// Server state: a valid CONNECT was received, and the caller decides whether to respond.
+/// The server's handshake state after receiving a valid first message (CONNECT), while the caller
+/// decides whether to respond.
 pub(super) struct ConnectReceived {
     prologue: Prologue,
     channel_bound: bool,
@@ -528,7 +537,8 @@ pub(super) fn read_cleartext_ko(body: &[u8]) -> Result<(CloseCode, Duration), Pe
     }
 }
 
-/// Server state: CONNECT+ACK was sent, and ACK is expected.
+/// The server's handshake state after sending its response (CONNECT+ACK), while it waits for the
+/// client to authenticate itself (ACK).
 pub(super) struct WaitAck {
     channel_bound: bool,
     kind: LinkKind,
@@ -538,7 +548,8 @@ pub(super) struct WaitAck {
 }
 
 impl WaitAck {
-    /// Processes ACK: authenticates the client and derives the application keys (rule L-22).
+    /// Processes the client's second handshake message (ACK): authenticates the client, and derives
+    /// the link's traffic keys (rule L-22).
     pub(super) fn handle_ack(
         self,
         config: &HandshakeConfig,
@@ -577,15 +588,16 @@ impl WaitAck {
     }
 }
 
-/// Server state: a valid ACK was received, and the challenge string is expected.
+/// The server's handshake state after verifying the client's signature, while it waits for the
+/// random challenge string that it must return reversed.
 pub(super) struct WaitChallenge {
     authenticated: AuthenticatedPeer,
     records: RecordLayer,
 }
 
 impl WaitChallenge {
-    /// Processes the client's encrypted challenge string. The caller checks separately that the
-    /// string is not reused.
+    /// Decrypts and validates the challenge string that the client sends at the end of the
+    /// handshake. The caller checks separately that the string is not a replay.
     pub(super) fn handle_challenge(
         mut self,
         header: &[u8; HEADER_LEN],
@@ -608,7 +620,8 @@ impl WaitChallenge {
     }
 }
 
-/// Server state: the client is authenticated, and the caller decides whether to admit it.
+/// The server's handshake state after authenticating the client, while the caller decides whether
+/// to admit or refuse that client.
 pub(super) struct PeerAuthenticated {
     pub(super) authenticated: AuthenticatedPeer,
     records: RecordLayer,
@@ -616,8 +629,8 @@ pub(super) struct PeerAuthenticated {
 }
 
 impl PeerAuthenticated {
-    /// Writes OK with the reversed challenge string to `out`, and returns the state for the open
-    /// link.
+    /// Completes the server's handshake: writes the admission message (OK), which echoes the
+    /// client's challenge string reversed, to `out`, and returns the state of the established link.
     pub(super) fn admit(
         mut self,
         now: Instant,
@@ -643,8 +656,8 @@ impl PeerAuthenticated {
     }
 }
 
-/// Generates a challenge string of 32 ASCII letters and digits that is not a palindrome (rule
-/// L-24).
+/// Generates the client's handshake challenge: 32 random ASCII letters and digits. The server must
+/// return it reversed, so it is never a palindrome (rule L-24).
 pub(super) fn generate_challenge_string(random: &mut Random) -> String {
     reject_palindromes(|| random_alphanumeric(random))
 }

@@ -18,12 +18,13 @@ pub struct KeepaliveConfig {
     /// Time without sending, or without receiving, after which the server sends a PING. Defaults to
     /// 10 s.
     pub interval: Duration,
-    /// Time that the server waits for any record after a PING before it counts a miss. Defaults to
-    /// 5 s.
+    /// Time that the server waits for any traffic after a keepalive PING before it counts that PING
+    /// as missed. Defaults to 5 s.
     pub timeout: Duration,
     /// Number of consecutive missed PINGs at which the server closes the link. Defaults to 3.
     pub max_missed: u8,
-    /// Time without receiving a record after which the client closes the link. Defaults to 35 s.
+    /// Time without any traffic from the server after which the client closes the link. Defaults to
+    /// 35 s.
     pub client_idle_timeout: Duration,
     /// Time to wait for any record after an on-demand [liveness probe](super::Link::probe) before
     /// closing the link. Defaults to 10 s.
@@ -54,32 +55,34 @@ impl KeepaliveConfig {
     }
 }
 
-/// Maximum number of PINGs without an ECHO (rule L-47). At the default interval, a peer that sends
-/// data but never echoes reaches it after about five minutes.
+/// Maximum number of keepalive PINGs awaiting their ECHO response (rule L-47). A peer that sends
+/// data but never responds to PINGs hits this limit after about five minutes by default.
 const MAX_OUTSTANDING_PINGS: usize = 32;
 /// A timer that fires later than this indicates that the local process was suspended (rule L-49).
 const LATE_TIMER_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// The keepalive state of one end of an open link.
+/// The keepalive state that a bot maintains for one established link.
 #[derive(Debug)]
 pub(super) struct Keepalive {
     config: KeepaliveConfig,
     side: Side,
     last_received: Instant,
-    /// When this side last sent a record. The server also pings a client that only sends.
+    /// When this bot last sent anything on the link. A server that has been silent for too long
+    /// sends a keepalive PING even if the client is active.
     last_sent: Instant,
-    /// When the latest PING was sent, or `None` if a record has arrived since.
+    /// When the latest keepalive PING was sent, or `None` if the peer has sent anything since.
     ping_sent_at: Option<Instant>,
     /// The number of consecutive PINGs that timed out.
     missed: u8,
     /// The nonces of the PINGs that have not been echoed, oldest first.
     outstanding: VecDeque<[u8; 16]>,
     probe_deadline: Option<Instant>,
-    /// `true` while timeouts are suspended, because reading is paused or messages are queued.
+    /// `true` while the link's keepalive timeouts are suspended, because this bot has paused
+    /// reading or has a backlog of messages to send.
     paused: bool,
-    /// `true` if a keepalive timeout was ignored since the last activity because its timer fired
-    /// late. Only one is ignored, so that a host whose timers are always late still detects a dead
-    /// peer.
+    /// `true` if a keepalive timeout was already forgiven because the local timer fired late. Only
+    /// one is forgiven per silence, so that a host whose timers are always late still detects a
+    /// dead peer.
     late_timer_ignored: bool,
 }
 
@@ -99,7 +102,8 @@ impl Keepalive {
         }
     }
 
-    /// Registers a valid record from the peer, which resets the timeouts and ends any probe.
+    /// Notes that a valid encrypted record arrived from the peer, which resets the keepalive
+    /// timeouts and completes any liveness probe.
     pub(super) fn handle_received(&mut self, now: Instant) {
         self.last_received = now;
         self.ping_sent_at = None;
@@ -136,7 +140,8 @@ impl Keepalive {
         }
     }
 
-    /// Suspends or resumes the timeouts. Resuming restarts all timers (rule L-49).
+    /// Suspends or resumes the link's keepalive timeouts. Resuming restarts all keepalive timers
+    /// (rule L-49).
     pub(super) fn set_paused(&mut self, now: Instant, paused: bool) {
         if self.paused && !paused {
             self.restart_timers(now);

@@ -54,7 +54,8 @@ impl fmt::Debug for ChannelBinding {
     }
 }
 
-/// Derives the key for the MAC in CONNECT from the community id.
+/// Derives from the community id the key for the MAC that authenticates the first handshake message
+/// (CONNECT).
 pub(super) fn tag_key(community: &CommunityId) -> Zeroizing<[u8; 32]> {
     let mut key = Zeroizing::new([0; 32]);
     expand(
@@ -65,7 +66,8 @@ pub(super) fn tag_key(community: &CommunityId) -> Zeroizing<[u8; 32]> {
     key
 }
 
-/// The transcript prefix `T0`: protocol label, channel binding and community id. It is never sent.
+/// The prefix of the handshake transcript (`T0`), which both peers compute and neither sends: the
+/// protocol label, the channel binding and the community id.
 pub(super) struct Prologue([u8; 16 + 33 + 32]);
 
 impl Prologue {
@@ -90,8 +92,8 @@ impl Prologue {
             .expect("a hash is longer than a tag")
     }
 
-    /// Returns the transcript hash `th2`, over the CONNECT body and the cleartext part of
-    /// CONNECT+ACK.
+    /// Returns the handshake transcript hash `th2`, which covers the client's first message and the
+    /// cleartext part of the server's response.
     pub(super) fn th2(&self, body1: &[u8], head2: &[u8]) -> [u8; 32] {
         sha256(&[&self.0, &[1], body1, &[2], head2])
     }
@@ -114,8 +116,8 @@ fn signature_payload(label: &[u8; 23], hash: &[u8; 32]) -> [u8; 55] {
     out
 }
 
-/// Adds an identity proof to a transcript hash. This derives `th3` from `th2`, and `th4` from
-/// `th3`.
+/// Extends a handshake transcript hash with one peer's id, parameters and signature: first the
+/// server's (`th2` to `th3`), then the client's (`th3` to `th4`).
 pub(super) fn extend_transcript(
     previous: &[u8; 32],
     id: &[u8; 32],
@@ -133,7 +135,8 @@ fn derive(prk: &Hkdf<Sha256>, label: &[u8], suite: CipherSuite) -> Zeroizing<[u8
     out
 }
 
-/// The handshake secret `prk0`, and the keys that encrypt the two identity proofs.
+/// The secret from the handshake's key exchange (`prk0`), and the two keys derived from it that
+/// encrypt the client's and the server's identity and signature.
 pub(super) struct HandshakeKeys {
     prk0: Hkdf<Sha256>,
     suite: CipherSuite,
@@ -197,7 +200,8 @@ pub(super) fn ratchet(key: &[u8; 32], suite: CipherSuite) -> Zeroizing<[u8; 32]>
     out
 }
 
-/// Returns the first 8 bytes of SHA-256 over `key` and `text`, for the challenge cache.
+/// Returns the first 8 bytes of SHA-256 over `key` and `text`, the form in which the replay cache
+/// stores a handshake challenge string.
 pub(crate) fn short_hash(key: &[u8; 32], text: &str) -> u64 {
     let mut hash = Sha256::new();
     hash.update(key);

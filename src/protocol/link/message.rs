@@ -15,15 +15,16 @@ pub const VERSION: u8 = 1;
 /// Maximum length in bytes of [`PeerParams::credentials`].
 pub const MAX_CREDENTIALS_LEN: usize = 1024;
 
-/// Maximum length in bytes of a challenge string (rule L-24).
+/// Maximum length in bytes of the challenge string that a client sends in the handshake (rule
+/// L-24).
 pub const MAX_CHALLENGE_LEN: usize = 256;
 
-/// Length in bytes of the truncated HMAC in CONNECT.
+/// Length in bytes of the truncated HMAC in the client's first handshake message (CONNECT).
 pub(super) const TAG_LEN: usize = 16;
-/// Length in bytes of the cleartext part of CONNECT+ACK.
+/// Length in bytes of the cleartext part of the server's handshake response (CONNECT+ACK).
 const CONNECT_ACK_HEADER_LEN: usize = 66;
 
-/// The role in which a client connects: as a member or as an applicant.
+/// Whether a client connects as a member of the community or as a bot that is applying to join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
@@ -91,12 +92,14 @@ impl Capabilities {
 pub struct PeerParams {
     /// The bot's capability flags.
     pub capabilities: Capabilities,
-    /// The height of the latest membership ledger block that the bot has, or 0 without a ledger.
+    /// The height of the latest membership ledger block that the bot has, or 0 if it has no
+    /// membership ledger.
     pub epoch_height: u32,
-    /// The id of the latest membership ledger block that the bot has, or all zeros without a
-    /// ledger.
+    /// The id of the latest membership ledger block that the bot has, or all zeros if it has no
+    /// membership ledger.
     pub epoch_id: [u8; 32],
-    /// The hash of an applicant's invitation token, or empty. At most 1,024 bytes.
+    /// The credentials that a bot presents in the handshake, at most 1,024 bytes: the hash of its
+    /// invitation token if it is applying to join, and otherwise empty.
     pub credentials: Bytes,
 }
 
@@ -133,7 +136,8 @@ impl PeerParams {
     }
 }
 
-/// The fields of CONNECT that precede its MAC (`head1` in the specification).
+/// The fields of the client's first handshake message (CONNECT), except for the trailing MAC. The
+/// specification calls them `head1`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ConnectHeader {
     /// The lowest and the highest protocol version that the client offers.
@@ -182,7 +186,8 @@ impl ConnectHeader {
     }
 }
 
-/// The cleartext fields of CONNECT+ACK (`head2` in the specification).
+/// The cleartext fields of the server's handshake response (CONNECT+ACK). The specification calls
+/// them `head2`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ConnectAckHeader {
     pub(super) version: u8,
@@ -201,8 +206,8 @@ impl ConnectAckHeader {
         out
     }
 
-    /// Splits a CONNECT+ACK body into the decoded header, its raw bytes, and the encrypted identity
-    /// proof.
+    /// Splits the server's handshake response (CONNECT+ACK) into its decoded cleartext header, the
+    /// header's raw bytes, and the encrypted remainder that authenticates the server.
     pub(super) fn split(
         body: &mut [u8],
     ) -> Result<(Self, [u8; CONNECT_ACK_HEADER_LEN], &mut [u8]), PeerError> {
@@ -222,8 +227,8 @@ impl ConnectAckHeader {
     }
 }
 
-/// The plaintext with which a side authenticates itself: its id, parameters and transcript
-/// signature.
+/// The data with which a peer authenticates itself in the handshake, before encryption: its id, its
+/// advertised parameters and its signature of the transcript.
 pub(super) struct IdentityProof {
     pub(super) id: [u8; 32],
     pub(super) params: PeerParams,
@@ -231,7 +236,8 @@ pub(super) struct IdentityProof {
 }
 
 impl IdentityProof {
-    /// Decodes an identity proof. Also returns the raw bytes of its parameters, for the transcript.
+    /// Decodes a peer's id, parameters and signature from a decrypted handshake message. Also
+    /// returns the raw bytes of the parameters, for the transcript hash.
     pub(super) fn decode(bytes: &[u8]) -> Result<(Self, &[u8]), PeerError> {
         Self::parse(FixedReader::new(bytes)).map_err(|DecodeError| PeerError::BadFrame)
     }
@@ -264,7 +270,8 @@ pub(super) fn choose_suite(preferences: &[CipherSuite], offered: &[u8]) -> Optio
     offered.contains(&chacha.to_wire()).then_some(chacha)
 }
 
-/// Reverses a challenge string by Unicode scalar values (rule L-25).
+/// Reverses a handshake challenge string by Unicode scalar values, as the server must do before it
+/// returns the string (rule L-25).
 pub(super) fn reverse(text: &str) -> alloc::string::String {
     text.chars().rev().collect()
 }

@@ -106,7 +106,8 @@ use crate::macros::debug;
 use crate::time::Instant;
 use crate::wire::{FrameKind, FrameReader, HEADER_LEN, MAX_PLAINTEXT};
 
-/// Maximum length in bytes of a message, which is a record's plaintext without its type byte.
+/// Maximum length in bytes of a message sent over a link: the plaintext of one encrypted record,
+/// minus the record's type byte.
 pub const MAX_MESSAGE_LEN: usize = MAX_PLAINTEXT - 1;
 
 /// Upper bound on the retry delay that a peer can request when it refuses or closes a link with an
@@ -128,8 +129,8 @@ fn retry_after(seconds: u32) -> Duration {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct LinkTimeouts {
-    /// Time after accepting a stream within which the server must receive a complete CONNECT.
-    /// Defaults to 5 s.
+    /// Time after accepting a connection within which the server must receive the client's complete
+    /// first handshake message (CONNECT). Defaults to 5 s.
     pub connect: Duration,
     /// Time after the stream opens within which the handshake must complete. Defaults to 15 s.
     ///
@@ -155,17 +156,20 @@ impl Default for LinkTimeouts {
 pub enum LinkStep {
     /// All input was consumed, and the link needs more bytes.
     NeedMore,
-    /// The server received a CONNECT from a client that knows the community id.
+    /// The server received a valid first handshake message (CONNECT), which shows that the client
+    /// knows the community id.
     ///
     /// Call [`Link::send_connect_ack`], which costs a key exchange and a signature, or
     /// [`Link::refuse`].
     ConnectReceived,
-    /// The server has authenticated the client and received its challenge string.
+    /// The handshake has authenticated the client, and the server's caller must now decide whether
+    /// to admit or refuse it.
     ///
     /// Inspect [`Link::peer`] and [`Link::check_challenge`], then call [`Link::admit`] or
     /// [`Link::refuse`].
     PeerAuthenticated,
-    /// The client received a valid OK, so the link is open and [`Link::peer`] is available.
+    /// The server admitted this client, so the handshake is complete, the link can carry messages,
+    /// and [`Link::peer`] is available.
     Open,
     /// A message was received and decrypted.
     Message(Bytes),
@@ -174,7 +178,8 @@ pub enum LinkStep {
     Closed(CloseReason),
 }
 
-/// The protocol state of one end of a link (section 10 of the specification).
+/// The state of a link's protocol state machine, from the handshake until the link is closed
+/// (section 10 of the specification).
 #[expect(
     clippy::large_enum_variant,
     reason = "almost all links are open, so boxing would only add an indirection"
@@ -187,14 +192,16 @@ enum State {
     WaitAck(Box<WaitAck>),
     WaitChallenge(Box<WaitChallenge>),
     PeerAuthenticated(Box<PeerAuthenticated>),
-    /// The handshake is complete. Not boxed, because every record accesses this state.
+    /// The handshake is complete and the link carries messages. This state is not boxed, because it
+    /// is accessed for every message.
     Open(OpenState),
     Closed,
 }
 
 /// The state of a link after the handshake has completed.
 struct OpenState {
-    /// The handshake result. Boxed, because record processing does not access it.
+    /// The peer's identity and the negotiated parameters. They are boxed, because sending and
+    /// receiving messages does not access them.
     authenticated: Box<AuthenticatedPeer>,
     records: RecordLayer,
     keepalive: Keepalive,
@@ -213,14 +220,16 @@ pub struct Link {
 struct ColdState {
     timeouts: LinkTimeouts,
     started_at: Instant,
-    /// When the handshake flight whose response gives the round-trip time was sent.
+    /// When this bot sent the handshake message from whose response it measures the link's
+    /// round-trip time.
     flight_sent_at: Instant,
     round_trip: Duration,
     random: Random,
 }
 
 impl Link {
-    /// Creates the client end of a link on a newly opened stream, and writes CONNECT to the output.
+    /// Creates the client side of a link on a newly opened stream, and queues the first handshake
+    /// message (CONNECT) for sending.
     ///
     /// The handshake fails unless the server authenticates as `peer`. `seed` must be random, secret
     /// and unique to this link. `challenges` holds the challenge strings that this bot has sent;
@@ -299,7 +308,8 @@ impl Link {
         }
     }
 
-    /// Consumes received bytes from `input` until there is something to report.
+    /// Feeds received bytes from `input` to the link until they produce a handshake event, a
+    /// decrypted message or a close, or until they run out.
     ///
     /// Handle the result, then call this again with the rest of `input` until it returns
     /// [`LinkStep::NeedMore`]. A closed link discards its input.
@@ -395,8 +405,8 @@ impl Link {
         }
     }
 
-    /// Writes CONNECT+ACK in response to [`LinkStep::ConnectReceived`]. Does nothing in other
-    /// states.
+    /// Continues the server's handshake after [`LinkStep::ConnectReceived`], by queuing its
+    /// response (CONNECT+ACK). Does nothing in other states.
     ///
     /// # Errors
     ///
@@ -414,8 +424,8 @@ impl Link {
         Ok(())
     }
 
-    /// Writes OK and opens the link in response to [`LinkStep::PeerAuthenticated`]. Does nothing in
-    /// other states.
+    /// Admits the authenticated client after [`LinkStep::PeerAuthenticated`]: queues the final
+    /// handshake message (OK) and opens the link. Does nothing in other states.
     pub fn admit(&mut self, now: Instant) {
         match core::mem::replace(&mut self.state, State::Closed) {
             State::PeerAuthenticated(pending) => {
@@ -426,7 +436,8 @@ impl Link {
         }
     }
 
-    /// Refuses the client's handshake with a KO message and closes the link.
+    /// Refuses the client during the handshake, by queuing a refusal message (KO) and closing the
+    /// link.
     ///
     /// After [`LinkStep::ConnectReceived`] the KO is cleartext, and `code` must be
     /// [`CloseCode::Full`] or [`CloseCode::Version`]. After [`LinkStep::PeerAuthenticated`] it is
@@ -574,8 +585,8 @@ impl Link {
         }
     }
 
-    /// Adds the client's challenge string to `challenges`, and returns `false` if it was already
-    /// there.
+    /// Checks the client's handshake challenge string for replay: adds it to the cache
+    /// `challenges`, and returns `false` if it was already there.
     ///
     /// Call this after [`LinkStep::PeerAuthenticated`], with the cache for that peer and a secret
     /// hash `key` (rule L-24). Returns `true` in all other states.
@@ -587,8 +598,8 @@ impl Link {
         }
     }
 
-    /// Returns whether the client's CONNECT claims to come from a member or an applicant. The claim
-    /// is not authenticated yet.
+    /// Returns whether the client claims, in its first handshake message, to be a member or to be
+    /// applying to join. The claim is not authenticated yet.
     ///
     /// Returns `None` unless the last step was [`LinkStep::ConnectReceived`] and is still
     /// unanswered.
@@ -618,7 +629,8 @@ impl Link {
         matches!(self.state, State::Closed)
     }
 
-    /// Returns `true` if this is a server end that has not received a complete CONNECT.
+    /// Returns `true` if this bot accepted the connection and has not yet received the client's
+    /// complete first handshake message (CONNECT).
     #[must_use]
     pub const fn is_waiting_for_connect(&self) -> bool {
         matches!(self.state, State::WaitConnect(_))
@@ -629,7 +641,7 @@ impl Link {
         self.peer().map(|authenticated| authenticated.peer)
     }
 
-    /// Enters the open state and starts the keepalive timers.
+    /// Marks the link as established after a successful handshake, and starts its keepalive timers.
     fn open(&mut self, now: Instant, authenticated: AuthenticatedPeer, records: RecordLayer) {
         // L-44
         let mobile = [&authenticated.params, self.config.params()]

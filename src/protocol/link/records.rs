@@ -17,7 +17,8 @@ use crate::crypto::{Aead, CipherSuite, CryptoProvider, TAG_LEN};
 use crate::time::Instant;
 use crate::wire::{DecodeError, FixedReader, FrameKind, HEADER_LEN, MAX_PLAINTEXT, put_header};
 
-/// Maximum number of records under one key, including the final REKEY (rule L-40).
+/// Maximum number of records that a link encrypts under one key, including the final REKEY record
+/// that announces the next key (rule L-40).
 ///
 /// This is far below the usage limits of AES-GCM (RFC 9001, appendix B.1).
 pub const RECORDS_PER_KEY: u64 = 1 << 20;
@@ -90,8 +91,8 @@ impl Sealer {
         }
     }
 
-    /// Appends a record to `out` whose plaintext is produced by `write`, preceded by a REKEY if one
-    /// is due.
+    /// Encrypts the plaintext that `write` produces, and appends it to `out` as one record. If the
+    /// key is due for replacement, first appends a REKEY record and switches keys.
     pub(super) fn seal_with(
         &mut self,
         now: Instant,
@@ -179,19 +180,22 @@ impl Opener {
     }
 }
 
-/// Length in bytes, after the type byte, to which the server's admission (OK) and refusal (KO) are
-/// padded, so that their size does not distinguish them.
+/// Length in bytes, excluding the type byte, to which the server pads its final handshake message,
+/// so that an eavesdropper cannot tell an admission (OK) from a refusal (KO).
 const VERDICT_LEN: usize = 2 + MAX_CHALLENGE_LEN;
 
-/// Maximum body length in bytes of the first record in either direction (CHALLENGE, OK or KO).
+/// Maximum body length in bytes of the first encrypted record in each direction: the client's
+/// handshake challenge, or the server's admission or refusal.
 pub(super) const MAX_FIRST_RECORD: usize = 1 + VERDICT_LEN + TAG_LEN;
 
 /// The decoded plaintext of one encrypted record on a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Plaintext<'a> {
-    /// The challenge string, which is the client's first record.
+    /// The client's first encrypted record: a random handshake challenge string, which the server
+    /// must return reversed.
     Challenge(&'a str),
-    /// The server admits the client, and returns the challenge string reversed.
+    /// The server's final handshake message if it admits the client. Holds the client's challenge
+    /// string, reversed.
     Ok(&'a str),
     /// The server refuses the client, with a close code and a retry-after in seconds.
     Ko(CloseCode, u32),
@@ -236,7 +240,8 @@ impl<'a> Plaintext<'a> {
         }
     }
 
-    /// Decodes the record types that have a fixed size (rules L-27 and L-39).
+    /// Decodes the plaintext of a link record whose type has a fixed size, such as a keepalive PING
+    /// or a CLOSE (rules L-27 and L-39).
     fn decode_fixed(kind: u8, body: &'a [u8]) -> Result<Self, DecodeError> {
         let mut r = FixedReader::new(body);
         let plaintext = match kind {

@@ -537,8 +537,8 @@ fn text_of(prefix: &str, data: &[u8]) -> String {
         .expect("within the size limit")
 }
 
-/// Verifies and returns the Ed25519 edge-case signatures (rule L-9) in the committed test vector
-/// file.
+/// Reads the Ed25519 edge-case signatures (rule L-9) from the checked-in test vector file, checks
+/// them against this implementation, and returns them.
 ///
 /// They were crafted with direct access to scalars and torsion points, so they are not regenerated.
 fn signatures() -> Vec<Value> {

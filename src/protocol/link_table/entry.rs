@@ -14,15 +14,18 @@ use crate::protocol::link::{Link, Side};
 use crate::time::Instant;
 use crate::util::token_bucket::TokenBucket;
 
-/// Whether the stream of a link is still being dialled or is connected.
+/// Whether the transport connection (byte stream) under a link is still being opened or already
+/// exists.
 #[expect(
     clippy::large_enum_variant,
     reason = "almost all entries are connected, so boxing would only add an indirection"
 )]
 pub(crate) enum LinkStage {
-    /// The host is opening the stream. The dial times out at `until`.
+    /// The host is still opening the outbound transport connection. The attempt times out at
+    /// `until`.
     Dialling { until: Instant },
-    /// The stream is connected. The link is in the handshake, open or closed.
+    /// The transport connection exists. Holds the state machine of the encrypted link that runs
+    /// over it, whether or not its handshake has completed.
     Connected(Link),
 }
 
@@ -36,9 +39,10 @@ pub(crate) struct LinkEntry {
     pub(crate) rate_limited_until: Option<Instant>,
     /// When the handshake completed, or `None` if it has not.
     pub(crate) opened_at: Option<Instant>,
-    /// The peer that was dialled, or `None` for an inbound link.
+    /// The bot that this node tried to connect to, or `None` for an inbound link.
     pub(crate) dialled: Option<BotId>,
-    /// The authenticated peer. It remains available after the link has closed.
+    /// The id of the peer as authenticated by the handshake. It remains available after the link
+    /// has closed.
     pub(crate) authenticated: Option<BotId>,
     /// The byte counts and deadlines that limit a link with a bot applying to join, or `None` for a
     /// link between members.
@@ -46,17 +50,18 @@ pub(crate) struct LinkEntry {
 }
 
 /// The byte counts and deadlines that limit a link between a bot applying to join and the member
-/// that sponsors it, at either end.
+/// that sponsors it. Both bots enforce such limits.
 pub(crate) struct ApplicantLink {
     /// Bytes that the sponsoring member has received from the applicant since the applicant's first
     /// handshake message.
     pub(crate) received_bytes: usize,
     /// Bytes of messages that the sponsoring member has sent to the bot that is applying to join.
     pub(crate) sent_bytes: usize,
-    /// When the link between an applicant and its sponsor expires. At the applicant's end, each
-    /// received message extends this.
+    /// When the link between a bot applying to join and its sponsoring member times out. The
+    /// applying bot postpones this whenever it receives a message.
     deadline: Instant,
-    /// The time beyond which received messages cannot extend the link's `deadline`.
+    /// The latest time to which incoming messages can postpone the timeout of a link that is used
+    /// for applying to join.
     hard_deadline: Instant,
 }
 
@@ -84,8 +89,8 @@ impl ApplicantLink {
         })
     }
 
-    /// Creates the limits for the link on which this bot applies to join, allowing `handshake` for
-    /// the handshake to complete.
+    /// Creates the time and byte limits for the outbound link on which this bot applies to join a
+    /// community. `handshake` is the time allowed for the handshake.
     pub(crate) fn dialled(now: Instant, handshake: Duration) -> Box<Self> {
         Box::new(Self {
             received_bytes: 0,
@@ -145,7 +150,8 @@ impl LinkEntry {
         self.link().is_some_and(Link::is_open)
     }
 
-    /// Returns the authenticated peer, or the dialled peer if the handshake is not complete.
+    /// Returns the id of the link's peer: the authenticated id if the handshake has established
+    /// one, and otherwise the id that this bot dialled.
     pub(crate) fn peer(&self) -> Option<BotId> {
         self.authenticated.or(self.dialled)
     }

@@ -30,7 +30,8 @@ pub enum AcceptError {
     /// The node has the capability `CLIENT_ONLY`, so its host should not listen for connections.
     #[error("client-only node cannot accept connections")]
     ClientOnly,
-    /// There is no slot for another inbound handshake. See [`Limits::max_pending_handshakes`].
+    /// The node already has the maximum number of inbound handshakes in progress,
+    /// [`Limits::max_pending_handshakes`].
     #[error("too many pending handshakes")]
     TooManyHandshakes,
 }
@@ -39,7 +40,7 @@ pub enum AcceptError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DialError {
-    /// The id to dial is the local bot's own id.
+    /// The node was asked to connect to its own bot id.
     #[error("cannot dial the local bot's own id")]
     SelfConnection,
     /// The bot to dial is not a member of the community. Add it to the member list first.
@@ -48,13 +49,15 @@ pub enum DialError {
     /// The node's output queue is full. Poll the node until it is idle, then retry.
     #[error(transparent)]
     OutputQueueFull(#[from] OutputQueueFull),
-    /// The node already has [`Limits::max_dial_targets`] dial targets. Disconnect from one first.
+    /// The node already maintains connections to the maximum number of host-requested peers,
+    /// [`Limits::max_dial_targets`]. Disconnect from one first.
     #[error("limit of {0} dial targets reached")]
     TooManyTargets(usize),
 }
 
 impl LinkTable {
-    /// Adds `peer` as a dial target, which is dialled now and again whenever its link is lost.
+    /// Adds `peer` to the peers that the node must stay connected to. The node dials it now, and
+    /// again whenever the link is lost.
     ///
     /// For an existing target this updates the address and cancels any backoff. A new target is
     /// rejected if `capacity`, the result of checking the output queue, is an error.
@@ -94,7 +97,8 @@ impl LinkTable {
         Ok(())
     }
 
-    /// Adds an entry for an outbound link to `peer` whose stream the host has yet to open.
+    /// Adds an outbound link to `peer` to the connection table, before the host has opened the
+    /// transport connection for it.
     pub(crate) fn dial(
         &mut self,
         now: Instant,
@@ -108,8 +112,8 @@ impl LinkTable {
         self.insert(LinkEntry::new(stage, Some(peer), limits, random, now))
     }
 
-    /// Makes `id` the link that keeps the node connected to its peer, so that no redial is needed,
-    /// regardless of which side dialled.
+    /// If the node must stay connected to the peer of link `id`, counts this link as that
+    /// connection, whichever side opened it, so that the peer is not redialled.
     ///
     /// The target's previous link can then close without causing a redial.
     pub(crate) fn bind_target(&mut self, id: LinkId) {
@@ -125,8 +129,8 @@ impl LinkTable {
         }
     }
 
-    /// Probes the existing link that `new_link` duplicates, to find out if it is still alive (rule
-    /// L-56).
+    /// Pings the older link to the same peer as `new_link`, to find out whether that duplicate
+    /// connection is still alive (rule L-56).
     pub(crate) fn probe_duplicate(&mut self, now: Instant, new_link: LinkId) {
         let peer = self.get(new_link).and_then(LinkEntry::peer);
         let Some((old, _)) = peer.and_then(|peer| self.find_duplicate(new_link, peer)) else {
@@ -152,8 +156,8 @@ impl LinkTable {
         applicant.received_bytes > ApplicantLink::MAX_RECEIVED_BYTES
     }
 
-    /// Removes the pending output of a link and counts it as in flight. Returns `None` if there is
-    /// none.
+    /// Removes and returns the encrypted bytes that a link has ready for the host to write, and
+    /// counts them against the link's send window. Returns `None` if there are none.
     pub(crate) fn take_output(&mut self, id: LinkId) -> Option<Bytes> {
         let entry = self.get_mut(id)?;
         entry.send_queue.send_pending = false;
@@ -166,7 +170,8 @@ impl LinkTable {
         Some(bytes)
     }
 
-    /// Removes a closed link, and schedules a redial if it belonged to a dial target.
+    /// Removes a closed link from the connection table, and schedules a redial if the node must
+    /// stay connected to that peer.
     ///
     /// Returns the entry and whether a redial was scheduled, or `None` if the link is unknown.
     pub(crate) fn remove_closed(

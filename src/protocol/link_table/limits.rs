@@ -70,7 +70,8 @@ pub struct Limits {
     ///
     /// It must leave room for messages that were already received when reading was paused.
     pub queue_max_bytes: usize,
-    /// Period in which a link with queued messages must make progress. Defaults to 10 s.
+    /// Length of the interval in which a link with queued messages must write a minimum number of
+    /// bytes, or be closed as stalled. Defaults to 10 s.
     ///
     /// Each link adds up to 50 % of random jitter, so that a cycle of mutually blocked bots loses
     /// only one link.

@@ -40,12 +40,12 @@ pub struct LinkInfo {
     /// The authenticated peer, or the expected peer while dialling. `None` if the peer is not known
     /// yet.
     pub peer: Option<BotId>,
-    /// The local role: client if this bot dialled, and server otherwise.
+    /// The local bot's role on the link: client if it opened the connection, and server otherwise.
     pub side: Side,
     /// When the link opened, or `None` if the handshake is not complete.
     pub open_since: Option<Instant>,
-    /// `true` if the link is eager in Plumtree's sense, so that posts are pushed in full. A lazy
-    /// link carries only message ids until a post is requested.
+    /// `true` if this is an eager Plumtree link, on which posts are pushed in full. `false` for a
+    /// lazy link, which carries only message ids until a post is requested.
     pub is_eager: bool,
 }
 
@@ -60,7 +60,8 @@ enum Touched {
     All,
 }
 
-/// All links and dial targets of a node.
+/// A node's connection table: all of its links, and the peers to which the host has asked it to
+/// stay connected.
 ///
 /// The table tracks which links an input has modified, so that the node updates flow control and
 /// deadlines only for those.
@@ -70,14 +71,15 @@ pub(crate) struct LinkTable {
     slots: Vec<(LinkId, Box<LinkEntry>)>,
     deadlines: Deadlines<LinkId>,
     touched: Touched,
-    /// The number of congested links as of the last call to [`Self::take_touched`].
+    /// The number of links whose send queue was congested at the last flow control update
+    /// ([`Self::take_touched`]).
     congested: usize,
     /// Whether storage writes were backlogged at the last flow control update
     /// ([`Self::take_touched`]).
     storage_backlogged: bool,
     /// The peers to which the host has asked the node to keep a link.
     pub(crate) targets: BTreeMap<BotId, DialTarget>,
-    /// For each member that has gone away, the time at which it last disconnected, timed out or
+    /// For each member that is known to have gone offline, when it last disconnected, timed out or
     /// announced its shutdown.
     pub(crate) departed: BTreeMap<BotId, Instant>,
     pub(crate) penalties: Penalties,
@@ -127,7 +129,8 @@ impl LinkTable {
         Some(&mut self.slots[index].1)
     }
 
-    /// Returns the link at `index`, which must come from [`Self::take_touched`].
+    /// Returns the link at `index` in the connection table. The index must be one that
+    /// [`Self::take_touched`] returned for a flow control update.
     pub(crate) fn entry_at(&mut self, index: usize) -> (LinkId, &mut LinkEntry) {
         let (id, entry) = &mut self.slots[index];
         (*id, entry)
@@ -188,7 +191,8 @@ impl LinkTable {
         redials.chain(self.deadlines.earliest()).min()
     }
 
-    /// Returns the dial targets whose redial time has been reached.
+    /// Returns the peers that the node must stay connected to and that are due to be redialled at
+    /// `now`.
     pub(crate) fn due_dials(&self, now: Instant) -> impl Iterator<Item = BotId> {
         let is_due = move |target: &DialTarget| target.dial_at().is_some_and(|at| at <= now);
         self.targets
@@ -235,8 +239,8 @@ impl LinkTable {
             .count()
     }
 
-    /// Returns the inbound handshake to evict: the oldest without a CONNECT, or else the oldest
-    /// overall.
+    /// Selects the unfinished inbound handshake to evict when there are too many: the oldest whose
+    /// client has not sent a complete first message, or else the oldest overall.
     pub(crate) fn oldest_pending_handshake(&self) -> Option<LinkId> {
         self.iter()
             .find(|(_, entry)| entry.link().is_some_and(Link::is_waiting_for_connect))
@@ -244,8 +248,8 @@ impl LinkTable {
             .map(|(id, _)| id)
     }
 
-    /// Finds a duplicate connection: a link to the member `peer` other than `of`, with this bot's
-    /// role on it (rules L-54 and L-55).
+    /// Looks for a duplicate connection: a link to the member `peer` other than `of`. Also returns
+    /// whether this bot is that link's client or server (rules L-54 and L-55).
     ///
     /// An open inbound link takes precedence over an outbound link whose stream is connected.
     pub(crate) fn find_duplicate(&self, of: LinkId, peer: BotId) -> Option<(LinkId, Side)> {

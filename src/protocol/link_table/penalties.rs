@@ -1,4 +1,5 @@
-//! Temporary link bans for members that relayed an invalid signature (rule L-61).
+//! Temporary bans on connections with members that relayed a message with an invalid signature
+//! (rule L-61).
 
 use alloc::collections::BTreeMap;
 use core::time::Duration;
@@ -6,17 +7,21 @@ use core::time::Duration;
 use crate::identity::BotId;
 use crate::time::Instant;
 
-/// Duration of the link ban after a first offence. It doubles with each further offence.
+/// How long connections with a member are refused after it first relays an invalid signature. The
+/// ban doubles with each further offence.
 const INITIAL_PENALTY: Duration = Duration::from_secs(600);
-/// Maximum duration of a link ban.
+/// Maximum time for which connections with a member are refused because it relayed invalid
+/// signatures.
 const MAX_PENALTY: Duration = Duration::from_secs(24 * 3600);
 
-/// For each penalised member, its number of offences and the end of its link ban.
+/// For each member that has relayed invalid signatures, the number of such offences and the time
+/// until which its connections are refused.
 #[derive(Debug, Default)]
 pub(crate) struct Penalties(BTreeMap<BotId, (u32, Instant)>);
 
 impl Penalties {
-    /// Records an offence by `peer` and starts its link ban.
+    /// Counts an offence by `peer`, which relayed an invalid signature, and temporarily bans
+    /// connections with that peer.
     pub(crate) fn penalize(&mut self, now: Instant, peer: BotId) {
         let (offences, until) = self.0.entry(peer).or_default();
         *until = now + (INITIAL_PENALTY * 2_u32.pow((*offences).min(10))).min(MAX_PENALTY);

@@ -16,7 +16,8 @@ use crate::time::Instant;
 
 /// The queued messages and the flow control state of one link.
 pub(crate) struct SendQueue {
-    /// Bytes that the host has polled but not yet reported as written.
+    /// Number of this link's bytes that were handed to the host for sending, and that the host has
+    /// not yet reported as written.
     pub(crate) in_flight: usize,
     /// Plaintext messages that wait for space in the send window.
     queue: VecDeque<Bytes>,
@@ -29,11 +30,12 @@ pub(crate) struct SendQueue {
     /// The interval in which this link's send queue must make progress to not count as stalled,
     /// including random jitter.
     stall_timeout: Duration,
-    /// `true` if a stall timeout was ignored since the send queue last made progress because its
-    /// timer fired late. Only one is ignored, so that a host whose timers are always late still
-    /// detects a stall.
+    /// `true` if a stall of the send queue was already forgiven because the local timer fired late.
+    /// Only one is forgiven until the next progress, so that always-late timers still detect a
+    /// stall.
     late_timer_ignored: bool,
-    /// `true` if the queue has exceeded the high watermark, which pauses reading from other links.
+    /// `true` if this link's send queue has exceeded its high watermark. The node then applies
+    /// backpressure by pausing reads from other links.
     pub(crate) congested: bool,
     /// Whether the link table currently includes this link in its count of congested links.
     pub(super) counted_as_congested: bool,
@@ -41,12 +43,13 @@ pub(crate) struct SendQueue {
     pub(crate) paused: bool,
     /// `true` if a send action for this link is in the node's output queue.
     pub(crate) send_pending: bool,
-    /// `true` if state machines may have further messages for this link once the queue drains.
+    /// `true` if a protocol layer may have more messages for this link, and should be polled for
+    /// them once the send queue drains.
     pub(crate) more_to_send: bool,
     /// Total bytes written on this link.
     total_written: u64,
-    /// Local posts that are encrypted but not yet written: the sequence number of each, and the
-    /// value of `total_written` at which it is completely written.
+    /// This bot's posts that are encrypted but not yet written to the stream. Each is a sequence
+    /// number and the stream offset at which the post ends.
     own_posts: VecDeque<(u64, u64)>,
 }
 
@@ -146,8 +149,8 @@ impl SendQueue {
         !made_progress && !may_ignore
     }
 
-    /// Returns `true` if messages are queued. Stall detection then replaces keepalive timeouts
-    /// (rule L-49).
+    /// Returns `true` if the link's send queue holds messages. While it does, a dead peer is
+    /// detected by lack of write progress instead of by keepalive timeouts (rule L-49).
     pub(crate) const fn has_backlog(&self) -> bool {
         self.queued_since.is_some()
     }

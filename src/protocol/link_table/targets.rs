@@ -1,4 +1,5 @@
-//! Dial targets and their redial backoff (rules L-57 and L-58).
+//! The peers to which a node must stay connected, and the backoff for redialling them (rules L-57
+//! and L-58).
 
 use alloc::string::String;
 use core::time::Duration;
@@ -14,7 +15,8 @@ use crate::util::backoff;
 pub(crate) struct DialTarget {
     pub(crate) address: String,
     pub(crate) state: DialState,
-    /// The number of consecutive failed or short-lived links, which determines the backoff.
+    /// The number of consecutive connections to this peer that failed or closed quickly, which
+    /// determines the redial backoff.
     pub(crate) failures: u32,
 }
 
@@ -22,7 +24,8 @@ pub(crate) struct DialTarget {
 pub(crate) enum DialState {
     /// The peer has no link, and will be dialled at this time.
     Waiting(Instant),
-    /// The peer has this link, inbound or outbound, which is being established or is open.
+    /// The peer needs no dialling, because this inbound or outbound link to it is open or being
+    /// established.
     Linked(LinkId),
 }
 
@@ -35,7 +38,8 @@ impl DialTarget {
         }
     }
 
-    /// Schedules a redial after the target's link has closed, and returns its time.
+    /// Schedules a redial with backoff after losing the link to a peer that the node must stay
+    /// connected to. Returns the time of the redial.
     ///
     /// `open_for` is how long the link was open, or `None` if it never opened.
     pub(crate) fn schedule_retry(

@@ -23,7 +23,7 @@ fn random() -> Random {
     Random::derive(&[7; 32], "links")
 }
 
-/// Returns the client end of an open link.
+/// Runs a test handshake, and returns the client side of the established link.
 fn open_link() -> Link {
     let community = CommunityId::from_name("links");
     let config = |seed| {

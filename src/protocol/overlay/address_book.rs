@@ -15,14 +15,15 @@ use crate::time::Instant;
 use crate::util::backoff;
 use crate::wire::{CborReader, CborWriter};
 
-/// Maximum number of addresses in the address book. If 90 % of the members fail, about six entries
-/// remain usable.
+/// Maximum number of member addresses in the address book. Even if 90 % of the members fail, about
+/// six addresses remain usable.
 const MAX_ENTRIES: usize = 64;
 /// Initial delay before an address is dialled again. Doubles with each failed dial.
 const MIN_REDIAL_DELAY: Duration = Duration::from_secs(1);
 /// Upper bound of the exponential backoff for redialling an address.
 const MAX_REDIAL_DELAY: Duration = Duration::from_secs(600);
-/// Number of consecutive failed dials after which an unverified address is evicted first.
+/// Number of consecutive failed dials after which an address that this bot has not verified becomes
+/// the first candidate for eviction from the address book.
 const EVICTION_FAILURES: u8 = 3;
 /// Maximum number of addresses that are marked as verified, meaning that this bot has dialled them
 /// and reached the expected member.
@@ -30,8 +31,8 @@ const EVICTION_FAILURES: u8 = 3;
 /// Other members' claims cannot displace a verified address, so the bot can reconnect even if the
 /// rest of the address book is poisoned.
 const MAX_VERIFIED: usize = 8;
-/// Number of consecutive failed dials, about a quarter of an hour's worth, after which an address
-/// is no longer verified.
+/// Number of consecutive failed dials (about 15 minutes of retries) after which an address that
+/// once worked loses its verified status in the address book.
 const UNVERIFY_FAILURES: u8 = 10;
 /// Key of the storage item that holds the address book.
 pub(super) const STORAGE_KEY: &[u8] = b"overlay/addresses";
@@ -133,8 +134,8 @@ impl AddressBook {
             .retain(|entry| entry.id.resolve(members).is_some());
     }
 
-    /// Returns the highest-ranked address book contact that may be dialled at `now`, breaking ties
-    /// at random.
+    /// Selects a member to dial from the address book: the highest-ranked one that is not in
+    /// backoff at `now`, with ties broken at random.
     ///
     /// `rank` receives an entry's id, whether it has a free slot, and its earliest dial time, and
     /// returns `None` to skip the entry. The chosen entry is blocked for [`MIN_REDIAL_DELAY`].
@@ -164,8 +165,8 @@ impl AddressBook {
             .min()
     }
 
-    /// Resets the failure count of `peer` because a link to it has opened. An outbound link also
-    /// verifies its address.
+    /// Resets the count of failed dials to `peer`, because a link with it has opened. If this bot
+    /// dialled that link, also marks the peer's address as verified.
     pub(super) fn mark_connected(&mut self, peer: &BotId, is_outbound: bool) {
         let verified = self
             .entries
@@ -207,8 +208,8 @@ impl AddressBook {
         }
     }
 
-    /// Returns random contacts for a CONTACTS message, omitting `except` and failing addresses, and
-    /// preferring members with free slots.
+    /// Returns a random sample of member addresses to share with a peer. It omits the member
+    /// `except` and addresses that fail to connect, and prefers members that accept more links.
     pub(super) fn sample(
         &self,
         except: &BotId,

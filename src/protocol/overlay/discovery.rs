@@ -18,8 +18,8 @@ use crate::time::Instant;
 const MIN_OUTBOUND_MESH_LINKS: usize = 2;
 /// Number of mesh neighbours below which a bot dials for more (N-4).
 pub(super) const MIN_MESH_DEGREE: usize = 4;
-/// Number of standby parents that a bot maintains in hub mode, so that it can replace its parent in
-/// the spanning tree at once (N-3.4).
+/// Number of backup (standby) parents to which a bot stays connected in the spanning tree topology,
+/// so that it can replace a failed parent at once (N-3.4).
 pub(super) const STANDBY_PARENTS: usize = 3;
 /// Maximum number of dials that the overlay has in progress at once.
 pub(super) const MAX_CONCURRENT_DIALS: usize = 3;
@@ -32,17 +32,18 @@ const MAX_DISCOVERY_INTERVAL: Duration = Duration::from_secs(240);
 const ECLIPSE_PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// Time for which a member is not dialled again after a short-lived peer discovery link with it.
 const REDISCOVERY_DELAY: Duration = Duration::from_secs(60);
-/// Number of peer discovery attempts without a new neighbour after which a bot that has a parent in
-/// the spanning tree stops looking for standby parents.
+/// Number of fruitless peer discovery attempts after which a bot that already has a parent in the
+/// spanning tree stops looking for backup (standby) parents.
 ///
 /// There may be no candidate at all, because all other members can be its descendants.
 const MAX_STANDBY_ATTEMPTS: u8 = 8;
 /// Maximum lifetime of a link that was opened only for peer discovery (N-6.1).
 const DISCOVERY_LINK_TIMEOUT: Duration = Duration::from_secs(20);
-/// After this many regular dials, the overlay also dials one member that has sent no status report
-/// (HEAD) for an hour (N-6.6).
+/// Number of regular overlay dials per extra dial to a member that has sent no status report for an
+/// hour, and may therefore be in another partition (N-6.6).
 const SILENT_DIAL_RATIO: usize = 4;
-/// Time after which a dial without a reported result no longer counts as in progress.
+/// Time after which the overlay gives up on a connection attempt for which the host has reported
+/// neither success nor failure.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The overlay's dials in progress, and the schedule of its periodic dials for peer discovery.
@@ -59,7 +60,8 @@ pub(super) struct Discovery {
     failures: u8,
     /// Total number of dials that the overlay has started, wrapping on overflow.
     dials: usize,
-    /// Round-robin counter that selects which long-silent member to dial.
+    /// Round-robin counter that selects which of the members without a status report in the last
+    /// hour is dialled next.
     silent_rotation: usize,
 }
 
@@ -102,7 +104,8 @@ impl Discovery {
         self.discover_at = self.discover_at.min(now);
     }
 
-    /// Resets the discovery interval to its minimum, because the set of neighbours has changed.
+    /// Resets the interval between dials for peer discovery to its minimum, because the set of
+    /// overlay neighbours has changed.
     pub(super) fn reset_backoff(&mut self, now: Instant) {
         self.interval = MIN_DISCOVERY_INTERVAL;
         self.failures = 0;
@@ -137,8 +140,8 @@ impl Overlay {
         }
     }
 
-    /// Returns how many members to dial for missing neighbours, not counting periodic discovery
-    /// links.
+    /// Returns how many members this bot should dial now to reach its target number of overlay
+    /// neighbours. Periodic dials for peer discovery are not included.
     fn dials_needed(&self) -> usize {
         if self.parent().is_some() && self.discovery.failures >= MAX_STANDBY_ATTEMPTS {
             0
@@ -147,7 +150,8 @@ impl Overlay {
         }
     }
 
-    /// Closes the discovery links that have served their purpose or timed out (N-6.1, N-6.2).
+    /// Closes the temporary links for peer discovery that have finished exchanging addresses or
+    /// have timed out (N-6.1, N-6.2).
     pub(super) fn close_discovery_links(&mut self) {
         let now = self.now;
         for state in self.links.iter_mut().filter(|state| !state.is_neighbour()) {
@@ -179,7 +183,8 @@ impl Overlay {
         }
     }
 
-    /// Dials members for missing neighbours, and one more if a discovery link is due (N-6.3).
+    /// Dials as many members as this bot lacks overlay neighbours, and one more if a periodic dial
+    /// for peer discovery is due (N-6.3).
     pub(super) fn dial_peers(&mut self) {
         let now = self.now;
         self.discovery.dialling.retain(|(_, until)| now < *until);

@@ -10,18 +10,19 @@ use crate::time::Instant;
 /// Shortest time without a broadcast that makes the bot probe other members for signs of an eclipse
 /// attack (N-7).
 const MIN_SILENCE: Duration = Duration::from_secs(10);
-/// Upper limit on the silence threshold for eclipse detection. If broadcasts are so rare that the
-/// threshold exceeds it, no probes are scheduled (N-7.2).
+/// Longest gap between broadcasts that eclipse attack detection will wait for. If broadcasts are so
+/// rare that only a longer gap would be suspicious, detection is off (N-7.2).
 ///
 /// Peers announce a message for only two minutes, so later probes would be inconclusive.
 const MAX_SILENCE: Duration = Duration::from_secs(60);
-/// Time without eclipse probing after other members have confirmed that the community is idle
-/// (N-7.1).
+/// How long the bot refrains from probing for an eclipse attack after other members have confirmed
+/// that there simply were no broadcasts (N-7.1).
 const PROBE_COOLDOWN: Duration = Duration::from_secs(240);
 /// The bot probes for an eclipse attack once no broadcast has arrived for this multiple of the mean
 /// gap between broadcasts (N-7).
 const SILENCE_FACTOR: u32 = 4;
-/// Time after the last received broadcast at which eclipse probing stops (N-7.1).
+/// Time after the last received broadcast at which the bot stops probing other members for signs of
+/// an eclipse attack (N-7.1).
 const PROBE_TIMEOUT: Duration = Duration::from_secs(180);
 /// Number of probed members that must have no new broadcasts before the bot concludes that the
 /// community is idle and that it is not eclipsed (N-7.1).
@@ -36,7 +37,8 @@ pub(super) struct EclipseDetector {
     last_received_at: Option<Instant>,
     /// Exponentially weighted moving average of the gap between broadcasts from other members.
     mean_gap: Duration,
-    /// Until this time, no eclipse probing starts, because the last probing was a false alarm.
+    /// Until this time, the bot does not probe for an eclipse attack, because its last suspicion
+    /// was a false alarm.
     cooldown_until: Instant,
     /// `true` if the current gap between broadcasts has already triggered probing for an eclipse
     /// attack.
@@ -67,8 +69,8 @@ impl EclipseDetector {
         self.confirmations = 0;
     }
 
-    /// Returns when the current gap between broadcasts triggers probing for an eclipse attack, or
-    /// `None` if it will not or already has.
+    /// Returns when the lack of broadcasts will make the bot start probing for an eclipse attack,
+    /// or `None` if probing is disabled or has already been triggered.
     pub(super) fn due_at(&self) -> Option<Instant> {
         let last_received_at = self.last_received_at.filter(|_| !self.is_triggered)?;
         let threshold = (self.mean_gap * SILENCE_FACTOR).max(MIN_SILENCE);
@@ -76,8 +78,8 @@ impl EclipseDetector {
         (due_at.since(last_received_at) <= MAX_SILENCE).then_some(due_at)
     }
 
-    /// Returns `true`, at most once per gap, if the gap between broadcasts has become long enough
-    /// to start probing for an eclipse attack.
+    /// Returns `true` if no broadcast has arrived for so long that the bot should start probing for
+    /// an eclipse attack. Returns `true` at most once between two broadcasts.
     pub(super) fn check_timeout(&mut self, now: Instant) -> bool {
         let is_due = self.due_at().is_some_and(|at| at <= now);
         let is_late = self
@@ -104,8 +106,8 @@ impl EclipseDetector {
         has_probes
     }
 
-    /// Counts a probed member that announced only known broadcasts, and stops probing for an
-    /// eclipse attack after [`CONFIRMATIONS_NEEDED`] such members.
+    /// Counts a member that was probed for signs of an eclipse attack and had no broadcasts that
+    /// this bot missed. Probing stops after [`CONFIRMATIONS_NEEDED`] such members.
     pub(super) fn confirm_silence(&mut self, now: Instant) {
         if self.probes_left > 0 {
             self.confirmations += 1;

@@ -16,7 +16,8 @@ pub(super) struct HeartbeatAuth {
     signer: Box<dyn Signer>,
     /// The last heartbeat that this bot signed as the overlay root (partition leader).
     last_signed: Option<RootHeartbeat>,
-    /// The last received heartbeat that had a valid signature.
+    /// The last heartbeat of an overlay root (partition leader) whose signature was verified,
+    /// cached so that further copies need no verification.
     last_verified: Option<RootHeartbeat>,
 }
 
@@ -56,7 +57,8 @@ impl HeartbeatAuth {
         self.last_signed = Some(signed);
     }
 
-    /// Returns `false` if `message` is a POSITION whose heartbeat has an invalid signature.
+    /// Returns `false` if `message` is an overlay position report that contains a partition
+    /// leader's heartbeat with an invalid signature.
     ///
     /// Each heartbeat arrives from several neighbours, so the last valid one is not verified again.
     pub(super) fn verify(&mut self, message: &OverlayMessage) -> bool {

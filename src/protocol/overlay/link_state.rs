@@ -1,4 +1,5 @@
-//! Overlay state of one link: the roles of its two ends, and what the peer has reported.
+//! The overlay's state for one link: the role (such as parent or mesh neighbour) that each of the
+//! two bots has for the other, and what the peer has reported.
 
 use core::time::Duration;
 
@@ -11,8 +12,8 @@ use crate::time::Instant;
 /// announced can be fetched (N-6.4).
 const BACKLOG_WAIT: Duration = Duration::from_secs(3);
 
-/// A directly linked peer in the overlay, and the role (such as parent or mesh neighbour) that each
-/// end has for the other.
+/// A directly linked peer in the overlay, with the role (such as parent or mesh neighbour) that the
+/// peer has for this bot and vice versa.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Neighbour {
@@ -20,11 +21,11 @@ pub struct Neighbour {
     pub link: LinkId,
     /// The id of the neighbour.
     pub peer: BotId,
-    /// The role that the neighbour has for this bot. [`Role::Parent`] means that it is this bot's
-    /// parent.
+    /// What the neighbour is to this bot in the overlay. [`Role::Parent`] means that the neighbour
+    /// is this bot's parent in the spanning tree.
     pub role: Role,
-    /// The role that this bot has for the neighbour. [`Role::Parent`] means that it is this bot's
-    /// child.
+    /// What this bot is to the neighbour in the overlay. [`Role::Parent`] means that this bot is
+    /// the neighbour's parent in the spanning tree.
     pub local_role: Role,
 }
 
@@ -41,28 +42,29 @@ pub(super) struct OverlayLink {
     pub(super) role: Role,
     /// The overlay role that this bot has for the peer, such as parent or mesh neighbour.
     pub(super) local_role: Role,
-    /// The peer's last reported position in the overlay (partition, tree path and free capacity).
-    /// `None` before its first report and after it has refused a role.
+    /// The peer's last reported partition, spanning tree path and free capacity. `None` until the
+    /// peer first reports them, and after it refuses to become a parent or neighbour.
     pub(super) position: Option<Position>,
     /// `true` once the peer has sent its list of member addresses (CONTACTS).
     pub(super) has_contacts: bool,
-    /// `true` if this discovery link is being kept open to fetch messages that this bot lacks
-    /// (N-6.4).
+    /// `true` if this temporary link for peer discovery is being kept open to fetch broadcast
+    /// messages that the peer has and this bot lacks (N-6.4).
     pub(super) awaits_backlog: bool,
-    /// `true` if the peer has been counted as having no broadcast message that this bot lacks
-    /// (N-7.1).
+    /// `true` if this peer was probed for signs of an eclipse attack, and has been counted as
+    /// having no broadcast that this bot missed (N-7.1).
     pub(super) confirmed_silence: bool,
     /// `true` if Plumtree sends full messages on this link.
     pub(super) is_eager: bool,
     /// `true` once the overlay has requested that this discovery link be closed.
     pub(super) is_closing: bool,
-    /// When the link opened. Moved into the future once `is_closing` is set.
+    /// When the link opened, from which the timeout of a peer discovery link is measured. Once
+    /// closing has been requested, this is set to a future time.
     pub(super) since: Instant,
 }
 
 impl OverlayLink {
-    /// Returns `true` if the link is meant to stay open, because the host requested it or either
-    /// end has an overlay role. Other links serve only peer discovery.
+    /// Returns `true` if the link is permanent, because the host requested it or it is part of the
+    /// overlay's tree or mesh. Other links serve only peer discovery.
     pub(super) fn is_neighbour(&self) -> bool {
         self.is_pinned || self.role != Role::Discovery || self.local_role != Role::Discovery
     }
@@ -73,8 +75,8 @@ impl OverlayLink {
         self.is_outbound && self.has_contacts
     }
 
-    /// Returns when to close this peer discovery link, once the peer's list of member addresses has
-    /// arrived.
+    /// Returns when to close this temporary link for peer discovery, given that the peer has
+    /// already sent its list of member addresses.
     pub(super) fn close_at(&self) -> Instant {
         if self.awaits_backlog {
             self.since + BACKLOG_WAIT

@@ -10,18 +10,19 @@ use crate::time::Instant;
 
 /// Lateness of a wake-up above which the local process is assumed to have been paused.
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
-/// Time after a local pause in which incoming messages are processed but no overlay timer runs.
+/// Time for which the overlay's timers stay suspended after the local process resumes from a pause,
+/// so that queued messages are handled before any timeout fires.
 const PAUSE_GRACE: Duration = Duration::from_secs(2);
 
-/// Detects that the local process was paused from a missed timer deadline, and then suspends the
+/// Infers from a missed timer deadline that the local process was paused, and then suspends the
 /// overlay's timers for a grace period.
 #[derive(Debug, Default)]
 pub(super) struct LocalPauseDetector {
     /// End of the current or last grace period, in which overlay timers are suspended after a pause
     /// of the local process.
     grace_until: Instant,
-    /// `true` if no timer has fired on time since the last grace period after a pause of the local
-    /// process.
+    /// `true` if the overlay's timers were suspended after a process pause, and no timer has fired
+    /// on time since then.
     ///
     /// No new grace period starts in that state, because timers would otherwise never run on a host
     /// that is always late.
@@ -44,19 +45,20 @@ impl LocalPauseDetector {
         }
     }
 
-    /// Returns `true` while the overlay's timers are suspended after a local pause.
+    /// Returns `true` while the overlay's timers are suspended because the local process has just
+    /// resumed from a pause.
     pub(super) fn in_pause_grace(&self, now: Instant) -> bool {
         now < self.grace_until
     }
 
-    /// Sets the overlay's next wake-up to `at`, but no earlier than 5 ms from `now` or the end of
-    /// the grace period after a process pause.
+    /// Schedules the overlay's next timer for `at`. It is delayed if necessary to at least 5 ms
+    /// after `now`, and until timers are no longer suspended after a process pause.
     pub(super) fn set_deadline(&mut self, now: Instant, at: Instant) {
         self.due_at = at.max(self.grace_until).max(now + Duration::from_millis(5));
     }
 
-    /// Brings the overlay's next wake-up forward to `at`, but not into the grace period after a
-    /// process pause.
+    /// Moves the overlay's next timer earlier, to `at`, but not into the period in which timers are
+    /// suspended after a process pause.
     pub(super) fn advance_deadline(&mut self, at: Instant) {
         self.due_at = self.due_at.min(at.max(self.grace_until));
     }

@@ -13,8 +13,8 @@ use crate::macros::redacted_debug;
 use crate::wire::number::overlay::{CONTACTS, POSITION, REFUSE, ROLE};
 use crate::wire::{CborError, CborReader, CborWriter};
 
-/// Maximum number of members on a path from the root of the spanning tree, including both ends. Far
-/// above the depth of a tree with fan-out 8.
+/// Maximum number of members on the path from the spanning tree's root to a bot, including both.
+/// This is far above the depth of a tree with fan-out 8.
 pub const MAX_PATH_LEN: usize = 32;
 /// Maximum number of member addresses in one CONTACTS message.
 pub const MAX_CONTACTS: usize = 8;
@@ -53,18 +53,21 @@ impl fmt::Debug for ShortId {
     }
 }
 
-/// The role that one end of an overlay link has for the other end.
+/// The role that a bot has for a linked peer in the overlay, such as being its parent in the
+/// spanning tree or its mesh neighbour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// No overlay role. A link on which neither end has a role is short-lived and serves only peer
-    /// discovery.
+    /// The bot has no overlay role for its peer. If neither of two linked bots has one, their link
+    /// is temporary and serves only peer discovery.
     #[default]
     Discovery,
-    /// In hub mode, a standby parent that can replace the parent immediately.
+    /// The role of a backup parent in the spanning tree (hub mode), which can immediately replace a
+    /// failed parent.
     Standby,
-    /// In p2p mode, a mesh neighbour. This role is symmetric.
+    /// The role of a neighbour in the random mesh (p2p mode). Two linked bots always have this role
+    /// for each other.
     Mesh,
-    /// In hub mode, the parent in the spanning tree.
+    /// The role of a bot's parent in the spanning tree (hub mode).
     Parent,
 }
 
@@ -142,8 +145,8 @@ pub struct Position {
 }
 
 impl Position {
-    /// Returns `true` if two overlay positions have the same root heartbeat and tree path,
-    /// regardless of their free link slots.
+    /// Returns `true` if two bots' overlay position reports contain the same leader heartbeat and
+    /// spanning tree path. Their free connection capacity may differ.
     pub(super) fn has_same_route(&self, other: &Self) -> bool {
         self.heartbeat == other.heartbeat && self.path == other.path
     }
@@ -167,11 +170,11 @@ pub enum OverlayMessage {
     /// POSITION: reports the sender's partition, tree path and free capacity when a link opens and
     /// whenever they change.
     Position(Position),
-    /// ROLE: asks the receiver to act in this overlay role, such as parent or mesh neighbour, for
-    /// the sender from now on.
+    /// ROLE: asks the receiver to become the sender's parent, standby parent or mesh neighbour in
+    /// the overlay, or to give up such a role.
     Role(Role),
-    /// REFUSE: declines the overlay role, such as parent, that the receiver last asked the sender
-    /// to take.
+    /// REFUSE: the sender declines the receiver's latest request to become its parent, standby
+    /// parent or mesh neighbour.
     Refuse,
     /// CONTACTS: lists member addresses, starting with the sender's own if it has one.
     Contacts(Vec<Contact>),

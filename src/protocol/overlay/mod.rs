@@ -70,10 +70,12 @@ const POSITION_RATE: Rate = Rate {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Topology {
-    /// Hub mode: a spanning tree with standby parents.
+    /// The hub topology, in which the bots form a spanning tree and each keeps links to backup
+    /// (standby) parents.
     #[default]
     Hub,
-    /// P2p mode: a random mesh with four to six neighbours per member.
+    /// The peer-to-peer topology, in which the bots form a random mesh with four to six neighbours
+    /// each.
     PeerToPeer,
 }
 
@@ -87,10 +89,11 @@ pub struct OverlayConfig {
     /// The address at which other members can dial this bot, or `None` if it accepts no inbound
     /// links.
     pub address: Option<String>,
-    /// Maximum number of children in hub mode. 8 is typical, and 32 suits a dedicated hub.
+    /// Maximum number of children that this bot accepts in the spanning tree (hub mode). 8 is
+    /// typical, and 32 suits a dedicated hub.
     pub children: u8,
-    /// Members that are dialled first, and that may displace other inbound neighbours if no slot is
-    /// free.
+    /// Members that the overlay dials first. If this bot has no room for another neighbour, it may
+    /// drop an inbound neighbour in favour of one of these.
     pub preferred: BTreeSet<BotId>,
 }
 
@@ -116,7 +119,8 @@ impl OverlayConfig {
 pub enum DisconnectReason {
     /// A link that was opened only for peer discovery has served its purpose or timed out (N-6.1).
     DiscoveryDone,
-    /// The bot has too many neighbours, or needs the slot for another peer (N-5).
+    /// The overlay closes the link because the bot has too many neighbours, or needs room for
+    /// another peer (N-5).
     Full,
     /// The peer has repeatedly withheld broadcast messages (S-6.2).
     Withholding,
@@ -140,7 +144,8 @@ pub enum OverlayAction {
     /// The address book evicts unreachable members, so this is what merges partitions after a long
     /// separation.
     DialSilent {
-        /// Round-robin counter that selects one of the silent members, modulo their number.
+        /// Round-robin counter that selects the member to dial: it is taken modulo the number of
+        /// members without a recent status report.
         rotation: usize,
     },
     /// Close an overlay link.
@@ -190,8 +195,8 @@ pub struct Overlay {
     position_limit: TokenBucket,
     /// When this bot last sent or received a new broadcast message.
     last_broadcast_at: Option<Instant>,
-    /// When to send the announcement of this bot's overlay position that the rate limit deferred,
-    /// or `None` if none is pending.
+    /// When this bot will send its neighbours an update of its partition and tree path that the
+    /// rate limit has delayed, or `None` if no update is pending.
     announce_at: Option<Instant>,
     persist_at: Instant,
     outbox: VecDeque<OverlayAction>,
@@ -261,8 +266,8 @@ impl Overlay {
         }
     }
 
-    /// Initialises the counter for the heartbeats that this bot issues as overlay root to the Unix
-    /// time in minutes (N-1.2).
+    /// Initialises this bot's heartbeat counter to the Unix time in minutes. The counter numbers
+    /// the heartbeats that the bot issues while it is the overlay root (partition leader) (N-1.2).
     ///
     /// The counter then exceeds those of earlier incarnations, which peers may have marked as
     /// expired.
@@ -329,8 +334,8 @@ impl Overlay {
         }
     }
 
-    /// Handles a change of a link's Plumtree mode. Eager links are spared when excess links are
-    /// pruned (N-5.5).
+    /// Notes that a link switched between eager and lazy in Plumtree. When the overlay has too many
+    /// links, it prefers to close lazy ones (N-5.5).
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn handle_mode_changed(&mut self, link: LinkId, is_eager: bool) {
         let Some(state) = self.links.iter_mut().find(|state| state.link == link) else {
@@ -346,8 +351,8 @@ impl Overlay {
         }
     }
 
-    /// Handles the closing of a link, and selects a new parent in the spanning tree if the link led
-    /// to the current one (N-3.5).
+    /// Handles the closing of an overlay link. If the peer was this bot's parent in the spanning
+    /// tree, selects a new parent (N-3.5).
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn handle_link_down(&mut self, now: Instant, link: LinkId) {
         self.advance_time(now);
@@ -415,8 +420,8 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Adds a member's address from an authoritative source, such as its bot info, an invitation or
-    /// the owner.
+    /// Adds a member's address to the address book from a trusted source, such as the member's own
+    /// published metadata, an invitation or this bot's owner.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn add_contact(&mut self, now: Instant, contact: Contact) {
         self.advance_time(now);
@@ -435,7 +440,7 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Returns the configured maximum number of children in hub mode.
+    /// Returns the configured maximum number of this bot's children in the spanning tree.
     #[must_use]
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn max_children(&self) -> usize {
@@ -507,8 +512,8 @@ impl Overlay {
         self.partition.heartbeat.root
     }
 
-    /// Runs all due overlay timers, unless a local pause has suspended them, and sets the next
-    /// deadline.
+    /// Runs all overlay timers that are due and schedules the next wake-up. Timers are skipped for
+    /// a short time after the local process resumes from a pause.
     fn run_due_tasks(&mut self) {
         if !self.local_pause.in_pause_grace(self.now) {
             self.check_heartbeat();
@@ -583,8 +588,8 @@ impl Overlay {
         self.outbox.push_back(OverlayAction::Send { link, message });
     }
 
-    /// Advances the overlay's clock to `now`, never moving it backwards, and checks for a local
-    /// pause.
+    /// Advances the overlay's clock to `now`, never moving it backwards, and checks whether the
+    /// local process was paused in the meantime.
     fn advance_time(&mut self, now: Instant) {
         self.now = self.now.max(now);
         self.local_pause.observe_time(self.now);

@@ -24,8 +24,8 @@ pub(super) struct Partition {
     /// The highest heartbeat counter that this bot may have used as the overlay root (partition
     /// leader).
     local_count: u32,
-    /// The last heartbeat counter of each overlay root (partition leader) that has timed out. Only
-    /// a greater counter revives such a root, so replayed heartbeats cannot.
+    /// For each former partition leader (overlay root) that timed out, its last heartbeat counter.
+    /// Only a heartbeat with a greater counter revives that leader, so replays cannot.
     expired_roots: BTreeMap<BotId, u32>,
 }
 
@@ -48,8 +48,8 @@ impl Partition {
         (heartbeat.count == 0, heartbeat.root) < (self.heartbeat.count == 0, self.heartbeat.root)
     }
 
-    /// Returns `true` unless the overlay root (partition leader) that issued `heartbeat` has
-    /// already timed out at this or a later heartbeat counter (N-1.4).
+    /// Returns `true` if `heartbeat` shows that its issuer, a partition leader, is alive. That is
+    /// not so if the leader timed out after a heartbeat with this or a greater counter (N-1.4).
     pub(super) fn is_root_alive(&self, heartbeat: &RootHeartbeat) -> bool {
         self.expired_roots
             .get(&heartbeat.root)
@@ -78,8 +78,8 @@ impl Partition {
         self.expired_roots.retain(|root, _| members.contains(root));
     }
 
-    /// Makes this bot the overlay root (partition leader) and issues its next heartbeat, whose
-    /// counter is 0 if it has no neighbours (N-1.1).
+    /// Makes this bot the overlay root (partition leader) and issues a new heartbeat. The
+    /// heartbeat's counter is 0 if the bot has no neighbours (N-1.1).
     pub(super) fn become_root(&mut self, now: Instant, local_id: BotId, is_alone: bool) {
         if !is_alone {
             self.local_count = self.local_count.saturating_add(1);
@@ -88,8 +88,8 @@ impl Partition {
         self.updated_at = now;
     }
 
-    /// Ensures that the counter of this bot's next heartbeat exceeds `count`, which it may have
-    /// used before a restart (N-1.2).
+    /// Ensures that this bot's next heartbeat as partition leader has a counter above `count`, a
+    /// value that the bot may have used before a restart (N-1.2).
     pub(super) fn raise_counter(&mut self, count: u32) {
         self.local_count = self.local_count.max(count);
     }

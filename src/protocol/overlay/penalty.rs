@@ -1,5 +1,5 @@
-//! Replaces neighbours that withhold broadcast messages (S-6), and adopts peers that supply missing
-//! ones (N-6.5).
+//! Replaces overlay neighbours that fail to forward broadcast messages (S-6), and adopts as
+//! neighbours the peers that supply such missed messages (N-6.5).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -14,8 +14,8 @@ use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::time::Instant;
 
-/// Number of withheld messages at which a link is closed (S-6.2). A single offence may be a false
-/// positive.
+/// Number of times that a neighbour must be caught withholding a broadcast message before its link
+/// is closed (S-6.2). A single offence may be a false positive.
 const MAX_OFFENCES: u8 = 3;
 /// How long a peer that withheld a broadcast message is avoided as a parent in the spanning tree
 /// (S-6.1).
@@ -92,8 +92,8 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Handles the announcement of recent broadcast messages by the peer on a new link.
-    /// `has_missing` is `true` if this bot lacks some of them.
+    /// Handles a newly linked peer's list of recent broadcast message ids. `has_missing` is `true`
+    /// if this bot has not received some of those messages.
     ///
     /// If so, an outbound discovery link stays open to fetch them (N-6.4), unless this bot has no
     /// neighbours yet. If not, the peer confirms that the community is idle (N-7.1).
@@ -143,8 +143,8 @@ impl Overlay {
         }
     }
 
-    /// Adopts the peer on a discovery link as a neighbour, because it supplied a message that no
-    /// neighbour announced (N-6.5).
+    /// Makes a peer that was linked only for discovery a permanent neighbour, because it supplied a
+    /// broadcast message that no existing neighbour had announced (N-6.5).
     ///
     /// The existing neighbours may be partitioned or withholding, so the bot also looks for further
     /// ones.

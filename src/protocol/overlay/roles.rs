@@ -11,10 +11,11 @@ use super::message::{MAX_PATH_LEN, OverlayMessage, Position, Role, RootHeartbeat
 use super::{DisconnectReason, Overlay, OverlayAction, Topology};
 use crate::macros::debug;
 
-/// Maximum number of mesh neighbours, except while partitions merge (N-4).
+/// Maximum number of a bot's neighbours in the mesh overlay. It may be exceeded temporarily while
+/// network partitions merge (N-4).
 pub(super) const MAX_MESH_DEGREE: usize = 6;
-/// Time without a broadcast after which the overlay no longer spares eager Plumtree links when it
-/// closes excess links (N-5.5).
+/// When closing excess links, the overlay spares those in the Plumtree broadcast tree, unless there
+/// has been no broadcast for this long (N-5.5).
 const BROADCAST_IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 /// Maximum number of bots for which this bot is a standby parent in the spanning tree. Each bot
 /// needs three standby parents, so four leaves spare capacity (N-3.4).
@@ -51,8 +52,8 @@ impl Overlay {
         }
     }
 
-    /// Handles a request from the peer at `index` that this bot take an overlay role, such as
-    /// parent, and responds with REFUSE or POSITION (N-5.1).
+    /// Handles a request from the peer at `index` that this bot become its parent, standby parent
+    /// or mesh neighbour. Responds with a refusal or with this bot's overlay position (N-5.1).
     pub(super) fn handle_role(&mut self, index: usize, role: Role) {
         let is_refused = match role {
             Role::Discovery => false,
@@ -95,8 +96,8 @@ impl Overlay {
         }
     }
 
-    /// Handles the refusal by the peer at `index` of an overlay role, such as parent, by
-    /// withdrawing that role.
+    /// Handles the refusal of the peer at `index` to be this bot's parent, standby parent or mesh
+    /// neighbour, by no longer treating it as one.
     pub(super) fn handle_refuse(&mut self, index: usize) {
         let state = &mut self.links[index];
         let previous_role = core::mem::take(&mut state.role);
@@ -207,8 +208,8 @@ impl Overlay {
         self.announce_position(None);
     }
 
-    /// Returns the index of the neighbour that is best suited as this bot's parent in the spanning
-    /// tree, or `None` if none qualifies.
+    /// Selects the neighbour that is best suited to become this bot's parent in the spanning tree,
+    /// and returns its index, or `None` if none qualifies.
     ///
     /// Prefers peers without a penalty, then pinned links, then the better root (N-1.5), then the
     /// shorter path.
@@ -227,8 +228,8 @@ impl Overlay {
         ranked.max().map(|(_, index)| index)
     }
 
-    /// Returns `true` if the peer at `index` can become this bot's parent in the spanning tree: it
-    /// is a neighbour, its tree's root is alive, and no cycle would form (N-3.2).
+    /// Returns `true` if the peer at `index` can become this bot's parent in the spanning tree: the
+    /// peer is a neighbour, the root of its tree is alive, and no cycle would form (N-3.2).
     fn is_parent_candidate(&self, index: usize) -> bool {
         let state = &self.links[index];
         let is_descendant = state.is_descendant(ShortId::from(&self.local_id));
@@ -238,16 +239,16 @@ impl Overlay {
         state.is_neighbour() && !is_descendant && state.position.as_ref().is_some_and(is_usable)
     }
 
-    /// Returns `true` if the overlay root (partition leader) that a peer reports has not timed out,
-    /// or is that peer itself (N-1.4).
+    /// Returns `true` if the partition leader (overlay root) that a peer follows is considered
+    /// alive: either the leader has not timed out, or the peer is itself the leader (N-1.4).
     ///
     /// Without the second case, bots that have expired each other as roots would never reconnect.
     fn has_live_root(&self, state: &OverlayLink, position: &Position) -> bool {
         position.heartbeat.root == state.peer || self.partition.is_root_alive(&position.heartbeat)
     }
 
-    /// Handles a peer's new overlay position in p2p mode: adopts the peer as a mesh neighbour if
-    /// needed, and propagates its heartbeat if that is newer or from a preferred partition leader.
+    /// Handles a peer's position report in the mesh overlay: makes the peer a neighbour if needed,
+    /// and propagates the reported leader heartbeat if it is newer or its leader wins the election.
     fn handle_mesh_position(&mut self, index: usize) {
         let is_other_partition =
             self.is_other_partition(index) && self.used_slots() < 2 * MAX_MESH_DEGREE;
@@ -281,8 +282,8 @@ impl Overlay {
         }
     }
 
-    /// Closes one mesh link if this bot has more than [`MAX_MESH_DEGREE`], as it may after
-    /// partitions merge (N-5.5).
+    /// Closes one link if this bot has more than [`MAX_MESH_DEGREE`] neighbours in the mesh
+    /// overlay, which can happen after network partitions merge (N-5.5).
     ///
     /// Closes the oldest link, because a new one may be the only connection between two partitions.
     /// Spares pinned links, the first [`MIN_MESH_DEGREE`] outbound links, and eager links, unless
@@ -322,8 +323,9 @@ impl Overlay {
         }
     }
 
-    /// Handles a peer's new position in the spanning tree: follows or drops the peer if it is this
-    /// bot's parent, and otherwise may adopt it as parent or standby parent (N-3).
+    /// Handles a peer's report of its path in the spanning tree. If the peer is this bot's parent,
+    /// updates this bot's own path or leaves the parent. Otherwise considers the peer as a new
+    /// parent (N-3).
     fn handle_tree_position(&mut self, index: usize) {
         let local_id = ShortId::from(&self.local_id);
         let state = &self.links[index];
@@ -390,8 +392,8 @@ impl Overlay {
         self.announce_position(Some(index));
     }
 
-    /// Returns `true` if the peer at `index` is an ancestor of this bot and must be refused as a
-    /// child (N-3.3).
+    /// Returns `true` if the peer at `index` is an ancestor of this bot in the spanning tree, so
+    /// that accepting it as a child would form a cycle (N-3.3).
     ///
     /// If two bots choose each other as parent, the one with the lower id counts as the ancestor.
     fn is_ancestor(&self, index: usize) -> bool {
@@ -402,8 +404,9 @@ impl Overlay {
         self.position().path.contains(&ShortId::from(&state.peer))
     }
 
-    /// Returns `true` if there is room for the peer at `index` as a neighbour. If all link slots
-    /// are in use, tries to close an inbound link of lower priority (N-5.3).
+    /// Returns `true` if this bot can accept the peer at `index` as an overlay neighbour. If the
+    /// bot is at its neighbour limit, first tries to close an inbound link of lower priority
+    /// (N-5.3).
     fn make_room(&mut self, index: usize) -> bool {
         let state = &self.links[index];
         if self.capacity() == 0 {
@@ -437,8 +440,9 @@ impl Overlay {
         true
     }
 
-    /// Returns a peer's priority when peers compete for link slots: 1 for a member, plus 2 if it is
-    /// configured as preferred, as in Duniter's WS2P protocol (N-5.3).
+    /// Returns the priority that decides which peers stay connected when this bot is at its
+    /// neighbour limit: 1 for a member, plus 2 if it is configured as preferred, as in Duniter's
+    /// WS2P (N-5.3).
     fn weight(&self, state: &OverlayLink) -> u8 {
         u8::from(self.members.contains(&state.peer))
             + 2 * u8::from(self.config.preferred.contains(&state.peer))
@@ -458,7 +462,8 @@ impl Overlay {
         heartbeat.count > 0 && local.count > 0 && (heartbeat.root != local.root || is_late)
     }
 
-    /// Returns the normal maximum number of children or mesh neighbours.
+    /// Returns how many spanning tree children or mesh neighbours this bot normally accepts,
+    /// depending on the overlay topology.
     const fn capacity(&self) -> usize {
         match self.config.topology {
             // A bot without an address accepts no inbound links.
@@ -468,8 +473,8 @@ impl Overlay {
         }
     }
 
-    /// Returns the number of this bot's tree children and mesh neighbours, which occupy its link
-    /// slots.
+    /// Returns how many spanning tree children and mesh neighbours this bot has, which count
+    /// against its neighbour limit.
     fn used_slots(&self) -> usize {
         self.links
             .iter()
@@ -477,8 +482,8 @@ impl Overlay {
             .count()
     }
 
-    /// Announces this bot's overlay position to all neighbours except its parent and the link at
-    /// index `except` (N-2.4).
+    /// Sends this bot's partition, spanning tree path and free capacity to all neighbours, except
+    /// its parent and the neighbour at index `except` (N-2.4).
     ///
     /// If the rate limit is exhausted, defers the announcement until it allows one.
     pub(super) fn announce_position(&mut self, except: Option<usize>) {

@@ -9,7 +9,8 @@ use super::*;
 const SECOND: Duration = Duration::from_secs(1);
 const DAY_MS: i64 = 24 * 3_600 * 1_000;
 
-/// Starts `bots` bots in a binary tree with bot 0 at the root. Each bot dials its parent.
+/// Starts a gossip simulation of `bots` bots connected as a binary tree, with bot 0 at the root.
+/// Each bot dials its parent.
 fn tree(bots: usize, seed: u64) -> HeadsSim {
     let mut sim = HeadsSim::new(bots, seed);
     for bot in 1..bots {
@@ -240,8 +241,9 @@ fn different_member_list_emits_membership_mismatch() {
     assert_eq!(mismatches.collect::<Vec<_>>(), [id(2)]);
 }
 
-/// Applies `steps` to 12 bots under message loss, then heals the network and asserts that the
-/// tables converge. Returns the bytes sent and the final tables.
+/// Simulates gossip among 12 bots with message loss and the faults in `steps`, then heals the
+/// network and asserts that their status tables converge. Returns the bytes sent and the final
+/// tables.
 ///
 /// Each step is an action number and two operands below 12.
 fn run_random_faults(seed: u64, steps: &[(u8, usize, usize)]) -> (usize, Vec<Vec<[u8; HEAD_LEN]>>) {
@@ -301,8 +303,8 @@ fn run_random_faults(seed: u64, steps: &[(u8, usize, usize)]) -> (usize, Vec<Vec
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
-    /// Under random faults, HEAD versions never decrease, all bots' HEAD tables converge once the
-    /// faults stop, and a second run gives the same result.
+    /// Tests that under random faults no bot's stored status report (HEAD) goes back to an older
+    /// version, all tables converge once the faults stop, and the run is deterministic.
     #[test]
     fn head_tables_converge_under_random_faults(
         seed: u64,

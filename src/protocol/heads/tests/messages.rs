@@ -66,7 +66,8 @@ pub(super) fn any_message() -> impl Strategy<Value = HeadMessage> {
 }
 
 proptest! {
-    /// Every HEAD gossip message round-trips, and no other byte string decodes to the same message.
+    /// Tests that the encoding of gossip messages is canonical: every message round-trips, and no
+    /// other byte string decodes to the same message.
     #[test]
     fn message_encoding_is_canonical(
         message in any_message(),

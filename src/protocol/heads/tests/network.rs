@@ -34,7 +34,8 @@ pub(super) fn community() -> CommunityId {
     CommunityId::from_name("test")
 }
 
-/// Signs a HEAD for `bot`. `version` is the incarnation and the sequence number.
+/// Signs a test status report (HEAD) as the simulated `bot`. `version` is the incarnation number
+/// and the sequence number.
 pub(super) fn head(bot: usize, version: (u64, u32), state: &HeadState, time: u64) -> Head {
     let (incarnation, seq) = version;
     Head::sign(
@@ -47,7 +48,8 @@ pub(super) fn head(bot: usize, version: (u64, u32), state: &HeadState, time: u64
     )
 }
 
-/// Returns `head` as its author sends it, with no hops and no age.
+/// Wraps a test status report (HEAD) for gossip as its author would send it, with a hop count and
+/// age of zero.
 pub(super) fn relayed(head: &Head) -> RelayedHead {
     RelayedHead {
         hops: 0,
@@ -176,7 +178,8 @@ impl HeadsSim {
         self.bots[bot].heads.as_mut().expect("bot is down")
     }
 
-    /// Calls `f` on the state machine of `bot`, and then executes the resulting actions.
+    /// Calls `f` on the gossip state machine of the simulated `bot`, and then executes the output
+    /// actions that result.
     pub(super) fn with<R>(&mut self, bot: usize, f: impl FnOnce(&mut Heads, Now) -> R) -> R {
         let now = self.clock(bot);
         let result = f(self.heads(bot), now);
@@ -196,7 +199,8 @@ impl HeadsSim {
         entries.map(|entry| *entry.head.as_bytes()).collect()
     }
 
-    /// Returns `true` if all running bots have the same HEAD table, and it has `members` entries.
+    /// Returns `true` if all running simulated bots hold the same status reports (HEADs), and there
+    /// are exactly `members` reports.
     pub(super) fn tables_agree(&self, members: usize) -> bool {
         let running = (0..self.bots.len()).filter(|bot| self.net.is_up(*bot));
         let mut tables = running.map(|bot| self.table(bot));

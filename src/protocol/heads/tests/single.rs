@@ -17,8 +17,8 @@ fn now(ms: u64) -> Now {
     }
 }
 
-/// Creates the HEAD gossip state machine of bot 0 in a community of eight, linked to bots 1 and 2
-/// by links 1 and 2, with its initial output drained.
+/// Creates the gossip state machine under test, for bot 0 in a community of eight. Its neighbours
+/// are bots 1 and 2, on links 1 and 2, and its initial output is already drained.
 fn bot() -> (Heads, Arc<CountingCrypto>) {
     let crypto = Arc::new(CountingCrypto::default());
     let mut heads = Heads::new(
@@ -38,8 +38,8 @@ fn bot() -> (Heads, Arc<CountingCrypto>) {
     (heads, crypto)
 }
 
-/// Drains all output, and returns the sent messages with their link numbers, and the emitted
-/// events.
+/// Drains the gossip state machine under test. Returns the messages that it sent, each with its
+/// link number, and the events that it emitted.
 fn drain(heads: &mut Heads) -> (Vec<(u64, HeadMessage)>, Vec<HeadEvent>) {
     let (mut sent, mut events) = (Vec::new(), Vec::new());
     while let Some(action) = heads.poll() {
@@ -57,7 +57,8 @@ fn drain(heads: &mut Heads) -> (Vec<(u64, HeadMessage)>, Vec<HeadEvent>) {
     (sent, events)
 }
 
-/// Delivers one HEADS message with the HEADs in `sent` on link `from` at time `ms`.
+/// Delivers the status reports (HEADs) in `sent` to the state machine under test, as one message on
+/// link `from`, `ms` milliseconds into the test.
 fn receive(
     heads: &mut Heads,
     ms: u64,
@@ -548,8 +549,8 @@ fn bot_info_request_is_retried_on_other_links_with_backoff() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
-    /// The HEAD table does not depend on the order, duplication or hop counts of received HEADs,
-    /// and each accepted HEAD is verified exactly once.
+    /// Tests that the table of status reports (HEADs) does not depend on their delivery order,
+    /// duplication or hop counts, and that each accepted report's signature is verified once.
     #[test]
     fn head_table_converges_regardless_of_delivery_order(
         sent in prop::collection::vec((1_usize..8, 0_u64..3, 1_u32..4), 1..12),
@@ -585,8 +586,8 @@ proptest! {
         prop_assert_eq!(&tables[0], &tables[1]);
     }
 
-    /// The response to an arbitrary HEAD gossip message is bounded by a multiple of its size plus a
-    /// constant.
+    /// Tests that gossip cannot be used for amplification: the response to any message is at most a
+    /// multiple of the message's size plus a constant.
     #[test]
     fn response_amplification_is_bounded(
         messages in prop::collection::vec(messages::any_message(), 1..40),

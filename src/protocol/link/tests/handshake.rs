@@ -33,8 +33,9 @@ fn handshake_opens_link_in_four_messages() {
 
 #[test]
 fn handshake_fails_on_any_flipped_bit() {
-    /// Runs a handshake with one bit of one flight flipped, and returns the receiver's close
-    /// reason, or `None` if `bit` is beyond the flight.
+    /// Runs a test handshake in which one bit of one handshake message is flipped in transit.
+    /// Returns why the receiver closed the link, or `None` if the message is too short to have that
+    /// bit.
     fn altered(flight_index: usize, bit: usize) -> Option<CloseReason> {
         let (mut client, mut server) = new_pair();
         for flight in 0..=flight_index {

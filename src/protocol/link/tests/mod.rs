@@ -58,8 +58,8 @@ fn new_pair() -> (Link, Link) {
     (client_of(config(1), config(2).id()), server_of(config(2)))
 }
 
-/// Passes `bytes` to `link`, admitting every client, and returns the events that the link reports,
-/// except `NeedMore`.
+/// Feeds received `bytes` to the link under test, and returns the events that it reports, except
+/// `NeedMore`. If the link is a server, it admits every client.
 fn feed(link: &mut Link, now: Instant, bytes: &[u8]) -> Vec<LinkStep> {
     let (mut input, mut steps) = (bytes, Vec::new());
     loop {
@@ -79,7 +79,8 @@ fn feed(link: &mut Link, now: Instant, bytes: &[u8]) -> Vec<LinkStep> {
     }
 }
 
-/// Runs a handshake until the client has written ACK and CHALLENGE, and returns them undelivered.
+/// Runs a test handshake until the client has produced its authentication (ACK) and challenge
+/// string, and returns those bytes without delivering them to the server.
 fn third_flight(client: &mut Link, server: &mut Link) -> Bytes {
     let connect = client.take_output();
     feed(server, T0, &connect);
@@ -103,8 +104,8 @@ fn open_pair() -> (Link, Link) {
     (client, server)
 }
 
-/// Exchanges output between two link ends until both are idle, and returns the events that each
-/// reported.
+/// Passes bytes back and forth between a test client and server until neither has more to send, and
+/// returns the events that each reported.
 fn exchange(a: &mut Link, b: &mut Link, now: Instant) -> (Vec<LinkStep>, Vec<LinkStep>) {
     let (mut to_a, mut to_b) = (Vec::new(), Vec::new());
     while a.output_len() + b.output_len() > 0 {
@@ -116,8 +117,8 @@ fn exchange(a: &mut Link, b: &mut Link, now: Instant) -> (Vec<LinkStep>, Vec<Lin
     (to_a, to_b)
 }
 
-/// Runs a handshake up to the given flight, and returns the client, the server and the flight's
-/// undelivered bytes.
+/// Runs a test handshake until the handshake message with index `flight_index` is ready to send.
+/// Returns the client, the server and that message's undelivered bytes.
 ///
 /// Flights 0 to 3 are CONNECT to OK, and flight 4 is the client's first message.
 fn before_flight(flight_index: usize) -> (Link, Link, Bytes) {

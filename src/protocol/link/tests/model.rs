@@ -18,15 +18,18 @@ use crate::crypto::InsecureCrypto;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum LinkActor {
-    /// The client end of the link that the honest member Ann opens to Bob in the handshake model.
+    /// An actor in the handshake model check: the honest client Ann, who connects to the server
+    /// Bob.
     Ann,
     /// The first of two connections that the honest server Bob has accepted in the handshake model.
     Bob,
     /// The second connection that the honest server Bob has accepted in the handshake model.
     SecondBob,
-    /// The attacker Mallory, a non-member, dialling the honest server Bob with his own key.
+    /// An actor in the handshake model check: the attacker Mallory, a non-member, who connects to
+    /// the honest server Bob using Mallory's own key.
     MalloryClient,
-    /// The attacker Mallory, accepting a connection at the address of the honest server Bob.
+    /// An actor in the handshake model check: the attacker Mallory, who poses as a server at the
+    /// address of the honest server Bob.
     MalloryServer,
 }
 
@@ -42,7 +45,8 @@ fn identity(name: u8) -> Identity {
     Identity::from_seed([name; 32])
 }
 
-/// The ids of Ann, Bob and Mallory, cached because deriving an id costs a scalar multiplication.
+/// The bot ids of the handshake model's client Ann, server Bob and attacker Mallory. They are
+/// cached because deriving an id costs a scalar multiplication.
 static IDS: LazyLock<[BotId; 3]> =
     LazyLock::new(|| [ANN, BOB, MALLORY].map(|name| identity(name).id()));
 
@@ -54,7 +58,8 @@ const ANN: u8 = 1;
 const BOB: u8 = 2;
 const MALLORY: u8 = 3;
 
-/// Interns frames, so that equal bytes have the same number.
+/// Assigns a number to each distinct handshake frame, so that the model checker's states can refer
+/// to frames compactly.
 #[derive(Debug, Default)]
 struct Frames {
     bytes: Vec<Vec<u8>>,
@@ -71,18 +76,20 @@ impl Frames {
     }
 }
 
-/// The observable state of a link after it has received a sequence of frames.
+/// What the handshake model checker can observe about one participant after delivering a sequence
+/// of frames to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct LinkOutcome {
     open: Option<(BotId, [u8; 32])>,
     closed: Option<CloseReason>,
-    /// The interned numbers of the frames that the link has sent.
+    /// The frames that a participant in the handshake model has sent, each identified by its number
+    /// in the model's frame table.
     sent: Vec<usize>,
     received: Vec<Vec<u8>>,
 }
 
-/// The frames that a link has received. A frame that closed the link is replaced by the close
-/// reason.
+/// The frames that a participant in the handshake model has received. If a frame closed the link,
+/// the close reason is stored instead of that frame.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 struct LinkHistory {
     frames: Vec<usize>,
@@ -98,7 +105,8 @@ struct Deliver {
     to: LinkActor,
 }
 
-/// A deliberately removed safeguard, which the model checker must detect.
+/// A security check that a test deliberately removes from the handshake, to show that the model
+/// checker finds the resulting attack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InjectedFault {
     None,
@@ -115,12 +123,15 @@ enum InjectedFault {
 struct LinkModel {
     fault: InjectedFault,
     real_crypto: bool,
-    /// The maximum number of closed links in an explored state, which bounds the state space.
+    /// The maximum number of closed links in any state that the handshake model checker explores,
+    /// which bounds the state space.
     max_closed: usize,
-    /// The frames that the attacker has in the initial state.
+    /// The handshake frames that the modelled attacker already knows, and can replay, when model
+    /// checking starts.
     initial_frames: Vec<usize>,
     frames: Mutex<Frames>,
-    /// Memoised outcomes for each actor, keyed by the sequence of received frames.
+    /// The model checker's cache of how each handshake participant reacts, keyed by the sequence of
+    /// frames delivered to it.
     cache: [Mutex<HashMap<Vec<usize>, Arc<LinkOutcome>>>; ACTORS.len()],
 }
 
@@ -210,7 +221,8 @@ impl LinkModel {
         )
     }
 
-    /// Runs the real link of `actor` on the `delivered` frames and returns its outcome, memoised.
+    /// Feeds the `delivered` frames to the real link implementation of a participant in the
+    /// handshake model, and returns the resulting observable state. Results are cached.
     fn outcome(&self, actor: LinkActor, delivered: &[usize]) -> Arc<LinkOutcome> {
         let cache = &self.cache[actor as usize];
         if let Some(cache) = cache.lock().expect("mutex is not poisoned").get(delivered) {
@@ -289,7 +301,8 @@ impl LinkModel {
         self.outcome(actor, &state.0[actor as usize].frames)
     }
 
-    /// Returns all frames that the attacker can deliver in `state`.
+    /// Returns all handshake frames that the modelled network attacker knows in `state`, and can
+    /// therefore deliver to any participant.
     fn on_the_wire(&self, state: &ModelState) -> Vec<usize> {
         let mut frames = self.initial_frames.clone();
         for actor in ACTORS {

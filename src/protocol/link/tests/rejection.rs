@@ -207,8 +207,8 @@ fn cleartext_refusal_is_accepted_only_before_key_exchange() {
     );
 }
 
-/// Completes the handshake up to ACK, sends `text` as the challenge string, and returns the events
-/// that the server reports.
+/// Runs a test handshake in which the client authenticates correctly and then sends `text` as its
+/// challenge string. Returns the events that the server reports.
 fn server_steps_for_challenge(text: &[u8]) -> Vec<LinkStep> {
     let (mut client, mut server) = new_pair();
     let ack = third_flight(&mut client, &mut server);
@@ -270,7 +270,8 @@ fn encrypted_refusal_reaches_client_and_is_as_long_as_acceptance() {
     assert!(server.is_closed());
 }
 
-/// Adds the group order to the signature's s, which gives a non-canonical form of the same scalar.
+/// Makes an Ed25519 signature non-canonical for a malleability test, by adding the group order to
+/// its scalar `s`.
 fn add_group_order(signature: &mut [u8; 64]) {
     let order = [
         0xed, 0xd3, 0xf5, 0x5c, 0x1a, 0x63, 0x12, 0x58, 0xd6, 0x9c, 0xf7, 0xa2, 0xde, 0xf9, 0xde,
@@ -284,8 +285,8 @@ fn add_group_order(signature: &mut [u8; 64]) {
     }
 }
 
-/// Returns a configuration that claims `id`, signs with its own key, and passes signatures through
-/// `corrupt`.
+/// Returns the handshake configuration of a simulated impostor, which claims to be `id`, signs with
+/// a different key, and passes each signature through `corrupt`.
 fn forging_config(id: [u8; 32], corrupt: fn(&mut [u8; 64])) -> Arc<HandshakeConfig> {
     let community = CommunityId::from_name("test");
     let mut config = HandshakeConfig::new(

@@ -1,4 +1,5 @@
-//! Tests of whole overlays: formation, repair after crashes and partitions, and withholding.
+//! Tests of simulated overlay networks: their formation, their repair after crashes and partitions,
+//! and their reaction to bots that withhold broadcasts.
 
 use core::ops::{Range, RangeInclusive};
 
@@ -11,7 +12,7 @@ use crate::protocol::broadcast::PlumtreeMessage;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Crashes `count` distinct bots in a simulated overlay of 40.
+/// Crashes `count` distinct bots in a simulated overlay network of 40 bots.
 fn crash_bots(sim: &mut OverlaySim, count: usize, seed: u64) {
     for index in 0..count {
         sim.crash((index * 7 + seed as usize) % 40);
@@ -109,7 +110,8 @@ fn publish_posts(sim: &mut OverlaySim, numbers: RangeInclusive<u64>) -> BTreeSet
     core::mem::take(&mut sim.accused)
 }
 
-/// Makes `bot` drop the outgoing messages for which `is_withheld` returns `true`.
+/// Simulates a withholding attack, by making `bot` drop the outgoing messages for which
+/// `is_withheld` returns `true`.
 fn withhold(sim: &mut OverlaySim, bot: usize, is_withheld: fn(&Message) -> bool) {
     sim.net.set_interceptor(
         bot,
@@ -117,7 +119,8 @@ fn withhold(sim: &mut OverlaySim, bot: usize, is_withheld: fn(&Message) -> bool)
     );
 }
 
-/// Returns hub mode for even seeds, and p2p mode for odd ones.
+/// Selects the overlay topology for a randomised test: the spanning tree for even seeds, and the
+/// mesh for odd ones.
 fn topology_for(seed: u64) -> Topology {
     if seed.is_multiple_of(2) {
         Topology::Hub

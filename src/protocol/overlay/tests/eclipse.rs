@@ -1,9 +1,10 @@
-//! Tests of the probing that starts when broadcasts stop arriving.
+//! Tests of eclipse attack detection, in which a bot probes other members when broadcasts stop
+//! arriving.
 
 use super::*;
 
-/// Feeds a bot one broadcast per second for 100 s, then none for 240 s, and returns the seconds
-/// into that gap at which it dialled.
+/// Simulates a possible eclipse attack: a bot receives one broadcast per second for 100 s, and then
+/// none for 240 s. Returns when it dialled other members, in seconds since the broadcasts stopped.
 ///
 /// Each dialled peer reports `has_missing`, or announces nothing if that is `None`.
 fn discovery_times(has_missing: Option<bool>) -> Vec<u64> {

@@ -27,7 +27,8 @@ const fn secs(secs: u64) -> Instant {
     Instant::from_millis(secs * 1_000)
 }
 
-/// Creates the overlay state machine of member `index`, whose address is that index as text.
+/// Creates the overlay state machine of the test member with number `index`. The member's network
+/// address is that number as a string.
 fn machine(index: usize, topology: Topology, members: &Arc<BTreeSet<BotId>>, seed: u64) -> Overlay {
     let mut rng_seed = [0; 32];
     rng_seed[..8].copy_from_slice(&(seed << 16 | index as u64).to_be_bytes());

@@ -1,4 +1,5 @@
-//! Runs an overlay and a Plumtree instance per bot on the test network, wired as a node wires them.
+//! A network simulation for overlay tests, in which each bot runs an overlay and a Plumtree state
+//! machine, connected to each other as in a real node.
 
 use alloc::collections::BTreeMap;
 
@@ -7,7 +8,8 @@ use interbot_testkit::network::{Input, Link, LinkConfig, Payload, Simulation, Te
 use super::*;
 use crate::protocol::broadcast::{MessageId, Plumtree, PlumtreeAction, PlumtreeMessage};
 
-/// How long it takes to notice that a peer has crashed, or that a dialled bot is down.
+/// How long a simulated bot takes to notice that a peer has crashed, or that a bot it is dialling
+/// is down.
 const FAILURE_DETECTION: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +22,8 @@ pub(super) enum Message {
 
 impl Payload for Message {}
 
-/// The completion of a [`Dial`](OverlayAction::Dial) or [`Close`](OverlayAction::Close) action.
+/// A simulation event that reports the result of an overlay's request to
+/// [open](OverlayAction::Dial) or [close](OverlayAction::Close) a connection.
 #[derive(Debug)]
 pub(super) enum Completion {
     Dialled { peer: usize },
@@ -31,7 +34,7 @@ pub(super) enum Completion {
 pub(super) struct Bot {
     pub(super) overlay: Overlay,
     plumtree: Plumtree,
-    /// The numbers of the posts that the bot has received or published.
+    /// The numeric ids of the test posts that this simulated bot has received or published.
     pub(super) received: BTreeSet<u64>,
 }
 
@@ -109,8 +112,8 @@ impl Simulation for OverlaySim {
 }
 
 impl OverlaySim {
-    /// Starts `count` bots in `groups` groups that do not know of each other. Bot `n` is in group
-    /// `n % groups`, and knows the address of one earlier bot in that group.
+    /// Starts an overlay simulation of `count` bots, split into `groups` partitions that do not
+    /// know of each other. Bot `n` is in partition `n % groups`, and knows one earlier bot there.
     pub(super) fn new(topology: Topology, count: usize, groups: usize, seed: u64) -> Self {
         let members = members(count);
         let bots = (0..count).map(|bot| Bot {
@@ -137,7 +140,7 @@ impl OverlaySim {
         Instant::ZERO + self.net.now()
     }
 
-    /// Gives `bot` the address of `other`.
+    /// Adds the address of the simulated bot `other` to the address book of `bot`.
     pub(super) fn add_contact(&mut self, bot: usize, other: usize) {
         let now = self.now();
         self.bots[bot].overlay.add_contact(now, contact(other, 1));
@@ -158,7 +161,8 @@ impl OverlaySim {
         overlays.filter(|(bot, _)| self.net.is_up(*bot))
     }
 
-    /// Returns the number of connected components that the neighbour links form.
+    /// Returns the number of connected components in the graph of the simulated bots and their
+    /// overlay neighbour links.
     pub(super) fn components(&self) -> usize {
         let mut visited = BTreeSet::new();
         let mut components = 0;
@@ -209,7 +213,8 @@ impl OverlaySim {
         }
     }
 
-    /// Opens a link, unless `peer` has crashed or either side already has a link to the other.
+    /// Completes a simulated dial by opening a link from `bot` to `peer`, unless `peer` has crashed
+    /// or the two are already linked.
     fn complete_dial(&mut self, bot: usize, peer: usize) {
         let has_link =
             |a: usize, b: usize| self.bots[a].overlay.peers().any(|other| other == id(b));

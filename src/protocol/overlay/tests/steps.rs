@@ -22,8 +22,8 @@ fn send(link: LinkId, message: OverlayMessage) -> OverlayAction {
     OverlayAction::Send { link, message }
 }
 
-/// Returns the overlay position that member `index` reports in hub mode while it has no neighbours
-/// and is the root of its own tree.
+/// Returns the overlay position report of the test member `index` while it has no neighbours, and
+/// is therefore the root of a spanning tree that contains only itself.
 fn alone(index: usize, free_slots: u8) -> Position {
     Position {
         heartbeat: RootHeartbeat::new(id(index), 0),
@@ -574,8 +574,8 @@ fn overlay_root_is_abandoned_when_removed_from_members() {
     assert_eq!(ann.root(), id(0));
 }
 
-/// Creates an overlay state machine whose parent in the spanning tree is the test member Bob, in
-/// the partition that `heartbeat` identifies.
+/// Creates an overlay state machine for tests that has already joined the spanning tree as a child
+/// of the test member Bob. `heartbeat` is the heartbeat of that tree's root.
 fn child_of_bob(index: usize, members: &Arc<BTreeSet<BotId>>, heartbeat: RootHeartbeat) -> Overlay {
     let mut ann = machine(index, Topology::Hub, members, 0);
     ann.handle_link_up(secs(1), BOB, id(1), true, false);
