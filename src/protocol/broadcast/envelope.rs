@@ -23,7 +23,7 @@ const BROADCAST_RATE: Rate = Rate {
 /// Number of recently sent command messages that are remembered in order to recognise when this bot
 /// is retransmitting one.
 ///
-/// Equals the maximum number of pending command calls.
+/// This equals the maximum number of command calls that can be in progress.
 const MAX_TRACKED_SENDS: usize = 256;
 
 /// The anti-replay window and rate limit for the envelopes (signed command messages) that one

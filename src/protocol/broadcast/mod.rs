@@ -54,7 +54,8 @@ use crate::time::{Instant, Now};
 /// Replay limit for envelopes (signed command messages): one is dropped if its author has published
 /// more than this many status reports (HEADs) since signing it (S-7.2).
 ///
-/// Six HEADs take about half an hour, or a few seconds if the author's state changes constantly.
+/// An author publishes six status reports in about half an hour, or in a few seconds if its state
+/// changes constantly.
 const MAX_HEAD_LAG: u32 = 6;
 
 /// An output of [`Broadcast`]. The enum is exhaustive because the caller must handle every variant.
@@ -416,7 +417,8 @@ impl Broadcast {
 
     /// Stops requesting messages that were broadcast before this bot started (S-9).
     ///
-    /// Call this after state loss, when the delivery cursors cannot prevent a second delivery.
+    /// Call this after losing stored state, when the bot no longer knows which posts it has already
+    /// delivered.
     pub fn skip_backlog(&mut self, now: Instant) {
         self.plumtree.skip_backlog(now);
     }
@@ -436,8 +438,8 @@ impl Broadcast {
     /// Returns the next post to send on `link` from this bot's backlog of posts that no link has
     /// carried yet, or `None` if there is none.
     ///
-    /// Backlog posts are local posts that were never sent and are too old to be announced by IHAVE,
-    /// so no neighbour would request them (P-5).
+    /// The backlog holds only posts that are too old to be announced to a new neighbour, so no
+    /// neighbour would request them (P-5).
     pub fn next_message(&mut self, now: Instant, link: LinkId) -> Option<Post> {
         let member_link = self.links.get_mut(&link)?;
         let post = self

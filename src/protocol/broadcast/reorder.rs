@@ -15,7 +15,8 @@ use crate::time::Instant;
 /// Limit for one author's buffered out-of-order posts. Above it, the buffer stops waiting for that
 /// author's oldest missing posts.
 ///
-/// The count matches the ids announced on a new link, and the size is half of Plumtree's cache.
+/// The post count equals the number of ids that Plumtree announces on a new link, and the byte
+/// limit is half of Plumtree's cache size.
 const MAX_BUFFERED_PER_AUTHOR: Usage = Usage {
     posts: 512,
     bytes: 2 << 20,
@@ -73,8 +74,8 @@ struct AuthorGap {
 
 /// Per-author FIFO reorder buffer for received posts (P-7).
 ///
-/// Holds each post until its predecessors have arrived or timed out, and then until its author's
-/// delivery cursor is durable.
+/// Holds each post until its author's earlier posts have arrived or timed out, and then until
+/// storage has durably marked it as delivered.
 pub struct ReorderBuffer {
     pub(super) cursors: DeliveryCursors,
     /// Posts that are waiting for an earlier post of the same author.
@@ -119,8 +120,8 @@ impl ReorderBuffer {
     /// Buffers a post that was classified as [new](super::PostVerdict::New) and arrived on link
     /// `from`.
     ///
-    /// [`ReorderBuffer::finish_write`] yields the post once it is in order and
-    /// its cursor is durable.
+    /// [`ReorderBuffer::finish_write`] yields the post once it is in order and durably marked as
+    /// delivered.
     pub fn insert(&mut self, now: Instant, from: LinkId, post: Post) {
         let (id, author) = (post.id(), post.id().author);
         let received = ReceivedPost {
@@ -214,8 +215,8 @@ impl ReorderBuffer {
     /// Returns `true` if the received post `id` can be delivered without waiting for an earlier
     /// post of the same author.
     ///
-    /// That includes sequence number 1, with which an author restarts after losing its stored
-    /// state.
+    /// A post with sequence number 1 never waits, because an author starts again from 1 after
+    /// losing its stored state.
     fn is_next(&self, id: &PostId) -> bool {
         id.seq == 1
             || self

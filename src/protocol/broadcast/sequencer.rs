@@ -103,9 +103,9 @@ impl PostSequencer {
 
     /// Returns the Plumtree message id of a local post.
     ///
-    /// A recording does not contain local signatures, but recorded GRAFTs refer to their prefixes.
-    /// The id is therefore passed through the crypto provider like random bytes, so that a replay
-    /// can restore it.
+    /// A recording of a run omits this bot's signatures, from which the id is derived, but recorded
+    /// GRAFT requests contain such ids. The id is therefore passed through the crypto provider like
+    /// random bytes, so that a replay can restore it.
     pub(super) fn own_message_id(&self, post: &Post) -> MessageId {
         let mut signature = *post.signature();
         self.crypto.observe_random(&mut signature[..8]);

@@ -95,7 +95,8 @@ impl Commands {
     /// deduplication table.
     ///
     /// Returns `None` if a response has been queued. Otherwise returns a status that is safe to
-    /// send without storing it, because it is not final or follows from the stored horizon.
+    /// send without persisting it, because it is not final or can be derived again from the stored
+    /// state.
     fn handle_new_call(&mut self, from: BotId, call: &Call) -> Option<CallStatus> {
         // K-2: the call may have run and been evicted.
         if call.expires_at() <= self.dedup.horizon(&from) {

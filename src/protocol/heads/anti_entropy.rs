@@ -217,7 +217,8 @@ impl Heads {
 
     /// Queues the status reports (HEADs) of the members at `indices` for sending on the link `to`.
     ///
-    /// Above [`MAX_HEADS_PER_RESPONSE`], queues a random subset followed by DIGEST (H-11.3).
+    /// If there are more than [`MAX_HEADS_PER_RESPONSE`], queues a random subset, followed by a
+    /// digest that starts another anti-entropy round for the rest (H-11.3).
     pub(super) fn send_heads(&mut self, to: LinkId, mut indices: Vec<MemberIndex>) {
         let is_truncated = indices.len() > MAX_HEADS_PER_RESPONSE;
         if is_truncated {

@@ -51,8 +51,8 @@ pub(super) struct LocalHead {
     /// Ranges of status report (HEAD) versions that this bot never signed, according to its stored
     /// state. Receiving an own report with such a version proves a storage rollback.
     ///
-    /// A valid HEAD in one of them proves a rollback. The ranges are persisted so that the
-    /// detection survives a run without any link (H-13.2).
+    /// The ranges are persisted, so that a rollback is still detected if the bot restarts before it
+    /// has connected to anyone (H-13.2).
     unknown_ranges: Vec<Range<HeadVersion>>,
     /// When this bot stops checking for a rollback of its stored state, or `None` if no neighbour
     /// has sent a message yet.
@@ -75,8 +75,8 @@ impl LocalHead {
     /// Creates the state of this bot's own status report (HEAD), with an incarnation number above
     /// the one saved in `stored`. An unreadable storage item counts as absent.
     ///
-    /// The item holds the last version, then the start and end of each unknown range, then one
-    /// extra byte if a rollback was detected.
+    /// The item holds the last signed version, then the start and end of each range of versions
+    /// that the bot never signed, then one extra byte if a storage rollback was detected.
     pub(super) fn new(id: &BotId, now: Now, stored: Option<&Bytes>) -> Self {
         let now_secs = now.wall.0 / 1000;
         let body =

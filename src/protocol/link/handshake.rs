@@ -432,8 +432,9 @@ impl ConnectReceived {
     /// Validates the client's first handshake message, CONNECT, without any public-key operation
     /// (rule L-17).
     ///
-    /// After an outer error the server closes silently. After an inner error it sends a cleartext
-    /// KO with that code, because the client has shown that it knows the community id.
+    /// If the outer `Result` is an error, the server closes the link silently. If the inner one is,
+    /// the server sends a cleartext refusal (KO) with that code, because the client has shown that
+    /// it knows the community id.
     pub(super) fn handle_connect(
         config: &HandshakeConfig,
         binding: &ChannelBinding,

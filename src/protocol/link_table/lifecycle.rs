@@ -59,8 +59,8 @@ impl LinkTable {
     /// Adds `peer` to the peers that the node must stay connected to. The node dials it now, and
     /// again whenever the link is lost.
     ///
-    /// For an existing target this updates the address and cancels any backoff. A new target is
-    /// rejected if `capacity`, the result of checking the output queue, is an error.
+    /// If `peer` was already added, this updates its address and cancels any backoff. Otherwise the
+    /// call fails if `capacity`, the result of checking for room in the output queue, is an error.
     pub(crate) fn add_target(
         &mut self,
         now: Instant,
@@ -115,7 +115,7 @@ impl LinkTable {
     /// If the node must stay connected to the peer of link `id`, counts this link as that
     /// connection, whichever side opened it, so that the peer is not redialled.
     ///
-    /// The target's previous link can then close without causing a redial.
+    /// A previous link to the peer can then close without causing a redial.
     pub(crate) fn bind_target(&mut self, id: LinkId) {
         // An inbound applicant link does not satisfy a dial target.
         let entry = self

@@ -130,7 +130,7 @@ impl SendQueue {
     /// Returns `true` if the peer read too few bytes from the send queue during a whole stall
     /// detection interval (rule P-11).
     ///
-    /// Starts the next period if the current one has ended.
+    /// Starts the next interval if the current one has ended.
     pub(crate) fn is_stalled(&mut self, now: Instant, limits: &Limits) -> bool {
         let Some(since) = self
             .queued_since

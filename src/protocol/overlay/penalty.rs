@@ -51,8 +51,8 @@ impl PenalizedPeers {
 impl Overlay {
     /// Penalizes the peer on `link`, which has withheld a broadcast message `offences` times (S-6).
     ///
-    /// The peer is avoided as a parent for an hour, and the third offence closes the link. Pinned
-    /// links are exempt.
+    /// The peer is avoided as a spanning tree parent for an hour, and the third offence closes the
+    /// link. Links that the host requested are exempt.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn handle_withholding(&mut self, now: Instant, link: LinkId, offences: u8) {
         self.advance_time(now);
@@ -95,8 +95,9 @@ impl Overlay {
     /// Handles a newly linked peer's list of recent broadcast message ids. `has_missing` is `true`
     /// if this bot has not received some of those messages.
     ///
-    /// If so, an outbound discovery link stays open to fetch them (N-6.4), unless this bot has no
-    /// neighbours yet. If not, the peer confirms that the community is idle (N-7.1).
+    /// If messages are missing, an outbound link for peer discovery stays open to fetch them
+    /// (N-6.4), unless this bot has no neighbours yet. Otherwise the peer counts as evidence that
+    /// this bot is not being eclipsed (N-7.1).
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn handle_backlog_announced(
         &mut self,

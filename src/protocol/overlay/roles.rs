@@ -211,8 +211,8 @@ impl Overlay {
     /// Selects the neighbour that is best suited to become this bot's parent in the spanning tree,
     /// and returns its index, or `None` if none qualifies.
     ///
-    /// Prefers peers without a penalty, then pinned links, then the better root (N-1.5), then the
-    /// shorter path.
+    /// Prefers peers that have not withheld broadcasts, then links that the host requested, then
+    /// the tree whose root wins the leader election (N-1.5), then the shorter path to the root.
     pub(super) fn best_standby(&self) -> Option<usize> {
         let rank = |index: usize| {
             let (state, position) = (&self.links[index], self.links[index].position.as_ref()?);
@@ -242,7 +242,8 @@ impl Overlay {
     /// Returns `true` if the partition leader (overlay root) that a peer follows is considered
     /// alive: either the leader has not timed out, or the peer is itself the leader (N-1.4).
     ///
-    /// Without the second case, bots that have expired each other as roots would never reconnect.
+    /// Without the second case, two leaders that have each timed out the other would never
+    /// reconnect.
     fn has_live_root(&self, state: &OverlayLink, position: &Position) -> bool {
         position.heartbeat.root == state.peer || self.partition.is_root_alive(&position.heartbeat)
     }
@@ -286,8 +287,9 @@ impl Overlay {
     /// overlay, which can happen after network partitions merge (N-5.5).
     ///
     /// Closes the oldest link, because a new one may be the only connection between two partitions.
-    /// Spares pinned links, the first [`MIN_MESH_DEGREE`] outbound links, and eager links, unless
-    /// broadcast is idle or the bot has twice the maximum.
+    /// Spares links that the host requested and the first [`MIN_MESH_DEGREE`] outbound links. Also
+    /// spares eager Plumtree links, unless there are no recent broadcasts or the bot has twice the
+    /// maximum number of neighbours.
     fn prune_excess_links(&mut self) {
         if self.used_slots() <= MAX_MESH_DEGREE {
             return;
@@ -450,8 +452,8 @@ impl Overlay {
 
     /// Returns `true` if the peer at `index` is in a different partition than this bot.
     ///
-    /// That is the case if their roots differ or their heartbeat counters are more than one apart,
-    /// provided that neither heartbeat is 0.
+    /// That is the case if the two bots follow different overlay roots (leaders) or have seen
+    /// heartbeat counters that are more than one apart, provided that neither counter is 0.
     fn is_other_partition(&self, index: usize) -> bool {
         let (Some(Position { heartbeat, .. }), local) =
             (&self.links[index].position, &self.partition.heartbeat)

@@ -140,8 +140,8 @@ impl MessageCache {
     /// Marks the peer in `slot` as having a broadcast message that it announced. Returns `true` if
     /// the message is in the cache.
     ///
-    /// The holders are updated only while the message is unannounced, because they serve to
-    /// suppress IHAVEs.
+    /// The mark only serves to avoid announcing the message to that peer, so it is skipped once
+    /// this bot has announced the message.
     pub(super) fn add_holder(&mut self, message_id: MessageId, slot: PeerSet) -> bool {
         let index = self.position(message_id);
         if let Some(entry) = index

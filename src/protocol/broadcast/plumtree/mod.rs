@@ -266,7 +266,8 @@ impl Plumtree {
 
     /// Stops requesting messages that were broadcast before this bot started (S-9).
     ///
-    /// This prevents a second delivery after the bot has lost its delivery cursors.
+    /// This prevents delivering a post twice after the bot has lost the stored state that says
+    /// which posts it delivered.
     pub fn skip_backlog(&mut self, now: Instant) {
         self.advance_time(now);
         self.skip_backlog_until = self.now + ANNOUNCE_PERIOD;
@@ -469,8 +470,9 @@ impl Plumtree {
     /// Applies Plumtree's tree optimisation, which swaps a slow eager link for a faster lazy one,
     /// after an announced message has arrived from the peer at index `from`.
     ///
-    /// A response to GRAFT yields a round-trip sample. An unrequested message that arrived well
-    /// after its IHAVE makes the two links swap modes (S-10).
+    /// If the message was requested with GRAFT, this only samples the round-trip time. If it
+    /// arrived unrequested, well after another peer announced it, the announcer's link becomes
+    /// eager and the sender's link lazy (S-10).
     fn optimize_tree(&mut self, from: usize, missing: MissingMessage) {
         if let Some(requested_at) = missing.requested_at {
             if let Some(peer) = self

@@ -50,8 +50,8 @@ pub(super) struct PeerScore {
     /// The broadcast message that this peer is suspected of withholding: one that this bot had to
     /// request from another peer, and then forwarded to this peer.
     ///
-    /// Links are FIFO, so a PRUNE that cites this message without a preceding copy proves that the
-    /// peer withheld it (S-6).
+    /// If the peer now claims in a PRUNE that it sent this message, but no copy has arrived on the
+    /// FIFO link, the peer is proven to have withheld it (S-6).
     suspected: Option<MessageId>,
     /// Until this time, the peer is not suspected of withholding broadcast messages (S-6.3).
     exempt_until: Instant,

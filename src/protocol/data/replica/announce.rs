@@ -22,8 +22,9 @@ use crate::util::token_bucket::Rate;
 
 /// Rate limit on forwarding entries that were received in sync sessions to the other neighbours.
 ///
-/// It covers what a bot wrote while it was offline. Beyond it, the neighbours run their own
-/// sessions, which is cheaper if they already have most of the entries.
+/// The limit suffices for what one bot wrote while it was offline. For larger amounts, the
+/// neighbours run their own sync sessions, which is cheaper if they already have most of the
+/// entries.
 pub(super) const SYNCED_PUSH_RATE: Rate = Rate {
     per_second: 8,
     burst: 64,

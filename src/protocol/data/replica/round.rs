@@ -84,8 +84,8 @@ impl RoundTally {
     /// Returns `true` if at least one member reported the same Merkle root as this bot, and the
     /// members that disagree do not outnumber those that agree.
     ///
-    /// This suffices once all neighbours have had a session, so that one Byzantine member cannot
-    /// block confirmation.
+    /// This weaker confirmation suffices once the bot has synced with all its neighbours, so that
+    /// one Byzantine member cannot block confirmation.
     fn is_weakly_confirmed(self) -> bool {
         self.matching > 0 && self.matching >= self.mismatching
     }

@@ -59,7 +59,8 @@ impl DeferredEntries {
     /// Iterates over `author`'s future-dated entries that will be merged into the store when they
     /// are due.
     ///
-    /// Superseded entries are exempt from the limit, because there is at most one for each own key.
+    /// This omits entries that this bot wrote and has since overwritten. Those do not count towards
+    /// the per-author limit, because there is at most one per key.
     fn releasable(&self, author: &BotId) -> impl Iterator<Item = &DeferredId> {
         let author = *author;
         let all = self

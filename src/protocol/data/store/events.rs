@@ -54,8 +54,8 @@ pub enum WriteError {
     AlreadyExpired,
     /// The local clock is so far behind that the write would have no effect. Correct the clock.
     ///
-    /// Either another member's write to the key is more than 10 minutes ahead, or the current time
-    /// is below this bot's GC floor.
+    /// Either another member's write to the key is dated more than 10 minutes ahead, or the current
+    /// time lies in the period for which this bot has already garbage-collected its entries.
     #[error("local clock is behind the timestamps of existing entries")]
     ClockBehind,
     /// The key that was to be deleted has no value in the replicated store.

@@ -21,8 +21,8 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// Minimum age in milliseconds of the entries that a garbage collection marker may void, measured
 /// from the marker's own timestamp (E-9.2).
 ///
-/// New entries stay above the floor even if the clock is one day fast when the floor is written and
-/// one day slow afterwards.
+/// With this margin, a marker does not void later writes even if the clock is one day fast when the
+/// marker is written and one day slow afterwards.
 const MIN_FLOOR_AGE_MS: u64 = 2 * DAY_MS;
 /// Number of obsolete entries that garbage collection tolerates before it re-signs older live
 /// entries, which it must do to drop everything up to a given timestamp.
@@ -90,8 +90,9 @@ impl EntryStore {
     /// Garbage-collects this bot's obsolete entries, such as old tombstones. Does nothing if the
     /// last collection was less than a day ago.
     ///
-    /// Call this only while more than half of the members have the same root (E-10). Otherwise the
-    /// new floor could void own entries that this bot has lost locally.
+    /// Call this only while more than half of the members have the same Merkle root as this bot
+    /// (E-10). Otherwise the collection could void entries that this bot wrote but has lost
+    /// locally.
     pub(crate) fn collect_garbage(&mut self, now: UnixMillis) {
         if self.last_gc.0.abs_diff(now.0) < DAY_MS
             || self.members.status(&self.local_id) != AuthorStatus::Member

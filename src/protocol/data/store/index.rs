@@ -225,8 +225,8 @@ impl EntryIndex {
 
     /// Returns the greatest Merkle tree key among `author`'s entries in a namespace.
     ///
-    /// The result is cached as the start of the next search, so a flood causes only one descending
-    /// scan in total.
+    /// The next search starts from this result, so a flood of over-quota entries causes only one
+    /// descending scan of the index in total.
     pub(super) fn last_tree_key(&mut self, ns: NamespaceId, author: &BotId) -> Option<TreeKey> {
         let bound = TreeKey(self.usage.get(&(ns, *author))?.max_key_bound);
         let is_match = |signed: &&SignedEntry| self.belongs_to(signed, ns, author);

@@ -322,8 +322,8 @@ impl EntryStore {
     /// Returns `true` if `author`'s quota allows it to add an entry under the new Merkle tree key
     /// `tree_key` (E-4.2).
     ///
-    /// At the limit, a key is admitted only if it displaces a greater one, so all replicas keep the
-    /// same entries.
+    /// If the author is at its limit, the entry is admitted only if it can displace one with a
+    /// greater tree key, so that all replicas keep the same entries.
     fn fits_quota(&mut self, ns: NamespaceId, tree_key: &TreeKey, author: &BotId) -> bool {
         self.index.usage(ns, author).entries < self.index.namespaces.max_entries(ns)
             || self

@@ -94,7 +94,7 @@ impl EntryStore {
     /// Signs an entry of this bot, inserts it and queues it for the neighbours, without checking
     /// the quota.
     ///
-    /// For a renewal, `since` is the version of the original write (E-8).
+    /// If an existing value is being re-signed, `since` is the version of the original write (E-8).
     pub(super) fn sign_and_insert(
         &mut self,
         now: UnixMillis,
@@ -136,8 +136,8 @@ impl EntryStore {
     /// Rewrites the current state of a key with a version greater than that of the future-dated
     /// entry `future`, so that this entry cannot win (E-7.2).
     ///
-    /// `future` is an own entry that has been overwritten locally, but has now become due on other
-    /// bots.
+    /// `future` is an entry of this bot that it has overwritten locally, but that other bots are
+    /// applying now that its timestamp is due.
     pub(super) fn supersede(&mut self, now: UnixMillis, future: &SignedEntry) {
         let Some(ns) = self.index.namespaces.find(future.namespace()) else {
             return;
@@ -257,8 +257,8 @@ impl EntryStore {
     /// Returns `true` if `signed` is an entry that this bot wrote while its clock was fast, and has
     /// overwritten since the clock was corrected.
     ///
-    /// That is the case if a superseded deferred entry for the same key has at least the same
-    /// version.
+    /// This is detected by finding a held-back entry for the same key that is marked as overwritten
+    /// and has at least the same version.
     pub(super) fn is_superseded(&self, signed: &SignedEntry) -> bool {
         self.deferred
             .iter()

@@ -228,7 +228,8 @@ impl SyncInitiator {
     /// Requests the next Merkle subtrees. Once none remain, ends the sync session or compares the
     /// whole tree again.
     ///
-    /// Returns the staged entries if the hash of the whole tree now verifies them.
+    /// Returns the buffered, previously unverified entries if the responder's root hash now
+    /// verifies them.
     fn advance(&mut self, store: &mut impl SyncStore, out: &mut Vec<Bytes>) -> Vec<ReceivedEntry> {
         self.request_subtrees(store, out);
         if self.outcome.is_some() || !self.outstanding.is_empty() {

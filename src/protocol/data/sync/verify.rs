@@ -163,8 +163,9 @@ impl SyncInitiator {
     /// Checks that applying the changes in a sync response to the local Merkle subtree yields the
     /// subtree hash that the response claims (D-10).
     ///
-    /// On success, uploads the entries that the responder needs and returns those that the local
-    /// side needs (D-12). On failure, stages the delta (D-11) and returns `None`.
+    /// If so, uploads the entries that the responder needs and returns those that the local side
+    /// needs (D-12). Otherwise buffers the changes for later verification (D-11) and returns
+    /// `None`.
     fn verify_delta(
         &mut self,
         store: &mut impl SyncStore,

@@ -161,8 +161,9 @@ pub(crate) struct SketchCodec {
 impl SketchCodec {
     /// Returns the IBLT hash parameters to use for the Merkle subtree at `prefix`.
     ///
-    /// The hash word changes every 8 levels, so two versions whose weights collide can be
-    /// distinguished in a deeper subtree.
+    /// Every 8 levels, a different part of an entry's hash determines its multiplier in the IBLT.
+    /// Two versions of an entry that collide in one sketch can thus be distinguished in a deeper
+    /// subtree.
     pub(crate) fn for_subtree(self, prefix: &Prefix) -> Self {
         Self {
             hash_word: usize::from(prefix.bits() / 8) % 4,

@@ -37,8 +37,8 @@ impl NodeId {
 
 /// A node of the trie: empty, a bucket or a branch.
 ///
-/// A lookup reads only these. Hashes are stored separately, so that the nodes for a million entries
-/// take 1.5 MB and stay in the CPU cache.
+/// Key lookups read only these nodes. The Merkle hashes are stored separately, so that the nodes
+/// for a million entries take 1.5 MB and stay in the CPU cache.
 #[derive(Clone, Copy)]
 struct TrieNode {
     /// Arena index of the node's branch or leaf bucket, combined with the flag bits [`STALE`] and

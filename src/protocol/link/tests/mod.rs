@@ -120,7 +120,8 @@ fn exchange(a: &mut Link, b: &mut Link, now: Instant) -> (Vec<LinkStep>, Vec<Lin
 /// Runs a test handshake until the handshake message with index `flight_index` is ready to send.
 /// Returns the client, the server and that message's undelivered bytes.
 ///
-/// Flights 0 to 3 are CONNECT to OK, and flight 4 is the client's first message.
+/// Indices 0 to 3 are the four handshake steps (CONNECT, CONNECT+ACK, ACK and OK), and index 4 is
+/// the client's first message on the established link.
 fn before_flight(flight_index: usize) -> (Link, Link, Bytes) {
     let (mut client, mut server) = new_pair();
     let mut flight = client.take_output();

@@ -6,7 +6,8 @@ use super::*;
 /// Simulates a possible eclipse attack: a bot receives one broadcast per second for 100 s, and then
 /// none for 240 s. Returns when it dialled other members, in seconds since the broadcasts stopped.
 ///
-/// Each dialled peer reports `has_missing`, or announces nothing if that is `None`.
+/// `has_missing` sets whether each dialled peer announces broadcasts that the bot lacks. If it is
+/// `None`, the peers announce nothing.
 fn discovery_times(has_missing: Option<bool>) -> Vec<u64> {
     let mut ann = machine(0, Topology::PeerToPeer, &members(250), 0);
     for index in 1..250 {
