@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn secret_text_round_trips_and_is_omitted_from_debug() {
+    fn secret_key_round_trips_as_text_and_is_omitted_from_debug_output() {
         let identity = Identity::from_seed([9; 32]);
         let text = identity.secret_text();
         assert_eq!(

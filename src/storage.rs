@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn taking_stored_items_by_key_prefix_leaves_other_items() {
+    fn removing_storage_items_by_key_prefix_leaves_other_items() {
         let keys = [&b"data/a"[..], b"data/b", b"datb", b"data", b"ledger/1"];
         let item = |key| StorageItem {
             key: Bytes::from_static(key),

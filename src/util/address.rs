@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn private_and_shared_addresses_are_not_public() {
+    fn private_and_carrier_grade_nat_ip_addresses_are_not_public() {
         for (address, expected) in [
             ("100.63.255.255", true),
             ("100.64.0.0", false),

@@ -191,7 +191,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn non_canonical_encoding_is_rejected() {
+    fn non_canonical_cbor_is_rejected() {
         for wide in [
             &[0x18, 0][..],
             &[0x18, 23],
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_use_shortest_form() {
+    fn cbor_integers_are_encoded_in_shortest_form() {
         for (number, form) in [
             (0, &[0x00][..]),
             (23, &[0x17]),
@@ -274,7 +274,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn encoding_round_trips_and_matches_ciborium(n: u64, small in 0u64..70_000, bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+        fn cbor_encoding_round_trips_and_matches_independent_library(n: u64, small in 0u64..70_000, bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             let mut out = BytesMut::new();
             CborWriter(&mut out).array(3).uint(n).uint(small).bytes(&bytes);
             let mut reader = CborReader::new(&out);

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fixed_reader_reads_in_order_and_rejects_trailing_bytes() {
+    fn binary_layout_reader_reads_fields_in_order_and_rejects_trailing_bytes() {
         let bytes = [1, 0, 2, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 4, 9, 9];
         let mut r = FixedReader::new(&bytes);
         assert_eq!(

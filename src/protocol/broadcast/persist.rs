@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn post_counter_and_delivery_cursors_round_trip_through_storage() {
+    fn own_post_counter_and_last_delivered_post_ids_round_trip_through_storage() {
         let [local_id, other] = ids();
         let counter = PostCounter {
             incarnation: 7,
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn corrupted_or_foreign_storage_item_is_rejected() {
+    fn storage_item_that_is_corrupted_or_from_another_bot_is_rejected() {
         let [local_id, other] = ids();
         let (key, value) = counter_item(
             &local_id,

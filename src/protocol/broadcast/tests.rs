@@ -124,7 +124,7 @@ fn published_post_is_delivered_to_peer() {
 }
 
 #[test]
-fn flush_own_posts_pushes_once_to_lazy_peer() {
+fn flushing_own_posts_sends_each_in_full_once_to_lazy_plumtree_peer() {
     let [own, other] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
     let (mut broadcast, link) = (
         Broadcast::new(
@@ -237,7 +237,7 @@ fn flooding_terminates_in_cycle_of_three_bots() {
 }
 
 #[test]
-fn post_delivery_waits_until_delivery_cursors_are_persisted() {
+fn post_is_delivered_only_after_being_durably_marked_as_delivered() {
     let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
     let posts = publish_many(&mut ann, 100);
     receive(&mut bob, 0, &posts[0]);
@@ -317,7 +317,7 @@ fn sequence_gap_delays_only_posts_of_same_author() {
 }
 
 #[test]
-fn reorder_buffer_is_full_when_storage_lags() {
+fn post_reorder_buffer_signals_backpressure_when_storage_lags() {
     let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
     let mut accepted = 0;
     while !bob.reorder.is_full() {
@@ -367,7 +367,7 @@ fn post_ids_stay_unique_after_restart_or_rollback() {
 }
 
 #[test]
-fn delivery_cursors_distinguish_authors_with_common_id_prefix() {
+fn post_deduplication_distinguishes_authors_with_common_id_prefix() {
     // The ids form two groups of 100 that differ only in their last byte.
     let author = |n: u8| {
         BotId::from_bytes_unchecked(core::array::from_fn(

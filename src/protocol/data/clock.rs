@@ -46,7 +46,7 @@ mod tests {
     const NOW: UnixMillis = UnixMillis(1_000_000_000);
 
     #[test]
-    fn next_version_exceeds_wall_clock_and_observed_versions() {
+    fn hybrid_clock_timestamp_exceeds_wall_clock_and_observed_timestamps() {
         let none = EntryVersion::default();
         let first = next_version(NOW, [none; 3]);
         assert_eq!(first, EntryVersion(EntryVersion::at(NOW).0 + 1));

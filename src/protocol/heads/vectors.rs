@@ -413,7 +413,7 @@ fn info_vectors() -> Value {
 }
 
 #[test]
-fn head_gossip_encodings_match_test_vectors() {
+fn status_gossip_encodings_match_test_vectors() {
     let epochs = [[1_u8, 2, 3], [3, 2, 1]].map(|seeds| {
         let ids = seeds.map(|seed| identity(seed).id());
         let epoch = Epoch::of_list(ids.iter());

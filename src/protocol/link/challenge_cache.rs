@@ -37,7 +37,7 @@ mod tests {
     use alloc::format;
 
     #[test]
-    fn challenge_cache_rejects_last_1024_strings_only() {
+    fn replay_cache_remembers_only_last_1024_handshake_challenges() {
         let mut challenges = ChallengeCache::default();
         for n in 0..=ChallengeCache::CAPACITY {
             assert!(challenges.insert(&[1; 32], &format!("string {n}")));

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn keepalive_timers_restart_only_when_paused_link_resumes() {
+    fn resuming_link_restarts_keepalive_timers_only_if_it_was_paused() {
         let mut keepalive = Keepalive::new(KeepaliveConfig::default(), Side::Server, Instant::ZERO);
         for (second, paused, wake_at) in [
             (5, false, 10),

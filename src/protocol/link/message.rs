@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn choose_suite_picks_aes_only_if_both_sides_prefer_it() {
+    fn cipher_suite_selection_picks_aes_only_if_both_sides_prefer_it() {
         let (aes, chacha) = (CipherSuite::Aes256Gcm, CipherSuite::ChaCha20Poly1305);
         assert_eq!(choose_suite(&[aes, chacha], &[1, 2]), Some(aes));
         assert_eq!(choose_suite(&[aes, chacha], &[1]), Some(aes));
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn connect_header_rejects_malformed_input() {
+    fn malformed_header_of_first_handshake_message_is_rejected() {
         let head = ConnectHeader {
             versions: (1, 1),
             kind: LinkKind::Applicant,

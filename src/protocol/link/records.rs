@@ -449,7 +449,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn plaintext_encoding_is_canonical(mut bytes in proptest::collection::vec(any::<u8>(), 0..40), kind in 0u8..20) {
+        fn link_record_plaintext_encoding_is_canonical(mut bytes in proptest::collection::vec(any::<u8>(), 0..40), kind in 0u8..20) {
             if let Some(first) = bytes.first_mut() { *first = kind; }
             if let Ok(inner) = Plaintext::decode(&bytes) {
                 let mut again = BytesMut::new();

@@ -105,7 +105,7 @@ fn messages_beyond_send_window_queue_until_bytes_are_written() {
 }
 
 #[test]
-fn stall_detection_ignores_one_late_timer() {
+fn send_queue_stall_detection_forgives_one_late_timer() {
     let (limits, mut link) = (Limits::default(), open_link());
     let mut send_queue = SendQueue::new(&limits, &mut random());
     for _ in 0..10 {

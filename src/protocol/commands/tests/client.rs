@@ -116,7 +116,7 @@ fn caller_polls_status_of_accepted_call_instead_of_resending_it() {
 }
 
 #[test]
-fn call_to_all_is_broadcast_once_then_retried_per_silent_member() {
+fn command_call_to_all_is_broadcast_once_then_unicast_to_non_responders() {
     let mut bot = bot(0);
     let call = bot.call(now(0), request(CallTarget::All)).unwrap();
     assert_eq!(sent(&drain(&mut bot)), [(None, false)]);
@@ -145,7 +145,7 @@ fn call_to_all_is_broadcast_once_then_retried_per_silent_member() {
 }
 
 #[test]
-fn call_to_any_member_commits_to_first_that_reports_ready() {
+fn anycast_command_call_selects_first_member_that_reports_ready() {
     let mut bot = bot(0);
     let call = bot.call(now(0), request(CallTarget::Any)).unwrap();
     let order = contact_order(&mut bot);
@@ -184,7 +184,7 @@ fn call_to_any_member_commits_to_first_that_reports_ready() {
 }
 
 #[test]
-fn call_to_any_tries_next_member_immediately_after_busy() {
+fn anycast_command_call_tries_next_member_at_once_if_callee_is_busy() {
     let mut bot = bot(0);
     let call = bot.call(now(0), request(CallTarget::Any)).unwrap();
     let first = sent(&drain(&mut bot));

@@ -38,7 +38,7 @@ fn ready_cookie(actions: &[CommandAction]) -> Option<Cookie> {
 }
 
 #[test]
-fn call_runs_after_persisting_and_duplicates_get_stored_status() {
+fn command_call_is_persisted_before_running_and_duplicates_get_stored_status() {
     let (mut bot, first_call) = (server(), call(1));
     let message = CommandMessage::Call(first_call.clone());
     bot.handle_message(now(0), id(1), message.clone());
@@ -101,7 +101,7 @@ fn call_runs_after_persisting_and_duplicates_get_stored_status() {
 }
 
 #[test]
-fn restore_marks_running_call_interrupted_and_reports_corrupted_item() {
+fn restart_marks_running_command_as_interrupted_and_reports_corrupted_storage() {
     let (mut bot, first_call) = (server(), call(1));
     bot.handle_message(now(0), id(1), CommandMessage::Call(first_call.clone()));
     let written = drain(&mut bot);
@@ -247,7 +247,7 @@ fn flooding_caller_gets_busy_without_affecting_other_callers() {
 }
 
 #[test]
-fn dedup_limit_is_per_caller_and_later_call_evicts_expired_entries() {
+fn command_dedup_table_is_limited_per_caller_and_evicts_expired_calls() {
     let mut bot = server();
     let large: Bytes = [&[0x59, 0x3f, 0xfd][..], &[0; 0x3ffd]].concat().into();
     let (mut ms, mut number, mut done) = (0, 0, 0);

@@ -165,7 +165,7 @@ fn command_name_is_validated_and_short_text_is_sanitized() {
 }
 
 #[test]
-fn command_messages_parse_as_one_value_with_ciborium() {
+fn command_messages_are_valid_cbor_for_independent_decoder() {
     for (name, message) in examples() {
         let bytes = encode(&message);
         let mut rest = &bytes[..];

@@ -499,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_colliding_in_iblt_are_distinguished_in_deeper_subtree() {
+    fn entries_colliding_in_iblt_do_not_collide_in_iblt_of_deeper_merkle_subtree() {
         let codec = SketchCache::new(&[7; 32]).codec;
         let old = entry(1, 1);
         let twin = |new: &TreeEntry| codec.weight(new) == codec.weight(&old);

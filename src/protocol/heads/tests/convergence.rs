@@ -26,7 +26,7 @@ fn duplicate_identity_events(sim: &HeadsSim, bot: usize) -> usize {
 }
 
 #[test]
-fn gossiped_head_update_reaches_all_bots_within_a_second() {
+fn gossiped_status_report_reaches_all_bots_within_a_second() {
     let mut sim = tree(31, 1);
     sim.run_for(SECOND * 10);
     assert!(sim.tables_agree(31));
@@ -50,7 +50,7 @@ fn gossiped_head_update_reaches_all_bots_within_a_second() {
 }
 
 #[test]
-fn gossip_in_tree_delivers_and_verifies_each_head_once() {
+fn gossip_in_tree_delivers_and_verifies_each_status_report_once() {
     let mut sim = tree(63, 2);
     sim.run_for(SECOND * 20);
     let (verifications, traffic) = (sim.verifications(), sim.net.stats);
@@ -67,7 +67,7 @@ fn gossip_in_tree_delivers_and_verifies_each_head_once() {
 }
 
 #[test]
-fn gossiped_head_crosses_each_link_once_and_is_not_echoed() {
+fn gossiped_status_report_crosses_each_link_once_and_is_not_echoed() {
     // A ring with chords, so that each HEAD reaches a bot on several links.
     let mut sim = HeadsSim::new(20, 8);
     for bot in 0..20 {
@@ -81,7 +81,7 @@ fn gossiped_head_crosses_each_link_once_and_is_not_echoed() {
 }
 
 #[test]
-fn anti_entropy_repairs_lost_heads_within_three_rounds() {
+fn anti_entropy_repairs_lost_status_reports_within_three_rounds() {
     // Links are reliable streams that lose messages only when they break, so a burst of loss is the
     // realistic case. Sustained loss also hits the anti-entropy messages, and gets more time.
     for seed in 0..20 {
@@ -116,7 +116,7 @@ fn anti_entropy_repairs_lost_heads_within_three_rounds() {
 }
 
 #[test]
-fn head_tables_of_two_partitions_merge() {
+fn member_status_tables_merge_when_network_partition_heals() {
     let mut sim = HeadsSim::new(600, 3);
     for root in [0, 300] {
         for offset in 1..300 {
@@ -191,7 +191,7 @@ fn restarted_bot_supersedes_its_old_status_report_despite_clock_skew() {
 }
 
 #[test]
-fn duplicate_identity_is_reported_to_superseded_process() {
+fn older_process_is_notified_when_second_process_uses_same_key() {
     let mut sim = tree(7, 6);
     sim.run_for(SECOND * 20);
 
@@ -227,7 +227,7 @@ fn duplicate_identity_is_reported_to_superseded_process() {
 }
 
 #[test]
-fn different_member_list_emits_membership_mismatch() {
+fn peer_with_different_member_list_triggers_mismatch_event() {
     let mut sim = HeadsSim::new(3, 7);
     sim.bots[2].members = members(0..4);
     sim.start(2);
@@ -306,7 +306,7 @@ proptest! {
     /// Tests that under random faults no bot's stored status report (HEAD) goes back to an older
     /// version, all tables converge once the faults stop, and the run is deterministic.
     #[test]
-    fn head_tables_converge_under_random_faults(
+    fn member_status_tables_converge_under_random_faults(
         seed: u64,
         steps in prop::collection::vec((0_u8..6, 0_usize..12, 0_usize..12), 0..60),
     ) {

@@ -69,7 +69,7 @@ proptest! {
     /// Tests that the encoding of gossip messages is canonical: every message round-trips, and no
     /// other byte string decodes to the same message.
     #[test]
-    fn message_encoding_is_canonical(
+    fn gossip_message_encoding_is_canonical(
         message in any_message(),
         at: prop::sample::Index,
         change in 1_u8..,

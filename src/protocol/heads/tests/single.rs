@@ -80,7 +80,7 @@ fn default_state() -> HeadState {
 }
 
 #[test]
-fn new_head_is_relayed_after_delay_except_to_sender_and_author() {
+fn new_status_report_is_relayed_after_delay_except_to_sender_and_author() {
     let (mut heads, _) = bot();
     let (third, first) = (
         head(3, (INCARNATION, 1), &default_state(), START),
@@ -139,7 +139,7 @@ fn slow_link_receives_only_newest_status_report_of_member() {
 }
 
 #[test]
-fn lazy_link_carries_own_status_report_but_no_relayed_ones() {
+fn lazy_plumtree_link_carries_own_status_report_but_no_relayed_ones() {
     let (mut heads, _) = bot();
     heads.set_eager(now(0), LinkId(1), false);
     receive(
@@ -157,7 +157,7 @@ fn lazy_link_carries_own_status_report_but_no_relayed_ones() {
 }
 
 #[test]
-fn duplicate_head_with_fewer_hops_updates_table_but_is_not_relayed() {
+fn duplicate_status_report_with_fewer_hops_is_stored_but_not_relayed() {
     let (mut heads, crypto) = bot();
     let third = head(3, (INCARNATION, 1), &default_state(), START);
     let distant = HeadMessage::Heads(vec![RelayedHead {
@@ -193,7 +193,7 @@ fn duplicate_head_with_fewer_hops_updates_table_but_is_not_relayed() {
 }
 
 #[test]
-fn stale_or_non_member_head_is_dropped_before_verification() {
+fn stale_or_non_member_status_report_is_dropped_before_signature_check() {
     let (mut heads, crypto) = bot();
     let newest = head(3, (INCARNATION, 7), &default_state(), START);
     receive(&mut heads, 0, 1, &[newest]).expect("valid signature");
@@ -211,7 +211,7 @@ fn stale_or_non_member_head_is_dropped_before_verification() {
 }
 
 #[test]
-fn forged_head_is_rejected_without_using_rate_limit_of_claimed_author() {
+fn forged_status_report_does_not_use_up_rate_limit_of_claimed_author() {
     let (mut heads, _) = bot();
     for round in 0..50 {
         let mut forged =
@@ -255,7 +255,7 @@ fn flooding_author_is_limited_to_one_status_report_per_second() {
 }
 
 #[test]
-fn equivocation_yields_same_proof_in_any_order() {
+fn equivocation_proof_is_independent_of_arrival_order_of_conflicting_reports() {
     let one = head(3, (INCARNATION, 4), &default_state(), START);
     let other = head(
         3,
@@ -409,7 +409,7 @@ fn own_status_report_with_unknown_version_reveals_storage_rollback() {
 }
 
 #[test]
-fn storage_rollback_is_detected_after_restart_without_links() {
+fn storage_rollback_is_still_detected_after_an_offline_run_and_restart() {
     let begin = |ms, stored: Option<&Bytes>| {
         let crypto = Arc::new(CountingCrypto::default());
         let mut heads = Heads::new(crypto, &identity(0), community(), [1; 32], now(ms), stored);
@@ -443,7 +443,7 @@ fn storage_rollback_is_detected_after_restart_without_links() {
 }
 
 #[test]
-fn newly_linked_peer_is_sent_its_own_last_known_status_report() {
+fn reconnecting_peer_is_sent_the_last_status_report_that_it_published() {
     let (mut heads, _) = bot();
     let third = head(3, (INCARNATION, 7), &default_state(), START);
     receive(&mut heads, 0, 1, &[third]).expect("valid signature");
@@ -456,7 +456,7 @@ fn newly_linked_peer_is_sent_its_own_last_known_status_report() {
 }
 
 #[test]
-fn bot_info_is_requested_once_and_forwarded_to_waiting_peers() {
+fn member_metadata_is_fetched_once_and_forwarded_to_waiting_peers() {
     let (mut heads, _) = bot();
     let info = BotInfo {
         software: "heron".into(),
@@ -510,7 +510,7 @@ fn bot_info_is_requested_once_and_forwarded_to_waiting_peers() {
 }
 
 #[test]
-fn bot_info_request_is_retried_on_other_links_with_backoff() {
+fn member_metadata_request_is_retried_on_other_links_with_backoff() {
     let (mut heads, _) = bot();
     let state = HeadState {
         info_hash: BotInfoHash([7; 16]),
@@ -552,7 +552,7 @@ proptest! {
     /// Tests that the table of status reports (HEADs) does not depend on their delivery order,
     /// duplication or hop counts, and that each accepted report's signature is verified once.
     #[test]
-    fn head_table_converges_regardless_of_delivery_order(
+    fn member_status_table_is_independent_of_gossip_delivery_order(
         sent in prop::collection::vec((1_usize..8, 0_u64..3, 1_u32..4), 1..12),
         order in prop::collection::vec((any::<prop::sample::Index>(), 1_u64..3, 0_u8..20), 0..40),
     ) {
@@ -589,7 +589,7 @@ proptest! {
     /// Tests that gossip cannot be used for amplification: the response to any message is at most a
     /// multiple of the message's size plus a constant.
     #[test]
-    fn response_amplification_is_bounded(
+    fn gossip_response_size_is_bounded_by_multiple_of_request_size(
         messages in prop::collection::vec(messages::any_message(), 1..40),
     ) {
         let mut network = HeadsSim::new(200, 1);

@@ -197,7 +197,7 @@ fn handshake_negotiates_aes_only_if_both_sides_prefer_it() {
 }
 
 #[test]
-fn client_closes_link_if_server_reverses_challenge_string_wrongly() {
+fn client_closes_link_on_wrong_response_to_handshake_challenge() {
     let (mut client, mut server) = new_pair();
     let ack = third_flight(&mut client, &mut server);
     let mut input = &ack[..];
@@ -215,7 +215,7 @@ fn client_closes_link_if_server_reverses_challenge_string_wrongly() {
 }
 
 #[test]
-fn server_detects_reused_challenge_string() {
+fn server_detects_replayed_handshake_challenge() {
     let mut challenges = ChallengeCache::default();
     for expected in [true, false] {
         let (mut client, mut server) = new_pair();
@@ -226,7 +226,7 @@ fn server_detects_reused_challenge_string() {
 }
 
 #[test]
-fn palindromic_challenge_string_is_regenerated() {
+fn handshake_challenge_that_equals_its_reversed_response_is_regenerated() {
     let mut draws = ["radar", "abba", "radars", "never drawn"].into_iter();
     assert_eq!(
         crate::protocol::link::handshake::reject_palindromes(|| draws
@@ -292,7 +292,7 @@ fn peer_is_unknown_until_authenticated() {
 }
 
 #[test]
-fn client_never_reuses_challenge_string_with_same_seed() {
+fn client_does_not_repeat_handshake_challenge_even_with_same_random_seed() {
     let (mut own, mut seen) = (ChallengeCache::default(), ChallengeCache::default());
     for _ in 0..3 {
         let server_id = config(2).id();

@@ -22,7 +22,7 @@ fn messages_up_to_max_length_arrive_in_order() {
 }
 
 #[test]
-fn reflected_frames_close_link() {
+fn link_closes_when_its_own_frames_are_reflected_back() {
     let (mut client, _) = new_pair();
     let connect = client.take_output();
     assert_eq!(
@@ -59,7 +59,7 @@ fn server_pings_idle_link_and_client_echoes() {
 }
 
 #[test]
-fn server_pings_client_that_only_sends() {
+fn server_sends_keepalive_pings_when_traffic_flows_only_from_client() {
     let (mut client, mut server) = open_pair();
     for second in 1..=60 {
         let now = Instant::from_millis(second * 1000);
@@ -113,7 +113,7 @@ fn timer_firing_late_restarts_idle_timeout_instead_of_closing_link() {
 }
 
 #[test]
-fn wrong_or_unsolicited_echo_closes_link() {
+fn wrong_or_unsolicited_keepalive_response_closes_link() {
     let (mut client, mut server) = open_pair();
     let echo = |client: &mut Link, nonce: &[u8; 16]| {
         let State::Open(open) = &mut client.state else {
@@ -165,7 +165,7 @@ fn mobile_capability_triples_keepalive_interval() {
 }
 
 #[test]
-fn unanswered_probe_closes_link_on_either_side() {
+fn unanswered_liveness_probe_closes_link_at_client_or_server() {
     for flight_index in 0..2 {
         let (mut client, mut server) = open_pair();
         let link = if flight_index == 0 {
@@ -235,7 +235,7 @@ fn second_liveness_probe_does_not_extend_deadline_of_first() {
 }
 
 #[test]
-fn paused_link_keeps_pinging_without_timing_out() {
+fn link_with_reading_paused_keeps_pinging_without_timing_out() {
     let (mut client, mut server) = open_pair();
     assert_eq!(server.handle_timeout(Instant::from_millis(10_000)), None);
     server.set_paused(Instant::from_millis(11_000), true);
@@ -260,7 +260,7 @@ fn paused_link_keeps_pinging_without_timing_out() {
 }
 
 #[test]
-fn close_sends_code_and_discards_further_input() {
+fn closing_link_sends_reason_code_and_discards_further_input() {
     let (mut client, mut server) = open_pair();
     server.close(T0, CloseCode::Replaced, Duration::from_secs(5));
     assert!(!server.send(T0, b"late"));
@@ -275,7 +275,7 @@ fn close_sends_code_and_discards_further_input() {
 }
 
 #[test]
-fn receiver_follows_rekey() {
+fn receiver_keeps_decrypting_after_sender_rotates_key() {
     let (mut client, mut server) = open_pair();
     let later = T0 + KEY_LIFETIME;
     assert!(client.send(later, b"after an hour") && client.send(later, b"and on"));
@@ -299,7 +299,7 @@ fn handshake_frame_on_established_link_closes_it() {
 }
 
 #[test]
-fn debug_output_omits_secrets() {
+fn debug_output_of_link_omits_secrets() {
     let (client, _) = open_pair();
     let (us, peer) = (config(1).id(), config(2).id());
     let authenticated = format!(

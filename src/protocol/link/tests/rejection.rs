@@ -173,7 +173,7 @@ fn unsupported_version_or_suite_closes_link() {
 }
 
 #[test]
-fn client_rejects_aes_unless_it_prefers_it() {
+fn client_rejects_server_choice_of_aes_unless_aes_is_its_first_preference() {
     let mut client = client_of(config_in(1, "test", false), config(2).id());
     let (connect, mut server) = (client.take_output(), server_of(config(2)));
     feed(&mut server, T0, &connect);
@@ -186,7 +186,7 @@ fn client_rejects_aes_unless_it_prefers_it() {
 }
 
 #[test]
-fn cleartext_refusal_is_accepted_only_before_key_exchange() {
+fn cleartext_handshake_refusal_is_accepted_only_before_key_exchange() {
     let ko = [0, 0, 0, 6, 4, 2, 0, 0, 0, 9];
     let (mut client, _) = new_pair();
     assert_eq!(
@@ -255,7 +255,7 @@ fn invalid_challenge_string_closes_link() {
 }
 
 #[test]
-fn encrypted_refusal_reaches_client_and_is_as_long_as_acceptance() {
+fn encrypted_handshake_refusal_reaches_client_and_has_same_size_as_acceptance() {
     let (mut client, mut server) = new_pair();
     let ack = third_flight(&mut client, &mut server);
     assert_eq!(server.step(T0, &mut &ack[..]), LinkStep::PeerAuthenticated);
@@ -384,7 +384,7 @@ fn invalid_identity_proof_is_rejected_silently_on_both_sides() {
 }
 
 #[test]
-fn mixed_order_key_is_not_a_valid_bot_id() {
+fn mixed_order_ed25519_key_is_not_a_valid_bot_id() {
     let mixed = crate::crypto::tests::mixed_order(config(1).id().as_bytes());
     assert_eq!(
         BotId::from_bytes(mixed),
@@ -393,7 +393,7 @@ fn mixed_order_key_is_not_a_valid_bot_id() {
 }
 
 #[test]
-fn retry_delay_in_cleartext_refusal_is_capped() {
+fn retry_delay_in_unauthenticated_handshake_refusal_is_capped() {
     let (mut client, _) = new_pair();
     let ko = [0, 0, 0, 6, 4, 2, 0xff, 0xff, 0xff, 0xff];
     let reason = CloseReason::UnauthenticatedReject {

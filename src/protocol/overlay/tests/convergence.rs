@@ -23,7 +23,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
-    fn hub_mode_rebuilds_one_tree_after_crashes(
+    fn overlay_rebuilds_single_spanning_tree_after_crashes(
         seed in 0_u64..1_000,
         crashes in 0_usize..30,
     ) {
@@ -58,7 +58,7 @@ proptest! {
     }
 
     #[test]
-    fn partitions_merge_after_learning_an_address(seed in 0_u64..1_000, is_tree: bool) {
+    fn overlay_partitions_merge_once_a_bot_learns_address_in_other_partition(seed in 0_u64..1_000, is_tree: bool) {
         let topology = if is_tree { Topology::Hub } else { Topology::PeerToPeer };
         let mut sim = OverlaySim::new(topology, 30, 3, seed);
         sim.run_to(300 * SECOND);
@@ -130,7 +130,7 @@ fn topology_for(seed: u64) -> Topology {
 }
 
 #[test]
-fn tree_parent_that_withholds_posts_is_abandoned_without_loss() {
+fn spanning_tree_parent_that_withholds_posts_is_replaced_without_losing_posts() {
     let children = |sim: &OverlaySim, parent: usize| {
         sim.running()
             .filter(|(_, overlay)| overlay.parent() == Some(id(parent)))
@@ -175,7 +175,7 @@ fn tree_parent_that_withholds_posts_is_abandoned_without_loss() {
 }
 
 #[test]
-fn crashes_do_not_penalize_honest_neighbours() {
+fn crashes_do_not_get_honest_neighbours_penalized_for_withholding() {
     for seed in 0..10 {
         let mut sim = OverlaySim::new(topology_for(seed), 30, 1, seed);
         sim.run_to(120 * SECOND);

@@ -51,7 +51,7 @@ fn discovery_times(has_missing: Option<bool>) -> Vec<u64> {
 }
 
 #[test]
-fn eclipse_probing_stops_after_five_peers_have_no_new_messages() {
+fn probing_for_eclipse_attack_stops_after_five_peers_have_no_new_broadcasts() {
     let all = discovery_times(Some(false));
     assert!(
         all[..5].iter().all(|at| (10..30).contains(at))
@@ -61,7 +61,7 @@ fn eclipse_probing_stops_after_five_peers_have_no_new_messages() {
 }
 
 #[test]
-fn eclipse_probing_without_responses_is_bounded() {
+fn number_of_unanswered_probes_for_eclipse_attack_is_bounded() {
     let all = discovery_times(None);
     let soon = all.iter().filter(|at| **at < 200).count();
     assert!((40..=70).contains(&soon), "{all:?}");

@@ -89,7 +89,7 @@ fn redial_proceeds_when_timers_always_fire_late() {
 }
 
 #[test]
-fn heartbeat_counter_of_overlay_root_increases_across_restart() {
+fn heartbeat_counter_of_overlay_leader_increases_across_restart() {
     let mut ann = machine(0, Topology::Hub, &members(3), 0);
     ann.init_heartbeat_counter(UnixMillis(1_000 * 60_000));
     ann.handle_link_up(secs(1), BOB, id(1), false, false);
@@ -107,7 +107,7 @@ fn heartbeat_counter_of_overlay_root_increases_across_restart() {
 }
 
 #[test]
-fn timed_out_overlay_root_is_accepted_again_on_direct_link() {
+fn timed_out_overlay_leader_is_accepted_again_when_directly_connected() {
     let mut ann = machine(0, Topology::Hub, &members(3), 0);
     ann.handle_link_up(secs(1), BOB, id(1), true, false);
     let bob = Position {
@@ -134,7 +134,7 @@ fn timed_out_overlay_root_is_accepted_again_on_direct_link() {
 }
 
 #[test]
-fn pending_dial_does_not_cause_busy_wakeups() {
+fn pending_connection_attempt_does_not_cause_timer_busy_loop() {
     let mut ann = machine(0, Topology::PeerToPeer, &members(3), 0);
     ann.add_contact(secs(1), contact(1, 1));
     assert_eq!(
@@ -153,7 +153,7 @@ fn pending_dial_does_not_cause_busy_wakeups() {
 }
 
 #[test]
-fn member_without_free_slots_sends_addresses_and_refuses_neighbour() {
+fn member_at_neighbour_limit_refuses_new_neighbour_but_shares_addresses() {
     let mut bob = machine(1, Topology::PeerToPeer, &members(20), 0);
     for index in 2..8 {
         bob.handle_link_up(secs(1), LinkId(index as u64), id(index), false, false);
@@ -201,7 +201,7 @@ fn member_without_free_slots_sends_addresses_and_refuses_neighbour() {
 }
 
 #[test]
-fn excess_links_are_pruned_oldest_lazy_first() {
+fn overlay_with_too_many_links_closes_oldest_lazy_plumtree_link_first() {
     let mut all: Vec<usize> = (0..8).collect();
     all.sort_by_key(|index| core::cmp::Reverse(id(*index)));
     let mut bob = machine(all[0], Topology::PeerToPeer, &members(8), 0);
@@ -297,7 +297,7 @@ fn inbound_link_does_not_evict_outbound_link() {
 }
 
 #[test]
-fn standby_replaces_lost_tree_parent_immediately() {
+fn standby_parent_immediately_replaces_lost_spanning_tree_parent() {
     let mut ann = machine(9, Topology::Hub, &members(10), 0);
     let mut all: Vec<usize> = (0..9).collect();
     all.sort_by_key(|index| id(*index));
@@ -365,7 +365,7 @@ fn redial_backs_off_with_jitter() {
 }
 
 #[test]
-fn preferred_member_evicts_other_neighbour() {
+fn member_configured_as_preferred_displaces_ordinary_overlay_neighbour() {
     let config = OverlayConfig {
         topology: Topology::PeerToPeer,
         address: Some("1".into()),
@@ -474,7 +474,7 @@ fn address_book_is_restored_unless_corrupted() {
 }
 
 #[test]
-fn contacts_flood_leaves_address_book_bounded() {
+fn flood_of_peer_addresses_leaves_address_book_bounded() {
     let all = members(250);
     let mut ann = machine(0, Topology::PeerToPeer, &all, 0);
     ann.handle_link_up(secs(1), BOB, id(1), false, false);
@@ -487,7 +487,7 @@ fn contacts_flood_leaves_address_book_bounded() {
 }
 
 #[test]
-fn peer_without_overlay_support_becomes_child_after_timeout() {
+fn peer_that_sends_no_overlay_messages_becomes_tree_child_after_timeout() {
     let mut ann = machine(0, Topology::Hub, &members(3), 0);
     ann.handle_link_up(secs(1), BOB, id(1), false, false);
     run(&mut ann, secs(20));
@@ -503,7 +503,7 @@ fn peer_without_overlay_support_becomes_child_after_timeout() {
 }
 
 #[test]
-fn overlay_position_announcements_are_rate_limited() {
+fn announcements_of_spanning_tree_position_are_rate_limited() {
     let mut ann = machine(0, Topology::Hub, &members(9), 0);
     ann.handle_link_up(secs(1), BOB, id(1), true, false);
     ann.handle_message(
@@ -553,7 +553,7 @@ fn overlay_position_announcements_are_rate_limited() {
 }
 
 #[test]
-fn overlay_root_is_abandoned_when_removed_from_members() {
+fn overlay_leader_is_abandoned_when_removed_from_member_list() {
     let mut ann = machine(0, Topology::Hub, &members(3), 0);
     ann.handle_link_up(secs(2), BOB, id(1), true, false);
     let path = vec![ShortId::from(&id(2)), ShortId::from(&id(1))];
@@ -592,7 +592,7 @@ fn child_of_bob(index: usize, members: &Arc<BTreeSet<BotId>>, heartbeat: RootHea
 }
 
 #[test]
-fn timed_out_overlay_roots_cannot_be_revived_by_replayed_heartbeats() {
+fn timed_out_overlay_leaders_cannot_be_revived_by_replayed_heartbeats() {
     let all = members(9);
     let mut sorted: Vec<BotId> = all
         .iter()
@@ -618,7 +618,7 @@ fn timed_out_overlay_roots_cannot_be_revived_by_replayed_heartbeats() {
 }
 
 #[test]
-fn untrusted_contacts_do_not_replace_verified_addresses() {
+fn addresses_reported_by_peers_do_not_replace_verified_addresses() {
     let mut ann = machine(0, Topology::PeerToPeer, &members(250), 0);
     for index in 1..=4 {
         ann.add_contact(secs(1), contact(index, 1));

@@ -15,7 +15,7 @@ fn encoded(message: &OverlayMessage) -> Vec<u8> {
 }
 
 #[test]
-fn messages_encode_to_expected_bytes() {
+fn overlay_messages_encode_to_expected_bytes() {
     let position = Position {
         heartbeat: RootHeartbeat::new(id(0), 3),
         path: vec![ShortId([7; 8])],
@@ -42,7 +42,7 @@ fn messages_encode_to_expected_bytes() {
 }
 
 #[test]
-fn oversized_message_is_rejected() {
+fn oversized_overlay_message_is_rejected() {
     let path = vec![ShortId([0; 8]); MAX_PATH_LEN + 1];
     let position = OverlayMessage::Position(Position {
         heartbeat: RootHeartbeat::new(id(0), 0),
@@ -66,7 +66,7 @@ fn oversized_message_is_rejected() {
 
 proptest! {
     #[test]
-    fn messages_round_trip(
+    fn overlay_messages_round_trip_through_encoding(
         heartbeat: u32,
         free_slots: u8,
         path in prop::collection::vec(any::<[u8; 8]>(), 0..=MAX_PATH_LEN),
@@ -90,7 +90,7 @@ proptest! {
     }
 
     #[test]
-    fn decoded_message_reencodes_identically(
+    fn decoded_overlay_message_reencodes_identically(
         number in 63_u8..67,
         rest in prop::collection::vec(any::<u8>(), 0..8),
     ) {

@@ -134,7 +134,7 @@ enum Step {
 }
 
 #[test]
-fn each_node_gets_one_copy_after_tree_converges() {
+fn each_node_gets_one_copy_of_broadcast_after_plumtree_converges() {
     let mut sim = PlumtreeSim::new(100, 1);
     sim.run_for(Duration::from_secs(1));
     for number in 0..10 {

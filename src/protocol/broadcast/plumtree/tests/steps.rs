@@ -128,7 +128,7 @@ fn duplicate_broadcast_prunes_link_once() {
 }
 
 #[test]
-fn message_burst_is_announced_in_one_ihave() {
+fn plumtree_batches_ids_of_rapid_broadcasts_into_one_ihave() {
     let mut plumtree = lazy(&[BOB], &[BOB]);
     broadcast(&mut plumtree, 10, None, 1);
     assert_eq!(actions(&mut plumtree), [send(BOB, ihave(&[1]))]);
@@ -157,7 +157,7 @@ fn peer_that_announced_message_is_sent_neither_it_nor_ihave() {
 }
 
 #[test]
-fn skip_backlog_suppresses_grafts_for_old_messages() {
+fn plumtree_can_skip_requesting_messages_broadcast_before_startup() {
     let mut plumtree = linked(&[ANN]);
     plumtree.handle_message(ms(1), ANN, ihave(&[7]));
     plumtree.skip_backlog(ms(2));
@@ -194,7 +194,7 @@ fn missing_message_is_requested_from_each_announcer_in_order() {
 }
 
 #[test]
-fn repeated_graft_is_served_once() {
+fn plumtree_sends_message_once_despite_repeated_graft_requests() {
     let mut plumtree = lazy(&[BOB], &[BOB]);
     broadcast(&mut plumtree, 1, None, 7);
     assert_eq!(actions(&mut plumtree), [send(BOB, ihave(&[7]))]);
@@ -228,7 +228,7 @@ fn new_link_receives_ihave_for_recent_messages() {
 }
 
 #[test]
-fn ignored_message_is_neither_requested_nor_announced() {
+fn broadcast_marked_as_ignored_is_neither_requested_nor_announced() {
     let mut plumtree = lazy(&[ANN, BOB], &[ANN, BOB]);
     plumtree.handle_message(ms(1), ANN, ihave(&[7]));
     plumtree.ignore(ms(2), message_id(7));
@@ -240,7 +240,7 @@ fn ignored_message_is_neither_requested_nor_announced() {
 }
 
 #[test]
-fn message_counts_as_missed_if_graft_is_unanswered() {
+fn announced_broadcast_counts_as_missed_if_no_peer_supplies_it() {
     let mut plumtree = lazy(&[ANN, BOB], &[ANN, BOB]);
     plumtree.handle_message(ms(1), ANN, ihave(&[7, 8]));
     for second in 1..10 {
@@ -251,7 +251,7 @@ fn message_counts_as_missed_if_graft_is_unanswered() {
 }
 
 #[test]
-fn peer_without_lazy_push_stays_eager() {
+fn peer_without_plumtree_support_keeps_receiving_full_messages() {
     let mut plumtree = linked(&[ANN]);
     plumtree.handle_link_up(ms(0), BOB, RTT);
     broadcast(&mut plumtree, 1, Some(ANN), 3);
@@ -262,7 +262,7 @@ fn peer_without_lazy_push_stays_eager() {
 }
 
 #[test]
-fn switch_between_eager_and_lazy_is_reported_once() {
+fn plumtree_link_switch_between_eager_and_lazy_is_reported_once() {
     let mut plumtree = linked(&[ANN, BOB]);
     plumtree.set_eager(ms(1), BOB, false);
     plumtree.set_eager(ms(1), BOB, false);
@@ -287,7 +287,7 @@ fn switch_between_eager_and_lazy_is_reported_once() {
 }
 
 #[test]
-fn set_eager_grafts_only_lazy_links() {
+fn making_plumtree_link_eager_sends_graft_only_if_it_was_lazy() {
     let mut plumtree = lazy(&[ANN, BOB], &[BOB]);
     plumtree.set_eager(ms(1), BOB, true);
     plumtree.set_eager(ms(1), ANN, true);
@@ -295,7 +295,7 @@ fn set_eager_grafts_only_lazy_links() {
 }
 
 #[test]
-fn graft_response_stops_after_64_kib() {
+fn response_to_plumtree_graft_is_limited_to_64_kib() {
     let mut plumtree = lazy(&[BOB], &[BOB]);
     let big = Bytes::from(vec![0; 30 * 1024]);
     for number in 0..10 {
@@ -396,7 +396,7 @@ fn withholding_peer_is_detected_but_slow_peer_is_not() {
 }
 
 #[test]
-fn sender_of_not_yet_acceptable_message_is_not_suspected_of_withholding() {
+fn peer_is_not_suspected_of_withholding_broadcast_that_receiver_dropped() {
     let mut plumtree = linked(&[ANN, BOB]);
     for number in 1..10 {
         let at = number * 10_000;
@@ -424,7 +424,7 @@ fn sender_of_not_yet_acceptable_message_is_not_suspected_of_withholding() {
 }
 
 #[test]
-fn prune_includes_duplicate_id_only_if_message_was_sent_on_that_link() {
+fn plumtree_prune_names_duplicate_only_if_it_was_also_sent_to_that_peer() {
     let mut plumtree = linked(&[ANN, BOB]);
     broadcast(&mut plumtree, 1, Some(ANN), 7);
     plumtree.handle_duplicate(ms(2), BOB, message_id(7));
@@ -456,7 +456,7 @@ fn prune_includes_duplicate_id_only_if_message_was_sent_on_that_link() {
 }
 
 #[test]
-fn prune_omits_id_of_ignored_message() {
+fn plumtree_prune_does_not_name_duplicate_of_ignored_broadcast() {
     let mut bob = linked(&[ANN]);
     bob.ignore(ms(1), message_id(7));
     bob.handle_duplicate(ms(2), ANN, message_id(7));
@@ -473,7 +473,7 @@ fn prune_omits_id_of_ignored_message() {
 }
 
 #[test]
-fn only_supplier_of_message_is_reported_only_if_its_link_is_new() {
+fn peer_is_reported_as_sole_source_of_broadcast_only_if_newly_linked() {
     let is_sole_source = |opened_at: u64, announcers: &[LinkId], from: LinkId| {
         let mut plumtree = linked(&[ANN, BOB]);
         plumtree.handle_link_up(ms(opened_at), EVE, Duration::from_millis(100));
@@ -503,7 +503,7 @@ fn only_supplier_of_message_is_reported_only_if_its_link_is_new() {
 }
 
 #[test]
-fn ihave_on_new_link_reports_whether_messages_are_missing() {
+fn ihave_from_newly_linked_peer_reveals_whether_broadcasts_were_missed() {
     let mut plumtree = linked(&[ANN]);
     broadcast(&mut plumtree, 1, None, 7);
     actions(&mut plumtree);

@@ -16,7 +16,7 @@ fn encoded(message: &PlumtreeMessage) -> Vec<u8> {
 }
 
 #[test]
-fn messages_encode_to_expected_bytes() {
+fn plumtree_messages_encode_to_expected_bytes() {
     let graft = PlumtreeMessage::Graft {
         version: ModeVersion(3),
         ids: vec![message_id(0x0102)],
@@ -63,7 +63,7 @@ fn ihave_with_too_many_or_truncated_ids_is_rejected() {
 
 proptest! {
     #[test]
-    fn decoded_message_reencodes_identically(
+    fn decoded_plumtree_message_reencodes_identically(
         bytes in prop::collection::vec(any::<u8>(), 0..40),
         number in 60_u8..63,
     ) {

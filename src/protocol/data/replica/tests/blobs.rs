@@ -85,7 +85,7 @@ fn blob_of_future_dated_entry_is_fetched_when_entry_becomes_due() {
 }
 
 #[test]
-fn bot_ignoring_namespace_relays_blobs_without_storing_them() {
+fn bot_relays_but_does_not_store_blobs_of_namespace_it_ignores() {
     let mut sim = ReplicaSim::new(4, 2);
     sim.connect_tree(0..4, 1);
     ignore_notes(&mut sim, 1);

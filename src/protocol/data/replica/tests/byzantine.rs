@@ -266,7 +266,7 @@ fn corrupted_blob_is_rejected_and_fetched_from_another_peer() {
 }
 
 #[test]
-fn responder_bounds_flood_of_sync_requests() {
+fn flood_of_sync_requests_uses_bounded_resources_at_responder() {
     let mut sim = ReplicaSim::new(3, 1);
     sim.link(0, 1);
     for key in 0..2_000 {
@@ -287,7 +287,7 @@ fn responder_bounds_flood_of_sync_requests() {
 }
 
 #[test]
-fn stalling_responder_is_abandoned_after_ten_minutes() {
+fn sync_session_with_stalling_peer_is_aborted_after_ten_minutes() {
     let mut sim = ReplicaSim::new(2, 1);
     sim.put(1, "tea", "hot");
     sim.filter_sent(1, |message| {

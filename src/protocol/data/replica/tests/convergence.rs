@@ -27,7 +27,7 @@ fn two_replicas_sync_with_each_other() {
 }
 
 #[test]
-fn slow_link_does_not_count_as_responder_failure() {
+fn sync_session_does_not_time_out_merely_because_link_is_slow() {
     let mut sim = ReplicaSim::new(2, 1);
     sim.bandwidth = 5_000;
     for key in 0..2_000 {
@@ -67,7 +67,7 @@ fn replicas_in_tree_topology_sync_and_stay_synced_by_push() {
 }
 
 #[test]
-fn sole_member_reports_synced_but_disconnected_member_does_not() {
+fn replica_without_peers_reports_synced_only_if_community_has_one_member() {
     let mut sim = ReplicaSim::new(1, 1);
     sim.run_for(SECOND);
     assert_eq!(
@@ -329,7 +329,7 @@ fn bot_with_wrong_clock_does_not_report_synced() {
 /// Tests that replicas report being synchronised during a rolling upgrade in which only two bots
 /// have declared a new namespace so far.
 #[test]
-fn replicas_report_synced_when_minority_declares_extra_namespace() {
+fn replicas_report_synced_although_few_have_extra_key_value_namespace() {
     let mut sim = ReplicaSim::new(10, 5);
     for bot in [8, 9] {
         sim.bots[bot].namespaces = namespaces()

@@ -32,7 +32,7 @@ fn entry_version_with_reserved_top_bit_is_rejected() {
 }
 
 #[test]
-fn future_entry_is_deferred_until_due() {
+fn future_dated_entry_is_held_back_until_its_timestamp_is_due() {
     let (mut store, tomorrow) = (store(1), after(DAY));
     let signed = signed_at(2, tomorrow, "notes", "key", &some_inline("early"));
     assert_eq!(store.merge(T0, &signed), MergeOutcome::Deferred);
@@ -116,7 +116,7 @@ fn deferred_future_dated_entries_are_capped_per_author() {
 }
 
 #[test]
-fn corrected_clock_rewrites_future_entries() {
+fn own_future_dated_entries_are_rewritten_after_clock_correction() {
     let (mut author, mut other) = (store(1), store(2));
     // The author's clock is one day fast.
     let wrong_time = after(DAY);
@@ -194,7 +194,7 @@ fn write_after_clock_correction_replaces_future_entry() {
 }
 
 #[test]
-fn write_that_would_lose_to_future_entry_fails_with_clock_behind() {
+fn write_fails_with_clock_error_if_future_dated_entry_would_override_it() {
     let mut store = store(1);
     assert_eq!(
         store.merge(
@@ -230,7 +230,7 @@ fn write_that_would_lose_to_future_entry_fails_with_clock_behind() {
 }
 
 #[test]
-fn clock_reset_to_epoch_leaves_store_unchanged() {
+fn wall_clock_reset_to_unix_epoch_leaves_stored_entries_unchanged() {
     let mut store = store(1);
     assert_eq!(
         store.merge(T0, &signed_at(2, T0, "notes", "theirs", &some_inline("x"))),
@@ -301,7 +301,7 @@ fn lww_tombstone_survives_clock_rollback() {
 /// Tests that two writes made with a fast clock, and overwritten after the clock was corrected,
 /// stay overwritten at a peer as each of them becomes due.
 #[test]
-fn each_overwritten_future_dated_write_stays_overwritten_when_due() {
+fn future_dated_writes_do_not_resurface_after_being_overwritten() {
     let (mut author, mut other) = (store(1), store(2));
     for hour in 0..2 {
         author

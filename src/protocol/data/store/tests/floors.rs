@@ -76,7 +76,7 @@ fn gc_bounds_tombstones_and_keeps_live_values() {
 }
 
 #[test]
-fn gc_keeps_tombstone_that_hides_other_authors_value() {
+fn garbage_collection_keeps_tombstone_that_hides_another_authors_value() {
     let mut store = store(1);
     let old = signed_at(2, T0, "topics", "a", &some_inline("old"));
     assert_eq!(store.merge(T0, &old), MergeOutcome::New);
@@ -102,7 +102,7 @@ fn gc_keeps_tombstone_that_hides_other_authors_value() {
 }
 
 #[test]
-fn invalid_garbage_collection_floor_entries_are_rejected() {
+fn invalid_garbage_collection_markers_are_rejected() {
     let mut store = store(1);
     let now = after(9 * DAY);
     let floor = EntryVersion::at(after(7 * DAY));
@@ -137,7 +137,7 @@ fn invalid_garbage_collection_floor_entries_are_rejected() {
 }
 
 #[test]
-fn write_dated_before_own_gc_floor_fails_with_clock_behind_error() {
+fn write_dated_before_garbage_collection_cutoff_fails_with_clock_error() {
     let mut store = store(1);
     store
         .write(T0, "notes", "a", inline("x"), None)

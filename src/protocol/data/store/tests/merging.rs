@@ -55,7 +55,7 @@ fn merge_all(from: &EntryStore, to: &mut EntryStore) -> usize {
 
 proptest! {
     #[test]
-    fn merge_is_order_independent_union((signed_entries, all, some) in deliveries()) {
+    fn merging_entries_in_any_order_yields_their_union((signed_entries, all, some) in deliveries()) {
         let mut stores = [store(1), store(2)];
         for store in &mut stores {
             store.set_members(members());

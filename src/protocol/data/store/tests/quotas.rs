@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn over_quota_author_keeps_same_entries_in_any_arrival_order() {
+fn store_keeps_same_entries_of_over_quota_author_in_any_arrival_order() {
     let signed_entries: Vec<SignedEntry> = (0..200)
         .map(|n| {
             signed_at(

@@ -17,7 +17,7 @@ fn merge(store: &mut EntryStore, signed_entries: &[SignedEntry]) {
 }
 
 #[test]
-fn last_writer_wins_by_original_write_time() {
+fn last_writer_wins_compares_write_timestamps_not_arrival_order() {
     let mut store = store(1);
     let read = |store: &EntryStore| text(store.get(T0, "topics", None, "topic"));
     merge(
@@ -136,7 +136,7 @@ fn value_takes_effect_only_when_threshold_of_current_members_wrote_it() {
 }
 
 #[test]
-fn same_key_has_independent_values_in_per_author_namespace() {
+fn each_author_has_own_value_for_same_key_in_per_author_namespace() {
     let mut store = store(1);
     merge(
         &mut store,
@@ -164,7 +164,7 @@ fn same_key_has_independent_values_in_per_author_namespace() {
 }
 
 #[test]
-fn expired_value_emits_one_event() {
+fn expiry_of_stored_value_is_reported_exactly_once() {
     let mut store = store(1);
     store.handle_timeout(T0);
     let (expiry, version) = (after(1000), EntryVersion::at(T0));
@@ -276,7 +276,7 @@ fn local_override_hides_replicated_value() {
 }
 
 #[test]
-fn value_is_marked_for_automatic_use_only_if_local_policy_is_apply() {
+fn replicated_value_is_auto_applied_only_if_namespace_policy_allows_it() {
     let mut store = store(1);
     merge(
         &mut store,

@@ -126,7 +126,7 @@ fn snapshot(store: &mut EntryStore) -> impl PartialEq + core::fmt::Debug + use<>
 }
 
 #[test]
-fn restore_accepts_items_in_any_order() {
+fn key_value_store_restores_from_storage_items_in_any_order() {
     let (mut store, disk) = populated_store();
     let expected = snapshot(&mut store);
     let (mut reloaded, corrupted) = restored(1, disk.clone());
@@ -137,7 +137,7 @@ fn restore_accepts_items_in_any_order() {
 }
 
 #[test]
-fn restore_reports_corrupted_items_and_keeps_the_rest() {
+fn restoring_store_reports_corrupted_storage_items_and_keeps_the_rest() {
     let (store, disk) = populated_store();
     for (key, value) in &disk {
         for offset in 0..value.len() {
@@ -156,14 +156,14 @@ fn restore_reports_corrupted_items_and_keeps_the_rest() {
 }
 
 #[test]
-fn restore_rejects_items_of_another_bot() {
+fn restoring_store_rejects_storage_items_written_by_another_bot() {
     let (_, disk) = populated_store();
     let (store, corrupted) = restored(2, disk.clone());
     assert_eq!((store.len(), corrupted.len()), (0, disk.len()));
 }
 
 #[test]
-fn restore_enforces_reduced_quota() {
+fn restoring_store_enforces_quota_that_was_lowered_since_last_run() {
     let (mut store, mut disk) = (store(1), StoreDisk::new());
     for key in ["a", "b", "c", "d", "e"] {
         assert_eq!(
@@ -193,7 +193,7 @@ fn restore_enforces_reduced_quota() {
 }
 
 #[test]
-fn restore_ignores_unrelated_items() {
+fn restoring_store_ignores_storage_items_of_other_subsystems() {
     let items = [
         ("ledger/genesis", "x"),
         ("data/blob/00", "x"),

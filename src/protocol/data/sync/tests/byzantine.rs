@@ -80,7 +80,7 @@ fn sync_converges_despite_tampered_iblt_responses() {
 }
 
 #[test]
-fn session_with_byzantine_responder_terminates() {
+fn sync_session_with_byzantine_responder_terminates() {
     let hash = SubtreeHash([0xff; 32]);
     let too_many = |count| move |_: &SyncRequest, _| SyncResponse::TooManyDifferences { count };
     let estimator = |byte| {
@@ -240,7 +240,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
     #[test]
-    fn requests_and_responses_round_trip(request in any_request(), response in any_response()) {
+    fn sync_requests_and_responses_round_trip_through_encoding(request in any_request(), response in any_response()) {
         prop_assert_eq!(SyncRequest::decode(&request.encode()), Ok(request));
         let tag = RequestTag([1, 2, 3, 4]);
         prop_assert_eq!(
@@ -266,7 +266,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_responses_yield_no_unverified_entries(
+    fn arbitrary_sync_responses_cannot_inject_unverified_entries(
         responses in prop::collection::vec(any_response(), 1..30),
         size in 0..2_000_u64,
     ) {

@@ -77,7 +77,7 @@ enum Prior {
 }
 
 #[test]
-fn session_cost_stays_within_round_trip_and_byte_bounds() {
+fn sync_session_stays_within_round_trip_and_byte_budgets() {
     use {DiffKind::*, Prior::*};
     let common = TestStore::new((0..10_000).map(|number| entry(number, 1)));
     let runs = 10;

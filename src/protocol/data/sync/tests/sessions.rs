@@ -19,7 +19,7 @@ fn assert_converges(
 }
 
 #[test]
-fn equal_trees_converge_in_one_small_round_trip() {
+fn syncing_equal_merkle_trees_takes_one_small_round_trip() {
     let mut store = TestStore::new((0..5_000).map(|number| entry(number, 1)));
     let cost = assert_converges(&mut store.clone(), &mut store, 0);
     assert_eq!(
@@ -66,7 +66,7 @@ fn sync_resolves_single_differing_entry_with_first_response() {
 }
 
 #[test]
-fn full_transfer_to_empty_tree_has_low_overhead() {
+fn syncing_all_entries_to_empty_merkle_tree_has_low_byte_overhead() {
     let responder = TestStore::new((0..20_000).map(|number| entry(number, 1)));
     let cost = assert_converges(&mut TestStore::new([]), &mut responder.clone(), 0);
     assert_eq!(cost.received, 20_000);
@@ -104,7 +104,7 @@ fn sync_session_ends_when_store_rejects_entries() {
 }
 
 #[test]
-fn interrupted_session_is_completed_by_next_session() {
+fn next_sync_session_completes_an_interrupted_one() {
     let initiator = TestStore::new((0..2_000).map(|number| entry(number, 1)));
     let responder =
         TestStore::new((150..2_600).map(|number| entry(number, 1 + u64::from(number % 9 == 0))));
@@ -157,7 +157,7 @@ fn interrupted_session_is_completed_by_next_session() {
 }
 
 #[test]
-fn partial_bulk_transfer_resumes() {
+fn interrupted_bulk_sync_resumes_instead_of_restarting() {
     let mut responder = TestStore::new((0..100_000).map(|number| entry(number, 1)));
     // A bulk transfer delivers entries in key order, so the initiator holds a prefix of them.
     let mut initiator = TestStore::new(responder.entries().into_iter().take(60_000));
@@ -165,7 +165,7 @@ fn partial_bulk_transfer_resumes() {
 }
 
 #[test]
-fn session_catches_up_despite_concurrent_writes() {
+fn sync_session_catches_up_despite_concurrent_writes() {
     let mut initiator = TestStore::new((0..3_000).map(|number| entry(number, 1)));
     let mut responder = TestStore::new((500..3_500).map(|number| entry(number, 1)));
     let (mut session, mut outbound, mut next) = (SyncInitiator::default(), Vec::new(), 10_000);
@@ -236,7 +236,7 @@ proptest! {
     /// Tests that even after an interrupted sync session with concurrent writes, one further
     /// session in each direction leaves both trees with the newest version of every key.
     #[test]
-    fn sessions_in_both_directions_converge_any_two_trees(
+    fn syncing_in_both_directions_makes_any_two_merkle_trees_equal(
         (mut initiator, mut responder) in store_pairs(),
         diff_estimate in 0..200_u32,
         events in prop::collection::vec((0..8_u8, colliding_entry()), 0..40),

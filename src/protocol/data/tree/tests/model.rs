@@ -173,7 +173,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn tree_matches_reference_model(steps in vec(steps(), 0..300)) {
+    fn merkle_tree_matches_reference_model(steps in vec(steps(), 0..300)) {
         let (mut tree, mut model) = (Tree::new(SEED), Model::default());
         for step in steps {
             match step {

@@ -63,7 +63,7 @@ fn merkle_trie_can_branch_at_every_key_bit() {
 }
 
 #[test]
-fn chosen_key_flood_uses_bounded_memory() {
+fn merkle_trie_memory_stays_bounded_for_adversarially_chosen_keys() {
     // The worst case: groups of 17 entries, each of which forces its own path of maximum depth.
     let flood: Vec<TreeEntry> = (0..50)
         .flat_map(|path| {
@@ -192,7 +192,7 @@ fn trie_branch_collapses_to_leaf_bucket_after_removals() {
 }
 
 #[test]
-fn newest_entry_wins_in_any_order() {
+fn merkle_tree_keeps_newest_entry_per_key_in_any_insertion_order() {
     let old = entry(1);
     let newer = TreeEntry {
         version: EntryVersion(2),
@@ -265,7 +265,7 @@ fn merkle_root_for_hypothetical_changes_leaves_tree_unmodified() {
 }
 
 #[test]
-fn prefix_contains_matching_keys_and_splits_into_children() {
+fn key_prefix_matches_its_keys_and_splits_into_two_longer_prefixes() {
     let key = TreeKey([0b1010_1010; 32]);
     let prefix = Prefix::new(&key, 3);
     assert_eq!(alloc::format!("{prefix:?}"), "Prefix(101)");
@@ -323,7 +323,7 @@ fn compact_vec_releases_memory_on_pop() {
 }
 
 #[test]
-fn branch_hash_is_domain_separated_and_commits_to_counts() {
+fn merkle_branch_hash_is_domain_separated_and_commits_to_entry_counts() {
     let all = sorted(entries(0..17));
     let mut tree = Tree::build(SEED, all.clone());
     let [left, right] = Prefix::ALL
