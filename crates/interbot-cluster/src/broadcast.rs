@@ -1,4 +1,5 @@
-//! Broadcast between controllers (G-18 to G-20), and helpers for sending.
+//! Network-wide broadcast among the controllers (elected leaders) of all clusters (G-18 to G-20),
+//! and helpers for sending messages.
 //!
 //! Controllers disseminate network-wide messages with Plumtree (Leitão, Pereira and Rodrigues,
 //! "Epidemic Broadcast Trees", 2007), so each of them normally receives one copy.
@@ -23,12 +24,12 @@ use super::message::ClusterMessage;
 /// Maximum number of other clusters' controllers that are remembered as candidates to dial.
 const MAX_KNOWN_CONTROLLERS: usize = 64;
 
-/// Rate limit for messages that a member sends via its cluster's controller. The controller allows
-/// a burst of ten more messages, because they can bunch up in transit.
+/// Rate limit that a member applies to the messages that it sends via its cluster's controller. The
+/// controller's own limit allows a burst of ten more, because messages can bunch up in transit.
 pub(super) const MEMBER_SEND_RATE: Rate = Rate::new(1, 20);
 
-/// Derives a broadcast's id from its hash, so that a peer cannot suppress it by sending another
-/// message with the same id.
+/// Derives the id of a broadcast message from its hash, so that a peer cannot suppress the
+/// broadcast by sending different content under the same id.
 fn message_id(message: &[u8]) -> MessageId {
     let mut id = [0; 64];
     id[..32].copy_from_slice(&sha256(&[message]));
@@ -47,7 +48,7 @@ impl Cluster {
     }
 
     /// Sends the addresses of other clusters' controllers to this cluster's backup controller, so
-    /// that it can reach them without the relay after a failover (G-20).
+    /// that the backup can reach them after a failover without asking the bootstrap relay (G-20).
     pub(super) fn send_controllers_to_backup(&mut self) {
         let backup = self.directory().and_then(|directory| directory.backup);
         let link = backup.and_then(|backup| self.link_with(&backup, LinkPurpose::Member));
@@ -91,8 +92,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Delivers a message from this cluster locally, and broadcasts it unless its recipient is in
-    /// this cluster (G-19).
+    /// Routes a message that originated in this cluster: delivers it within the cluster, and also
+    /// broadcasts it to the other clusters unless its recipient was found here (G-19).
     pub(super) fn route(&mut self, message: &ClusterMessage) {
         if !self.deliver_locally(message) {
             self.broadcast(message);
@@ -106,8 +107,8 @@ impl Cluster {
             .broadcast(self.now.instant, None, message_id(&bytes), &bytes);
     }
 
-    /// Handles a broadcast from another controller: deduplicates, validates, delivers and forwards
-    /// it.
+    /// Deduplicates, validates, delivers and forwards a broadcast message from another cluster's
+    /// controller.
     pub(super) fn handle_broadcast(
         &mut self,
         link: LinkId,
@@ -166,7 +167,8 @@ impl Cluster {
         }
     }
 
-    /// Runs Plumtree's timers and performs its actions.
+    /// Runs the timers of the Plumtree broadcast protocol, and performs the actions that it has
+    /// queued.
     pub(super) fn drive_plumtree(&mut self) {
         self.plumtree.handle_timeout(self.now.instant);
         while let Some(action) = self.plumtree.poll() {
@@ -189,7 +191,8 @@ impl Cluster {
         }
     }
 
-    /// Handles IHAVE, GRAFT or PRUNE from another controller.
+    /// Handles a Plumtree control message (IHAVE, GRAFT or PRUNE) from another cluster's
+    /// controller.
     pub(super) fn handle_plumtree_message(
         &mut self,
         link: LinkId,

@@ -62,7 +62,8 @@ impl DirectoryVersion {
 pub struct ClusterMember {
     /// The member's public key.
     pub key: BotId,
-    /// Where the member listens: the IP address that peers observed, and the port that it reported.
+    /// The address at which the cluster member listens: the IP address that peers observed, and the
+    /// port that the member reported.
     pub address: SocketAddr,
     /// A display name of at most [`MAX_NAME_LEN`] ASCII letters and digits. It need not be unique.
     pub name: String,
@@ -151,8 +152,8 @@ pub struct Directory {
     pub version: DirectoryVersion,
     /// The cluster's elected controller, which signs this member list.
     pub controller: BotId,
-    /// The backup: the member that stands for election first if the controller fails. `None` if the
-    /// controller is the only member.
+    /// The backup controller, which stands for election first if the cluster's controller fails.
+    /// `None` if the controller is the only member.
     pub backup: Option<BotId>,
     /// All members in the order of admission, at most [`MAX_CLUSTER_SIZE`].
     pub members: Vec<ClusterMember>,
@@ -171,8 +172,8 @@ impl Directory {
         self.members.iter().map(|member| member.key).collect()
     }
 
-    /// Returns `true` if `key` is the controller or the backup. All members keep links to these
-    /// two.
+    /// Returns `true` if `key` belongs to the cluster's controller or backup controller, the two
+    /// bots to which every member keeps a link.
     pub(super) fn is_controller_or_backup(&self, key: &BotId) -> bool {
         self.controller == *key || self.backup == Some(*key)
     }
@@ -240,11 +241,13 @@ pub(super) struct SignedDirectory {
     pub(super) bytes: Bytes,
     /// The controller's signature over the encoded member list in `bytes`.
     pub(super) signature: [u8; 64],
-    /// The votes that elected the controller. Empty in the first term of a cluster.
+    /// The signed votes that elected the cluster's controller. Empty in the first election term,
+    /// whose controller is the cluster's creator.
     pub(super) votes: Vec<SignedVote>,
 }
 
-/// Returns the bytes to sign for `bytes`, with domain separation by `label` and by network.
+/// Returns the input to a signature over `bytes`, with `label` and the network id included for
+/// domain separation.
 pub(super) fn signing_input(label: &str, network: &CommunityId, bytes: &[u8]) -> Vec<u8> {
     [
         b"interbot cluster ",

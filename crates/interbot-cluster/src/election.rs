@@ -16,11 +16,12 @@ use interbot::{BotId, Instant};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term(pub u64);
 
-/// Maximum number of election terms by which a candidate may be ahead of a voter, so that it cannot
-/// exhaust the term numbers.
+/// Maximum number of election terms by which a candidate may be ahead of a voter, so that a
+/// malicious candidate cannot exhaust the term numbers.
 const MAX_TERM_GAP: u64 = 1 << 20;
-/// Maximum number of election terms by which a peer's STALE_TERM message may advance this bot. It
-/// is far below [`MAX_TERM_GAP`], so that the other members still accept this bot's next candidacy.
+/// Maximum number of terms by which this bot advances its election term when a peer reports a newer
+/// one (STALE_TERM). The limit is far below [`MAX_TERM_GAP`], so that the other members still
+/// accept this bot's next candidacy.
 const MAX_REPORTED_TERM_GAP: u64 = 1 << 10;
 
 /// The durations that govern the leader lease of a cluster's controller.
@@ -31,8 +32,8 @@ pub struct Lease {
     pub duration: Duration,
     /// How long a member that acknowledged a lease renewal refuses to vote for another candidate.
     ///
-    /// It must be at least `duration` plus twice the drift between two clocks in that time.
-    /// Otherwise two leases can overlap.
+    /// This duration must be at least the lease's `duration` plus twice the drift between two
+    /// clocks in that time. Otherwise two leaders could hold a lease at once.
     pub grant: Duration,
 }
 
@@ -54,8 +55,9 @@ pub enum VoteRefusal {
     /// The voter has granted the leader lease to another bot, and that grant has not expired. The
     /// candidate should retry.
     LeaseGranted,
-    /// The voter is in the given election term, and has either voted for another candidate or
-    /// cannot accept the requested term. The candidate should campaign in the following term.
+    /// The vote is refused because the voter has already voted for another candidate, or cannot
+    /// accept the requested election term. Holds the voter's current term; the candidate should
+    /// retry in the one after it.
     StaleTerm(Term),
 }
 
@@ -74,7 +76,7 @@ enum ElectionRole {
     },
 }
 
-/// One member's election and lease state.
+/// One cluster member's state for leader election and for the leader lease.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Election {
     own_id: BotId,
@@ -89,11 +91,11 @@ pub struct Election {
 }
 
 impl Election {
-    /// Restores the election state from its durable part: the term, the vote, and whether this bot
-    /// was elected in that term.
+    /// Restores the leader election state from what was persisted: the term, this bot's vote, and
+    /// whether this bot was elected in that term.
     ///
-    /// Lease grants are not persisted, so the bot refuses to vote for the duration of one grant
-    /// (G-15).
+    /// The bot may have granted a leader lease just before the restart, and grants are not
+    /// persisted. It therefore refuses to vote until any such grant has expired (G-15).
     #[must_use]
     pub fn new(
         own_id: BotId,
@@ -118,8 +120,8 @@ impl Election {
         }
     }
 
-    /// Grants the lease to `controller`. Returns `false` if `term` is not the current term or this
-    /// bot is itself the controller.
+    /// Grants the leader lease to `controller`. Returns `false` if `term` is not the current
+    /// election term, or if this bot is itself the controller (leader).
     pub fn grant_lease(&mut self, now: Instant, controller: BotId, term: Term) -> bool {
         let is_granted = term == self.term && controller != self.own_id && !self.is_controller();
         if is_granted {
@@ -129,8 +131,8 @@ impl Election {
         is_granted
     }
 
-    /// Follows a controller that a majority elected in `term`, and advances to that term if it is
-    /// newer.
+    /// Accepts `controller` as the leader that a majority elected in `term`, and advances this
+    /// bot's election term if `term` is newer.
     pub fn follow(&mut self, now: Instant, controller: BotId, term: Term) {
         if term > self.term {
             (self.term, self.vote) = (term, None);
@@ -171,9 +173,9 @@ impl Election {
         Ok(())
     }
 
-    /// Returns when a member of this rank may stand for election. The backup controller (rank 0)
-    /// may do so as soon as its lease grant expires. Each further rank waits another sixth of the
-    /// lease duration.
+    /// Returns the earliest time at which this bot may stand for election, given its `rank` in the
+    /// order of succession. Rank 0, the backup controller, may stand as soon as the lease that it
+    /// granted to the leader expires. Each further rank waits another sixth of the lease duration.
     #[must_use]
     pub fn campaign_at(&self, rank: u32) -> Instant {
         self.granted.1 + self.campaign_stagger() * rank
@@ -195,8 +197,8 @@ impl Election {
         Some(self.term)
     }
 
-    /// Counts a vote. Returns `true` if it completes a majority, which makes this bot the
-    /// controller.
+    /// Counts an election vote for this bot. Returns `true` if the vote completes a majority, which
+    /// makes this bot the cluster's controller.
     pub fn handle_vote(
         &mut self,
         now: Instant,
@@ -227,8 +229,8 @@ impl Election {
         is_plausible
     }
 
-    /// Starts a lease renewal round and returns its number, or returns `None` if this bot is not
-    /// the controller.
+    /// Starts a round of renewing the leader lease and returns the round's number. Returns `None`
+    /// if this bot is not the cluster's controller (leader).
     pub fn start_round(&mut self, now: Instant, members: &[BotId]) -> Option<u32> {
         let ElectionRole::Controller {
             round,
@@ -270,8 +272,8 @@ impl Election {
         }
     }
 
-    /// Gives up the leader lease and any renewal in progress, because the monotonic clock may have
-    /// stopped (G-13).
+    /// Gives up the leader lease and any renewal in progress. Called after a system suspend, during
+    /// which the monotonic clock may have stopped (G-13).
     pub fn invalidate_lease(&mut self) {
         if let ElectionRole::Controller {
             round,
@@ -304,27 +306,28 @@ impl Election {
         }
     }
 
-    /// Returns `true` if this bot holds the lease at `now`.
+    /// Returns `true` if this bot holds its cluster's leader lease at `now`.
     #[must_use]
     pub fn has_lease(&self, now: Instant) -> bool {
         matches!(self.role, ElectionRole::Controller { lease_until, .. } if now < lease_until)
     }
 
-    /// Returns `true` if at least a fifth of the lease is left. The margin covers messages in
-    /// transit.
+    /// Returns `true` if this bot holds the leader lease with at least a fifth of its duration
+    /// left, as a safety margin for messages in transit.
     #[must_use]
     pub fn can_act(&self, now: Instant) -> bool {
         self.has_lease(now + self.lease.duration / 5)
     }
 
-    /// Returns how long the leader lease lasts, and how long a member that granted it withholds its
-    /// vote.
+    /// Returns the timing of the leader lease: how long it lasts, and how long a member that
+    /// granted it refuses to vote for other candidates.
     #[must_use]
     pub const fn lease(&self) -> Lease {
         self.lease
     }
 
-    /// Returns `true` if this bot is the elected controller, with or without a lease.
+    /// Returns `true` if this bot is its cluster's elected controller, whether or not it currently
+    /// holds the leader lease.
     #[must_use]
     pub const fn is_controller(&self) -> bool {
         matches!(self.role, ElectionRole::Controller { .. })
@@ -350,8 +353,8 @@ impl Election {
 }
 
 impl ElectionRole {
-    /// Returns the role state of a newly elected controller, which has no lease until a majority
-    /// acknowledges its first renewal request.
+    /// Returns the initial state of a newly elected cluster controller, which holds no leader lease
+    /// until a majority acknowledges its first lease renewal request.
     const fn elected(now: Instant) -> Self {
         Self::Controller {
             round: 0,

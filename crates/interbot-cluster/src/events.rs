@@ -15,27 +15,28 @@ use interbot::{BotId, CommunityId, LinkId};
 pub struct ClusterConfig {
     /// The network's id, which all its bots share. It is bound into every handshake and signature.
     pub network: CommunityId,
-    /// The key and address of the relay, which refers new bots to clusters, or `None` if this bot
-    /// is the relay.
+    /// The public key and address of the relay, the bootstrap server that refers new bots to
+    /// clusters. `None` if this bot is itself the relay.
     pub relay: Option<(BotId, SocketAddr)>,
     /// The bot's display name. Only the first [`MAX_NAME_LEN`](super::MAX_NAME_LEN) ASCII letters
     /// and digits are used.
     pub name: String,
     /// The port on which this bot listens.
     pub port: u16,
-    /// Maximum size of a cluster that this bot controls. Defaults to 32, and is capped at
-    /// [`MAX_CLUSTER_SIZE`](super::MAX_CLUSTER_SIZE).
+    /// Maximum number of members in the cluster while this bot is its controller. Defaults to 32,
+    /// and is capped at [`MAX_CLUSTER_SIZE`](super::MAX_CLUSTER_SIZE).
     pub max_members: usize,
     /// The duration of a controller's lease. Defaults to 30 seconds, and must be the same in all
     /// bots.
     ///
-    /// If the controller fails, the backup takes over after at most about 31/30 of this duration.
+    /// If the controller fails, the backup controller takes over shortly after the lease expires:
+    /// within about 31/30 of this duration.
     pub lease: Duration,
     /// Whether to check peers' source IP addresses and enforce per-address limits. Defaults to
     /// `true`.
     ///
-    /// If enabled, an applicant must connect from the address that the relay observed, and a
-    /// cluster admits at most four members per source prefix. Disable it if bots reach the relay
+    /// If enabled, a joining bot must connect from the address that the bootstrap relay observed,
+    /// and a cluster admits at most four members per IP prefix. Disable it if bots reach the relay
     /// and each other from different addresses, or if many bots share one address.
     pub checks_addresses: bool,
 }
@@ -63,14 +64,15 @@ impl ClusterConfig {
     }
 }
 
-/// An inbound connection whose peer has proved its key in the handshake.
+/// An inbound connection whose peer has authenticated its public key in the handshake.
 #[derive(Clone, Debug)]
 pub struct Incoming {
     /// The peer's authenticated key.
     pub key: BotId,
     /// The peer's source address.
     pub ip: IpAddr,
-    /// The credentials in the peer's [`PeerParams`](interbot::protocol::link::PeerParams).
+    /// The credentials that the connecting peer presented in its handshake parameters
+    /// ([`PeerParams`](interbot::protocol::link::PeerParams)).
     pub credentials: Bytes,
     /// The round-trip time measured in the handshake.
     pub round_trip: Duration,
@@ -92,12 +94,12 @@ pub enum ClusterAction {
     Dial {
         /// The id of the new link.
         link: LinkId,
-        /// The key that the peer must prove.
+        /// The public key with which the dialled peer must authenticate.
         peer: BotId,
         /// The address to dial.
         address: SocketAddr,
-        /// The credentials to present in the handshake. They may be a password, so use them for
-        /// this link only.
+        /// The credentials to present in the dialled link's handshake. They may contain a one-time
+        /// password, so do not reuse them for other links.
         credentials: Bytes,
     },
     /// Flush and close a link, or cancel its dial. The host need not report the link as down.
@@ -115,7 +117,7 @@ pub enum ClusterAction {
         write: u64,
         /// The storage key.
         key: Bytes,
-        /// The new value, or empty to delete the item.
+        /// The value to store, or empty to delete the storage item.
         value: Bytes,
     },
     /// Deliver an event to the application.
@@ -138,48 +140,52 @@ pub enum ClusterEvent {
     MembersChanged(Vec<BotId>),
     /// The cluster has a new controller.
     ControllerChanged(BotId),
-    /// This controller is proved to be Byzantine by its own signatures (G-17). The members stop
-    /// renewing its lease, and its successor removes it.
+    /// The cluster's controller, whose id this event holds, has signed messages that prove it to be
+    /// Byzantine (G-17). The members stop renewing its leader lease, and the next controller
+    /// removes it from the cluster.
     ControllerMisbehaved(BotId),
-    /// This bot was removed from its cluster, or had no controller for ten lease durations. It
-    /// automatically asks the relay to refer it to another cluster.
+    /// This bot was removed from its cluster, or left it after ten lease durations without a
+    /// working controller. The bot automatically asks the bootstrap relay for another cluster.
     LeftCluster,
     /// A public key lookup that was started with [`look_up_key`](super::Cluster::look_up_key) has
     /// finished.
     KeyLookupFinished {
-        /// The bot handle that was looked up, such as `ann#70tm60gc`.
+        /// The handle (name and id prefix) of the bot whose public key was looked up, such as
+        /// `ann#70tm60gc`.
         handle: String,
-        /// The public key that a majority of the looked-up bot's cluster confirmed. `None` if there
-        /// was no majority, or if two clusters confirmed different keys.
+        /// The public key that was found, as confirmed by a majority of the members of its owner's
+        /// cluster. `None` if there was no majority, or if two clusters confirmed different keys.
         key: Option<BotId>,
-        /// The number of ballots for the public key that got the most, and the size of the cluster
-        /// that voted.
+        /// The tally of the public key lookup: the number of votes for the leading key, and the
+        /// size of the cluster that voted.
         votes: (usize, usize),
     },
-    /// A bot that is not on the friend list sent a call (a connection request) or a text, which was
-    /// ignored. Once its key is verified, [`add_friend`](super::Cluster::add_friend) lets it call.
+    /// A connection request or text message was ignored, because its sender is not on this bot's
+    /// friend list. After verifying the sender's public key, call
+    /// [`add_friend`](super::Cluster::add_friend) to accept its future requests.
     UnknownSender(BotId),
-    /// A session with a friend is established, so [`send_text`](super::Cluster::send_text) can be
-    /// used.
+    /// A messaging session with a bot on the friend list is established, so
+    /// [`send_text`](super::Cluster::send_text) can be used.
     FriendConnected {
         /// The public key of the friend that connected.
         friend: BotId,
-        /// `true` if there is a direct link, and `false` if texts are routed through the
-        /// controllers.
+        /// `true` if the session with the friend uses a direct link, and `false` if its text
+        /// messages are relayed by the cluster controllers.
         is_direct: bool,
     },
     /// A bot on the friend list sent a text message.
     Text {
         /// The public key of the friend that sent the text.
         friend: BotId,
-        /// The bytes that the friend sent.
+        /// The content of the text message that the friend sent.
         text: Bytes,
     },
-    /// A call (a connection request) to this friend got no response within a minute, or the session
-    /// with it ended.
+    /// A bot on the friend list did not answer a connection request within a minute, or the
+    /// messaging session with it ended.
     ///
-    /// If this bot lost its stored state after its clock ran ahead, the friend ignores its calls as
-    /// replays. One call in the other direction repairs that (G-30).
+    /// One possible cause: this bot's clock ran ahead and the bot then lost its stored state, so
+    /// the friend rejects its requests as replays. A request from the friend to this bot repairs
+    /// that (G-30).
     FriendUnreachable(BotId),
 }
 
@@ -187,8 +193,9 @@ pub enum ClusterEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterError {
-    /// A bot may create a cluster only after [`ClusterEvent::NoCapacity`], because it learns its
-    /// own address from that response. Call [`join`](super::Cluster::join) first.
+    /// A bot may create a cluster only after being told that all clusters are full
+    /// ([`ClusterEvent::NoCapacity`]), because that response also tells the bot its own public
+    /// address. Call [`join`](super::Cluster::join) first.
     #[error("cannot create a cluster before the relay has reported that none has capacity")]
     CreateNotAllowed,
     /// This bot is not in a cluster, or has no link to its controller. Retry later.
@@ -200,16 +207,17 @@ pub enum ClusterError {
     /// Only one key lookup can run at a time. Wait for [`ClusterEvent::KeyLookupFinished`].
     #[error("another key lookup is in progress")]
     LookupInProgress,
-    /// The key is not on the friend list, or cannot be added because the list is full or the key is
-    /// this bot's own.
+    /// The given public key is not on the friend list, or cannot be added to it because the list is
+    /// full or the key is this bot's own.
     #[error("key is not on the friend list, or cannot be added (limit: {MAX_FRIENDS} friends)")]
     InvalidFriend,
     /// There is no session with this friend. [`call`](super::Cluster::call) it, and wait for
     /// [`ClusterEvent::FriendConnected`].
     #[error("no session with this friend")]
     NotConnected,
-    /// The rate limit is exceeded: a member may send one call, key lookup or routed text per second
-    /// via its controller, in bursts of 20. Retry after a second.
+    /// This bot exceeded the rate limit for messages sent via its cluster's controller (connection
+    /// requests, key lookups and relayed texts): one per second, in bursts of up to 20. Retry after
+    /// a second.
     #[error("rate limit exceeded for messages sent via the cluster controller")]
     RateLimited,
     /// The text exceeds [`MAX_TEXT_LEN`](super::MAX_TEXT_LEN) bytes. Split it.
@@ -217,5 +225,6 @@ pub enum ClusterError {
     TextTooLong,
 }
 
-/// Maximum number of keys on the friend list.
+/// Maximum number of public keys on a bot's friend list (the bots that it exchanges text messages
+/// with).
 pub const MAX_FRIENDS: usize = 1024;

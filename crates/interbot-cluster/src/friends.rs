@@ -26,23 +26,26 @@ use super::{Cluster, FRIEND_KEY_PREFIX, Timer};
 
 /// How long a bot waits for a friend to connect after sending it a call (a connection request).
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a session between friends may stay idle if it is routed through the cluster
-/// controllers.
+/// Idle timeout of a messaging session between two bots that is relayed by the cluster controllers
+/// instead of using a direct link.
 const ROUTED_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
-/// Number of wrong one-time passwords from a friend after which the pending call (connection
-/// request) is invalid.
+/// Number of times that a friend may present a wrong one-time password before this bot's pending
+/// connection request to it becomes invalid.
 const MAX_PASSWORD_FAILURES: u8 = 3;
-/// Added to the sequence number of outgoing calls after a restart, to skip numbers that were used
-/// but forgotten in a crash or a rollback of storage (G-30).
+/// The amount by which the anti-replay sequence number of outgoing connection requests is increased
+/// after a restart. It skips numbers that were used but then lost in a crash or a storage rollback
+/// (G-30).
 const RESTART_NUMBER_GAP: u64 = 1 << 16;
 
-/// A one-time token that a called friend presents in its handshake to be allowed to connect.
+/// A one-time password that a bot sends to a friend in a connection request, and that the friend
+/// presents in the handshake when it connects.
 type Password = [u8; 16];
 
 /// How the texts of a session with a friend are transported.
 #[derive(Debug, PartialEq)]
 enum SessionState {
-    /// The session has no link yet, and waits for a dial by either friend to succeed.
+    /// The messaging session with a friend has no link yet, and waits until one of the two bots
+    /// succeeds in dialling the other.
     Waiting,
     /// The session's text messages travel over this direct link to the friend.
     Direct(LinkId),
@@ -51,17 +54,19 @@ enum SessionState {
     Routed { sent: u32, accepted: ReplayWindow },
 }
 
-/// A pending or established session with a friend.
+/// A pending or established text messaging session with a bot on the friend list.
 pub(super) struct FriendSession {
-    /// The one-time password that the friend must present when it connects. Each call has a new
-    /// one.
+    /// The one-time password that the friend must present when it connects to this bot. Each
+    /// connection request has a new one.
     pub(super) password: Password,
-    /// The number of wrong passwords that the friend has presented for this call.
+    /// The number of wrong one-time passwords that the friend has presented since this bot's latest
+    /// connection request.
     pub(super) failures: u8,
-    /// The password that this bot presents to the friend.
+    /// The one-time password that this bot presents when it connects to the friend.
     peer_password: Option<Password>,
-    /// Whether the friend's password came in a reply to this bot's current call. Otherwise it may
-    /// come from an older, delayed call and be stale.
+    /// Whether the one-time password for connecting to the friend arrived in reply to this bot's
+    /// current connection request. If not, the password may come from an old, delayed request and
+    /// be stale.
     is_callback_received: bool,
     state: SessionState,
 }
@@ -86,10 +91,12 @@ pub(super) struct CallNumbers {
 /// id and signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum FriendMessage {
-    /// Asks the recipient to dial `address` and present `password`.
+    /// A connection request, which asks the recipient to dial the sender at `address` and to
+    /// present the one-time `password`.
     ///
-    /// `accepted` is the number of the latest call that the sender accepted from the recipient. In
-    /// a callback, `reply_to` is the password of the original call.
+    /// `accepted` is the sequence number of the latest request that the sender accepted from the
+    /// recipient. If this request answers one from the recipient, `reply_to` is that request's
+    /// password.
     Call {
         address: SocketAddr,
         password: Password,
@@ -97,8 +104,8 @@ pub(super) enum FriendMessage {
         accepted: u64,
         reply_to: Option<Password>,
     },
-    /// A text message routed through the cluster controllers, with the recipient's session password
-    /// and a sequence number that starts at 1.
+    /// A text message that the cluster controllers relay between two friends. It carries the
+    /// recipient's session password, and an anti-replay sequence number that starts at 1.
     Text {
         password: Password,
         number: u32,
@@ -173,8 +180,8 @@ impl FriendMessage {
 }
 
 impl Cluster {
-    /// Adds `key` to the persistent friend list, so that this bot can call it and accepts its
-    /// calls.
+    /// Adds the public key `key` to the persistent friend list, so that this bot can send
+    /// connection requests to that bot and accepts requests from it.
     ///
     /// # Errors
     ///
@@ -263,7 +270,8 @@ impl Cluster {
         self.friends.keys()
     }
 
-    /// Generates a random one-time password for a call or a key lookup.
+    /// Generates a random one-time password, which lets a friend or the voters in a public key
+    /// lookup connect to this bot.
     pub(super) fn new_password(&mut self) -> Password {
         *self
             .random
@@ -272,8 +280,8 @@ impl Cluster {
             .expect("a secret has 32 bytes")
     }
 
-    /// Persists the anti-replay counters for a friend's calls, or deletes its storage item if it is
-    /// no longer a friend.
+    /// Persists the anti-replay counters for the connection requests exchanged with a friend, or
+    /// deletes them from storage if that bot is no longer on the friend list.
     fn persist_friend(&mut self, friend: &BotId) {
         let key = storage::item_key(FRIEND_KEY_PREFIX, friend.as_bytes());
         let value = self
@@ -307,8 +315,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a session with a friend, which has no link yet. `peer_password` is `Some` if the
-    /// friend initiated the session, and `None` if this bot did.
+    /// Creates the state of a messaging session with a friend, before any link exists.
+    /// `peer_password` is the friend's one-time password if the friend initiated the session, and
+    /// `None` if this bot did.
     fn start_session(
         &mut self,
         friend: BotId,
@@ -329,11 +338,12 @@ impl Cluster {
         );
     }
 
-    /// Sends a friend a call, which asks it to dial this bot, or a callback in reply to the
-    /// friend's call.
+    /// Sends a friend a connection request that asks it to dial this bot: either an initial request
+    /// (a call), or one in reply to the friend's own request (a callback).
     ///
-    /// The call number increases even if the wall clock goes back. It is also at least the wall
-    /// clock, so that it exceeds earlier numbers after state loss (G-30).
+    /// The request's anti-replay sequence number increases even if the wall clock goes back. It is
+    /// never less than the wall clock time, so that it exceeds earlier numbers even after a loss of
+    /// state (G-30).
     fn send_call(
         &mut self,
         friend: BotId,
@@ -380,8 +390,8 @@ impl Cluster {
         })
     }
 
-    /// Handles a SEALED message for this bot. Drops it unless it decrypts, and its signature covers
-    /// this bot as the recipient.
+    /// Handles an end-to-end encrypted (SEALED) message addressed to this bot. Drops the message
+    /// unless it decrypts and its signature names this bot as the recipient.
     pub(super) fn handle_sealed(&mut self, sealed: &[u8]) {
         let Some(text) = crypto::open(&*self.crypto, self.identity.seed(), sealed) else {
             debug!("dropping SEALED that does not decrypt");
@@ -435,9 +445,11 @@ impl Cluster {
         }
     }
 
-    /// Records the number of an incoming call. Returns `false` if the call is a replay (G-30).
+    /// Records the sequence number of a friend's connection request. Returns `false` if the request
+    /// is a replay (G-30).
     ///
-    /// Also raises the outgoing number to `peer_accepted`, in case this bot has lost state.
+    /// Also raises this bot's own outgoing sequence number to `peer_accepted`, the latest one that
+    /// the friend has seen, in case this bot has lost state.
     fn accept_call_number(&mut self, from: &BotId, number: u64, peer_accepted: u64) -> bool {
         let Some(numbers) = self
             .friends
@@ -496,8 +508,8 @@ impl Cluster {
             .is_some_and(|session| matches!(session.state, SessionState::Direct(_)))
     }
 
-    /// Handles a newly opened link with a friend, which has proved its key. Replaces any earlier
-    /// link.
+    /// Handles a newly opened, authenticated link to a bot on the friend list, replacing any
+    /// earlier link to that bot.
     pub(super) fn handle_friend_link_up(&mut self, link: LinkId, friend: BotId) {
         let Some(session) = self.sessions.get_mut(&friend) else {
             return self.close(link, CloseCode::GoingAway);
@@ -516,8 +528,8 @@ impl Cluster {
 
     /// Handles a closed link or a failed dial to a friend.
     ///
-    /// After a failed dial, this bot calls back. If the dial was already the response to a
-    /// callback, it falls back to routing through the controllers (G-22).
+    /// After a failed dial, this bot asks the friend to dial it instead. If dials have failed in
+    /// both directions, messages are relayed by the cluster controllers (G-22).
     pub(super) fn handle_friend_link_down(&mut self, friend: BotId) {
         let has_other_link = self.links.values().any(|link_state| {
             link_state.peer == friend && link_state.purpose == LinkPurpose::Friend
@@ -566,8 +578,9 @@ impl Cluster {
         }
     }
 
-    /// Handles a friend's text message that was routed through the controllers. The first such
-    /// message is empty, and signals the fallback from a direct link to routing.
+    /// Handles a text message that a friend sent via the cluster controllers. The friend's first
+    /// such message is empty, and signals that it has fallen back to relaying because no direct
+    /// link could be opened.
     fn handle_routed_text(&mut self, from: BotId, password: Password, number: u32, text: Bytes) {
         let Some(session) = self
             .sessions

@@ -1,4 +1,5 @@
-//! Admission to a cluster, on the side of the applicant and of the cluster (G-5 to G-9, G-27).
+//! The protocol for joining a cluster, both for the joining bot (the applicant) and for the
+//! existing members (G-5 to G-9, G-27).
 //!
 //! The applicant contacts the relay, and the relay queries all controllers. A controller with
 //! capacity tells its members to expect the applicant, and names some of them as entry points. The
@@ -20,35 +21,39 @@ use super::links::{LinkPurpose, MAX_PER_PREFIX};
 use super::message::{Applicant, ClusterMessage, MAX_ENTRY_POINTS};
 use super::{Cluster, Timer};
 
-/// How long a member waits for an announced applicant to connect (G-8).
+/// How long a cluster member waits for a connection from a joining bot that the controller has
+/// announced (G-8).
 const EXPECT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum number of announced applicants that a member waits for at a time.
+/// Maximum number of joining bots from which a cluster member expects a connection at the same
+/// time.
 const MAX_EXPECTED: usize = 64;
 
 /// How far a bot has got in joining a cluster.
 pub(super) enum JoinState {
     /// The bot is not trying to join.
     Idle,
-    /// The bot is dialling the relay, waiting for the relay to refer it to a cluster, or waiting to
-    /// redial.
+    /// The bot is dialling the bootstrap server (the relay), waiting to be referred to a cluster,
+    /// or waiting to redial.
     ContactingRelay,
-    /// The relay reported that no cluster has capacity.
+    /// The bootstrap server (the relay) reported that no cluster has room for this bot.
     NoCapacity,
-    /// The bot is dialling the members through which it may enter `controller`'s cluster.
-    /// `entry_points` holds those not tried yet.
+    /// The bot was referred to `controller`'s cluster, and is dialling its members one by one in
+    /// order to join. `entry_points` holds the members not tried yet.
     Entering {
         controller: BotId,
         entry_points: Vec<ClusterMember>,
     },
 }
 
-/// Returns the bytes that an applicant signs to prove its arrival at a cluster (G-6).
+/// Returns the bytes that a joining bot signs to prove that it has connected to a member of
+/// `controller`'s cluster (G-6).
 fn arrival_bytes(nonce: &[u8; 16], controller: &BotId, applicant: &BotId) -> Vec<u8> {
     [&nonce[..], controller.as_bytes(), applicant.as_bytes()].concat()
 }
 
 impl Cluster {
-    /// Starts joining a cluster through the relay. Does nothing if this bot is already a member.
+    /// Starts joining a cluster by contacting the bootstrap server (the relay). Does nothing if
+    /// this bot is already in a cluster.
     ///
     /// The bot retries until it emits [`ClusterEvent::MembersChanged`] or
     /// [`ClusterEvent::NoCapacity`].
@@ -65,8 +70,9 @@ impl Cluster {
 
     /// Creates a cluster with this bot as its controller, and returns its id (G-9).
     ///
-    /// A relay that has just started does not know any controller yet. To avoid creating needless
-    /// clusters, [`join`](Self::join) once more after a few seconds before calling this method.
+    /// A bootstrap relay that has just started knows no clusters yet, and so reports that none has
+    /// room. To avoid creating needless clusters, call [`join`](Self::join) once more after a few
+    /// seconds before calling this method.
     ///
     /// # Errors
     ///
@@ -130,8 +136,8 @@ impl Cluster {
         }
     }
 
-    /// Dials the next cluster member that the relay named as an entry point, or asks the relay
-    /// again if none is left.
+    /// Dials the next cluster member through which this bot could join, from the list that the
+    /// bootstrap relay supplied. Asks the relay again if all have been tried.
     pub(super) fn dial_next_entry_point(&mut self) {
         let JoinState::Entering {
             controller,
@@ -156,8 +162,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the signature with which this bot, as an applicant, proves that it connected to
-    /// `controller`'s cluster.
+    /// Returns the signature with which this bot, while joining, proves that it has connected to a
+    /// member of `controller`'s cluster.
     pub(super) fn sign_arrival(&self, controller: &BotId) -> [u8; 64] {
         self.sign(
             "arrival",
@@ -165,9 +171,9 @@ impl Cluster {
         )
     }
 
-    /// Joins the cluster if the received member list includes this bot and is signed by the
-    /// controller that the relay named. The member that forwards the list therefore cannot
-    /// substitute its own (G-6).
+    /// Completes joining a cluster if the received member list includes this bot and is signed by
+    /// the controller that the bootstrap relay named. The signature check stops the forwarding
+    /// member from substituting a forged list (G-6).
     pub(super) fn handle_first_directory(
         &mut self,
         link: LinkId,
@@ -263,8 +269,8 @@ impl Cluster {
         );
     }
 
-    /// Allows an applicant to connect within [`EXPECT_TIMEOUT`]. Evicts the oldest expected
-    /// applicant if there are too many.
+    /// Allows a bot that wants to join the cluster to connect within [`EXPECT_TIMEOUT`]. If too
+    /// many such bots are expected, evicts the oldest.
     pub(super) fn expect_applicant(&mut self, applicant: Applicant) {
         let Some(membership) = &mut self.membership else {
             return;
@@ -298,8 +304,9 @@ impl Cluster {
         }
     }
 
-    /// Drops an applicant that timed out, joined elsewhere or found the cluster full, and closes
-    /// its link. A controller also notifies its members (G-8, G-27).
+    /// Stops expecting a joining bot that timed out, joined another cluster or found this one full,
+    /// and closes its link. If this bot is the controller, it also notifies the members (G-8,
+    /// G-27).
     pub(super) fn reject_applicant(&mut self, applicant: BotId) {
         self.forget_applicant(&applicant);
         if let Some(link) = self.link_with(&applicant, LinkPurpose::Applicant) {
@@ -314,8 +321,9 @@ impl Cluster {
         }
     }
 
-    /// Returns `true` if `applicant` was announced and `signature` proves that it connected to
-    /// `controller`'s cluster. A nonce invalidates signatures from earlier join attempts (G-7).
+    /// Returns `true` if this cluster expects `applicant` to join, and `signature` is the
+    /// applicant's proof that it connected to `controller`'s cluster. The signature covers a nonce,
+    /// so proofs from earlier join attempts cannot be replayed (G-7).
     pub(super) fn verify_arrival(
         &self,
         applicant: &BotId,
@@ -337,11 +345,11 @@ impl Cluster {
         )
     }
 
-    /// Handles an inbound link from an applicant, which presents its signed proof of arrival at
-    /// this cluster.
+    /// Handles an inbound link from a bot that wants to join, whose handshake carries a signed
+    /// statement that it has connected to this cluster.
     ///
-    /// The arrival of an applicant goes to the controller. A member that lost its stored state is
-    /// sent the directory.
+    /// That statement is passed on to the cluster's controller. If the bot is already a member and
+    /// has only lost its stored state, it is sent the member list.
     pub(super) fn handle_applicant_link(
         &mut self,
         link: LinkId,

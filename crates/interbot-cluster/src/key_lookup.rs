@@ -21,9 +21,9 @@ use super::links::LinkPurpose;
 use super::message::{ClusterMessage, KeyLookup};
 use super::{Cluster, Timer};
 
-/// How long the requester of a public key lookup collects ballots. It always waits this long: the
-/// cluster size is self-reported, so an early decision would trust the first Byzantine voter that
-/// claims a tiny cluster.
+/// How long the requester of a public key lookup collects votes. It never decides early: voters
+/// report their own cluster's size, so a Byzantine voter could fake a quick majority by claiming a
+/// tiny cluster.
 const LOOKUP_DURATION: Duration = Duration::from_secs(10);
 /// Maximum number of ballots that the requester collects in one public key lookup.
 pub(super) const MAX_BALLOTS: usize = 256;
@@ -42,12 +42,12 @@ struct Ballot {
 pub(super) struct PendingLookup {
     pub(super) password: [u8; 16],
     handle: String,
-    /// The ballots received, at most one per source IP prefix to limit Sybil attacks. Honest
-    /// members behind one NAT also share one ballot.
+    /// The votes received in this public key lookup, by source IP prefix. Each prefix gets one vote
+    /// to limit Sybil attacks, even if several honest members share a NAT.
     ballots: BTreeMap<IpAddr, Ballot>,
 }
 
-/// Another bot's public key lookup in which this bot has yet to send its vote.
+/// A public key lookup that another bot requested, and in which this bot has not sent its vote yet.
 pub(super) struct OpenPoll {
     address: SocketAddr,
     password: [u8; 16],
@@ -57,16 +57,18 @@ pub(super) struct OpenPoll {
 
 /// The tally of the ballots that one cluster's members sent in a public key lookup.
 struct ClusterTally {
-    /// The public key that the most ballots confirmed.
+    /// The candidate public key that got the most votes in the key lookup.
     key: BotId,
     /// The number of ballots that confirmed the winning public key.
     votes: usize,
-    /// The cluster size that most voters reported. A tie goes to the larger size.
+    /// The size of the voting cluster. Each voter reports it, and the most frequently reported
+    /// value is used, or the larger one in a tie.
     size: usize,
 }
 
 impl ClusterTally {
-    /// Counts the ballots of one cluster. Returns `None` if there are none.
+    /// Tallies the votes that one cluster's members sent in a public key lookup. Returns `None` if
+    /// there are no votes.
     fn new(ballots: &[&Ballot]) -> Option<Self> {
         let reports_of = |size: u8| {
             ballots
@@ -94,8 +96,9 @@ impl ClusterTally {
 }
 
 impl PendingLookup {
-    /// Returns the key that a majority of one cluster confirmed, if any, with its ballot count and
-    /// the cluster's size. The size is the value that most of that cluster's voters reported.
+    /// Tallies the votes of a public key lookup. Returns the winning key, its number of votes, and
+    /// the size of the cluster that voted. The key is `None` if no cluster reached a majority, or
+    /// if two clusters confirmed different keys.
     fn tally(&self) -> (Option<BotId>, (usize, usize)) {
         let mut clusters: BTreeMap<ClusterId, Vec<&Ballot>> = BTreeMap::new();
         for ballot in self.ballots.values() {
@@ -165,8 +168,8 @@ impl Cluster {
         }
     }
 
-    /// Records a key lookup ballot if its public key matches the requested bot handle and the voter
-    /// has not voted yet, and closes the voter's link.
+    /// Records a vote in this bot's public key lookup, and closes the voter's link. Ignores the
+    /// vote if its key does not match the requested bot handle, or if the voter has already voted.
     pub(super) fn handle_ballot(
         &mut self,
         link: LinkId,
@@ -203,8 +206,8 @@ impl Cluster {
         self.close(link, CloseCode::GoingAway);
     }
 
-    /// Asks all members to vote on a key lookup (POLL) if the bot being looked up is in this
-    /// cluster.
+    /// If the bot whose public key is being looked up is in this cluster, asks all members to vote
+    /// on what that key is (POLL).
     pub(super) fn start_poll(&mut self, lookup: &KeyLookup) {
         if self.find_by_handle(&lookup.handle).is_none() {
             return;
@@ -231,11 +234,12 @@ impl Cluster {
         )
     }
 
-    /// Handles a request to vote on a key lookup (POLL), sent by the controller or forwarded by a
-    /// member as proof that the controller tampered with it.
+    /// Handles a request to vote in a public key lookup (POLL). It comes from the cluster's
+    /// controller, or from a member that forwards it as proof that the controller altered the
+    /// lookup.
     ///
-    /// The requester signs the address for the ballots. A controller that alters it is convicted by
-    /// its own signature on the POLL (G-17).
+    /// The requester signs the address to which votes are sent. If a controller alters that
+    /// address, its own signature on the POLL proves that it misbehaved (G-17).
     pub(super) fn handle_poll(&mut self, from: &BotId, lookup: KeyLookup, signature: [u8; 64]) {
         let Some(controller) = self.directory().map(|directory| directory.controller) else {
             return;
@@ -251,8 +255,8 @@ impl Cluster {
         }
     }
 
-    /// Takes part in a key lookup: verifies the public key of the looked-up member by a handshake,
-    /// unless a link to it is already open (G-25).
+    /// Prepares this bot's vote in a public key lookup, by authenticating the looked-up member in a
+    /// handshake. An already open link to that member makes the handshake unnecessary (G-25).
     fn join_poll(&mut self, lookup: &KeyLookup) {
         let Some(member) = self.find_by_handle(&lookup.handle) else {
             return;
@@ -284,8 +288,8 @@ impl Cluster {
         }
     }
 
-    /// Dials every bot that is looking up `key`, which this bot has verified, in order to deliver
-    /// this bot's ballot.
+    /// After this bot has verified a member's public key `key`, dials every bot that requested a
+    /// lookup of that key, to deliver a vote that confirms it.
     pub(super) fn dial_requesters(&mut self, key: BotId) {
         let requesters = self.polls.iter().filter(|(_, poll)| poll.subject == key);
         let requesters: Vec<_> = requesters

@@ -12,7 +12,8 @@ use super::message::ClusterMessage;
 use super::{AfterPersist, Cluster, Timer};
 
 impl Cluster {
-    /// Returns `true` if this bot is the elected controller, with or without a lease.
+    /// Returns `true` if this bot is its cluster's elected controller, whether or not it currently
+    /// holds the leader lease.
     pub(super) fn is_controller(&self) -> bool {
         self.membership
             .as_ref()
@@ -39,8 +40,8 @@ impl Cluster {
         self.timers.set(Timer::Election, deadline);
     }
 
-    /// Renews the lease as controller, repeats the vote requests as candidate, or otherwise stands
-    /// for election.
+    /// Handles the election timer: a controller renews its leader lease, a candidate repeats its
+    /// vote requests, and any other member stands for election.
     pub(super) fn handle_election_timer(&mut self) {
         let now = self.now.instant;
         let Some(membership) = &mut self.membership else {
@@ -63,8 +64,8 @@ impl Cluster {
         }
     }
 
-    /// Restarts the timeout after which this bot would leave a leaderless cluster, if it holds the
-    /// leader lease itself.
+    /// If this bot holds the leader lease, restarts the timeout after which it would leave the
+    /// cluster for lack of a leader.
     fn refresh_if_lease_held(&mut self) {
         if self
             .membership
@@ -75,7 +76,8 @@ impl Cluster {
         }
     }
 
-    /// Handles a RENEW message, in which the controller asks this member to renew its leader lease.
+    /// Handles a RENEW message, in which the cluster's controller asks this member to extend the
+    /// controller's leader lease.
     pub(super) fn handle_renew(
         &mut self,
         link: LinkId,
@@ -108,8 +110,8 @@ impl Cluster {
     /// Sends an ACK to the controller, which also grants the leader lease if a renewal request is
     /// pending.
     ///
-    /// Waits until a directory of the controller's term is durable, so that a crash cannot lose
-    /// both the grant and the term.
+    /// The ACK is delayed until a member list from the controller's election term is durable, so
+    /// that a crash cannot make this bot forget both the lease grant and the term.
     pub(super) fn acknowledge_round(&mut self) {
         let now = self.now.instant;
         let Some(membership) = &mut self.membership else {
@@ -131,8 +133,9 @@ impl Cluster {
         self.send_to_member(&controller, &ack);
     }
 
-    /// Handles a member's ACK, which reports the version of its stored member list, and grants the
-    /// leader lease if the renewal number `round` is not 0.
+    /// Handles a cluster member's ACK message to the controller. The ACK reports which version of
+    /// the member list the sender has stored and, unless `round` is 0, acknowledges that round of
+    /// leader lease renewal.
     pub(super) fn handle_ack(
         &mut self,
         link: LinkId,
@@ -167,8 +170,8 @@ impl Cluster {
         self.refresh_if_lease_held();
     }
 
-    /// Becomes a candidate in the next election term, unless this bot's lease grant to another bot
-    /// has not expired.
+    /// Becomes a candidate in the next election term, unless this bot has granted another bot a
+    /// leader lease that has not expired yet.
     fn campaign(&mut self) {
         let now = self.now.instant;
         let Some(membership) = &mut self.membership else {
@@ -272,8 +275,8 @@ impl Cluster {
         self.send(link, &ClusterMessage::Vote { term, signature });
     }
 
-    /// Handles an election vote. With a majority, this bot becomes the controller and publishes a
-    /// member list that carries the votes as proof.
+    /// Handles an election vote for this bot. Once a majority has voted, this bot becomes the
+    /// cluster's controller, and publishes a member list that includes the signed votes as proof.
     pub(super) fn handle_vote(&mut self, peer: BotId, term: Term, signature: [u8; 64]) {
         let (now, own_id) = (self.now.instant, self.own_id);
         let Some(membership) = &self.membership else {
@@ -320,8 +323,9 @@ impl Cluster {
         self.publish_directory(next, votes);
     }
 
-    /// Handles a STALE_TERM message, which reports that a member has reached the election term
-    /// `term`: a controller or candidate campaigns again in a later term.
+    /// Handles a STALE_TERM message, which reports that a member has reached the newer election
+    /// term `term`. If this bot is the controller or a candidate, it stands for election again in a
+    /// later term.
     pub(super) fn handle_stale_term(&mut self, term: Term) {
         let now = self.now.instant;
         let Some(membership) = &mut self.membership else {

@@ -93,13 +93,13 @@ pub use message::MAX_TEXT_LEN;
 
 /// The storage key for the election term, this bot's vote and the cluster's signed member list.
 const MEMBERSHIP_KEY: &[u8] = b"cluster/membership";
-/// Prefix of the storage keys for friends. Each friend has its own item, because every call updates
-/// it.
+/// Prefix of the storage keys for the entries of the friend list. Each entry is stored separately,
+/// because every connection request updates its anti-replay counters.
 const FRIEND_KEY_PREFIX: &str = "cluster/friend/";
 /// Rate limit for [`ClusterEvent::UnknownSender`].
 const UNKNOWN_SENDER_RATE: Rate = Rate::new(1, 10);
-/// If the wall clock advances this much further than the monotonic clock between two inputs, the
-/// computer was suspended or its clock was set (G-13).
+/// The threshold in milliseconds for detecting a system suspend or a clock change: by how much the
+/// wall clock may advance further than the monotonic clock between two inputs (G-13).
 const SUSPEND_THRESHOLD_MS: u64 = 1_000;
 /// Maximum number of passes over the expired timers per input, because a timer handler may set new
 /// timers.
@@ -108,24 +108,28 @@ const MAX_TIMER_PASSES: usize = 8;
 /// The kinds of timer that the state machine sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
-    /// A dial or a short-lived link times out.
+    /// The timeout of a dial, or of a short-lived link that was opened for a single request.
     Link(LinkId),
     /// The backoff before the next dial to this peer ends.
     Redial(BotId),
-    /// An expected applicant has not arrived in time (G-8).
+    /// The deadline for a bot that is joining the cluster to connect to a member (G-8).
     Applicant(BotId),
-    /// The relay stops waiting for the controllers to report whether their clusters have room for
-    /// this applicant (G-4).
+    /// The deadline for the cluster controllers to tell the bootstrap relay whether they have room
+    /// for this joining bot (G-4).
     PendingJoin(BotId),
-    /// A call to this friend times out, or a routed session has been idle for too long.
+    /// The timeout of a connection request to this friend, or the idle timeout of a relayed
+    /// messaging session with it.
     Session(BotId),
-    /// This bot gives up on delivering its ballot to this requester of a key lookup.
+    /// The deadline for delivering this bot's vote to the given bot, which requested a public key
+    /// lookup.
     Poll(BotId),
-    /// This bot's key lookup stops collecting ballots (G-26).
+    /// The deadline at which a public key lookup that this bot started stops collecting votes
+    /// (G-26).
     Lookup,
     /// The next lease renewal or election step is due. See [`Cluster::schedule_election_timer`].
     Election,
-    /// This bot has had no controller for ten lease durations (G-16).
+    /// The timeout after which this bot leaves a cluster that has had no working controller for ten
+    /// lease durations (G-16).
     Leaderless,
 }
 
@@ -153,16 +157,18 @@ pub struct Cluster {
     last_link: u64,
     /// Consecutive failed dials per peer, for exponential backoff.
     dial_failures: BTreeMap<BotId, u32>,
-    /// This bot's address as the relay or the controller observed it.
+    /// This bot's public address, as observed by the bootstrap relay or by its cluster's
+    /// controller.
     address: Option<SocketAddr>,
     join_state: joining::JoinState,
     /// The nonce of this bot's latest request to join a cluster.
     join_nonce: [u8; 16],
     membership: Option<Box<membership::ClusterMembership>>,
-    /// Relay only: arrival time and source address of recent applicants (G-4).
+    /// The time and source address of recent requests to join a cluster, for rate limiting. Used
+    /// only if this bot is the bootstrap relay (G-4).
     recent_applicants: Vec<(Instant, IpAddr)>,
-    /// Relay only: applicants for which the relay is asking the controllers whether their clusters
-    /// have room.
+    /// The join requests for which this bot is asking the cluster controllers whether they have
+    /// room. Used only if this bot is the bootstrap relay.
     pending_joins: BTreeMap<BotId, relay::PendingJoin>,
     /// Controllers of other clusters that this bot can dial.
     known_controllers: BTreeMap<BotId, ClusterMember>,
@@ -170,7 +176,8 @@ pub struct Cluster {
     friends: BTreeMap<BotId, friends::CallNumbers>,
     sessions: BTreeMap<BotId, friends::FriendSession>,
     unknown_sender_limit: TokenBucket,
-    /// Limits what this bot sends via its controller, which would drop any excess (G-18).
+    /// Rate limiter for the messages that this bot sends via its cluster's controller, which would
+    /// drop any excess (G-18).
     send_limit: TokenBucket,
     lookup: Option<key_lookup::PendingLookup>,
     polls: BTreeMap<BotId, key_lookup::OpenPoll>,
@@ -182,9 +189,9 @@ pub struct Cluster {
 impl Cluster {
     /// Creates the state machine, and restores its state from `stored_items`.
     ///
-    /// `seed` must be 32 fresh random bytes on every start. Items with foreign keys are ignored. A
-    /// corrupted item is treated as absent, so the bot has to join again or to add that friend
-    /// again.
+    /// `seed` must be 32 fresh random bytes on every start. Stored items whose keys do not belong
+    /// to this crate are ignored. A corrupted item is treated as absent, so the bot has to rejoin a
+    /// cluster or add the affected friend again.
     #[must_use]
     pub fn new(
         config: ClusterConfig,
@@ -277,8 +284,8 @@ impl Cluster {
         self.drive();
     }
 
-    /// Reports that `write` and all earlier writes are durable, which releases the messages that
-    /// were waiting for them.
+    /// Reports that the storage write with the id `write` and all earlier ones are durable, which
+    /// releases the outgoing messages that were waiting for them.
     pub fn handle_persisted(&mut self, now: Now, write: u64) {
         self.advance_clock(now);
         while self
@@ -351,8 +358,8 @@ impl Cluster {
             .join(" ")
     }
 
-    /// Returns `true` if this bot is the controller and holds a lease with at least a fifth of its
-    /// duration left. No other member can hold a lease at the same time.
+    /// Returns `true` if this bot is its cluster's controller and holds the leader lease with at
+    /// least a fifth of its duration left. No other member can hold the lease at the same time.
     #[must_use]
     pub fn can_act(&self) -> bool {
         self.membership
@@ -364,7 +371,8 @@ impl Cluster {
         self.config.relay.is_none()
     }
 
-    /// Updates the current time, and gives up the lease if the computer was suspended (G-13).
+    /// Updates the current time, and gives up the leader lease if the clocks show that the computer
+    /// was suspended (G-13).
     fn advance_clock(&mut self, now: Now) {
         let instant = self.now.instant.max(now.instant);
         let elapsed_ms =
@@ -405,7 +413,8 @@ impl Cluster {
         write
     }
 
-    /// Decodes a message and dispatches it by the purpose of its link (G-3).
+    /// Decodes a received message, and dispatches it according to the kind of link on which it
+    /// arrived (G-3).
     fn dispatch_message(&mut self, link: LinkId, bytes: &Bytes) -> Result<(), PeerError> {
         use ClusterMessage as M;
         let Some(link_state) = self

@@ -25,54 +25,62 @@ use super::{Cluster, Timer};
 /// The timeout of a dial, and the maximum lifetime of a link that is opened for a single request or
 /// message.
 const SHORT_LINK_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum redial backoff. It is short, so that controllers soon reconnect to a restarted relay.
+/// Maximum backoff before redialling a peer. It is short, so that cluster controllers reconnect
+/// soon after the bootstrap relay restarts.
 const MAX_REDIAL_DELAY: Duration = Duration::from_secs(60);
 /// Number of outbound links to other controllers that a controller maintains.
 const TARGET_CONTROLLER_LINKS: usize = 3;
-/// Number of links to other clusters' controllers at which a controller refuses further inbound
-/// ones.
+/// Maximum number of links that a cluster's controller has to other controllers before it refuses
+/// inbound ones.
 const MAX_CONTROLLER_LINKS: usize = 16;
-/// Maximum number of controllers linked to a relay, which is enough for two million bots.
+/// Maximum number of cluster controllers linked to the bootstrap relay, which is enough for two
+/// million bots.
 const MAX_CLUSTERS: usize = 65_536;
-/// Maximum number of applicants that a relay accepts per [`SHORT_LINK_TIMEOUT`].
+/// Maximum number of joining bots whose connections the bootstrap relay accepts per
+/// [`SHORT_LINK_TIMEOUT`].
 const MAX_APPLICANTS: usize = 512;
-/// Maximum number of applicants per source prefix that a relay accepts per [`SHORT_LINK_TIMEOUT`].
+/// Maximum number of joining bots from one IP prefix whose connections the bootstrap relay accepts
+/// per [`SHORT_LINK_TIMEOUT`].
 const MAX_APPLICANTS_PER_PREFIX: usize = 8;
-/// Limit per source IP prefix, applied separately to a cluster's members, to inbound links from
-/// other controllers, and to links from key lookup voters.
+/// Maximum number of peers from one IP prefix. It applies separately to the members of a cluster,
+/// to inbound links from other clusters' controllers, and to links from voters in a public key
+/// lookup.
 pub(super) const MAX_PER_PREFIX: usize = 4;
-/// Maximum number of controllers per source prefix that a relay accepts.
+/// Maximum number of cluster controllers from one IP prefix that the bootstrap relay accepts.
 const MAX_CLUSTERS_PER_PREFIX: usize = 16;
-/// Rate limit for messages that a member sends into the network (G-18).
+/// Rate limit that a cluster's controller applies to the messages that each member asks it to
+/// forward (G-18).
 const MEMBER_RECEIVE_RATE: Rate = Rate::new(1, 30);
-/// Rate limit for broadcasts from another controller, and for requests from the relay (G-18).
+/// Rate limit for broadcasts received from another cluster's controller, and for requests received
+/// from the bootstrap relay (G-18).
 const FORWARDED_RECEIVE_RATE: Rate = Rate::new(200, 2_000);
 
-/// The purpose of a link, from the local end's point of view.
+/// The purpose of a link, from this bot's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LinkPurpose {
-    /// The link connects two members of one cluster. Normally one of them is the controller or its
-    /// backup.
+    /// A link between two members of the same cluster. Normally one of them is the cluster's
+    /// controller or backup controller.
     Member,
-    /// The peer is another cluster's controller. This bot is a controller or the relay.
+    /// A link to the controller of another cluster. This bot is either a controller itself or the
+    /// bootstrap relay.
     Controller,
-    /// The peer is the relay, which refers new bots to clusters.
+    /// A link to the relay, the bootstrap server that refers new bots to clusters.
     Relay,
-    /// This bot is the relay, and the peer asks to be referred to a cluster.
+    /// A link on which a new bot asks this bot, the bootstrap relay, to refer it to a cluster.
     JoinRequest,
-    /// This bot wants to join a cluster, and the peer is the member through which it enters.
+    /// A link from this bot to the existing member through which it is joining a cluster.
     EntryPoint,
-    /// The peer is joining this bot's cluster through this bot, and waits for the member list that
-    /// admits it.
+    /// A link from a bot that is joining the cluster through this member, and that waits for an
+    /// updated member list that includes it.
     Applicant,
-    /// This bot completes a handshake only to verify the peer's public key, before voting in a key
-    /// lookup (G-25).
+    /// A link that this bot opens only to verify the peer's public key in the handshake, before
+    /// voting in a lookup of that key (G-25).
     Probe,
     /// The peer is on the friend list, and the link carries text messages (G-21).
     Friend,
-    /// This bot delivers a ballot to the requester of a key lookup.
+    /// A link on which this bot delivers its vote to the requester of a public key lookup.
     Ballot,
-    /// The peer delivers a ballot for this bot's key lookup.
+    /// A link on which the peer delivers its vote in a public key lookup that this bot requested.
     Voter,
 }
 
@@ -84,13 +92,13 @@ pub(super) struct ClusterLink {
     pub(super) is_open: bool,
     /// The peer's listening address if it is known, and otherwise its source address.
     pub(super) address: SocketAddr,
-    /// Limits the messages that the peer may send into the network.
+    /// Rate limiter for the peer's messages that this bot would forward to the rest of the network.
     pub(super) receive_limit: TokenBucket,
 }
 
 impl Cluster {
-    /// Authorises an inbound connection whose peer has proved its key, and returns the new link's
-    /// id.
+    /// Decides whether to accept an inbound connection from an authenticated peer, and returns the
+    /// new link's id if so.
     ///
     /// # Errors
     ///
@@ -132,18 +140,19 @@ impl Cluster {
         self.drive();
     }
 
-    /// Reports that a link closed or a dial failed. `refused` is the peer's close code, if it sent
-    /// one.
+    /// Reports that a link closed or a dial failed. `refused` is the close code that the peer sent,
+    /// if any.
     pub fn handle_link_down(&mut self, now: Now, link: LinkId, refused: Option<CloseCode>) {
         self.advance_clock(now);
         self.handle_link_lost(link, refused);
         self.drive();
     }
 
-    /// Returns the purpose of an inbound link and the peer's listening port, or 0 if that is
-    /// unknown (G-1).
+    /// Decides whether to accept an inbound link. Returns the link's purpose, and the peer's
+    /// listening port or 0 if the port is unknown (G-1).
     ///
-    /// The credentials are a controller's port, a password, an arrival signature, or empty.
+    /// Depending on the purpose, the peer's handshake credentials are a controller's listening
+    /// port, a one-time password, a joining bot's signature, or empty.
     fn authorize(&mut self, incoming: &Incoming) -> Result<(LinkPurpose, u16), CloseCode> {
         let Incoming {
             key,
@@ -192,8 +201,8 @@ impl Cluster {
     /// Decides whether the relay accepts a connection from a bot that wants to join a cluster
     /// (G-4).
     ///
-    /// The limits count recent arrivals and not open links, so a few addresses cannot crowd out
-    /// other applicants by reconnecting quickly.
+    /// The limits count recent connection attempts rather than open links, so a few addresses
+    /// cannot crowd out other joining bots by reconnecting quickly.
     fn authorize_join_request(&mut self, ip: IpAddr) -> Result<(LinkPurpose, u16), CloseCode> {
         let now = self.now.instant;
         self.recent_applicants
@@ -212,7 +221,8 @@ impl Cluster {
         Ok((LinkPurpose::JoinRequest, 0))
     }
 
-    /// Decides whether to accept an inbound link from a cluster member or an announced applicant.
+    /// Decides whether to accept an inbound link from a member of this cluster, or from a bot that
+    /// the cluster expects to join.
     fn authorize_cluster_link(
         &self,
         Incoming {
@@ -241,8 +251,8 @@ impl Cluster {
         }
     }
 
-    /// Authorises an inbound link by its one-time password, which identifies a called friend or a
-    /// voter in this bot's key lookup.
+    /// Authorises an inbound link by the one-time password in its handshake. This bot issues such
+    /// passwords to friends that it asks to connect, and to the voters in its public key lookups.
     fn authorize_by_password(
         &mut self,
         Incoming {
@@ -271,14 +281,15 @@ impl Cluster {
         }
     }
 
-    /// Returns `true` if address checks are enabled and both addresses count towards the same
-    /// per-prefix limit.
+    /// Returns `true` if IP address checks are enabled and both addresses are in the same prefix,
+    /// so that they count towards the same connection limit.
     pub(super) fn shares_prefix(&self, first: IpAddr, second: IpAddr) -> bool {
         self.config.checks_addresses && share_source_prefix(first, second)
     }
 
-    /// Closes an existing link with the same peer and purpose, or fails if that link takes
-    /// precedence. After simultaneous dials, the link dialled by the lower id stays (G-2).
+    /// Resolves a duplicate link to the same peer for the same purpose: closes the existing link,
+    /// or fails if that one takes precedence. After simultaneous dials, the link dialled by the bot
+    /// with the lower id is kept (G-2).
     fn resolve_duplicate(
         &mut self,
         peer: BotId,
@@ -620,8 +631,8 @@ impl Cluster {
         }
     }
 
-    /// Returns `true` if the member `key` should dial this bot. The controller and the backup dial
-    /// a member only after waiting for it (G-2).
+    /// Returns `true` if this bot, as the cluster's controller or backup controller, should wait
+    /// for the member `key` to connect before dialling that member itself (G-2).
     fn expects_dial_from(&self, key: &BotId) -> bool {
         let Some(membership) = self
             .membership

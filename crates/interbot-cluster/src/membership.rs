@@ -26,7 +26,8 @@ use super::links::{ClusterLink, LinkPurpose};
 use super::message::{Applicant, ClusterMessage};
 use super::{AfterPersist, Cluster, MEMBERSHIP_KEY, Timer};
 
-/// Number of lease durations without an ACK after which a member is removed (G-16).
+/// How long a cluster member may send no acknowledgement before the controller removes it, in
+/// multiples of the leader lease duration (G-16).
 const REMOVAL_LEASES: u32 = 5;
 
 /// The version and truncated hash that identify one signed member list of a cluster.
@@ -48,17 +49,19 @@ pub(super) struct ClusterMembership {
     pub(super) pending_round: Option<u32>,
     /// The bots that the controller has announced as about to join this cluster.
     pub(super) expected: BTreeMap<BotId, Applicant>,
-    /// Applicants that have connected but are not in the member list yet, with their signed proofs
-    /// of arrival.
+    /// The joining bots that have connected to the cluster but are not in its member list yet, each
+    /// with its signature that proves the connection.
     pub(super) arrivals: BTreeMap<BotId, [u8; 64]>,
-    /// For each member, the time of its latest ACK and the version of the member list that it has
-    /// stored.
+    /// For each cluster member, when its latest acknowledgement arrived, and which version of the
+    /// member list it has stored.
     pub(super) last_seen: BTreeMap<BotId, (Instant, DirectoryVersion)>,
-    /// The signed votes for this bot in its current campaign.
+    /// The signed votes that this bot has received as a candidate in the current leader election,
+    /// by voter.
     pub(super) votes: BTreeMap<BotId, [u8; 64]>,
     pub(super) campaign_started_at: Instant,
     pub(super) votes_requested_at: Instant,
-    /// The latest controller that was proved to be Byzantine.
+    /// The most recent cluster controller against which this bot has seen proof of Byzantine
+    /// behaviour.
     pub(super) convicted: Option<BotId>,
 }
 
@@ -85,7 +88,8 @@ impl ClusterMembership {
         }
     }
 
-    /// Returns `true` if the member has sent an ACK within the duration of a lease grant.
+    /// Returns `true` if the cluster member has sent an acknowledgement recently, which means
+    /// within about one leader lease duration.
     pub(super) fn is_responsive(&self, now: Instant, key: &BotId) -> bool {
         self.last_seen
             .get(key)
@@ -95,9 +99,9 @@ impl ClusterMembership {
     /// Returns `true` if a majority of the cluster has stored exactly the current version of the
     /// member list.
     ///
-    /// The next directory must wait for this (G-10): the majorities of two member lists intersect
-    /// if the lists differ by one member, but may be disjoint otherwise. It also makes a controller
-    /// with rolled-back state catch up before it signs anything.
+    /// The controller must wait for this before it signs the next version (G-10): the majorities of
+    /// two member lists intersect if the lists differ by one member, but may be disjoint otherwise.
+    /// Waiting also makes a controller with rolled-back state catch up before it signs anything.
     fn is_committed(&self) -> bool {
         let version = self.signed.directory.version;
         let replicas = self
@@ -111,8 +115,8 @@ impl ClusterMembership {
     /// Returns the next version of the cluster's member list, or `None` if no change is due or
     /// allowed.
     ///
-    /// A directory removes one member, adds one, or updates the address of `moved`, in this order
-    /// of priority. It may also appoint another backup.
+    /// Each version removes one member, adds one, or updates the address of the member `moved`, in
+    /// this order of priority. It may also appoint another backup controller.
     fn next_directory(&mut self, now: Instant, moved: Option<ClusterMember>) -> Option<Directory> {
         if !self.election.can_act(now) || !self.is_committed() {
             return None;
@@ -165,7 +169,8 @@ impl ClusterMembership {
 }
 
 impl Cluster {
-    /// Becomes a member of the cluster, or its controller if this bot has just created it.
+    /// Makes this bot a member of the cluster with the given member list, or the cluster's
+    /// controller if this bot has just created it.
     pub(super) fn enter_cluster(&mut self, signed_directory: SignedDirectory, is_controller: bool) {
         let now = self.now.instant;
         let lease = Lease::new(self.config.lease);
@@ -284,8 +289,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the updated member list entry of a member that has connected from a new address, if
-    /// any has. A private IP address never replaces a public one (G-29).
+    /// Finds a cluster member that has connected from a new address, and returns its member list
+    /// entry with that address. A private IP address never replaces a public one (G-29).
     fn moved_member(&self) -> Option<ClusterMember> {
         if !self.config.checks_addresses {
             return None;
@@ -364,8 +369,8 @@ impl Cluster {
         )
     }
 
-    /// Returns `true` if the signed member list carries valid election votes for its controller
-    /// from a majority of the members that this bot knows.
+    /// Returns `true` if a signed member list proves that its controller was elected: it must carry
+    /// valid votes from a majority of the cluster members that this bot knows.
     fn verify_election(&self, signed_directory: &SignedDirectory) -> bool {
         let Directory {
             cluster,
@@ -428,8 +433,8 @@ impl Cluster {
 
     /// Sends the messages that were waiting for a new member list to become durable.
     ///
-    /// The controller sends the directory to its members, an entry point sends it to admitted
-    /// applicants, and a member sends ACK.
+    /// The controller sends the list to its members. A member sends an ACK, and forwards the list
+    /// to newly admitted bots that joined through it.
     pub(super) fn announce_directory(&mut self, stored: DirectoryStamp) {
         let (now, own_id) = (self.now.instant, self.own_id);
         let Some(membership) = &mut self.membership else {
@@ -492,8 +497,9 @@ impl Cluster {
         self.send(link, &signed_directory);
     }
 
-    /// Builds an ACK that reports the stored member list and answers the lease renewal request
-    /// `round`. A `round` of 0 grants no lease.
+    /// Builds an ACK message, which reports the version of this bot's stored member list and
+    /// acknowledges round `round` of leader lease renewal. With a `round` of 0, it only reports the
+    /// version.
     pub(super) fn ack(&self, round: u32) -> ClusterMessage {
         let (version, digest) = self
             .membership
@@ -526,8 +532,8 @@ impl Cluster {
         }
     }
 
-    /// Stops granting leases to a controller that is proved to be Byzantine, and forwards the proof
-    /// (G-17).
+    /// Stops granting the leader lease to a cluster controller that is proved to be Byzantine, and
+    /// forwards the proof to other members (G-17).
     pub(super) fn convict_controller(&mut self, proof: &ClusterMessage) {
         let Some(membership) = &mut self.membership else {
             return;

@@ -23,13 +23,12 @@ use super::election::Term;
 
 /// Maximum length of a text between friends, in bytes.
 pub const MAX_TEXT_LEN: usize = 4096;
-/// Maximum number of cluster members that a REFERRAL message lists for an applicant to dial.
+/// Maximum number of cluster members that a REFERRAL message lists as contacts for a joining bot.
 pub(super) const MAX_ENTRY_POINTS: usize = 3;
-/// Maximum number of controllers in a CONTROLLERS message.
+/// Maximum number of cluster controllers whose keys and addresses one CONTROLLERS message lists.
 pub(super) const MAX_LISTED_CONTROLLERS: usize = 8;
-/// Maximum length in bytes of an end-to-end encrypted message between friends: the encryption
-/// overhead, the sender's id, the kind, the password, the sequence number, a text and the
-/// signature.
+/// Maximum length in bytes of an end-to-end encrypted message between friends. It is the sum of the
+/// longest text, the header fields, the signature and the encryption overhead.
 const MAX_SEALED_LEN: usize = SEALED_BOX_OVERHEAD + 32 + 1 + 16 + 4 + MAX_TEXT_LEN + 64;
 
 /// A signed request for the public key that belongs to a bot handle, such as `ann#70tm60gc` (G-24).
@@ -37,12 +36,12 @@ const MAX_SEALED_LEN: usize = SEALED_BOX_OVERHEAD + 32 + 1 + 16 + 4 + MAX_TEXT_L
 pub(super) struct KeyLookup {
     pub(super) requester: BotId,
     pub(super) address: SocketAddr,
-    /// The one-time password that voters present when they connect to the requester to deliver
-    /// their ballots.
+    /// The one-time password with which the voters in this public key lookup authenticate when they
+    /// connect to the requester to deliver their votes.
     pub(super) password: [u8; 16],
     /// The handle of the bot whose public key is requested, such as `ann#70tm60gc`.
     pub(super) handle: String,
-    /// The requester's signature over the other fields.
+    /// The requester's signature over the other fields of the key lookup request.
     pub(super) signature: [u8; 64],
 }
 
@@ -116,42 +115,45 @@ pub(super) struct Applicant {
 /// A message of the cluster protocol. Section 4 of the specification lists them all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ClusterMessage {
-    /// Applicant to relay: asks to be referred to a cluster. `port` is the applicant's listening
-    /// port.
+    /// A new bot's request to the bootstrap relay to be referred to a cluster. `port` is the new
+    /// bot's listening port.
     Join {
         port: u16,
         name: String,
         nonce: [u8; 16],
     },
-    /// Relay to all controllers: asks if the cluster has capacity for this applicant.
+    /// The bootstrap relay's query to every cluster controller whether its cluster has room for
+    /// this joining bot.
     Availability(Applicant),
-    /// Controller to relay, and relay to applicant: lists the members that the applicant can dial
-    /// to join `controller`'s cluster. An empty list means that there is no capacity.
+    /// Lists the members that a joining bot can dial to enter `controller`'s cluster, or none if
+    /// there is no room. A controller sends this message to the bootstrap relay, and the relay
+    /// sends it to the joining bot.
     Referral {
         applicant: ClusterMember,
         controller: BotId,
         entry_points: Vec<ClusterMember>,
     },
-    /// Controller to members: announces an applicant and its source address.
+    /// A controller's notice to its cluster's members to expect a connection from this joining bot,
+    /// with the bot's source address.
     Expect(Applicant),
-    /// Reports the outcome of a join. With the applicant's signature, it tells all controllers that
-    /// the applicant connected to `controller`'s cluster. Without one, it tells a cluster's members
-    /// to stop expecting the applicant.
+    /// Reports the outcome of a bot's attempt to join a cluster. If it carries that bot's
+    /// signature, it tells all controllers that the bot has connected to `controller`'s cluster.
+    /// Otherwise it tells a cluster's members to stop expecting the bot.
     JoinStatus {
         applicant: BotId,
         controller: BotId,
         signature: Option<[u8; 64]>,
     },
-    /// Between members, and to an admitted applicant: the cluster's signed member list.
+    /// The cluster's signed member list, sent between members and to a newly admitted bot.
     Directory(Box<SignedDirectory>),
-    /// Controller to members: asks them to renew its leader lease. Each request has a new round
-    /// number.
+    /// A controller's request to its cluster's members to extend its leader lease. Each request has
+    /// a new round number.
     Renew {
         version: DirectoryVersion,
         round: u32,
     },
-    /// Between members: reports the version of the sender's stored member list, and grants the
-    /// leader lease if the renewal number `round` is not 0.
+    /// An acknowledgement between cluster members. It reports which version of the member list the
+    /// sender has stored and, unless `round` is 0, grants that round of leader lease renewal.
     Ack {
         version: DirectoryVersion,
         digest: [u8; 8],
@@ -163,7 +165,7 @@ pub(super) enum ClusterMessage {
         term: Term,
         version: DirectoryVersion,
     },
-    /// Member to candidate: a signed vote.
+    /// A member's signed vote for a candidate in the election of the cluster's controller.
     Vote { term: Term, signature: [u8; 64] },
     /// Member to candidate or controller: the recipient's election term is stale, because the
     /// sender has already reached `term`.
@@ -172,20 +174,22 @@ pub(super) enum ClusterMessage {
     Controllers(Vec<ClusterMember>),
     /// An end-to-end encrypted message for one bot anywhere in the network.
     Sealed { to: BotId, sealed: Bytes },
-    /// To all controllers: requests the public key that belongs to a bot handle.
+    /// A request, broadcast to all cluster controllers, for the public key of the bot with a given
+    /// handle (name and id prefix).
     Lookup(KeyLookup),
-    /// Controller to members: asks them to vote on a public key lookup, with the controller's
-    /// signature. If the requester's signature is invalid, members forward the message as proof
-    /// against the controller.
+    /// A controller's signed request to its cluster's members to vote in a public key lookup. If
+    /// the original requester's signature inside it is invalid, members forward the message as
+    /// proof that the controller tampered with the lookup.
     Poll(KeyLookup, [u8; 64]),
-    /// Member to the requester of a key lookup: confirms the public key `key`, and reports the size
-    /// of the voter's cluster.
+    /// A cluster member's vote, sent to the requester of a public key lookup. It confirms that
+    /// `key` belongs to the looked-up bot, and reports the size of the voter's cluster.
     Ballot {
         cluster: ClusterId,
         members: u8,
         key: BotId,
     },
-    /// A text on a direct link between friends.
+    /// A text message, sent on a direct link between two bots that are on each other's friend
+    /// lists.
     Text(Bytes),
     /// Between members: proof that the controller signed two different member lists with the same
     /// version.

@@ -1,4 +1,5 @@
-//! The relay, which refers applicants to clusters (G-4).
+//! The relay, a bootstrap server that refers joining bots (applicants) to clusters with room for
+//! them (G-4).
 //!
 //! The relay is untrusted and certifies nothing. A Byzantine relay can only refuse an applicant or
 //! refer it to a cluster of the attacker's choice.
@@ -18,8 +19,8 @@ use super::links::LinkPurpose;
 use super::message::{Applicant, ClusterMessage, MAX_LISTED_CONTROLLERS};
 use super::{Cluster, Timer};
 
-/// How long the relay waits for the controllers to report whether their clusters have room for an
-/// applicant.
+/// How long the bootstrap relay waits for the cluster controllers to report whether they have room
+/// for a joining bot.
 const AVAILABILITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A join request for which the relay is asking the controllers whether their clusters have room.
@@ -28,15 +29,16 @@ pub(super) struct PendingJoin {
     applicant: ClusterMember,
     /// Links to the controllers that have not yet reported whether their clusters have room.
     awaited: BTreeSet<LinkId>,
-    /// The controller and entry points of one cluster, chosen uniformly at random among those that
-    /// have offered room so far (reservoir sampling).
+    /// The cluster to which the joining bot will be referred, as its controller and the members to
+    /// dial. It is chosen by reservoir sampling among the clusters that have reported free capacity
+    /// so far.
     chosen: Option<(BotId, Vec<ClusterMember>)>,
     referrals: u64,
 }
 
 impl Cluster {
-    /// Handles an applicant's JOIN request by asking all linked controllers whether their clusters
-    /// have room (AVAILABILITY).
+    /// Handles a new bot's JOIN request at the bootstrap relay, by asking all linked controllers
+    /// whether their clusters have room (AVAILABILITY).
     pub(super) fn handle_join(&mut self, link: LinkId, port: u16, name: String, nonce: [u8; 16]) {
         let Some(link_state) = self
             .links
@@ -107,8 +109,8 @@ impl Cluster {
         self.finish_join(key, false);
     }
 
-    /// Tells the applicant which cluster to join (REFERRAL), if all controllers have responded or
-    /// the query has timed out.
+    /// Tells a joining bot which cluster to enter (REFERRAL), once all controllers have reported
+    /// whether they have room or the wait for them has timed out.
     pub(super) fn finish_join(&mut self, key: BotId, timed_out: bool) {
         if !self
             .pending_joins
@@ -139,8 +141,8 @@ impl Cluster {
         self.close(link, CloseCode::GoingAway);
     }
 
-    /// Sends the keys and addresses of a random sample of the other linked controllers on the link
-    /// `to`.
+    /// Sends the controller on the link `to` a random sample of the other clusters' controllers,
+    /// with their keys and addresses.
     pub(super) fn send_controllers(&mut self, to: LinkId) {
         let mut known: Vec<_> = self
             .links

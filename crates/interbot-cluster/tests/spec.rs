@@ -10,11 +10,12 @@ use interbot_testkit::citations;
 use interbot_testkit::vectors::{committed, unhex};
 
 const CLUSTER_CDDL: &str = include_str!("../cluster.cddl");
-/// The wire protocol's schema, which defines the rules that `cluster.cddl` builds on.
+/// The CDDL schema of the core wire protocol, which defines the shared rules that `cluster.cddl`
+/// refers to.
 const WIRE_CDDL: &str = include_str!("../../../src/manual/interbot.cddl");
 
-/// The malformed test vectors that the CDDL schema cannot reject, because the defect is inside a
-/// byte string.
+/// The names of the malformed test vectors that the CDDL schema cannot reject, because their defect
+/// is inside an opaque byte string.
 const NOT_EXPRESSIBLE_IN_CDDL: [&str; 3] = [
     "AVAILABILITY with a space in the name",
     "DIRECTORY with a duplicate member",

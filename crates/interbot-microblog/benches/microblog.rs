@@ -1,8 +1,9 @@
-//! Measures fetching a tree of 10,000 posts over loopback.
+//! Benchmarks fetching a peer's Merkle tree of 10,000 posts over the loopback interface.
 //!
-//! The baseline exchanges the same datagrams, 32 in flight, and only hashes each node. The
-//! benchmark prints `ratio NAME VALUE` and `figure NAME VALUE` lines from interleaved rounds. It
-//! measures the CPU time of both ends, which is robust against other load.
+//! The baseline exchanges the same datagrams, 32 in flight, and only hashes each tree node. Runs of
+//! the benchmark and of the baseline are interleaved, and the results are printed as
+//! `ratio NAME VALUE` and `figure NAME VALUE` lines. The metric is the CPU time of both peers,
+//! which is robust against other load.
 
 use std::hint::black_box;
 use std::net::{SocketAddr, UdpSocket};
@@ -45,7 +46,7 @@ fn socket() -> UdpSocket {
     socket
 }
 
-/// Starts the publishing peer in its own thread, and returns its address.
+/// Starts the peer whose posts the benchmark fetches, in its own thread, and returns its address.
 fn publish() -> SocketAddr {
     let (socket, start) = (socket(), Clock::now());
     let address = socket.local_addr().expect("the socket is bound");

@@ -14,9 +14,11 @@ use crate::{
     BlogAction, BlogDatagram, BlogHash, BlogMessage, BlogPeerState, MAX_QUEUED_ACTIONS, Microblog,
 };
 
-/// How long a peer may send requests after its `Hello`.
+/// The lifetime of an inbound session: how long a peer may send requests after its latest `Hello`
+/// message.
 const INBOUND_SESSION_LIFETIME: Duration = Duration::from_secs(3_600);
-/// Maximum number of inbound sessions in each half (recent and previous) of the session table.
+/// Maximum number of inbound peer sessions in each of the session table's two generations (recent
+/// and previous).
 ///
 /// Source addresses can be spoofed, so new sessions evict old ones. An evicted peer gets an `Error`
 /// and opens a new session.
@@ -101,8 +103,8 @@ impl Microblog {
         self.outbox.push_back(BlogAction::Send { to, bytes });
     }
 
-    /// Completes the pending request that a reply matches by id, address and type, if it is
-    /// authentic.
+    /// Handles a reply datagram. If it is authentic and matches a pending request by id, address
+    /// and type, completes that request.
     fn handle_reply(&mut self, from: SocketAddr, datagram: &BlogDatagram<'_>) {
         let Some(pending) = self.requests.get(datagram.id, from) else {
             if let BlogMessage::HelloReply { name, .. } = datagram.message {
@@ -163,7 +165,8 @@ impl Microblog {
         is_trusted
     }
 
-    /// Retransmits a pending `Hello` or `RootRequest` to an address that has just proved reachable.
+    /// Retransmits a pending handshake (`Hello`) or Merkle root request ahead of its timeout,
+    /// because a datagram has just arrived from its destination address.
     fn retransmit_early(&mut self, address: SocketAddr) {
         if let Some(pending) = self.requests.take_early_retransmission(address) {
             self.outbox.push_back(BlogAction::Send {

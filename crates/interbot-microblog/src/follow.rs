@@ -19,16 +19,17 @@ use crate::{
     BlogRequest, Microblog,
 };
 
-/// How long this peer uses a session that it opened: five minutes less than the hour for which the
-/// other peer should keep it.
+/// How long this peer keeps using a session that it opened with another peer: 55 minutes, a safe
+/// margin below the hour after which the other peer may expire it.
 const OUTBOUND_SESSION_LIFETIME: Duration = Duration::from_secs(55 * 60);
-/// Maximum number of requests in flight to one peer. Their replies take up to about 36 kB.
+/// Maximum number of requests in flight to one peer. The replies to that many requests total at
+/// most about 36 kB.
 const MAX_WINDOW: usize = 32;
-/// Maximum number of addresses of one peer with a pending `Hello`, including those learnt by NAT
-/// traversal.
+/// Maximum number of addresses of one peer to which a handshake (`Hello`) is pending at once,
+/// including addresses learnt by NAT traversal.
 const MAX_HELLO_ADDRESSES: usize = 16;
-/// Initial backoff for an unreachable peer or server. It is short, because the peer may be just
-/// starting.
+/// Initial retry backoff for an unreachable peer or server. It is short, because the peer may still
+/// be starting up.
 pub(super) const MIN_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Maximum retry backoff for an unreachable peer or server. For a followed peer, the poll interval
 /// applies instead if it is longer.
@@ -40,7 +41,7 @@ pub(super) const HTTP_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct FollowedPeer {
     key: Option<BlogPublicKey>,
-    /// The address and expiry of the open session.
+    /// The followed peer's address in the currently open session, and when that session expires.
     session: Option<(SocketAddr, Instant)>,
     reader: TreeReader,
     /// The followed peer's synchronisation state, as last reported to the application.
@@ -49,15 +50,17 @@ pub(super) struct FollowedPeer {
     /// if its Merkle tree exceeds the size limit.
     due: Option<Instant>,
     in_flight: usize,
-    /// The congestion window. It grows by one per reply, and halves per retransmission.
+    /// The congestion window: how many requests may be in flight to the followed peer. It grows by
+    /// one per reply, and halves per retransmission.
     window: usize,
     /// Consecutive failed attempts to reach the peer.
     failures: u32,
-    /// Whether the followed peer reported a requested Merkle tree node as missing since it last
-    /// sent its root hash, which means that its tree changed.
+    /// Whether the followed peer has answered that it lacks a requested Merkle tree node, which
+    /// means that its tree changed after it last sent its root hash.
     has_missing_node: bool,
-    /// Whether a Merkle tree node has arrived since the followed peer last sent its root hash. If
-    /// not, requesting the root hash again immediately would only loop.
+    /// Whether any Merkle tree node has arrived from the followed peer since it last sent its root
+    /// hash. Without such progress, the root hash is not requested again immediately, to avoid a
+    /// busy loop.
     has_progress: bool,
 }
 
@@ -99,8 +102,8 @@ impl FollowedPeer {
 }
 
 impl Microblog {
-    /// Polls the followed peers that are due. A peer without a session is first looked up at the
-    /// server.
+    /// Polls each followed peer whose next check for new posts is due. If no session with a peer is
+    /// open, first looks up its address at the rendezvous server.
     pub(super) fn drive_followed(&mut self) {
         let now = self.now.instant;
         while let Some((name, followed)) = self
@@ -149,7 +152,8 @@ impl Microblog {
         }
     }
 
-    /// Handles a followed peer's reply, which has already been matched and verified.
+    /// Handles a reply from a followed peer, after the reply has been matched to its request and
+    /// authenticated.
     pub(super) fn handle_peer_reply(
         &mut self,
         name: &BlogName,
@@ -209,8 +213,8 @@ impl Microblog {
         }
     }
 
-    /// Delivers a followed peer's posts that are ready, and requests further nodes of its Merkle
-    /// tree.
+    /// Delivers the posts fetched so far from a followed peer to the application, in order, and
+    /// requests further nodes of that peer's Merkle tree.
     fn advance_reader(&mut self, name: &BlogName) {
         let Some(followed) = self.followed.get_mut(name) else {
             return;
@@ -262,8 +266,9 @@ impl Microblog {
         }
     }
 
-    /// Halves a followed peer's congestion window after a retransmission. If a `Hello` or
-    /// `RootRequest` was lost, also asks the rendezvous server for NAT traversal.
+    /// Halves the congestion window for a followed peer after a request was retransmitted. If the
+    /// request was a handshake or a Merkle root request, also asks the rendezvous server for NAT
+    /// hole punching.
     pub(super) fn handle_retransmission(
         &mut self,
         to: SocketAddr,
@@ -286,11 +291,11 @@ impl Microblog {
         }
     }
 
-    /// Sends `Hello` to the source of a validly signed, unsolicited `HelloReply` from a followed
-    /// peer.
+    /// Handles a validly signed, unsolicited `HelloReply`, which a followed peer sends for NAT hole
+    /// punching, by starting a handshake with the datagram's source address.
     ///
-    /// A symmetric NAT maps a different port for each destination, so the address that the server
-    /// lists does not work but this one does.
+    /// A symmetric NAT maps a different port for each destination, so the datagram's source address
+    /// works even if the address that the rendezvous server lists does not.
     pub(super) fn handle_unsolicited_hello_reply(
         &mut self,
         from: SocketAddr,

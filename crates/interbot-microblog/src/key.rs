@@ -8,11 +8,11 @@ use p256::ecdsa::signature::{Signer as _, Verifier as _};
 use p256::ecdsa::{Signature, SigningKey, VerifyingKey};
 use zeroize::Zeroizing;
 
-/// Length of a signature: r followed by s, 32 bytes each.
+/// Length in bytes of an ECDSA P-256 signature: r followed by s, 32 bytes each.
 pub(super) const SIGNATURE_LEN: usize = 64;
 
-/// A peer's secret key. Persist it, because the server refuses a registered name with any other
-/// key.
+/// A peer's secret signing key. Persist it, because the rendezvous server binds the peer's name to
+/// this key and refuses the name with any other.
 #[derive(Clone)]
 pub struct BlogKey(SigningKey);
 

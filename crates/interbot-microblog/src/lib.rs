@@ -69,11 +69,11 @@ pub use message::{BlogDatagram, BlogDatagramError, BlogMessage};
 pub use names::{BlogName, BlogNameError};
 pub use tree::{BlogHash, BlogPost, BlogTextTooLong};
 
-/// Rate limit for the signature operations that unauthenticated peers can cause. Dropped requests
-/// are retransmitted by their senders.
+/// Rate limit for the signing and verification work that unauthenticated peers can trigger.
+/// Requests over the limit are dropped, and their senders retransmit them.
 const SIGNATURE_RATE: Rate = Rate::new(1_000, 1_000);
-/// Incoming requests are dropped while this many actions are queued, as they would be by a full
-/// socket buffer.
+/// Maximum length of the queue of actions for the host. While the queue is full, incoming requests
+/// are dropped, as by a full socket buffer.
 const MAX_QUEUED_ACTIONS: usize = 4_096;
 /// Maximum time for which the host is told to sleep before it must run the timers again.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
@@ -87,8 +87,9 @@ pub struct BlogConfig {
     /// How often to poll each followed peer for a new Merkle root, and thus for new posts. Defaults
     /// to 30 seconds, and is at least one second.
     pub poll_interval: Duration,
-    /// Whether own posts are dated from the Unix epoch, as some implementations expect, instead of
-    /// from 2022-01-01. Defaults to `false`.
+    /// Whether this peer's posts carry timestamps relative to the Unix epoch, as some
+    /// implementations expect, instead of to the protocol's epoch of 2022-01-01. Defaults to
+    /// `false`.
     pub has_unix_dates: bool,
     /// Whether to accept unsigned replies from peers that have published a key. Defaults to
     /// `false`.
@@ -128,7 +129,8 @@ pub enum BlogAction {
     /// Send an HTTPS request to the server, and report the result with
     /// [`Microblog::handle_response`].
     Request(BlogRequest),
-    /// Append `item` to the stored state for `peer`, before performing any later action.
+    /// Append `item`, an opaque piece of `peer`'s Merkle tree of posts, to persistent storage
+    /// before performing any later action.
     ///
     /// After a restart, pass this peer's own items to [`Microblog::restore`], and those of a
     /// followed peer to [`Microblog::follow`]. [`BlogPost::decode`] reads the items that are posts.
@@ -147,10 +149,10 @@ pub enum BlogAction {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BlogEvent {
-    /// The server lists this peer, so other peers can find it.
+    /// Registration succeeded: the rendezvous server lists this peer, so other peers can find it.
     Registered,
-    /// The server refused the name, usually because it is registered with another key. Registration
-    /// is not retried.
+    /// The rendezvous server refused this peer's name, usually because the name is registered with
+    /// another key. Registration is not retried.
     RegistrationRefused {
         /// The body of the server's response, truncated to 200 bytes.
         reason: String,
@@ -181,12 +183,13 @@ pub enum BlogEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BlogPeerState {
-    /// The server does not list the peer, or did not respond. The lookup is retried with backoff.
+    /// The rendezvous server does not list the followed peer, or did not respond. The lookup is
+    /// retried with backoff.
     Unlisted,
     /// The peer does not respond at any of its addresses. It is offline, or behind a NAT that
     /// [cannot be traversed](crate::spec). It is retried with backoff.
     Unreachable,
-    /// The peer has published a key but sends unsigned replies. See
+    /// The followed peer has registered a public key, but its replies are not signed. See
     /// [`BlogConfig::accepts_unsigned`].
     Unsigned,
     /// The followed peer's Merkle tree of posts is being fetched.
@@ -219,8 +222,8 @@ pub struct Microblog {
 }
 
 impl Microblog {
-    /// Creates a peer and starts registering it. `seed` must be 32 fresh random bytes on every
-    /// start.
+    /// Creates a micro-blog peer and starts registering it with the rendezvous server. `seed` must
+    /// be 32 fresh random bytes on every start.
     #[must_use]
     pub fn new(config: BlogConfig, key: BlogKey, seed: [u8; 32], now: Now) -> Self {
         let mut blog = Self {
@@ -351,7 +354,8 @@ impl Microblog {
         Ok(hash)
     }
 
-    /// Follows `peer`, resuming from the items that were [persisted](BlogAction::Persist) for it.
+    /// Starts following the posts of `peer`, resuming from the sync progress that was
+    /// [persisted](BlogAction::Persist) for that peer.
     ///
     /// If the peer is already followed, it is polled immediately. This peer's own name is ignored.
     pub fn follow(&mut self, now: Now, peer: BlogName, items: impl IntoIterator<Item = Bytes>) {
@@ -415,7 +419,8 @@ impl Microblog {
         };
     }
 
-    /// Starts the server registration steps and the polls of followed peers that are due.
+    /// Runs whatever is due: the next step of registering with the rendezvous server, and polls of
+    /// followed peers for new posts.
     fn drive(&mut self) {
         self.drive_registration();
         self.drive_followed();

@@ -17,15 +17,17 @@ use super::key::{BlogKey, BlogPublicKey, SIGNATURE_LEN};
 use super::tree::BlogHash;
 
 const HEADER_LEN: usize = 7;
-/// Maximum length of a body: the largest UDP payload over IPv4, less the header and the signature.
+/// Maximum length in bytes of a datagram's body: the largest UDP payload over IPv4, less this
+/// protocol's header and signature.
 pub(super) const MAX_BODY_LEN: usize = 65_507 - HEADER_LEN - SIGNATURE_LEN;
 
-/// The content of a datagram. Types below 128 are requests, and the others are replies or
-/// unsolicited messages.
+/// A micro-blog protocol message, as carried in one datagram. Type codes below 128 are requests,
+/// and the others are replies or unsolicited messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BlogMessage<'a> {
-    /// Opens or refreshes a session.
+    /// The handshake request, which opens or refreshes a session with a peer or with the rendezvous
+    /// server.
     Hello {
         /// A bit set of the extensions that the sender supports. This crate uses none.
         flags: u32,
@@ -39,7 +41,7 @@ pub enum BlogMessage<'a> {
         /// The sender's name, at most 255 bytes. A server's name may be empty.
         name: &'a [u8],
     },
-    /// Requests the root hash of the recipient's Merkle tree.
+    /// Requests the root hash of the recipient's Merkle tree of posts.
     RootRequest,
     /// The root hash of the sender's Merkle tree, in reply to `RootRequest`.
     Root(BlogHash),
@@ -54,11 +56,11 @@ pub enum BlogMessage<'a> {
     },
     /// Reports that the sender has no Merkle tree node with the requested hash.
     NoDatum(BlogHash),
-    /// Requests NAT hole punching: asks the rendezvous server to tell the peer at this address that
-    /// the sender cannot reach it.
+    /// A request for NAT hole punching. It asks the rendezvous server to notify the peer at this
+    /// address, which the sender cannot reach directly.
     NatTraversalClient(SocketAddr),
-    /// The rendezvous server's notice that the peer at this address cannot reach the recipient,
-    /// which should punch a hole in its NAT.
+    /// The rendezvous server's request that the recipient punch a hole in its NAT for the peer at
+    /// this address, which cannot reach the recipient directly.
     NatTraversalServer(SocketAddr),
     /// A human-readable error message.
     Error(&'a [u8]),
@@ -150,7 +152,7 @@ pub enum BlogDatagramError {
         /// The number of bytes that actually follow the datagram's header.
         available: usize,
     },
-    /// The body is malformed for this message type.
+    /// The datagram's body is malformed for its message type. Holds the type code.
     #[error("malformed body for message type {0}")]
     InvalidBody(u8),
 }

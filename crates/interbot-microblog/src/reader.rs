@@ -13,28 +13,28 @@ use bytes::Bytes;
 
 use super::tree::{BlogHash, BlogPost, children};
 
-/// Maximum number of Merkle tree nodes remembered per followed peer, and of entries on the
-/// traversal stack. Each of the two collections takes at most about 20 MB. This allows one post
-/// every five minutes for two years.
+/// Maximum number of Merkle tree nodes remembered per followed peer, which is enough for one post
+/// every five minutes for two years. It also limits the traversal stack. The node table and the
+/// stack each take at most about 20 MB.
 pub(super) const MAX_NODES: usize = 1 << 18;
 /// Maximum total size of the posts accepted from one peer, which bounds the host's disk usage.
 const MAX_POST_BYTES: usize = 256 << 20;
 /// Maximum total size in bytes of the buffered Merkle tree nodes of one peer. Prefetching stops at
 /// half of this.
 const MAX_BUFFERED_BYTES: usize = 16 << 20;
-/// How many Merkle tree nodes ahead of the traversal are examined for prefetching. A lost reply
-/// stalls the traversal for seconds, and this many nodes can be fetched meanwhile.
+/// The prefetch window: how many Merkle tree nodes ahead of the current traversal position may be
+/// requested. It keeps the download busy while a lost reply stalls the traversal for seconds.
 const LOOK_AHEAD: usize = 1_024;
-/// The tag byte that marks persisted data as the hash of an already visited Merkle tree node, as
-/// opposed to a post.
+/// The first byte of a persisted item that holds the hash of an already visited Merkle tree node.
+/// It distinguishes such items from persisted posts.
 const VISITED_TAG: u8 = 255;
 
 /// The fetch state of one Merkle tree node, from its request to the end of its subtree's traversal.
 #[derive(Debug)]
 enum TreeNodeState {
     Requested,
-    /// The Merkle tree node has been received and is held in memory. The traversal has not reached
-    /// it yet, or is inside its subtree.
+    /// The Merkle tree node has been received and is held in memory, because the depth-first
+    /// traversal has not finished with it and its subtree yet.
     Buffered(Box<[u8]>),
     /// The traversal is inside this Merkle tree node's subtree, and the node's bytes were dropped
     /// to save memory.
@@ -62,7 +62,8 @@ pub(super) enum Visited {
     Other,
 }
 
-/// The tree exceeds [`MAX_NODES`] or [`MAX_POST_BYTES`].
+/// The error that a followed peer's Merkle tree exceeds the size limits [`MAX_NODES`] or
+/// [`MAX_POST_BYTES`].
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TooLarge;
 
@@ -70,8 +71,9 @@ pub(super) struct TooLarge;
 #[derive(Debug, Default)]
 pub(super) struct TreeReader {
     nodes: BTreeMap<BlogHash, TreeNodeState>,
-    /// The remaining steps, with the next one last. The stack is explicit, because some
-    /// implementations build trees whose depth equals the number of posts.
+    /// The pending steps of the depth-first Merkle tree traversal, with the next one last.
+    /// Recursion is avoided, because some implementations build trees whose depth equals the number
+    /// of posts.
     stack: Vec<WalkStep>,
     pub(super) buffered_bytes: usize,
     post_bytes: usize,
@@ -93,7 +95,8 @@ impl TreeReader {
         self.nodes.insert(hash, TreeNodeState::Visited { is_post });
     }
 
-    /// Returns `true` if the whole tree under `root` has been visited.
+    /// Returns `true` if the traversal has visited every node of the Merkle tree with the root hash
+    /// `root`.
     pub(super) fn has_read(&self, root: &BlogHash) -> bool {
         *root == BlogHash::EMPTY
             || matches!(self.nodes.get(root), Some(TreeNodeState::Visited { .. }))
@@ -253,8 +256,8 @@ impl TreeReader {
     }
 }
 
-/// Returns the traversal's result and the bytes to persist for a visited Merkle tree node that is
-/// not a post.
+/// Returns the result of visiting a Merkle tree node that is not a post, together with the bytes to
+/// persist so that the node is not fetched again after a restart.
 fn visited_non_post(hash: BlogHash) -> (Visited, Bytes) {
     (
         Visited::Other,

@@ -14,11 +14,11 @@ use crate::http::{read_addresses, read_peer};
 use crate::requests::{Destination, RequestKind};
 use crate::{BlogAction, BlogEvent, BlogPublicKey, BlogRequest, Microblog};
 
-/// Interval between keepalives to the server. It is far shorter than a session, to keep NAT
-/// mappings open.
+/// Interval between keepalives to the rendezvous server. It is far shorter than the server's
+/// session timeout, so that NAT mappings stay open.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(25);
-/// Number of keepalives between checks that this peer is still listed, in case the server has
-/// restarted.
+/// Number of keepalives between checks that the rendezvous server still lists this peer. The server
+/// forgets its peers when it restarts.
 const KEEPALIVES_PER_CHECK: u32 = 12;
 /// Delay before checking that the rendezvous server lists this peer. The server lists a peer only
 /// after the peer has answered the server's own `Hello`.
@@ -29,7 +29,7 @@ const MAX_LISTING_CHECKS: u32 = 5;
 /// Maximum length of a refusal reason that is reported to the application, in bytes.
 const MAX_REASON_LEN: usize = 200;
 
-/// The steps of registration, in order (MB-1).
+/// The steps with which a peer registers with the rendezvous server, in order (MB-1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RegistrationStage {
     /// Fetching the server's public key.
@@ -41,7 +41,7 @@ enum RegistrationStage {
     /// This peer is sending `Hello` to the rendezvous server, from the UDP socket that other peers
     /// will use.
     Hello,
-    /// Checking that the server lists this peer.
+    /// This peer is checking that it appears in the rendezvous server's list of peers.
     CheckListing,
     /// This peer is registered with the rendezvous server, and sends keepalives to stay listed.
     Listed,
@@ -54,14 +54,15 @@ enum RegistrationStage {
 pub(super) struct Registration {
     stage: RegistrationStage,
     due: Instant,
-    /// A counter for the current registration stage: of failed checks that the server lists this
-    /// peer, or of keepalives once it does.
+    /// A counter whose meaning depends on the stage of registration with the rendezvous server.
+    /// Until the server lists this peer, it counts failed checks of the list; afterwards it counts
+    /// keepalives.
     count: u32,
-    /// Failed registration attempts since this peer was last listed.
+    /// The number of failed attempts to register since the rendezvous server last listed this peer.
     failures: u32,
     key: Option<BlogPublicKey>,
     addresses: Vec<SocketAddr>,
-    /// The server addresses that have replied to `Hello`.
+    /// The rendezvous server's UDP addresses that have replied to this peer's handshake (`Hello`).
     responsive: Vec<SocketAddr>,
     /// Whether the rendezvous server lists this peer, as last reported to the application.
     is_listed: Option<bool>,
@@ -114,8 +115,9 @@ impl Registration {
         }
     }
 
-    /// Handles an incoming `Hello`. If it came from the rendezvous server, checks sooner whether
-    /// this peer is listed, because the server lists it as soon as it gets the reply.
+    /// Handles an incoming `Hello` message. One from the rendezvous server is a reachability check,
+    /// after which the server lists this peer, so the next check of the server's list is brought
+    /// forward.
     pub(super) fn handle_hello(&mut self, now: Instant, from: SocketAddr) {
         if self.stage == RegistrationStage::CheckListing && self.has_address(&from) {
             self.due = self.due.min(now + LISTING_DELAY);
@@ -228,7 +230,8 @@ impl Microblog {
         }
     }
 
-    /// Handles the result of checking that the server lists this peer with an address.
+    /// Handles the result of asking the rendezvous server whether it lists an address for this
+    /// peer.
     fn handle_own_listing(&mut self, is_listed: bool) {
         let (now, server) = (self.now.instant, &mut self.server);
         match (server.stage, is_listed) {

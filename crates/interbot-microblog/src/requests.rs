@@ -13,10 +13,11 @@ use interbot::util::timers::Deadlines;
 use super::names::BlogName;
 use super::tree::BlogHash;
 
-/// The timeout of the first transmission. It doubles with each retransmission.
+/// How long to wait for a reply after a request is first sent. The timeout doubles with each
+/// retransmission.
 const INITIAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Transmissions before a request is abandoned, after about 30 seconds. The number is low because
-/// most listed peers are offline.
+/// How many times a request is sent before it is abandoned, which takes about 30 seconds. The
+/// number is low because most peers that the rendezvous server lists are offline.
 const MAX_TRANSMISSIONS: u32 = 4;
 
 /// The party to which a request is addressed.
@@ -41,21 +42,23 @@ pub(super) struct PendingRequest {
     pub(super) destination: Destination,
     pub(super) kind: RequestKind,
     pub(super) bytes: Bytes,
-    /// How many times the request has been sent, not counting an early retransmission.
+    /// How many times the request has been sent, not counting the one extra retransmission that may
+    /// happen ahead of its timeout.
     transmissions: u32,
     /// Whether the request has already been retransmitted ahead of its timeout, which is allowed
     /// once.
     was_sent_early: bool,
 }
 
-/// The outcome for a request whose deadline has passed.
+/// What happens to a request whose reply timed out: it is retransmitted or abandoned.
 #[derive(Debug)]
 pub(super) enum Expiry<'a> {
     Retransmit(&'a PendingRequest),
     GiveUp(PendingRequest),
 }
 
-/// The pending requests by id. Only this peer creates them, at most a few dozen per followed peer.
+/// The outgoing requests that await a reply, by id. Remote peers cannot grow this table, which
+/// holds at most a few dozen requests per followed peer.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     pub(super) pending: BTreeMap<u32, PendingRequest>,
@@ -124,8 +127,8 @@ impl Requests {
             .any(|pending| pending.to == to && pending.kind == RequestKind::Hello)
     }
 
-    /// Returns a pending `Hello` or `RootRequest` to this address, for retransmission ahead of its
-    /// timeout. Each request is returned at most once.
+    /// Returns a pending handshake (`Hello`) or Merkle root request to this address, so that it can
+    /// be retransmitted ahead of its timeout. Each request is returned at most once.
     pub(super) fn take_early_retransmission(&mut self, to: SocketAddr) -> Option<&PendingRequest> {
         let is_eligible = |pending: &PendingRequest| {
             !matches!(pending.kind, RequestKind::Datum(_)) && !pending.was_sent_early

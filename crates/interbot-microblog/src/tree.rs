@@ -19,8 +19,9 @@ const INNER: u8 = 1;
 const POST_HEADER_LEN: usize = 39;
 /// The protocol's epoch, 2022-01-01, in Unix seconds.
 const EPOCH: u64 = 1_640_995_200;
-/// Post dates from this value on are read as Unix time, which some implementations use. Counted
-/// from the protocol's epoch of 2022, this value would be in 2072.
+/// The smallest post timestamp that is interpreted as Unix time, which some implementations use
+/// instead of the protocol's epoch of 2022. Relative to that epoch, this value would be in 2072, so
+/// the two cannot be confused.
 const MIN_UNIX_DATE: u32 = 1_600_000_000;
 
 /// The SHA-256 hash of a tree node, which identifies it.
@@ -28,7 +29,7 @@ const MIN_UNIX_DATE: u32 = 1_600_000_000;
 pub struct BlogHash(pub [u8; 32]);
 
 impl BlogHash {
-    /// The root of an empty tree: the SHA-256 of the empty string.
+    /// The root hash of an empty Merkle tree: the SHA-256 of the empty string.
     pub const EMPTY: Self = Self([
         0xe3, 0xb0, 0xc4, 0x42, 0x98, 0xfc, 0x1c, 0x14, 0x9a, 0xfb, 0xf4, 0xc8, 0x99, 0x6f, 0xb9,
         0x24, 0x27, 0xae, 0x41, 0xe4, 0x64, 0x9b, 0x93, 0x4c, 0xa4, 0x95, 0x99, 0x1b, 0x78, 0x52,
@@ -73,8 +74,8 @@ impl fmt::Debug for BlogHash {
 /// A micro-blog post, which is a leaf of its author's Merkle tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlogPost {
-    /// Seconds since 2022 or since 1970, depending on the author's implementation. See
-    /// [`unix_seconds`](Self::unix_seconds).
+    /// The post's timestamp, in seconds since 2022 or since 1970, depending on the author's
+    /// implementation. See [`unix_seconds`](Self::unix_seconds).
     pub date: u32,
     /// The hash of the post that this one replies to.
     pub reply_to: Option<BlogHash>,
@@ -92,7 +93,8 @@ impl BlogPost {
     /// all known implementations accept.
     pub const MAX_TEXT: usize = 1_024 - POST_HEADER_LEN;
 
-    /// Decodes a tree node. Returns `None` if it is not a well-formed post.
+    /// Decodes a post from a Merkle tree leaf. Returns `None` if the node is not a well-formed
+    /// post.
     #[must_use]
     pub fn decode(value: &[u8]) -> Option<Self> {
         let ([POST, a, b, c, d, rest @ ..], text) = value.split_first_chunk::<POST_HEADER_LEN>()?
@@ -109,7 +111,7 @@ impl BlogPost {
         })
     }
 
-    /// Encodes this post as a tree node.
+    /// Encodes this post as a Merkle tree leaf.
     ///
     /// # Errors
     ///
@@ -133,7 +135,8 @@ impl BlogPost {
         u64::from(self.date) + if self.date < MIN_UNIX_DATE { EPOCH } else { 0 }
     }
 
-    /// Converts a wall clock time to the value of the date field.
+    /// Converts a wall clock time to a post's timestamp: seconds since 1970 if `is_unix` is set,
+    /// and otherwise since 2022.
     pub(super) fn date_at(wall: UnixMillis, is_unix: bool) -> u32 {
         let seconds = (wall.0 / 1_000).saturating_sub(if is_unix { 0 } else { EPOCH });
         u32::try_from(seconds).unwrap_or(u32::MAX)
@@ -150,8 +153,9 @@ pub(super) fn children(value: &[u8]) -> Option<&[[u8; 32]]> {
     (rest.is_empty() && children.len() <= MAX_CHILDREN).then_some(children)
 }
 
-/// Maximum number of superseded inner Merkle tree nodes that are still served. A slow reader can
-/// finish an old tree if fewer than about 40 posts are published meanwhile.
+/// Maximum number of outdated inner Merkle tree nodes that are still served. This lets a slow peer
+/// finish fetching an old version of the tree, as long as fewer than about 40 posts are published
+/// meanwhile.
 const MAX_REPLACED: usize = 128;
 
 /// This peer's append-only Merkle tree.
@@ -205,8 +209,8 @@ impl OwnTree {
         }
     }
 
-    /// Stores the inner Merkle tree node above the last group of up to 32 nodes on a level, and
-    /// returns its hash. A group of one node needs no parent, so that node's hash is returned.
+    /// Builds and stores the parent of the last group of up to 32 nodes on a Merkle tree level, and
+    /// returns the parent's hash. If the group has only one node, returns that node's hash instead.
     fn group(&mut self, level: usize, index: usize) -> BlogHash {
         let children = &self.levels[level][index * MAX_CHILDREN..];
         if let [only] = children {

@@ -260,7 +260,7 @@ impl TestNetwork {
         self.drain_actions();
     }
 
-    /// Returns the texts by one author that were delivered to a peer, in order.
+    /// Returns the texts of the posts by one author that a test peer has received, in order.
     fn delivered(&self, index: usize, author: usize) -> Vec<&str> {
         let delivered = self.peers[&index]
             .delivered

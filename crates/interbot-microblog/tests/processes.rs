@@ -9,7 +9,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_interbot-microblog");
-/// How long to wait for a line of output. It is generous, to allow for a loaded computer.
+/// How long the test waits for a child process to print a line. It is generous, to allow for a
+/// loaded computer.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running instance of the program, which is killed on drop.
@@ -55,7 +56,8 @@ impl Program {
             .expect("the program prints another line")
     }
 
-    /// Waits for the next `count` posts, and returns their authors and texts.
+    /// Waits until the child process has printed `count` more posts, and returns their authors and
+    /// texts.
     fn posts(&self, count: usize) -> Vec<(String, String)> {
         let text = |value: &Value| value.as_str().expect("the field is a string").to_string();
         let posts = std::iter::repeat_with(|| self.next()).filter(|line| line["event"] == "post");

@@ -33,17 +33,19 @@ const MAX_CERTIFICATES: usize = 2_048;
 /// Minimum and maximum interval in milliseconds between announcements of an unchanged channel
 /// member list, as in the ptpchat draft.
 const ANNOUNCE_INTERVAL_MS: [u64; 2] = [50_000, 60_000];
-/// Minimum and maximum delay in milliseconds before a change to a channel's member list is
-/// announced. Another member's announcement may cancel it.
+/// Minimum and maximum delay in milliseconds before this node announces a change to a chat
+/// channel's member list. The announcement may be suppressed if another member announces the change
+/// first.
 const TRIGGERED_ANNOUNCE_DELAY_MS: [u64; 2] = [100, 500];
 /// Minimum interval between two announcements of a chat channel's member list.
 const MIN_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum interval between two requests for the same certificate.
 const CERTIFICATE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
-/// Time after joining during which a member counts as reachable, so that routes can converge.
+/// Grace period in milliseconds during which a new chat channel member counts as reachable even
+/// without a route, while the routing tables converge.
 const UNREACHABLE_GRACE_MS: u64 = 1_000 * MAX_TTL as u64;
-/// How far the timestamp of a join or leave may be ahead of the local clock, in milliseconds. Later
-/// timestamps are clamped.
+/// How far the timestamp of a chat channel join or leave may be ahead of the local clock, in
+/// milliseconds. Later timestamps are clamped.
 const MAX_CLOCK_SKEW_MS: u64 = 24 * 3_600_000;
 
 /// A channel that this node has joined.
@@ -60,11 +62,12 @@ pub(super) struct Channel {
 /// A current or former member of a channel.
 #[derive(Default)]
 pub(super) struct Member {
-    /// When the node joined or left, in Unix milliseconds. The last writer wins, so an outdated
-    /// list cannot restore a former member.
+    /// When the node last joined or left the chat channel, in Unix milliseconds. It serves as a
+    /// last-writer-wins timestamp, so that an outdated member list cannot restore a former member.
     stamp: u64,
     is_joined: bool,
-    /// Whether there is no route to the member. It is sent nothing until a route appears.
+    /// Whether this node has no route to the channel member. Nothing is sent to the member until a
+    /// route appears.
     is_unreachable: bool,
     /// The keys with which the channel member encrypts its messages, oldest first.
     pub(super) keys: VecDeque<ChannelKey>,
@@ -95,7 +98,8 @@ impl Channel {
         }
     }
 
-    /// Returns the reachable members other than `local` (PT-16).
+    /// Returns the chat channel's members to which a route exists, excluding the local node
+    /// (PT-16).
     pub(super) fn reachable_members(&self, local: &ChatNode) -> Vec<ChatNode> {
         let is_reachable = |(node, member): &(&ChatNode, &Member)| {
             member.is_joined && !member.is_unreachable && *node != local
@@ -107,8 +111,9 @@ impl Channel {
             .collect()
     }
 
-    /// Returns the recipients of a channel's member list: each other member if the channel is
-    /// closed, or else a single `None`, which means flooding (PT-14).
+    /// Returns the destinations for an announcement of a chat channel's member list. For a closed
+    /// (members-only) channel these are the other members. For an open channel the result is a
+    /// single `None`, which stands for flooding (PT-14).
     fn recipients(&self, local: &ChatNode) -> Vec<Option<ChatNode>> {
         let others = self
             .reachable_members(local)
@@ -122,7 +127,8 @@ impl Channel {
         }
     }
 
-    /// Returns a last-writer-wins timestamp that supersedes the last known join or leave of `node`.
+    /// Returns a last-writer-wins timestamp for a change to `node`'s channel membership, which is
+    /// later than that of its last known join or leave.
     fn next_stamp(&self, node: &ChatNode, now: Now) -> u64 {
         self.members
             .get(node)
@@ -130,7 +136,8 @@ impl Channel {
             .max(now.wall.0)
     }
 
-    /// Returns the fields that identify the channel in a message, extended by those of `extra`.
+    /// Builds the JSON body of a message about this chat channel: the fields that identify the
+    /// channel, plus the fields of `extra`.
     fn message_data(&self, name: &str, extra: Value) -> Object {
         let mut data = object(
             json!({"channel": name, "channel_id": self.id.to_string(), "closed": self.is_closed}),
@@ -201,7 +208,7 @@ impl Ptpchat {
         Ok(())
     }
 
-    /// Admits `node` to a closed channel. The node can then admit others.
+    /// Admits `node` to a closed (members-only) chat channel. The new member can then admit others.
     ///
     /// # Errors
     ///
@@ -224,9 +231,9 @@ impl Ptpchat {
 
     /// Sends a text to each reachable member of a channel.
     ///
-    /// Returns the recipient and the message id of each copy, as later reported by
-    /// [`PtpchatEvent::Acked`] and [`PtpchatEvent::Undelivered`]. Recipients are skipped if the
-    /// send queue is full.
+    /// Returns the recipient and the message id of each copy sent, which later
+    /// [`PtpchatEvent::Acked`] and [`PtpchatEvent::Undelivered`] events refer to. Recipients are
+    /// skipped if the send queue is full.
     ///
     /// # Errors
     ///
@@ -272,8 +279,9 @@ impl Ptpchat {
 
     // Periodic work.
 
-    /// Applies membership changes and updates which members are reachable. If a member left or
-    /// became unreachable, rotates this node's sender key (PT-21).
+    /// Applies joins and leaves to a chat channel, and updates which members are reachable. If a
+    /// member left or became unreachable, rotates the key with which this node encrypts its
+    /// messages (PT-21).
     fn update_members(&mut self, name: &str, changes: &[(ChatNode, u64, bool)]) {
         let Some(channel) = self.channels.get(name) else {
             return;
@@ -322,8 +330,8 @@ impl Ptpchat {
         }
     }
 
-    /// Announces a chat channel: sends its member list in a CHANNEL message, or sends JOIN if this
-    /// node is the only reachable member (PT-14).
+    /// Announces a chat channel's member list in a CHANNEL message. If this node is the only
+    /// reachable member, sends a JOIN request instead, to find the others (PT-14).
     fn announce(&mut self, name: &str) {
         let (now, interval) = (self.now.instant, self.random_duration(ANNOUNCE_INTERVAL_MS));
         self.update_members(name, &[]);
@@ -450,8 +458,9 @@ impl Ptpchat {
 
     /// Handles a message about a channel.
     ///
-    /// Returns `Ok(false)` if a certificate, a key or the sender's membership is still missing. The
-    /// message is then not acknowledged, and will be retransmitted.
+    /// Returns `Ok(false)` if the message cannot be processed yet, because the sender's
+    /// certificate, encryption key or channel membership is not known. The message is then not
+    /// acknowledged, and will be retransmitted.
     pub(super) fn handle_channel_message(
         &mut self,
         from: &ChatNode,
@@ -627,8 +636,9 @@ impl Ptpchat {
         }
     }
 
-    /// Merges a received channel member list into the local one, and reschedules this node's own
-    /// announcement. If the two have different channel ids, the smaller id is kept (PT-15).
+    /// Merges a received member list of a chat channel into the local one, and reschedules this
+    /// node's next announcement of the list. If the lists have different channel ids, the smaller
+    /// id is kept (PT-15).
     fn merge_members(
         &mut self,
         name: &str,

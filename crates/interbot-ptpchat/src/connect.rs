@@ -60,8 +60,9 @@ impl Ptpchat {
         }
     }
 
-    /// Returns this node's port as a neighbour observes it, which may belong to a NAT. Returns
-    /// `None` if the neighbour is not a relay or has not reported the port.
+    /// Returns this node's external port, as the neighbour at `rendezvous` observes it through any
+    /// NAT. Returns `None` if that neighbour does not forward messages or has not reported the
+    /// port.
     fn observed_port(&self, rendezvous: SocketAddr) -> Option<u16> {
         let neighbour = self
             .neighbours
@@ -95,8 +96,8 @@ impl Ptpchat {
         }
     }
 
-    /// Sends a hole-punching message (CONNECT) to the neighbour at `address`. `nodes` are the
-    /// initiator and the target.
+    /// Sends a NAT hole-punching message (CONNECT) to the neighbour at `address`. `nodes` are the
+    /// two nodes to be connected: the initiator and the target.
     fn send_connect(
         &mut self,
         address: SocketAddr,

@@ -20,25 +20,28 @@ use crate::{ChatTransport, MessageError, Ptpchat, PtpchatEvent};
 const MAX_FORWARDED_PER_NEIGHBOUR: usize = 32;
 /// Maximum number of queued messages that this node originated.
 const MAX_LOCAL_IN_FLIGHT: usize = 1_024;
-/// Capacity of the duplicate filter.
+/// Maximum number of recently seen messages that are remembered in order to drop duplicates.
 const MAX_SEEN: usize = 4_096;
-/// Timeout for the first acknowledgement. It doubles with each attempt on a route.
+/// How long to wait for the next hop to acknowledge a message's first transmission. The timeout
+/// doubles with each retransmission on the same route.
 const INITIAL_ACK_TIMEOUT: Duration = Duration::from_millis(500);
-/// Number of unacknowledged attempts, 3.5 s in total, after which the next route is tried.
+/// How many times a message is sent to one next hop without acknowledgement before another route is
+/// tried. The attempts take 3.5 s in total.
 const ATTEMPTS_PER_ROUTE: u32 = 3;
 /// How often a message without a route is retried.
 const ROUTE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// An entry of the duplicate filter: the originator and the message id, and for a message in
-/// transit also its previous hop and its TTL.
+/// The key by which duplicate messages are detected: the originator's id and the message id. For a
+/// message that this node only forwards, it also includes the previous hop and the TTL.
 pub(super) type SeenMessage = (Guid, Guid, Option<(SocketAddr, u8)>);
 
 /// A message that the next hop has not acknowledged yet.
 pub(super) struct InFlight {
-    /// The message without its data, which is kept serialised in `data` to save memory.
+    /// The queued message without its JSON body, which is kept serialised in `data` to save memory.
     message: Message,
     data: String,
-    /// The previous hop, to which the message is never sent, or `None` if it originated here.
+    /// The neighbour from which the message arrived, or `None` if this node originated it. The
+    /// message is never forwarded back to that neighbour.
     source: Option<SocketAddr>,
     /// The neighbours that have yet to acknowledge a flooded message.
     unacked: Vec<SocketAddr>,
@@ -48,7 +51,7 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    /// Reassembles the message with its data.
+    /// Rebuilds the complete queued message from its header and its serialised JSON body.
     pub(super) fn to_message(&self) -> Message {
         Message {
             data: serde_json::from_str(&self.data).unwrap_or_default(),
@@ -58,8 +61,8 @@ impl InFlight {
 }
 
 impl Ptpchat {
-    /// Signs a message and queues it for `to`, or for flooding. Returns its id, or `None` if the
-    /// queue is full.
+    /// Signs a message and queues it for delivery to the node `to`, or for flooding if `to` is
+    /// `None`. Returns the message id, or `None` if the queue is full.
     pub(super) fn send_signed(
         &mut self,
         verb: &'static str,
@@ -77,8 +80,9 @@ impl Ptpchat {
         self.enqueue(message, None)
     }
 
-    /// Queues a message from the neighbour `source`, or from this node. Returns its id, or `None`
-    /// if the queue is full.
+    /// Queues a message for transmission to its next hop. `source` is the neighbour that it came
+    /// from, or `None` if this node originated it. Returns the message id, or `None` if the queue
+    /// is full.
     fn enqueue(&mut self, mut message: Message, source: Option<SocketAddr>) -> Option<Guid> {
         // PT-23: peers can trigger control messages, so half of the queue is reserved for texts.
         let max = if message.verb == "MESSAGE" {
@@ -122,8 +126,9 @@ impl Ptpchat {
             .count()
     }
 
-    /// Delivers or forwards a routed or flooded message, and acknowledges it if that succeeded or
-    /// can never succeed (PT-8).
+    /// Handles a multi-hop (routed or flooded) message by delivering it locally or forwarding it.
+    /// Acknowledges it to the previous hop unless the failure is temporary, so that a
+    /// retransmission could help (PT-8).
     pub(super) fn handle_routed(
         &mut self,
         via: SocketAddr,
@@ -238,8 +243,8 @@ impl Ptpchat {
         Ok(true)
     }
 
-    /// Handles a hop-by-hop acknowledgement, which makes the neighbour responsible for delivering
-    /// the message.
+    /// Handles the next hop's acknowledgement of a queued message, after which that neighbour is
+    /// responsible for delivering it.
     pub(super) fn handle_ack(&mut self, from: SocketAddr, id: Option<Guid>) {
         let is_acked = |entry: &InFlight| entry.message.id == id && entry.source != Some(from);
         let Some(index) = self.in_flight.iter().position(is_acked) else {
@@ -335,8 +340,8 @@ impl Ptpchat {
         message.to.is_some() || (!entry.unacked.is_empty() && entry.attempts <= ATTEMPTS_PER_ROUTE)
     }
 
-    /// Reports an expired message to its originator, by a NACK or an event. An expired NACK is not
-    /// reported (PT-10).
+    /// Reports that a message's TTL expired before delivery: by a NACK to its originator, or by an
+    /// event if this node is the originator. An expired NACK is not reported (PT-10).
     fn handle_expired(&mut self, message: Message) {
         let Message {
             verb,

@@ -21,8 +21,8 @@ pub struct Guid(u128);
 impl Guid {
     /// Creates a version 4 GUID from random bytes.
     ///
-    /// The reference server overwrites the version and variant bits of every id that it reads, so
-    /// it would advertise any other GUID incorrectly.
+    /// ptpchat's reference server overwrites the version and variant bits of every id that it
+    /// reads, so it would corrupt a GUID of any other version.
     #[must_use]
     pub const fn from_random(bytes: [u8; 16]) -> Self {
         let random = u128::from_be_bytes(bytes);

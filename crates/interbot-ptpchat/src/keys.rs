@@ -22,7 +22,8 @@ use crate::message::{Message, parse_base64, to_base64};
 /// The cipher name in the KEY message, with which a channel member distributes its encryption key.
 pub(super) const CIPHER: &str = "XCHACHA20-POLY1305";
 
-/// A node's self-signed certificate: signature ‖ Ed25519 key ‖ X25519 key ‖ name.
+/// A node's self-signed certificate, encoded as the concatenation of the signature, the Ed25519
+/// key, the X25519 key and the node's name.
 #[derive(Clone)]
 pub(super) struct ChatCertificate {
     pub(super) node: ChatNode,
@@ -149,8 +150,9 @@ impl LocalKeys {
             .insert("signature".into(), Value::String(signature));
     }
 
-    /// Encrypts this node's channel encryption key for the owner of the certificate `to`. Returns
-    /// the ephemeral X25519 key ‖ the ciphertext, or `None` if the recipient's key has low order.
+    /// Encrypts this node's chat channel key to the X25519 public key in the certificate `to`.
+    /// Returns the ephemeral public key followed by the ciphertext, or `None` if the recipient's
+    /// key is a low-order point.
     pub(super) fn wrap_key(
         &self,
         key: &ChannelKey,
@@ -174,7 +176,8 @@ impl LocalKeys {
         )
     }
 
-    /// Decrypts a sender key that was wrapped for this node. Returns `None` if it is invalid.
+    /// Decrypts another member's chat channel key, which was encrypted to this node's public key.
+    /// Returns `None` if the ciphertext is invalid.
     pub(super) fn unwrap_key(&self, sealed: &[u8]) -> Option<ChannelKey> {
         let (public, sealed) = sealed.split_first_chunk()?;
         let shared = self.crypto.ephemeral(self.secret.clone()).agree(public)?;
@@ -188,7 +191,8 @@ impl LocalKeys {
     }
 }
 
-/// Derives the cipher that wraps one sender key. Its key is used once, so a zero nonce is safe.
+/// Derives from an X25519 shared secret the cipher that encrypts one chat channel key for one
+/// recipient. The derived key is used only once, so a zero nonce is safe.
 fn wrapping_cipher(shared: &[u8; 32], public: &[u8; 32], to: &[u8; 32]) -> XChaCha20Poly1305 {
     let mut key = Zeroizing::new([0; 32]);
     expand(
@@ -199,9 +203,10 @@ fn wrapping_cipher(shared: &[u8; 32], public: &[u8; 32], to: &[u8; 32]) -> XChaC
     XChaCha20Poly1305::new((&*key).into())
 }
 
-/// The sender key with which one member encrypts its texts in a closed channel.
+/// The symmetric key with which one member encrypts its messages in a closed (members-only) chat
+/// channel.
 ///
-/// Each member has its own, so rotating keys needs no agreement.
+/// Each member has its own key, so a member can rotate it without agreement from the others.
 pub(super) struct ChannelKey {
     secret: Zeroizing<[u8; 32]>,
     /// When the encryption key was created. Receivers use this to reject the replay of an older

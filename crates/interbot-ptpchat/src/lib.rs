@@ -105,9 +105,9 @@ const UNKNOWN_SOURCE_RATE: Rate = Rate::new(100, 200);
 /// The transport protocol, which also selects the dialect of ptpchat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChatTransport {
-    /// One message per datagram, as specified in March 2016.
+    /// UDP with one message per datagram, as in the ptpchat specification of March 2016.
     Udp,
-    /// Length-prefixed messages on a stream, as specified in April 2016.
+    /// TCP with length-prefixed messages, as in the ptpchat specification of April 2016.
     Tcp,
 }
 
@@ -130,8 +130,8 @@ pub struct PtpchatConfig {
     pub transport: ChatTransport,
     /// The node's display name. Only the first 32 ASCII letters and digits are used.
     pub name: String,
-    /// The node looks for more neighbours while it has fewer than this. Defaults to 0, which
-    /// disables discovery.
+    /// The target number of directly connected peers; the node looks for more while it has fewer.
+    /// Defaults to 0, which disables neighbour discovery.
     pub target_neighbours: usize,
 }
 
@@ -153,7 +153,7 @@ impl PtpchatConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "the host must execute every action"]
 pub enum PtpchatAction {
-    /// Send these bytes to the address, as one datagram or on its stream.
+    /// Send these bytes to the address, as one UDP datagram or on the TCP stream to that address.
     Send(SocketAddr, Vec<u8>),
     /// Open a TCP stream to the address unless one exists, and then call
     /// [`Ptpchat::handle_connected`] or [`Ptpchat::handle_disconnected`].
@@ -170,7 +170,8 @@ pub enum PtpchatAction {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PtpchatEvent {
-    /// A node became a neighbour. The string is its self-reported software version.
+    /// A node became a directly connected neighbour. The string is that node's self-reported
+    /// software version.
     NeighbourUp(ChatNode, String),
     /// A neighbour timed out or closed its stream.
     NeighbourDown(ChatNode),
@@ -182,7 +183,8 @@ pub enum PtpchatEvent {
     Message {
         /// The name of the channel.
         channel: String,
-        /// The sender. It is authenticated, unless it sent an unsigned text in an open channel.
+        /// The sender of the chat message. The sender is authenticated, except for an unsigned
+        /// message in an open (public) channel.
         from: ChatNode,
         /// The text, with invalid UTF-8 replaced.
         text: String,
@@ -212,7 +214,8 @@ pub enum MessageError {
     /// The message names an unsupported cipher, such as the draft's `DES-CBC` or `NONE`.
     #[error("unsupported cipher {0}, expected XCHACHA20-POLY1305")]
     UnsupportedCipher(String),
-    /// A signature, certificate or wrapped key is missing or invalid.
+    /// The message's signature, or a certificate or encrypted channel key in it, is missing or
+    /// invalid.
     #[error("missing or invalid signature, certificate or wrapped key")]
     AuthenticationFailed,
 }
@@ -227,7 +230,7 @@ pub enum ChatError {
     /// This node has already joined a channel of that name. Leave it first.
     #[error("channel is already joined")]
     AlreadyJoined,
-    /// This node has not joined a matching channel.
+    /// This node has not joined the chat channel that the call refers to.
     #[error("no matching channel is joined")]
     NotJoined,
 }
@@ -241,8 +244,8 @@ pub struct Ptpchat {
     now: Now,
     unknown_source_limiter: TokenBucket,
     neighbours: BTreeMap<SocketAddr, ChatNeighbour>,
-    /// Addresses to keep contacting, each with the time at which hole punching gives up, or `None`
-    /// for a persistent peer that the host configured.
+    /// The peer addresses that this node keeps trying to connect to. The value is the deadline of a
+    /// NAT hole-punching attempt, or `None` for a configured peer, which is retried forever.
     dials: BTreeMap<SocketAddr, Option<Instant>>,
     next_hello: Instant,
     next_routing: Instant,
@@ -250,7 +253,8 @@ pub struct Ptpchat {
     last_routing: Instant,
     in_flight: Vec<InFlight>,
     seen: VecDeque<SeenMessage>,
-    /// Each node's certificate, or the time at which it was requested.
+    /// The certificate cache. For each node it holds the certificate, or the time of the pending
+    /// request for it.
     certificates: BTreeMap<Guid, Result<ChatCertificate, Instant>>,
     channels: BTreeMap<String, Channel>,
     outbox: VecDeque<PtpchatAction>,

@@ -17,13 +17,14 @@ use serde_json::{Map, Value, json};
 use crate::ids::{ChatNode, Guid};
 use crate::{ChatTransport, MessageError};
 
-/// Initial and maximum TTL of a message, which counts both hops and seconds. It is the reference
-/// client's default, and shorter than the interval between channel announcements.
+/// Initial and maximum TTL of a message. The TTL decreases with each hop and with each second of
+/// waiting. The value is the default of ptpchat's reference client.
 pub(super) const MAX_TTL: u8 = 32;
 /// Maximum length of a TCP frame. The reference server closes a stream at 100,000 bytes.
 pub(super) const MAX_FRAME_LEN: usize = 99_999;
-/// Maximum length in bytes of any message except a route advertisement. The reference server reads
-/// this much of a datagram, but its own route advertisements can be longer.
+/// Maximum length in bytes of any message except a route advertisement. It is the size of the UDP
+/// receive buffer of ptpchat's reference server, whose own route advertisements can nevertheless be
+/// longer.
 const MAX_MESSAGE_LEN: usize = 8_192;
 /// Maximum length of a channel name, version string or timestamp. The reference implementation has
 /// no limit.
@@ -57,7 +58,7 @@ pub(super) fn object(value: Value) -> Object {
     }
 }
 
-/// A decoded message. `to` is `None` if it is flooded.
+/// A decoded ptpchat message. Its recipient `to` is `None` if the message is flooded to all nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Message {
     pub(super) verb: &'static str,
@@ -169,8 +170,8 @@ impl Message {
         head
     }
 
-    /// Encodes the message as ASCII with `\u` escapes. The reference client replaces other bytes
-    /// with question marks.
+    /// Encodes the message as ASCII-only JSON with `\u` escapes, because ptpchat's reference client
+    /// replaces non-ASCII bytes with question marks.
     pub(super) fn encode(&self, transport: ChatTransport) -> Vec<u8> {
         let mut ascii = String::new();
         for c in self.to_json(transport).to_string().chars() {
@@ -185,7 +186,8 @@ impl Message {
         ascii.into_bytes()
     }
 
-    /// Parses a data field with `read`. Returns `Ok(None)` if it is absent or `null`.
+    /// Parses a field of the message's JSON body with `read`. Returns `Ok(None)` if the field is
+    /// absent or `null`.
     pub(super) fn optional_field<T>(
         &self,
         name: &'static str,
@@ -197,7 +199,8 @@ impl Message {
             .transpose()
     }
 
-    /// Parses a data field with `read`. Returns an error if it is absent, `null` or invalid.
+    /// Parses a field of the message's JSON body with `read`. Returns an error if the field is
+    /// absent, `null` or invalid.
     pub(super) fn required_field<T>(
         &self,
         name: &'static str,
@@ -231,7 +234,8 @@ pub(super) fn parse_guid(value: &Value) -> Option<Guid> {
     Guid::parse(value.as_str()?)
 }
 
-/// Parses a node from its id, or from an object with `node_id` and an optional `name`.
+/// Parses a node's id and name from JSON: either an id string, or an object with `node_id` and an
+/// optional `name`.
 pub(super) fn parse_node(value: &Value) -> Option<ChatNode> {
     let node = ChatNode::parse(value.get("node_id").unwrap_or(value).as_str()?)?;
     value.get("name").map_or(Some(node.clone()), |name| {

@@ -15,7 +15,8 @@ use crate::ids::{ChatNode, Guid};
 use crate::message::{MAX_FRAME_LEN, MAX_TTL, Message, parse_node, parse_short_string};
 use crate::{ChatTransport, MessageError, Ptpchat, PtpchatAction, PtpchatEvent};
 
-/// Maximum number of neighbours. Dialled addresses are exempt.
+/// Maximum number of directly connected peers (neighbours). Peers that this node dials itself are
+/// accepted even beyond the limit.
 const MAX_NEIGHBOURS: usize = 64;
 /// Maximum number of routes in one route advertisement, so that it fits into 8,192 bytes.
 const MAX_ROUTES: usize = 64;
@@ -41,7 +42,8 @@ pub(super) type Route = (ChatNode, u8, Option<SocketAddr>);
 pub(super) struct ChatNeighbour {
     /// The neighbour's identity, or `None` until it has sent a HELLO with a node id.
     pub(super) node: Option<ChatNode>,
-    /// Whether the neighbour forwards messages. The reference implementation does not.
+    /// Whether the neighbour forwards messages for other nodes, which ptpchat's reference
+    /// implementation does not.
     pub(super) relays: bool,
     pub(super) message_limiter: TokenBucket,
     pub(super) rendezvous_limiter: TokenBucket,
@@ -55,7 +57,8 @@ pub(super) struct ChatNeighbour {
 }
 
 impl Ptpchat {
-    /// Adds a persistent peer address, which is contacted whenever it is not a neighbour.
+    /// Adds the address of a persistent peer, which this node keeps dialling whenever it is not
+    /// connected to it.
     pub fn dial(&mut self, now: Now, address: SocketAddr) {
         self.advance_time(now);
         self.dials.insert(address, None);
@@ -114,7 +117,8 @@ impl Ptpchat {
 
     // HELLO and keepalives.
 
-    /// Adds a neighbour and sends it HELLO, or disconnects it if the limit is reached.
+    /// Adds a newly connected peer as a neighbour and sends it HELLO, or disconnects it if the
+    /// maximum number of neighbours is reached.
     fn add_neighbour(&mut self, peer_address: SocketAddr) {
         if self.neighbours.len() >= MAX_NEIGHBOURS && !self.dials.contains_key(&peer_address) {
             debug!(%peer_address, "refusing neighbour because the limit is reached");
@@ -144,7 +148,8 @@ impl Ptpchat {
         );
     }
 
-    /// Handles a HELLO. On UDP, this makes an unknown sender a neighbour.
+    /// Handles a HELLO message, which is both greeting and keepalive. On UDP, it makes an unknown
+    /// sender a neighbour.
     pub(super) fn handle_hello(
         &mut self,
         from: SocketAddr,
@@ -300,11 +305,12 @@ impl Ptpchat {
         Ok(())
     }
 
-    /// Returns the known routes to a node, each as the number of hops after the next-hop neighbour,
-    /// the time when that neighbour connected, and its address.
+    /// Returns the known routes to the node `to`. Each is a tuple of the distance in hops from the
+    /// next-hop neighbour to `to`, the time when that neighbour connected, and the neighbour's
+    /// address.
     ///
-    /// Sorting them prefers the oldest of equally near neighbours, so that a new one cannot hijack
-    /// an id that is in use.
+    /// When the tuples are sorted, the longest-connected neighbour wins among equally short routes,
+    /// so that a new neighbour cannot hijack a node id that is in use.
     pub(super) fn routes_to(
         &self,
         to: &ChatNode,
@@ -330,8 +336,8 @@ impl Ptpchat {
 
     /// Returns the routes to advertise to `recipient`, nearest first.
     ///
-    /// Routes through `recipient` are omitted (split horizon). Its own entry is included, so that
-    /// it learns its observed address.
+    /// Routes through `recipient` are omitted (split horizon). The route to `recipient` itself is
+    /// included, so that it learns its externally visible address.
     fn advertised_routes(&self, recipient: SocketAddr) -> Vec<Route> {
         let mut best = BTreeMap::<&ChatNode, (u8, Option<SocketAddr>)>::new();
         for (peer_address, neighbour) in &self.neighbours {

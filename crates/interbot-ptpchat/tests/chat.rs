@@ -1,4 +1,5 @@
-//! End-to-end tests with real processes: the three terminals of the README, and nodes behind NATs.
+//! End-to-end tests with real chat client processes: the three-user example from the README, and
+//! clients behind NATs.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -90,15 +91,16 @@ impl Terminal {
 }
 
 impl Drop for Terminal {
-    /// Kills the process without letting it leave the channel.
+    /// Kills the chat client process abruptly, so that it cannot announce that it is leaving the
+    /// channel.
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Runs three chat client processes with the extra command-line arguments in `kind`, and kills and
-/// restarts one of them.
+/// Runs an end-to-end test in which three chat client processes exchange messages, and one of them
+/// is killed and restarted. `kind` holds extra command-line arguments for the clients.
 fn chat(transport: &str, kind: &[&str]) {
     let dir = std::env::temp_dir().join(format!(
         "ptpchat-{}-{transport}-{}",

@@ -1,5 +1,5 @@
-//! Measures the processing of 10,000 HEADs (signed chain tip announcements) in frames of 100, and
-//! compares it with the two signature verifications that each HEAD needs.
+//! Benchmarks the processing of 10,000 signed chain tip announcements (HEADs), in frames of 100.
+//! The baseline is the cost of the two signature verifications that each announcement needs.
 //!
 //! Prints `ratio NAME VALUE` and `figure NAME VALUE` (microseconds) from interleaved rounds.
 
@@ -39,7 +39,8 @@ impl Author {
 /// signatures.
 type SignedLines = (PubKey, [(String, [u8; 64]); 2]);
 
-/// Builds a frame in which each author announces block `number` as its chain tip.
+/// Builds a benchmark input frame, in which each simulated node in `authors` announces block
+/// `number` as its chain tip.
 fn bundle(authors: &[Author], number: u64) -> (String, Vec<SignedLines>) {
     let stamp = Blockstamp {
         number,

@@ -15,12 +15,13 @@ use crate::text::{PubKey, Ws2pId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RejectReason {
-    /// The peer is this node itself, or it shares this node's key and a link to its node id
-    /// (WS2PID) already exists.
+    /// The connection would be a loop or a duplicate: the peer is this node itself, or is an
+    /// already connected node with the same public key as this node.
     OwnNode,
     /// The peer's key is banned for repeatedly sending the same invalid document.
     Banned,
-    /// [`LinkPolicy::only_preferred`] is set, and the peer's key is not preferred.
+    /// The peer's public key is not on the list of preferred peers, and
+    /// [`LinkPolicy::only_preferred`] forbids all others.
     NotPreferred,
     /// This node already has a link to a peer with the same public key.
     AlreadyLinked,
@@ -40,15 +41,15 @@ pub enum RejectReason {
     LowBandwidthUnsupported,
 }
 
-/// The limit and the priorities for the links of one direction, inbound or outbound.
+/// The connection limit and the peer priorities for either inbound or outbound links.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LinkPolicy {
-    /// Maximum number of links. Blockchain download (sync) links and links to nodes with this
-    /// node's own key do not count.
+    /// Maximum number of links in one direction. Links that only download the blockchain do not
+    /// count, nor do links to other nodes that use this node's key pair.
     pub max_links: usize,
-    /// Public keys of peers that have priority even over members of the currency when the link
-    /// limit is reached.
+    /// The public keys of preferred peers. When the connection limit is reached, they have priority
+    /// over other peers, including members of the currency's web of trust.
     pub preferred: BTreeSet<PubKey>,
     /// Whether to reject all keys that are not in [`preferred`](Self::preferred).
     pub only_preferred: bool,
@@ -60,21 +61,21 @@ const PREFERRED_PRIORITY: u8 = 2;
 const OWN_KEY_PRIORITY: u8 = 4;
 const MAX_PRIORITY: u8 = MEMBER_PRIORITY + PREFERRED_PRIORITY + OWN_KEY_PRIORITY;
 
-/// How long a key stays banned.
+/// How long a peer's public key stays banned after the peer repeatedly sent an invalid document.
 const BAN_DURATION: Duration = Duration::from_secs(120);
 /// Maximum number of public keys in the ban list, and in the list of peers that recently downloaded
 /// the blockchain.
 const MAX_BANNED: usize = 1_024;
-/// Number of open inbound blockchain download (sync) links at which further peers are rejected,
-/// unless they are reconnecting.
+/// Maximum number of inbound links on which peers download the blockchain. Only peers that
+/// reconnect to resume a download may exceed it.
 const MAX_SYNC_LINKS: usize = 15;
-/// Maximum number of blockchain download (sync) links per public key. Peers that reconnect are
-/// accepted until `MAX_SYNC_LINKS * MAX_SYNC_LINKS_PER_KEY` links are open.
+/// Maximum number of blockchain download links per peer public key. Multiplied by `MAX_SYNC_LINKS`,
+/// it also gives the total number of such links at which even reconnecting peers are rejected.
 pub(super) const MAX_SYNC_LINKS_PER_KEY: usize = 4;
 /// How long a blockchain download (sync) link may stay open, and how long its peer may reconnect.
 pub(super) const SYNC_LINK_LIFETIME: Duration = Duration::from_secs(1_200);
-/// How long after its first blockchain download (sync) link a peer is forgotten, so that it may
-/// start another download.
+/// How long a peer must wait, from the start of one blockchain download from this node, before it
+/// may start another.
 const SYNC_RECORD_TTL: Duration = Duration::from_secs(2_400);
 
 /// The identity of a connected peer whose link counts towards the connection limits.
@@ -111,14 +112,16 @@ impl AccessControl {
         }
     }
 
-    /// Returns whether `key` is in the member list. Without a list, no key is.
+    /// Returns whether `key` belongs to a member of the currency's web of trust. Returns `false` if
+    /// the host has supplied no member list.
     pub(super) fn is_member(&self, key: &PubKey) -> bool {
         self.members
             .as_ref()
             .is_some_and(|members| members.contains(key))
     }
 
-    /// Returns the priority of `key` for a link slot. Higher values win (WS-8).
+    /// Returns the priority of the peer with the public key `key` when peers compete for the
+    /// limited connection slots. Higher values win (WS-8).
     pub(super) fn priority(&self, policy: &LinkPolicy, key: &PubKey) -> u8 {
         u8::from(self.is_member(key)) * MEMBER_PRIORITY
             + u8::from(policy.preferred.contains(key)) * PREFERRED_PRIORITY
@@ -145,8 +148,8 @@ impl AccessControl {
         }
     }
 
-    /// Checks whether the peer `candidate` may connect, given the peers of all established links
-    /// other than blockchain downloads (WS-7).
+    /// Checks whether the peer `candidate` may connect, given the currently connected peers. Links
+    /// that only download the blockchain are not counted (WS-7).
     pub(super) fn check(
         &mut self,
         now: Instant,

@@ -13,8 +13,9 @@ use serde_json::{Map, Value};
 
 use crate::text::is_single_line;
 
-/// The single-value lines in the text form of a Duniter block, each as its label, its JSON field,
-/// and whether the line is omitted if the value is empty or zero.
+/// The header fields in the canonical text form of a Duniter block. Each entry has the label of the
+/// text line, the name of the JSON field, and whether the line is omitted if the value is empty or
+/// zero.
 const SCALAR_FIELDS: [(&str, &str, bool); 16] = [
     ("Version", "version", false),
     ("Type", "", false),
@@ -34,7 +35,8 @@ const SCALAR_FIELDS: [(&str, &str, bool); 16] = [
     ("Parameters", "parameters", true),
 ];
 
-/// The lists in the text form of a Duniter block, each as its label and its JSON field.
+/// The list-valued sections, such as certifications, in the canonical text form of a Duniter block.
+/// Each entry has the section's label and the name of the JSON field.
 const LIST_FIELDS: [(&str, &str); 7] = [
     ("Identities", "identities"),
     ("Joiners", "joiners"),
@@ -113,8 +115,9 @@ fn write_lines(object: &Map<String, Value>, name: &str, out: &mut String) -> Opt
     Some(())
 }
 
-/// Formats a JSON scalar for the hashed text. Returns `None` if it contains control characters,
-/// because a line break would make the text ambiguous.
+/// Formats a JSON scalar for the canonical text from which a Duniter block's hash is computed.
+/// Returns `None` if the value contains control characters, because a line break would make that
+/// text ambiguous.
 fn scalar_text(value: &Value) -> Option<String> {
     match value {
         Value::Null => Some(String::new()),

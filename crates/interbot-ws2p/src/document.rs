@@ -28,15 +28,15 @@ pub enum DocumentKind {
     Membership = 2,
     /// A certification, with which a member of Duniter's web of trust vouches for an identity.
     Certification = 3,
-    /// A binding of a user name to a key.
+    /// An identity in Duniter's web of trust, which binds a user name to a public key.
     Identity = 4,
     /// A block of the Duniter blockchain.
     Block = 5,
 }
 
 impl DocumentKind {
-    /// All types of Duniter document, in the order in which a receiver looks for their JSON keys in
-    /// a message.
+    /// All types of Duniter document. To find the type of the document in a received JSON message,
+    /// the decoder tries each type's JSON key in this order.
     pub(super) const ALL: [Self; 6] = [
         Self::Block,
         Self::Identity,
@@ -60,8 +60,8 @@ impl DocumentKind {
     }
 }
 
-/// For each type of Duniter document: the name of the message that pushes it, its JSON key in that
-/// message, and its `Type` in the signed text.
+/// The three names of each Duniter document type: the `name` of the JSON message that carries it,
+/// its key in that message, and the `Type` line of its signed text.
 const NAMES: [[&str; 3]; 6] = [
     ["PEER", "peer", "Peer"],
     ["TRANSACTION", "transaction", "Transaction"],
@@ -84,7 +84,7 @@ pub enum DocumentError {
     /// The signed document belongs to a Duniter currency other than this node's.
     #[error("document belongs to another currency")]
     CurrencyMismatch,
-    /// A signature is invalid, or a block's hash does not match its signed text and signature.
+    /// The Duniter document has an invalid signature, or it is a block whose stated hash is wrong.
     #[error("document has an invalid signature or hash")]
     BadSignature,
 }
@@ -196,7 +196,7 @@ impl Document {
         })
     }
 
-    /// Creates and signs a peer document.
+    /// Creates and signs a peer document, in which this node lists its network endpoints.
     pub(super) fn sign_peer(
         currency: &str,
         key: PubKey,
@@ -247,8 +247,8 @@ impl Document {
         self.issuer
     }
 
-    /// Returns the number and hash of the block by which this Duniter document is dated. For a
-    /// block, these are its own.
+    /// Returns the number and hash of the blockchain block that serves as this Duniter document's
+    /// timestamp. If the document is itself a block, returns its own number and hash.
     #[must_use]
     pub const fn stamp(&self) -> Blockstamp {
         self.stamp
@@ -288,7 +288,8 @@ impl Document {
         &self.json
     }
 
-    /// Returns the endpoint lines of a peer document, and no lines for other documents.
+    /// Returns the network endpoints that a Duniter peer document lists, one text line each. Other
+    /// document types have none.
     pub(super) fn endpoint_lines(&self) -> impl Iterator<Item = &str> {
         let lines = self
             .signed_text
@@ -464,8 +465,8 @@ impl<'a> JsonFields<'a> {
         })
     }
 
-    /// Appends a transaction's fields to the header `signed`, and extracts its issuers and
-    /// signatures.
+    /// Completes the signed text of a Duniter transaction by appending its fields to the header in
+    /// `signed`, and extracts its issuers and signatures.
     fn transaction(&self, mut signed: String) -> Result<DocumentParts<'a>, DocumentError> {
         let stamp: Blockstamp = self.parsed(&["blockstamp"])?;
         let _ = write!(

@@ -1,4 +1,5 @@
-//! Version 1 endpoints: the `WS2P` and `WS2PTOR` lines of a peer document (WS-4).
+//! WS2P version 1 endpoints: the network addresses that a Duniter node advertises in the `WS2P` and
+//! `WS2PTOR` lines of its signed peer document (WS-4).
 
 use alloc::format;
 use alloc::string::String;
@@ -49,7 +50,7 @@ impl Endpoint {
         )
     }
 
-    /// Parses the part of an endpoint line after the optional version.
+    /// Parses the node id, host, port and path from the text form of an advertised WS2P endpoint.
     fn parse_address(is_tor: bool, version: Option<u32>, rest: &str) -> Option<Self> {
         let mut parts = rest.splitn(4, ' ');
         let (node, host, port) = (parts.next()?.parse().ok()?, parts.next()?, parts.next()?);
@@ -168,8 +169,9 @@ impl Reachability {
         self.select(best)
     }
 
-    /// Returns `best(true)`, the best Tor endpoint, if it is reachable. Otherwise returns
-    /// `best(false)`, the best clearnet endpoint, if that is reachable.
+    /// Selects a peer's endpoint to dial, preferring Tor over clearnet among the networks that this
+    /// node can reach. The closure `best` returns the peer's best Tor endpoint if passed `true`,
+    /// and its best clearnet endpoint if passed `false`.
     pub(super) fn select<T>(self, best: impl Fn(bool) -> Option<T>) -> Option<T> {
         let through_tor = best(true).filter(|_| self != Self::Clearnet);
         through_tor.or_else(|| best(false).filter(|_| self != Self::TorOnly))

@@ -13,8 +13,8 @@ use crate::query::Reply;
 
 /// A protocol violation by a peer.
 ///
-/// A link is closed after [`MAX_ERRORS`](super::MAX_ERRORS) of them. They are not reported to the
-/// peer.
+/// A link is closed after [`MAX_ERRORS`](super::MAX_ERRORS) violations. They are not reported to
+/// the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ProtocolError {
@@ -22,14 +22,15 @@ pub enum ProtocolError {
     Rejected,
     /// The peer's opening handshake message (CONNECT or SYNC) has a missing or malformed field.
     MalformedConnect,
-    /// An ACK has a missing or malformed field.
+    /// The peer's handshake acknowledgement (ACK) has a missing or malformed field.
     MalformedAck,
     /// The peer's final handshake message (OK) has a missing or malformed signature field.
     MalformedOk,
-    /// The `auth` field is not `CONNECT`, `SYNC`, `ACK` or `OK`.
+    /// The `auth` field, which gives the type of a handshake message, is not `CONNECT`, `SYNC`,
+    /// `ACK` or `OK`.
     UnknownAuth,
-    /// The peer sent another CONNECT or OK handshake message after it had finished its handshake
-    /// with a valid OK.
+    /// The peer sent a handshake message (CONNECT or OK) although it had already completed the
+    /// handshake.
     AlreadyAuthenticated,
     /// The peer acknowledged this node's handshake challenge a second time.
     AlreadyAcknowledged,
@@ -49,20 +50,21 @@ pub enum ProtocolError {
 /// A decoded version 1 frame.
 pub(super) enum V1Message<'a> {
     Auth(AuthMessage),
-    /// A request, as its id and its JSON body. A response likewise starts with the id of its
-    /// request.
+    /// A request from the peer, with the request's id and its JSON body.
     Request(String, Option<Value>),
     Response(String, Result<Value, Value>),
     Push(Map<String, Value>),
     Heads(Vec<RawHead<'a>>),
-    /// Invalid JSON, or an object of no known type. Duniter ignores both.
+    /// A frame that is invalid JSON, or an object of no known message type. It is ignored, as in
+    /// Duniter.
     Ignored,
 }
 
 /// A frame of chain tip announcements (HEADs) in the usual JSON layout, which is decoded without
 /// copying.
 ///
-/// Most frames are HEADs that are already known. Any other frame is decoded as a `Value`.
+/// This is a fast path, because most frames contain only announcements that are already known. Any
+/// other frame is decoded as a generic JSON `Value`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct HeadsFrame<'a> {

@@ -22,7 +22,8 @@ use crate::access::RejectReason;
 use crate::frame::{ProtocolError, quoted};
 use crate::text::{PubKey, encode_signature, parse_signature};
 
-/// Maximum length of a challenge in bytes. Duniter sends two UUIDs (72 bytes) and has no limit.
+/// Maximum length in bytes of a handshake challenge. Duniter's own challenges are two UUIDs (72
+/// bytes), and Duniter accepts any length.
 const MAX_CHALLENGE_LEN: usize = 256;
 
 /// A handshake message.
@@ -85,7 +86,8 @@ impl AuthMessage {
     }
 }
 
-/// The local key and the currency, for signing and verifying handshake messages.
+/// This node's signing key and the name of the Duniter currency, which are needed to sign and
+/// verify handshake messages.
 pub(super) struct SigningContext<'a> {
     pub(super) currency: &'a str,
     pub(super) key: PubKey,
@@ -133,7 +135,8 @@ pub(super) enum HandshakeStep {
 /// The progress of a handshake of either protocol version.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct HandshakeStatus {
-    /// The key that was dialled, or the first key that the peer presented.
+    /// The peer's public key: the expected one if this node dialled a known peer, and otherwise the
+    /// first one that the peer presented in the handshake.
     pub(super) key: Option<PubKey>,
     /// Whether this node opened the link only to download the blockchain (a sync link).
     pub(super) is_local_sync: bool,
@@ -158,7 +161,7 @@ pub(super) struct Handshake {
     /// The random handshake challenge that this node chose for the peer to sign.
     challenge: String,
     pub(super) status: HandshakeStatus,
-    /// The peer's latest challenge that this node acknowledged.
+    /// The most recent handshake challenge from the peer that this node has answered.
     peer_challenge: Option<String>,
 }
 
@@ -175,8 +178,8 @@ impl Handshake {
         }
     }
 
-    /// Returns the opening handshake frame: CONNECT, or SYNC for a blockchain download. The
-    /// challenge needs no JSON escaping.
+    /// Returns the JSON frame that opens the handshake: CONNECT, or SYNC if the link is for
+    /// downloading the blockchain.
     pub(super) fn connect_message(&self, local: &SigningContext<'_>) -> String {
         let keyword = if self.status.is_local_sync {
             "SYNC"
@@ -198,8 +201,8 @@ impl Handshake {
 
     /// Handles a handshake message.
     ///
-    /// `check_access` decides whether a key may have this link. Its second argument is `true` for a
-    /// sync link.
+    /// `check_access` decides whether the peer with a given public key may connect. Its second
+    /// argument is `true` if the link is for downloading the blockchain.
     pub(super) fn handle(
         &mut self,
         local: &SigningContext<'_>,

@@ -16,12 +16,13 @@ use crate::text::{
 
 /// The fields of one signed text line of a HEAD, with which a Duniter node announces its chain tip.
 ///
-/// Versions 0 to 2 belong to WS2P version 1, and each extends the previous one. Version 3 belongs
-/// to WS2P version 2.
+/// The line has four format versions. Formats 0 to 2 are used by WS2P version 1, and each extends
+/// the previous one. Format 3 is used by WS2P version 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadLine<'a> {
-    /// The API field of a chain tip announcement: `WS2P`, followed by codes for how the node dials
-    /// (`O…`) and listens (`I…`). In format version 3, it holds the currency name instead.
+    /// The API field of a Duniter node's chain tip announcement. It is `WS2P` followed by codes for
+    /// the networks, such as Tor, on which the node dials (`O…`) and listens (`I…`). In format
+    /// version 3, the field holds the currency name instead.
     pub api: &'a str,
     /// The format version of the chain tip announcement (HEAD), from 0 to 3.
     pub version: u8,
@@ -34,10 +35,11 @@ pub struct HeadLine<'a> {
     pub node: Ws2pId,
     /// The name and the version of the node's software. Both are empty in version 0.
     pub software: [&'a str; 2],
-    /// The prefix of the node's proof-of-work nonces, from 1 to 899, or 0 in versions 0 and 3.
+    /// The prefix that the announcing node puts on its proof-of-work nonces, from 1 to 899. It is 0
+    /// in announcement formats 0 and 3, which lack this field.
     pub pow_prefix: u16,
-    /// The number of inbound links still available to members and to non-members. `None` before
-    /// version 2.
+    /// How many more inbound links the announcing node accepts from members of the currency, and
+    /// from non-members. `None` in announcement formats before version 2.
     pub free_slots: Option<[u64; 2]>,
     /// Bit sets of the network features, such as TLS and Tor, of the links that the node dials and
     /// of those that it accepts. `None` before format version 3.
@@ -149,8 +151,8 @@ impl<'a> HeadLine<'a> {
         })
     }
 
-    /// Returns whether two signed lines of a chain tip announcement name the same public key, block
-    /// and node id.
+    /// Returns whether two format versions of one chain tip announcement agree on the public key,
+    /// the block and the node id.
     fn is_consistent_with(&self, other: &Self) -> bool {
         // Version 0 has no WS2PID.
         let is_same_node = self.node == other.node || self.version == 0 || other.version == 0;
@@ -158,7 +160,8 @@ impl<'a> HeadLine<'a> {
     }
 }
 
-/// Returns whether `api` is `WS2P` followed by valid dial and listen codes.
+/// Returns whether `api` is a valid API field of a chain tip announcement: `WS2P`, followed by
+/// codes for the networks on which the node dials and listens.
 fn is_api(api: &str) -> bool {
     let Some(mut rest) = api.strip_prefix("WS2P") else {
         return false;
@@ -172,21 +175,23 @@ fn is_api(api: &str) -> bool {
 /// How strictly received chain tip announcements (HEADs) are validated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HeadValidation {
-    /// Both signed lines of a chain tip announcement must have valid signatures, and must name the
-    /// same public key, block and node id.
+    /// Validate chain tip announcements strictly. An announcement carries its content in two
+    /// separately signed formats; both signatures must be valid, and both must name the same public
+    /// key, block and node id.
     #[default]
     Strict,
     /// Validate chain tip announcements (HEADs) only as strictly as Duniter does.
     ///
-    /// The signature of the version 2 line may be invalid, the two lines may disagree, and a HEAD
-    /// for an unknown block is accepted when it is received a second time.
+    /// An announcement carries its content in two separately signed formats. In this mode the
+    /// signature of the newer format may be invalid, the two may disagree, and an announcement of
+    /// an unknown block is accepted when it is received a second time.
     Lax,
 }
 
 /// A verified HEAD: a Duniter node's signed announcement of its chain tip.
 ///
-/// It has a signed line of version 0, 1 or 3, optionally a signed line of version 2, and a hop
-/// count.
+/// It consists of a signed text line in format version 0, 1 or 3, optionally a second signed line
+/// in format version 2, and a hop count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedHead {
     pub(super) line: Box<str>,
@@ -195,8 +200,8 @@ pub struct SignedHead {
     pub(super) step: Option<u32>,
 }
 
-/// An unverified chain tip announcement (HEAD) that borrows from the received frame. Most are
-/// duplicates and are never copied.
+/// An unverified chain tip announcement (HEAD) whose fields borrow from the received frame. This
+/// avoids copying duplicates, which most announcements are.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(super) struct RawHead<'a> {
     message: &'a str,
@@ -211,7 +216,8 @@ pub(super) struct RawHead<'a> {
 }
 
 impl<'a> RawHead<'a> {
-    /// Parses the chain tip announcement, using its signed line with the highest format version.
+    /// Parses the chain tip announcement. If it carries its content in several format versions, the
+    /// newest is used.
     pub(super) fn parse(&self) -> Option<HeadLine<'a>> {
         HeadLine::parse(if self.message_v2.is_empty() {
             self.message
@@ -297,7 +303,8 @@ impl SignedHead {
     }
 
     /// Signs this node's chain tip announcement (HEAD) in format version 3. `dials` and `accepts`
-    /// are network features of [`EndpointV2`](super::EndpointV2).
+    /// are the network feature flags (see [`EndpointV2`](super::EndpointV2)) of the node's outbound
+    /// and inbound links.
     pub(super) fn sign_v3(
         signer: &dyn Signer,
         (currency, [dials, accepts]): (&str, [u8; 2]),
@@ -335,8 +342,8 @@ impl SignedHead {
         }
     }
 
-    /// Returns the fields of the chain tip announcement, from its signed line with the highest
-    /// format version.
+    /// Returns the parsed fields of the chain tip announcement, from the newest format version that
+    /// it carries.
     #[must_use]
     pub fn line(&self) -> HeadLine<'_> {
         let newest = self.v2.as_ref().map_or(&self.line, |[line, _]| line);

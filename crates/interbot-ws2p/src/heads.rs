@@ -18,8 +18,8 @@ use crate::{Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer, frame};
 
 /// How long chain tip announcements (HEADs) are batched before they are relayed.
 ///
-/// Duniter restarts this delay with each HEAD. This node does not, so that a steady stream cannot
-/// postpone the relay indefinitely.
+/// Duniter restarts this delay with each new announcement. This node does not, so that a steady
+/// stream of announcements cannot postpone relaying indefinitely.
 const RELAY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of stored chain tip announcements (HEADs). Duniter's main network has a few
 /// hundred nodes.
@@ -27,7 +27,7 @@ const MAX_HEADS: usize = 4_096;
 /// Maximum number of chain tip announcements (HEADs) that are held back until the block that they
 /// name is known.
 const MAX_PENDING_HEADS: usize = 256;
-/// Number of blocks behind the highest known block within which the chain may still fork.
+/// The maximum depth of a blockchain fork, in blocks behind the highest known block.
 const FORK_WINDOW: u64 = 100;
 /// Maximum number of recent blocks whose number and hash are remembered. It leaves room for several
 /// blockchain forks.
@@ -70,8 +70,8 @@ pub(super) struct HeadEntry {
     pub(super) head: Arc<SignedHead>,
 }
 
-/// The latest chain tip announcement (HEAD) of each node, and the known blocks that announcements
-/// may name.
+/// The latest chain tip announcement (HEAD) of each node, and the ids of the recent blocks that
+/// this node knows, against which announcements are checked.
 #[derive(Debug, Default)]
 pub(super) struct HeadTable {
     pub(super) current: Option<Blockstamp>,
@@ -85,8 +85,8 @@ pub(super) struct HeadTable {
 }
 
 impl HeadTable {
-    /// Returns the numbers of free inbound connection slots, for currency members and for
-    /// non-members, that a node with this public key advertised.
+    /// Returns how many more inbound connections a node with this public key says it accepts, from
+    /// members of the currency and from non-members.
     pub(super) fn free_slots(&self, key: &PubKey) -> Option<[u64; 2]> {
         let first = HeadKey::new(&alloc::format!("{key}"), Ws2pId(0), false);
         let key = first.pubkey;
@@ -97,8 +97,8 @@ impl HeadTable {
         nodes.find_map(|(_, entry)| entry.head.line().free_slots)
     }
 
-    /// Returns the latest chain tip announcement (HEAD) of each node, preferring format version 3
-    /// in a tie.
+    /// Returns the latest chain tip announcement (HEAD) of each node. If a node announced the same
+    /// height in two formats, format version 3 is preferred.
     pub(super) fn newest(&self) -> impl Iterator<Item = &SignedHead> {
         let is_newest = |(author, entry): &(&HeadKey, &HeadEntry)| {
             let other = self
@@ -118,13 +118,15 @@ impl HeadTable {
             .map(|(_, entry)| &*entry.head)
     }
 
-    /// Returns whether `stamp` is a known block, or `true` if the host has reported no blocks.
+    /// Returns whether the host has stored the blockchain block with the number and hash in
+    /// `stamp`. Always returns `true` if the host has not reported any blocks.
     fn knows_block(&self, stamp: &Blockstamp) -> bool {
         self.blocks.is_empty() || self.blocks.contains(stamp)
     }
 
-    /// Stores a chain tip announcement (HEAD). If the table is full, evicts the one with the lowest
-    /// block number, or returns `false` if that would be the new one.
+    /// Stores a node's chain tip announcement (HEAD). If the table is full, evicts the announcement
+    /// with the lowest block height. Returns `false` without storing if the new one is itself the
+    /// lowest.
     fn insert(&mut self, author: HeadKey, entry: HeadEntry) -> bool {
         if self.entries.len() >= MAX_HEADS && !self.entries.contains_key(&author) {
             let oldest = self
@@ -274,8 +276,8 @@ impl Ws2p {
 
     /// Sends the queued chain tip announcements (HEADs) to all peers.
     ///
-    /// As in Duniter, that includes the peer that sent them, so all version 1 links share one
-    /// frame.
+    /// As in Duniter, an announcement is also sent back to the peer that it came from, so one
+    /// encoded frame serves all WS2P version 1 links.
     pub(super) fn relay_heads(&mut self) {
         let queued = core::mem::take(&mut self.heads.relay_queue);
         let mut json = String::from("[");
@@ -336,7 +338,8 @@ impl Ws2p {
     /// Signs an announcement (HEAD) of this node's chain tip, and sends it now and again with the
     /// next relay batch.
     ///
-    /// Duniter drops a HEAD if it has not stored the block yet, so the first copy may be lost.
+    /// It is sent twice because Duniter nodes drop an announcement of a block that they have not
+    /// stored yet.
     pub(super) fn publish_head(&mut self, stamp: Blockstamp) {
         let listens = self
             .config
@@ -377,7 +380,8 @@ impl Ws2p {
         }
     }
 
-    /// Returns the number of inbound links still available to members and to non-members (WS-18).
+    /// Returns how many more inbound links this node accepts from members of the currency, and from
+    /// non-members (WS-18).
     fn free_slots(&self) -> [usize; 2] {
         if self.config.endpoints.is_empty()
             && self

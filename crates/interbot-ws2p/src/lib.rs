@@ -140,13 +140,15 @@ pub use crate::v2::{Certifier, EndpointV2, KoReason, PeerCard, SyncTarget, V2Con
 
 /// Number of [protocol errors](ProtocolError) after which a link is closed.
 pub const MAX_ERRORS: u8 = 5;
-/// Maximum frame length in bytes while a request to the peer is pending. It fits 50 full blocks.
+/// Maximum length in bytes of a received frame while this node awaits a response from the peer. It
+/// is enough for 50 full blockchain blocks.
 ///
 /// Configure the WebSocket library to accept frames of this length.
 pub const MAX_RESPONSE_LEN: usize = 8 << 20;
 /// Maximum frame length in bytes while no request to the peer is pending.
 ///
-/// It fits several blocks or a thousand HEADs. Decoded JSON can use 16 times as much memory.
+/// This is enough for several blockchain blocks or a thousand chain tip announcements. The limit is
+/// low because decoded JSON can use 16 times as much memory as its text.
 pub const MAX_FRAME_LEN: usize = 1 << 20;
 /// Maximum frame length in bytes until the peer is authenticated.
 pub const MAX_HANDSHAKE_FRAME_LEN: usize = 4 << 10;
@@ -156,9 +158,11 @@ pub const MAX_PENDING_HANDSHAKES: usize = 64;
 /// How long the hash of a sent, received or invalid Duniter document is remembered, to detect
 /// repeats.
 const DOCUMENT_CACHE_TTL: Duration = Duration::from_secs(60);
-/// Capacity of the caches of seen and of invalid documents, each shared by all peers.
+/// Capacity of the two caches of Duniter document hashes: one for recently seen documents and one
+/// for invalid ones. All peers share both caches.
 const DOCUMENT_CACHE_CAPACITY: usize = 8_192;
-/// A key is banned when it has sent the same invalid document this many times.
+/// How many times a peer may send the same invalid Duniter document before its public key is
+/// banned.
 const BAN_THRESHOLD: u8 = 5;
 
 /// The configuration of a [`Ws2p`] node. Create it with [`Ws2pConfig::new`].
@@ -170,16 +174,17 @@ pub struct Ws2pConfig {
     /// This node's id (WS2PID), which distinguishes nodes that share a key. Choose it at random
     /// once, and keep it across restarts.
     pub node: Ws2pId,
-    /// The endpoints in this node's peer document. Empty by default, for a node that does not
-    /// listen.
+    /// The WS2P version 1 endpoints (network addresses) that this node advertises to peers. Empty
+    /// by default, for a node that does not listen.
     pub endpoints: Vec<Endpoint>,
     /// Which endpoints this node can dial. Defaults to [`Reachability::Clearnet`].
     pub reachability: Reachability,
-    /// The policy for links that this node dials. The limit defaults to 5.
+    /// The connection limit and the peer priorities for outbound links. The limit defaults to 5.
     pub outbound: LinkPolicy,
-    /// The policy for links that this node accepts. The limit defaults to 20.
+    /// The connection limit and the peer priorities for inbound links. The limit defaults to 20.
     pub inbound: LinkPolicy,
-    /// Whether to close a rejected version 1 link at once.
+    /// Whether to close the connection immediately when a WS2P version 1 peer is rejected, instead
+    /// of letting its handshake time out.
     ///
     /// Defaults to `false`: like Duniter, the node does not respond and lets the handshake time
     /// out.
@@ -222,7 +227,8 @@ impl Ws2pConfig {
 pub struct QueryId(u128);
 
 impl QueryId {
-    /// Truncates the id to 32 bits for version 2, avoiding 0, which is reserved for keepalives.
+    /// Truncates the request id to the 32 bits that WS2P version 2 uses. The result is never 0,
+    /// which is reserved for keepalives.
     fn to_v2(self) -> Self {
         Self((self.0 & u128::from(u32::MAX)).max(1))
     }
@@ -331,7 +337,8 @@ pub enum Ws2pEvent {
         /// The number and hash of the announced block, which the host has not stored.
         stamp: Blockstamp,
     },
-    /// A document with valid signatures arrived that was not seen in the last minute.
+    /// A peer sent a validly signed Duniter document, such as a block or a transaction, that this
+    /// node has not seen in the last minute.
     ///
     /// Call [`Ws2p::publish`] if it satisfies the rules of the currency, and
     /// [`Ws2p::reject_document`] otherwise.
@@ -371,7 +378,8 @@ pub enum DisconnectReason {
     Timeout,
     /// This node rejected the peer.
     Rejected(RejectReason),
-    /// The peer reached [`MAX_ERRORS`], or made a fatal error in version 2. Holds the last error.
+    /// The link was closed because the peer made [`MAX_ERRORS`] protocol errors, or one fatal error
+    /// in WS2P version 2. Holds the last error.
     Protocol(ProtocolError),
     /// A signature, challenge or encrypted frame failed verification.
     AuthenticationFailed,
@@ -381,15 +389,16 @@ pub enum DisconnectReason {
     Evicted,
     /// The link was a duplicate: another link to a peer with the same public key exists.
     Duplicate,
-    /// A blockchain download (sync) link reached its time limit, or its initiator sent a message
-    /// other than a request.
+    /// A link for downloading the blockchain was closed, because it reached its time limit or
+    /// because the downloading peer sent something other than a request.
     SyncEnded,
     /// The peer sent a frame that exceeds the size limit.
     FrameTooLarge,
     /// The peer closed the link with a KO (disconnect) message that gave this reason (WS2P version
     /// 2 only).
     PeerKo(KoReason),
-    /// The peer asked to sync to a block that is not in this node's chain (version 2 only).
+    /// The peer asked to download the blockchain up to a block that is not in this node's chain, so
+    /// it is on another fork (WS2P version 2 only).
     OtherBranch,
     /// The peer attempted a downgrade: it used an older protocol version, or omitted the PKSTL
     /// encryption layer where it was required.
@@ -545,7 +554,8 @@ impl Ws2p {
     /// Dials `url` once to download the blockchain with WS2P version 1, and returns the id of this
     /// sync link.
     ///
-    /// On a sync link the peer accepts only requests and pushes only HEADs.
+    /// On such a link the peer accepts only requests, and pushes only chain tip announcements
+    /// (HEADs).
     pub fn dial_for_sync(&mut self, now: Instant, url: &str) -> LinkId {
         self.advance_time(now);
         let link = self.add_link(Some(url.into()), None, None, LinkMode::V1 { is_sync: true });
@@ -556,9 +566,10 @@ impl Ws2p {
     /// Dials `url` once to download the blockchain with WS2P version 2, and returns the id of this
     /// sync link.
     ///
-    /// If `last` is `None`, [`Ws2pEvent::SyncTarget`] lists the peer's chunks. Otherwise the chunk
-    /// that ends with `last` is requested, and arrives as a [`Ws2pEvent::Response`]. Returns `None`
-    /// if [`Ws2pConfig::v2`] is `None`.
+    /// Blocks are downloaded in chunks of 250. If `last` is `None`, [`Ws2pEvent::SyncTarget`] lists
+    /// the chunks that the peer offers. Otherwise the chunk that ends with the block `last` is
+    /// requested, and arrives as a [`Ws2pEvent::Response`]. Returns `None` if [`Ws2pConfig::v2`] is
+    /// `None`.
     pub fn dial_v2_for_sync(
         &mut self,
         now: Instant,
@@ -652,7 +663,8 @@ impl Ws2p {
         self.run_timers();
     }
 
-    /// Reports that a document from `link` violates the rules of the currency.
+    /// Reports that a Duniter document received on `link` failed the host's own validation against
+    /// the rules of the currency.
     ///
     /// A key that sends the same rejected document five times within a minute is banned for two
     /// minutes.
@@ -666,8 +678,9 @@ impl Ws2p {
 
     /// Sets the public keys of the members of the currency's web of trust.
     ///
-    /// Members have priority for links, and the HEADs of non-members are accepted only while they
-    /// are linked. Until the first call, all HEADs are accepted.
+    /// Members have priority for connection slots, and the chain tip announcements of a non-member
+    /// are accepted only while it is directly connected. Until the first call, announcements from
+    /// all nodes are accepted.
     pub fn set_members(&mut self, now: Instant, members: BTreeSet<PubKey>) {
         self.advance_time(now);
         self.access.members = Some(members);
@@ -676,7 +689,8 @@ impl Ws2p {
 
     /// Reports that the host has stored a Duniter block, on the main chain or on a fork.
     ///
-    /// After the first call, a HEAD is accepted only when its block is known.
+    /// Once this method has been called, a peer's chain tip announcement (HEAD) is accepted only if
+    /// it names a block that was reported this way.
     pub fn add_block(&mut self, now: Instant, stamp: Blockstamp) {
         self.advance_time(now);
         self.insert_block(stamp);

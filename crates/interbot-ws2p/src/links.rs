@@ -37,15 +37,16 @@ const HANDSHAKE_TIMEOUT: [Duration; 2] = [Duration::from_secs(15), Duration::fro
 const RESPONSE_TIMEOUT: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(60)];
 /// Maximum number of pending outbound requests per link.
 const MAX_PENDING_REQUESTS: usize = 64;
-/// Per-link rate limit for verifying signatures of unsolicited data. The burst allows 10,000 chain
-/// tip announcements, and the rate costs about 1 % of a core.
+/// Per-link rate limit for verifying the signatures of unsolicited messages. A peer may send 10,000
+/// chain tip announcements at once, and at the sustained rate it uses about 1 % of a CPU core.
 const VERIFICATION_RATE: Rate = Rate::new(200, 20_000);
 /// Per-link rate limit for inbound requests.
 const REQUEST_RATE: Rate = Rate::new(20, 200);
-/// Number of response bytes that cost one extra token of a peer's request rate limit. That allows a
-/// burst of 50 MiB, and then 5 MiB per second.
+/// For every this many bytes of response, a peer is charged one extra token from its request rate
+/// limit. A peer can thus download 50 MiB at once, and then 5 MiB per second.
 const RESPONSE_BYTES_PER_TOKEN: usize = 256 << 10;
-/// Maximum number of document hashes remembered per link.
+/// Maximum number of Duniter document hashes remembered per link, to avoid sending a peer documents
+/// that it already has.
 const PEER_DOCUMENT_CACHE_CAPACITY: usize = 1_024;
 /// Maximum length of an inbound request's id in bytes. A UUID has 36.
 const MAX_REQUEST_ID_LEN: usize = 256;
@@ -129,8 +130,8 @@ impl LinkState {
         })
     }
 
-    /// Returns whether chain tip announcements (HEADs) are sent on this link. A node that opened it
-    /// to download the blockchain sends none (WS-9).
+    /// Returns whether this node sends chain tip announcements (HEADs) on this link. It sends none
+    /// on a link that it opened only to download the blockchain (WS-9).
     pub(super) fn wants_heads(&self) -> bool {
         self.is_connected && !self.status().is_local_sync
     }
@@ -155,7 +156,8 @@ impl LinkState {
         }
     }
 
-    /// Selects the clearnet or the Tor value of `timeouts`.
+    /// Returns the timeout that applies to this link, given a pair of timeouts for clearnet and for
+    /// Tor links.
     fn timeout(&self, timeouts: [Duration; 2]) -> Duration {
         timeouts[usize::from(self.url.as_ref().is_some_and(|url| url.contains(".onion")))]
     }
@@ -522,8 +524,9 @@ impl Ws2p {
         }
     }
 
-    /// Removes and returns the pending request whose id `matches`. If there is none, counts a
-    /// protocol error.
+    /// Removes and returns the pending request that a received response answers, using the
+    /// predicate `matches` on request ids. If no request matches, counts a protocol error against
+    /// the peer.
     pub(super) fn complete_request(
         &mut self,
         link: LinkId,
@@ -558,7 +561,8 @@ impl Ws2p {
         self.deliver_response(link, query, response);
     }
 
-    /// Emits [`Ws2pEvent::Response`], and stores the peer documents that the response contains.
+    /// Reports a peer's response to the host as [`Ws2pEvent::Response`], and stores any signed
+    /// endpoint lists (peer documents) in it for peer discovery.
     pub(super) fn deliver_response(&mut self, link: LinkId, query: QueryId, response: Response) {
         if let Response::Documents(documents) = &response {
             for document in documents {
@@ -735,8 +739,8 @@ impl Ws2p {
 
     // Link limits.
 
-    /// Closes links of one direction until `spare` slots are free: lowest priority first, and then
-    /// newest first (WS-8).
+    /// Closes inbound or outbound links until `spare` connection slots are free. Links to the
+    /// lowest-priority peers are closed first, and among those the newest (WS-8).
     pub(super) fn evict_excess_links(&mut self, is_dialled: bool, spare: usize) {
         let policy = if is_dialled {
             &self.config.outbound

@@ -21,7 +21,7 @@ use crate::{DisconnectReason, Ws2p, Ws2pTimer};
 pub(super) const DIAL_ROUND_INTERVAL: Duration = Duration::from_secs(600);
 /// Maximum number of peers dialled at once.
 const DIAL_BATCH_SIZE: usize = 5;
-/// Time between two batches of dials.
+/// How long to wait after dialling one batch of peers before dialling the next batch.
 const DIAL_BATCH_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of known peers per protocol version.
 const MAX_PEERS: usize = 1_000;
@@ -187,8 +187,8 @@ impl Ws2p {
         self.access.members.is_none() || self.access.is_member(key)
     }
 
-    /// Returns whether the table of known peers, which holds the public keys in `known`, has room
-    /// for one more peer.
+    /// Returns whether the table of known peers has room for one more. `known` yields the public
+    /// keys that are already in the table.
     pub(super) fn has_peer_capacity<'a>(
         &self,
         known: impl ExactSizeIterator<Item = &'a PubKey>,
@@ -200,8 +200,8 @@ impl Ws2p {
                     < MAX_NON_MEMBER_PEERS)
     }
 
-    /// Returns this node's peer document, and signs a new one before peers would consider it
-    /// expired.
+    /// Returns this node's signed list of WS2P version 1 endpoints (its peer document). Signs a new
+    /// one first if the current one is nearing expiry.
     pub(super) fn own_document(&mut self) -> Document {
         let before_genesis = Blockstamp::before_genesis();
         let current = self.heads.current.unwrap_or(before_genesis);
@@ -246,8 +246,9 @@ impl Ws2p {
 
     // Dial rounds.
 
-    /// Starts a periodic round of dialling: drops expired peer endpoint lists, closes duplicate
-    /// links, frees an inbound slot if all are in use, and dials the first batch of peers (WS-11).
+    /// Starts a periodic round of connection maintenance: forgets peers whose advertised endpoints
+    /// have expired, closes duplicate links, closes one inbound link if the inbound limit is
+    /// reached, and dials a first batch of peers (WS-11).
     pub(super) fn start_dial_round(&mut self) {
         self.deadlines
             .set(Ws2pTimer::DialRound, Some(self.now + DIAL_ROUND_INTERVAL));
@@ -283,14 +284,15 @@ impl Ws2p {
         self.dial_peers(None);
     }
 
-    /// Enforces the outbound limit after a batch of dials, and starts the next batch.
+    /// Closes any outbound links beyond the connection limit after a batch of peers was dialled,
+    /// and then dials the next batch.
     pub(super) fn finish_dial_batch(&mut self) {
         self.evict_excess_links(true, 0);
         self.dial_peers(None);
     }
 
-    /// Dials a batch of the best peers that were not dialled in this round. If `new` is given, only
-    /// that key is considered.
+    /// Dials a batch of the highest-priority known peers that have not been tried in the current
+    /// periodic dialling round. If `new` is given, considers only the peer with that public key.
     pub(super) fn dial_peers(&mut self, new: Option<PubKey>) {
         let round = self.peers.round;
         let mut candidates: Vec<((u8, u64), u64, PubKey, DialTarget)> = Vec::new();
@@ -377,8 +379,9 @@ impl Ws2p {
         }
     }
 
-    /// Returns the priority with which a peer is dialled: first its class (sharing this node's key,
-    /// Tor, preferred, other), then its advertised free connection slots.
+    /// Returns a peer's priority for dialling. Peers that share this node's key rank first, then
+    /// Tor peers, then preferred peers, then all others. Ties are broken by the number of free
+    /// connection slots that the peer advertises.
     fn rank(&self, key: &PubKey, is_tor: bool) -> (u8, u64) {
         let class = if *key == self.key {
             3

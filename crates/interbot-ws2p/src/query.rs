@@ -17,11 +17,12 @@ pub const MAX_BLOCKS: u64 = 5_000;
 /// each chunk serves as a checkpoint, which Duniter calls a milestone.
 pub(super) const CHUNK_SIZE: u64 = 250;
 const MILESTONES_PER_PAGE: u64 = 50;
-/// Number of most recent blocks that a fork may still replace, and that are therefore not served as
-/// checkpoints (milestones).
+/// The maximum depth of a blockchain fork, in blocks. Blocks this close to the chain tip may still
+/// be replaced, so they are not served as checkpoints (milestones).
 const FORK_WINDOW: u64 = 100;
 
-/// A request to a peer. Includes all requests of Duniter 1.8 and of version 2.
+/// A request to a peer. The variants cover all request types of WS2P version 1, as in Duniter 1.8,
+/// and of WS2P version 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Query {
@@ -53,8 +54,8 @@ pub enum Query {
     /// Requests the tip of the peer's blockchain. In WS2P version 2 the response has only the
     /// block's number and hash.
     Current,
-    /// Requests how many pages the peer's paginated list of milestones (every 250th block of the
-    /// chain) has (WS2P version 1 only).
+    /// Requests the number of pages in the peer's paginated list of checkpoint blocks (milestones),
+    /// which are every 250th block of the blockchain (WS2P version 1 only).
     MilestonesPage,
     /// Requests one page of the peer's paginated list of milestones, which are every 250th block of
     /// the chain (WS2P version 1 only).
@@ -85,8 +86,9 @@ pub enum Query {
         /// returned.
         min_cert: u64,
     },
-    /// Asks the host which blocks it can serve, to announce them to a peer that connects to
-    /// download the blockchain with WS2P version 2. This request cannot be sent to a peer.
+    /// An internal query to the host, never sent to a peer: which blockchain blocks can it serve?
+    /// The answer is announced to a peer that connects to download the blockchain with WS2P version
+    /// 2.
     SyncTarget {
         /// The block up to which the peer wants to download the blockchain, if it named one.
         last: Option<Blockstamp>,
@@ -98,7 +100,7 @@ pub enum Query {
 pub enum Reply {
     /// The JSON body of a successful reply.
     Body(String),
-    /// An error, which may be any JSON value.
+    /// An error reply to the peer's request, encoded as any JSON value.
     Error(String),
 }
 
@@ -132,8 +134,8 @@ pub trait BlockSource {
     }
 }
 
-/// Returns the blocks with the given `numbers`, up to the first that is missing or would exceed the
-/// size limit of a response.
+/// Returns the stored blockchain blocks at the heights in `numbers`. Stops at the first block that
+/// is missing, or that would make the response exceed its size limit.
 pub(super) fn blocks_that_fit(
     store: &impl BlockSource,
     mut numbers: impl Iterator<Item = u64>,
@@ -186,7 +188,8 @@ impl Query {
         Some(format!(r#"{{"name":"{}","params":{params}}}"#, self.name()))
     }
 
-    /// Decodes the body of a version 1 request. The error is the reply that Duniter would send.
+    /// Decodes the JSON body of a WS2P version 1 request. If it is invalid, returns the error reply
+    /// that Duniter would send.
     pub(super) fn decode(body: &Value) -> Result<Self, Reply> {
         let number = |name| {
             let params = body

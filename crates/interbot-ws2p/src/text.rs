@@ -173,8 +173,8 @@ pub(super) fn parse_number(text: &str) -> Option<u64> {
     if is_number { text.parse().ok() } else { None }
 }
 
-/// A WS2PID, which distinguishes the nodes that share a key. Its text form is eight lower-case
-/// hexadecimal digits.
+/// A node id (WS2PID), which distinguishes Duniter nodes that use the same public key. Its text
+/// form is eight lower-case hexadecimal digits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ws2pId(pub u32);
 

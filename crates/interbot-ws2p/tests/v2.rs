@@ -1,5 +1,5 @@
-//! End-to-end test with real processes: a chain is downloaded with version 2 in both directions,
-//! and reaches a version 1 node.
+//! An end-to-end test with real node processes, in which a blockchain is downloaded over WS2P
+//! version 2 in both directions and then reaches a version 1 node.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! A Byzantine cluster controller that alters the requester's address in public key lookups, so
-//! that the members' ballots do not reach the requester.
+//! A simulated attack: a Byzantine cluster controller alters the requester's address in public key
+//! lookups, so that the members' votes do not reach the requester.
 
 use bytes::{Bytes, BytesMut};
 use interbot::crypto::RustCrypto;
@@ -11,7 +11,8 @@ const POLL: u64 = 94;
 /// 16-byte IP address.
 const PORT_OFFSET: usize = 48;
 
-/// Returns the key lookup request and the requester's signature if `message` is a POLL message.
+/// Decodes a POLL message, which asks cluster members to vote on a public key lookup. Returns the
+/// lookup request and the requester's signature, or `None` for any other message.
 fn read_poll(message: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let mut r = CborReader::new(message);
     if (r.array().ok()?, r.uint().ok()?) != (4, POLL) {
@@ -20,8 +21,8 @@ fn read_poll(message: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     Some((r.bytes().ok()?.to_vec(), r.bytes().ok()?.to_vec()))
 }
 
-/// Changes the requester's port in a POLL message (a forwarded key lookup) and signs it again
-/// (G-24). Returns other messages unchanged.
+/// Tampers with a public key lookup that the controller forwards (POLL), by changing the
+/// requester's port and signing the message again (G-24). Returns other messages unchanged.
 pub(crate) fn alter(identity: &Identity, network: &CommunityId, message: &Bytes) -> Bytes {
     let Some((mut lookup, signature)) = read_poll(message) else {
         return message.clone();

@@ -26,7 +26,8 @@ use tokio::time::timeout;
 
 use crate::{byzantine, namespaces};
 
-/// A closure that the scenario runs on a bot's state machine.
+/// A closure that the example's main task sends to a bot's thread, to be run on the bot's state
+/// machine.
 type Command = Box<dyn FnOnce(&mut Cluster, Now) + Send>;
 
 /// Maximum number of peers whose handshake challenges are cached. The cache is bounded because an
@@ -39,7 +40,7 @@ const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Identifies a TCP stream.
 type StreamId = u64;
 
-/// An input to the task that owns the state machine.
+/// An input to the async task that owns a bot's protocol state machine.
 enum Input {
     Accepted(TcpStream, IpAddr),
     Dialled(LinkId, Option<TcpStream>),
@@ -49,7 +50,8 @@ enum Input {
     Stop,
 }
 
-/// The state of a bot that the scenario can observe.
+/// A snapshot of a bot's state, which the example's main task can read from outside the bot's
+/// thread.
 #[derive(Default)]
 pub(crate) struct Snapshot {
     pub(crate) events: Vec<ClusterEvent>,
@@ -62,8 +64,8 @@ pub(crate) struct Snapshot {
 pub(crate) struct Bot {
     pub(crate) id: BotId,
     pub(crate) address: SocketAddr,
-    /// Whether the bot tampers with the key lookups that it forwards to its cluster's members. See
-    /// [`crate::byzantine`].
+    /// Whether the bot simulates a Byzantine controller, by tampering with the public key lookups
+    /// that it forwards to its cluster's members. See [`crate::byzantine`].
     pub(crate) is_byzantine: Arc<AtomicBool>,
     inputs: UnboundedSender<Input>,
     snapshot: Arc<Mutex<Snapshot>>,
@@ -443,7 +445,8 @@ impl Host {
         self.flush(stream_id);
     }
 
-    /// Lets the state machine accept or refuse an inbound peer that has proved its key.
+    /// Asks the state machine whether to accept an inbound connection whose peer has authenticated
+    /// its public key.
     fn authorize(&mut self, now: Now, stream_id: StreamId) {
         let Some(connection) = self.connections.get_mut(&stream_id) else {
             return;
@@ -508,8 +511,8 @@ impl Host {
         }
     }
 
-    /// Performs all pending actions of the state machine, and updates the state snapshot that the
-    /// scenario observes.
+    /// Performs all pending actions of the state machine, and updates the snapshot of the bot's
+    /// state that the example's main task reads.
     fn drain_actions(&mut self) {
         while let Some(action) = self.cluster.poll() {
             let now = self.now();

@@ -1,5 +1,6 @@
-//! Runs a relay and 60 bots over real sockets, through joining, failover, key lookup and a
-//! Byzantine controller.
+//! An example that runs 60 bots and a bootstrap server (the relay) over real sockets. It
+//! demonstrates joining clusters, leader failover, public key lookup and the removal of a Byzantine
+//! leader.
 //!
 //! ```sh
 //! cargo run --release -p interbot-cluster --example clusters
@@ -29,7 +30,8 @@ use namespaces::Namespaces;
 type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 
 const BOTS: usize = 60;
-/// Maximum cluster size. The first 56 bots fill four clusters.
+/// Maximum number of bots per cluster in this example, so that the first 56 bots fill four
+/// clusters.
 const CLUSTER_SIZE: usize = 14;
 const LEASE: Duration = Duration::from_secs(2);
 const NAMES: [&str; 10] = [
@@ -40,8 +42,8 @@ struct Scenario {
     start: Instant,
     relay: Bot,
     bots: Vec<Bot>,
-    /// The bots' network namespaces, starting with the relay's. `None` if all bots use the loopback
-    /// interface.
+    /// The Linux network namespace of each bot, starting with that of the bootstrap server (the
+    /// relay). `None` if all bots use the loopback interface.
     namespaces: Option<Namespaces>,
 }
 
@@ -79,7 +81,8 @@ impl Scenario {
             .map(|directory| directory.cluster)
     }
 
-    /// Returns, for each cluster, the sizes that its members report.
+    /// Returns, for each cluster, the set of member counts that its members see. The counts differ
+    /// while their member lists disagree.
     fn sizes(&self) -> BTreeMap<ClusterId, BTreeSet<usize>> {
         let mut sizes: BTreeMap<_, BTreeSet<usize>> = BTreeMap::new();
         for bot in &self.bots {
@@ -129,8 +132,8 @@ impl Scenario {
             .handle()
     }
 
-    /// Looks up a bot's public key by a vote of its cluster, and returns the key and the ballot
-    /// counts.
+    /// Looks up a bot's public key by asking the members of its cluster to vote, and returns the
+    /// key and the vote counts.
     async fn look_up(
         &self,
         requester: usize,
@@ -207,7 +210,7 @@ fn check(condition: bool, description: &str) -> Fallible {
     }
 }
 
-/// Starts the relay and the bots, each with its own key and address.
+/// Starts the bootstrap server (the relay) and the bots, each with its own key pair and address.
 async fn start_bots(namespaces: Option<Namespaces>) -> Fallible<Scenario> {
     let network = CommunityId::from_name("clusters example");
     // Derive the addresses from the process id, so that concurrent runs do not collide.

@@ -394,8 +394,8 @@ fn controller_state_loss_does_not_dissolve_cluster() {
     }
 }
 
-/// Crashes, suspends and partitions bots for minutes. The network checks after every step that no
-/// two leases overlap.
+/// Checks that a cluster never has two leader lease holders at once, while simulated bots are
+/// randomly crashed, suspended and partitioned for minutes.
 #[test]
 fn leases_never_overlap_under_random_faults() {
     for seed in 0..8 {

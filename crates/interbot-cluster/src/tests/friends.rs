@@ -1,4 +1,5 @@
-//! Tests of session setup (calls) between friends, and of public key lookups.
+//! Tests of connection requests and text messages between bots on each other's friend lists, and of
+//! public key lookups.
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -22,7 +23,8 @@ const POLL: u8 = 94;
 const BALLOT: u8 = 95;
 const TEXT: u8 = 96;
 
-/// Builds three clusters of four, and returns two ordinary members of different clusters.
+/// Builds a simulated network of three clusters with four bots each. Returns it with the indices of
+/// two non-controller bots in different clusters.
 fn new_network() -> (ClusterNetwork, usize, usize) {
     let mut net = ClusterNetwork::new(30 * SECOND);
     net.max_members = 4;
@@ -150,8 +152,8 @@ fn call_from_non_friend_is_reported_and_not_answered() {
     );
 }
 
-/// Encrypts `text` to a bot's public key and delivers it. Returns `true` if the bot emitted an
-/// event or dialled.
+/// Delivers `text` to a simulated bot as an end-to-end encrypted message. Returns `true` if the bot
+/// reacted by emitting an event or dialling a peer.
 fn reacts_to(net: &mut ClusterNetwork, to: usize, text: &[u8]) -> bool {
     let state = |net: &ClusterNetwork| {
         (
@@ -341,7 +343,8 @@ fn texts_are_routed_if_no_direct_link_is_possible() {
     send_text(&mut net, ann, bob, b"x");
 }
 
-/// Makes a bot call a friend, and returns the encrypted call message instead of sending it.
+/// Makes a simulated bot send a connection request to a friend, and intercepts and returns the
+/// encrypted request, so that the test can deliver it later.
 fn intercept_call(net: &mut ClusterNetwork, from: usize, to: usize) -> Bytes {
     let (friend, now) = (net.id(to), net.clock(from));
     let cluster = net.cluster_mut(from);
@@ -356,7 +359,8 @@ fn intercept_call(net: &mut ClusterNetwork, from: usize, to: usize) -> Bytes {
     sealed
 }
 
-/// Delivers an encrypted call message that the test intercepted earlier to the bot `to`.
+/// Delivers an encrypted connection request, which the test intercepted earlier, to the simulated
+/// bot `to`.
 fn deliver(net: &mut ClusterNetwork, to: usize, call: &Bytes) {
     net.with(to, |cluster, now| {
         cluster.handle_timeout(now);
@@ -761,7 +765,8 @@ fn key_lookup_rejects_invalid_handle() {
     }
 }
 
-/// Counts the copies of one broadcast call message that are delivered in a network of 20 clusters.
+/// Checks that a broadcast connection request reaches each controller once, by counting the
+/// delivered copies in a simulated network of 20 clusters.
 #[test]
 fn broadcast_call_reaches_each_cluster_controller_once() {
     let mut net = ClusterNetwork::new(30 * SECOND);

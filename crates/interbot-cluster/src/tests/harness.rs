@@ -19,10 +19,11 @@ use interbot_testkit::network::{Input, Link, LinkConfig, Payload, Simulation, Te
 use crate::membership::ClusterMembership;
 use crate::{Cluster, ClusterAction, ClusterConfig, ClusterEvent, Directory, Incoming};
 
-/// The index of the relay among the simulated bots. All other bots have higher indices.
+/// The index of the bootstrap relay among the simulated bots. All other bots have higher indices.
 pub(super) const RELAY: usize = 0;
 const PORT: u16 = 7700;
-/// The IPv4 address of bot 0. Each further bot starts with the next address.
+/// The IPv4 address of the first simulated bot. The other bots initially have consecutive addresses
+/// after it.
 const FIRST_IP: u32 = 0x0a00_0001;
 /// The one-way latency between any two bots.
 pub(super) const LATENCY: Duration = Duration::from_millis(40);
@@ -32,7 +33,8 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What one simulated bot sends to another: a handshake or a protocol message.
 pub(super) enum Frame {
-    /// The third message of a handshake, in which the dialler proves its key.
+    /// A simulated handshake, reduced to its third message, in which the dialling bot authenticates
+    /// its public key.
     Handshake(Handshake),
     /// A protocol message on an open link.
     Message(Bytes),
@@ -42,15 +44,15 @@ impl Payload for Frame {}
 
 /// A dial in progress.
 pub(super) struct Handshake {
-    /// The incarnation (start count) of the dialling bot. `link_id` is valid only in that
-    /// incarnation.
+    /// How many times the dialling bot had been started when it dialled. This detects a restart
+    /// since then, which invalidates `link_id`.
     incarnation: u64,
     link_id: LinkId,
     expected_peer: BotId,
     credentials: Bytes,
 }
 
-/// The result of a dial, when it reaches the dialler.
+/// The outcome of a simulated dial, which is delivered to the dialling bot.
 pub(super) enum DialResult {
     Accepted(LinkId),
     Failed(LinkId, Option<CloseCode>),
@@ -61,11 +63,12 @@ pub(super) struct ClusterBot {
     pub(super) identity: Identity,
     pub(super) config: ClusterConfig,
     pub(super) ip: IpAddr,
-    /// The source address of the bot's outbound links, if it is not `ip`.
+    /// The source IP address that peers see on the simulated bot's outbound links, if it differs
+    /// from its listening address `ip`.
     pub(super) seen_from: Option<IpAddr>,
     /// The bot's wall clock at the start of the test, in Unix milliseconds.
     pub(super) epoch: u64,
-    /// Whether all dials to this bot fail.
+    /// Whether the simulated bot is behind a NAT, so that all dials to it fail.
     pub(super) is_behind_nat: bool,
     /// The state machine, or `None` while the bot is down.
     pub(super) cluster: Option<Cluster>,
@@ -95,18 +98,18 @@ impl ClusterBot {
     }
 }
 
-/// A relay and any number of bots on a simulated network.
+/// A simulated test network with one bootstrap relay and any number of bots.
 pub(super) struct ClusterNetwork {
     /// The simulated links, clocks and disks.
     pub(super) env: TestNetwork<Frame, DialResult>,
     pub(super) bots: Vec<ClusterBot>,
     lease: Duration,
-    /// The cluster size limit of the bots that are added from now on.
+    /// The maximum cluster size to configure in bots that the test adds from now on.
     pub(super) max_members: usize,
     /// The count and the total size in bytes of the delivered messages, by message type number.
     pub(super) traffic: BTreeMap<u8, (usize, usize)>,
-    /// Whether to check after every input that no cluster has two lease holders. The check is slow
-    /// with thousands of bots.
+    /// Whether the test harness asserts after every input that no cluster has two leader lease
+    /// holders. The check is slow with thousands of bots.
     pub(super) is_checked: bool,
 }
 
@@ -116,7 +119,7 @@ pub(super) fn message_number(bytes: &[u8]) -> u8 {
 }
 
 impl ClusterNetwork {
-    /// Creates a network that consists of the relay only.
+    /// Creates a simulated network whose only bot is the bootstrap relay.
     pub(super) fn new(lease: Duration) -> Self {
         let mut env = TestNetwork::new(0, 0);
         env.disk_latency = Some(DISK_LATENCY);
@@ -132,7 +135,8 @@ impl ClusterNetwork {
         net
     }
 
-    /// Adds and starts a bot that does not try to join yet, and returns its index.
+    /// Adds a simulated bot and starts it without making it join a cluster. Returns the bot's
+    /// index.
     pub(super) fn add(&mut self) -> usize {
         let index = self.env.add_node();
         let mut seed = [7; 32];
@@ -162,7 +166,8 @@ impl ClusterNetwork {
         index
     }
 
-    /// Adds a bot and runs until it is a member. It creates a cluster if none has capacity.
+    /// Adds a simulated bot, and runs the simulation until the bot has joined a cluster, or has
+    /// created one because all are full.
     pub(super) fn add_member(&mut self) -> usize {
         let bot = self.add();
         self.join(bot);
@@ -179,7 +184,8 @@ impl ClusterNetwork {
         bot
     }
 
-    /// Adds `count` members one after another, and then runs for one lease duration.
+    /// Adds `count` simulated bots that join clusters one after another, and then runs the
+    /// simulation for one leader lease duration.
     pub(super) fn add_members(&mut self, count: usize) -> Vec<usize> {
         let members = (0..count).map(|_| self.add_member()).collect();
         self.run_for(self.lease);
@@ -199,8 +205,8 @@ impl ClusterNetwork {
         result
     }
 
-    /// Presents a handshake to `bot` from a peer outside the simulation, and returns whether the
-    /// bot accepts or refuses it.
+    /// Simulates an inbound connection to `bot` from a peer that is not part of the test network,
+    /// and returns the bot's decision to accept or refuse it.
     pub(super) fn connect_as(
         &mut self,
         bot: usize,
@@ -227,7 +233,7 @@ impl ClusterNetwork {
         index.expect("the key belongs to one of the bots")
     }
 
-    /// Returns the time on a bot's own clocks.
+    /// Returns the current time according to a simulated bot's local monotonic and wall clocks.
     pub(super) fn clock(&self, bot: usize) -> Now {
         Now {
             instant: Instant::ZERO + self.env.monotonic_clock(bot),
@@ -240,8 +246,8 @@ impl ClusterNetwork {
         self.bots[bot].cluster.as_ref().expect("the bot is running")
     }
 
-    /// Returns a bot's state machine, whose actions the caller must poll or flush. Panics if the
-    /// bot is down.
+    /// Returns a simulated bot's state machine for modification. The caller must process the
+    /// actions that it queues. Panics if the bot is down.
     pub(super) fn cluster_mut(&mut self, bot: usize) -> &mut Cluster {
         self.bots[bot].cluster.as_mut().expect("the bot is running")
     }
@@ -273,7 +279,8 @@ impl ClusterNetwork {
         self.index_of(&backup.expect("the cluster has a backup"))
     }
 
-    /// Returns the running bots that hold a lease according to their own clocks.
+    /// Returns the indices of the running simulated bots that, by their local clocks, hold a leader
+    /// lease.
     pub(super) fn lease_holders(&self) -> Vec<usize> {
         let has_lease = |bot: &usize| {
             let now = self.clock(*bot).instant;
@@ -285,7 +292,7 @@ impl ClusterNetwork {
         (0..self.bots.len()).filter(has_lease).collect()
     }
 
-    /// Creates a bot's state machine from the items on its disk.
+    /// Starts a simulated bot, restoring its state machine from the data on its simulated disk.
     fn handle_start(&mut self, index: usize) {
         let mut seed = [self.env.incarnation(index) as u8 - 1; 32];
         seed[1..9].copy_from_slice(&(index as u64).to_be_bytes());
@@ -327,7 +334,7 @@ impl ClusterNetwork {
         }
     }
 
-    /// Returns `true` if `from` has not crashed since it started the handshake.
+    /// Returns `true` if the simulated bot `from` has not crashed since it started this handshake.
     fn is_still_dialling(&self, from: usize, handshake: &Handshake) -> bool {
         self.env.is_up(from) && self.env.incarnation(from) == handshake.incarnation
     }
@@ -478,7 +485,7 @@ impl Simulation for ClusterNetwork {
         Some(self.cluster(bot).wake_at()?.since(Instant::ZERO))
     }
 
-    /// Asserts that no cluster has two lease holders.
+    /// Asserts that no simulated cluster has two members that hold the leader lease at once.
     fn check_invariants(&self) {
         if !self.is_checked {
             return;

@@ -1,4 +1,5 @@
-//! Tests with floods, forged member lists, and Byzantine relays and controllers.
+//! Tests of simulated attacks: message floods, forged member lists, and Byzantine bootstrap relays
+//! and cluster controllers.
 
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -313,7 +314,8 @@ fn applicant_ignores_member_list_not_signed_by_controller() {
     );
 }
 
-/// Builds a cluster of five, and returns its members and its controller.
+/// Builds a simulated cluster of five bots, and returns the indices of its members and of its
+/// controller.
 fn cluster_of_five(net: &mut ClusterNetwork) -> (Vec<usize>, usize) {
     let members = net.add_members(5);
     let controller = net.controller(members[0]);

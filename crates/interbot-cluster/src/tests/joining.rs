@@ -22,7 +22,8 @@ fn new_network() -> ClusterNetwork {
     ClusterNetwork::new(30 * SECOND)
 }
 
-/// Builds two clusters of two members, and then raises their size limit.
+/// Builds a simulated network with two clusters of two bots each, and then raises the maximum
+/// cluster size so that both have room for more.
 fn two_clusters() -> (ClusterNetwork, Vec<usize>) {
     let mut net = new_network();
     net.max_members = 2;
@@ -39,8 +40,8 @@ fn is_expected(net: &ClusterNetwork, index: usize, applicant: usize) -> bool {
     membership.is_some_and(|membership| membership.expected.contains_key(&net.id(applicant)))
 }
 
-/// Runs a new applicant until it dials a cluster member in order to join, and returns the indices
-/// of the applicant and that member.
+/// Adds a simulated bot, and runs the simulation until the bot dials a cluster member in order to
+/// join. Returns the indices of the new bot and of that member.
 fn start_joining(net: &mut ClusterNetwork) -> (usize, usize) {
     let applicant = net.add();
     net.join(applicant);
@@ -57,8 +58,8 @@ fn start_joining(net: &mut ClusterNetwork) -> (usize, usize) {
     (applicant, net.index_of(&entry_point))
 }
 
-/// Returns the signed proof of arrival that an applicant presents to the member through which it
-/// joins.
+/// Returns the signature that a simulated joining bot presents to a cluster member, to prove that
+/// it has connected to that cluster.
 fn arrival(net: &mut ClusterNetwork, applicant: usize, entry_point: usize) -> [u8; 64] {
     let controller = net.id(net.controller(entry_point));
     net.with(applicant, |cluster, _| cluster.sign_arrival(&controller))

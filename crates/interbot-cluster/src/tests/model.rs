@@ -1,8 +1,9 @@
-//! Model checks [`Election`] for overlapping leases.
+//! Uses a model checker to verify that [`Election`] never lets two members hold the leader lease at
+//! once.
 //!
 //! The model has three members with separate clocks, which tick independently within a bounded
-//! skew. Messages to and from the first controller can be delayed or lost. Those of the backup are
-//! delivered instantly, which is the worst case.
+//! skew. Messages to and from the initial controller (leader) can be delayed or lost. The backup
+//! controller's messages are delivered instantly, which is the worst case.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -13,12 +14,12 @@ use stateright::{Checker, Model, Property};
 
 use crate::{Election, Lease, Term};
 
-/// The lease duration, in ticks.
+/// The duration of the leader lease in the model, in clock ticks.
 const LEASE: u64 = 3;
 /// The number of lease renewals that the initial controller starts in the model.
 const ROUNDS: u8 = 2;
-/// Indices of the model's three members: the initial controller, its backup, and a member that only
-/// votes.
+/// The index of the initial controller (leader) among the model's three cluster members. The other
+/// two are the backup controller and a member that only votes.
 const FIRST: usize = 0;
 const BACKUP: usize = 1;
 const WITNESS: usize = 2;
@@ -36,7 +37,7 @@ enum InjectedFault {
 
 struct LeaseModel {
     lease: Lease,
-    /// Maximum difference between two clocks, in ticks.
+    /// Maximum skew between the clocks of any two members in the model, in ticks.
     max_skew: u64,
     /// The last clock tick that the model checker explores.
     end: u64,
@@ -50,8 +51,8 @@ struct LeaseState {
     clocks: [u64; 3],
     members: [Election; 3],
     rounds: u8,
-    /// For each member, the number of the lease renewal request in transit to it, if any. `acks`
-    /// holds the responses in transit.
+    /// For each member in the model, the round number of the lease renewal request that is in
+    /// transit to it, if any.
     renewals: [Option<u32>; 3],
     acks: [Option<u32>; 3],
     crashes: u8,
@@ -63,8 +64,7 @@ enum LeaseStep {
     StartRound,
     DeliverRenewal(usize),
     DeliverAck(usize),
-    /// The backup controller stands for election. The steps `Vote` and `Confirm` deliver a member's
-    /// vote and lease grant to it.
+    /// A step of the model in which the backup controller stands for election as leader.
     Campaign,
     Vote(usize),
     Confirm(usize),
@@ -89,7 +89,8 @@ impl LeaseModel {
         }
     }
 
-    /// Returns the member list that `member` computes majorities over.
+    /// Returns the voters among which `member` needs a majority: all members of the model, unless
+    /// an injected bug makes it count only itself.
     fn electorate(&self, member: usize) -> &[BotId] {
         let is_alone = self.fault == InjectedFault::NoMajority && member == BACKUP;
         if is_alone {

@@ -1,4 +1,4 @@
-//! Message costs and latencies in networks of realistic size.
+//! Tests that measure message counts and latencies in simulated networks of realistic size.
 //!
 //! To print the measurements, run:
 //!
@@ -23,7 +23,8 @@ const AVAILABILITY: u8 = 81;
 const SEALED: u8 = 92;
 const IHAVE: u8 = 62;
 
-/// Builds a network of `bots` bots in clusters of 32, the last of which has capacity for one more.
+/// Builds a simulated network of `bots` bots in clusters of 32. The last cluster has room for one
+/// more bot.
 ///
 /// Unless `is_populated` is set, the clusters between the first and the last consist of a
 /// controller only. Their members would not affect the measurements.
@@ -75,13 +76,14 @@ fn large_network(bots: usize, is_populated: bool) -> ClusterNetwork {
     net
 }
 
-/// Returns the number of messages of one kind delivered since the counters were cleared.
+/// Returns how many messages of one type the simulated network has delivered since its traffic
+/// counters were last cleared.
 fn count(net: &ClusterNetwork, kind: u8) -> usize {
     net.traffic.get(&kind).map_or(0, |(count, _)| *count)
 }
 
-/// Measures how many round trips joining a cluster takes, and how many copies of one broadcast call
-/// message are sent per controller.
+/// Measures, in a simulated network, how many round trips a bot needs to join a cluster, and how
+/// many copies of one broadcast are sent per cluster controller.
 fn measure(bots: usize, is_populated: bool) -> (f64, f64) {
     let mut net = large_network(bots, is_populated);
     let clusters = bots.div_ceil(CLUSTER_SIZE);

@@ -19,7 +19,8 @@ fn drain(blog: &mut Microblog) -> Vec<BlogAction> {
     core::iter::from_fn(|| blog.poll()).collect()
 }
 
-/// Answers all HTTPS requests with `server`, and returns the other actions.
+/// Answers the HTTPS requests of the peer under test with the mock server function `server`, and
+/// returns the peer's other actions.
 fn serve_requests(
     blog: &mut Microblog,
     now: u64,
@@ -128,8 +129,8 @@ fn registered() -> Microblog {
     blog
 }
 
-/// Returns the peer under test with an open session to the remote peer `tern`, and the id of its
-/// pending request for that peer's Merkle root.
+/// Sets up the peer under test with an open session to the scripted remote peer `tern`. Returns the
+/// peer, and the id of its pending request for `tern`'s Merkle root.
 fn reading() -> (Microblog, u32) {
     let mut blog = registered();
     blog.follow(at(200), name("tern"), []);

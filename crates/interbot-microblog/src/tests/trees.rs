@@ -34,7 +34,8 @@ struct Walk {
     end: Option<Result<(), TooLarge>>,
 }
 
-/// Traverses a tree with `window` requests at a time, which are answered in order or in reverse.
+/// Runs a test traversal of a Merkle tree with `window` node requests in flight, answering them
+/// either in order or in reverse order.
 fn read(
     reader: &mut TreeReader,
     root: BlogHash,
@@ -91,8 +92,8 @@ fn texts(numbers: impl Iterator<Item = u32>) -> Vec<String> {
     numbers.map(|number| alloc::format!("m{number}")).collect()
 }
 
-/// Builds an [`OwnTree`] of the first `count` posts, and collects the nodes reachable from its
-/// root.
+/// Builds a publisher's Merkle tree ([`OwnTree`]) from `count` test posts, and returns it with all
+/// nodes that are reachable from its root.
 fn own(count: u32) -> (OwnTree, Nodes) {
     let mut tree = OwnTree::default();
     for number in 1..=count {
@@ -202,8 +203,8 @@ fn inner_merkle_node_with_invalid_length_is_rejected() {
     assert_eq!(children(&[0; 33]), None);
 }
 
-/// Builds a Merkle tree in which only full groups of 32 nodes get a parent, and the remaining nodes
-/// move up a level unchanged.
+/// Builds a test Merkle tree in the shape that some other implementations use: only full groups of
+/// 32 nodes get a parent, and leftover nodes move up a level unchanged.
 fn full_groups(nodes: &mut Nodes, count: u32) -> BlogHash {
     let mut level: Vec<BlogHash> = (1..=count)
         .map(|number| put(nodes, numbered(number).to_vec()))

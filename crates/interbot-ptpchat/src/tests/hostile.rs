@@ -1,4 +1,4 @@
-//! Forgeries, replays, malformed input and floods.
+//! Tests of simulated attacks: forged and replayed messages, malformed input and floods.
 
 use serde_json::{Value, json};
 
@@ -14,8 +14,9 @@ fn signed(signer: &mut Ptpchat, verb: &'static str, to: &ChatNode, data: Value) 
     message.encode(ChatTransport::Udp)
 }
 
-/// Returns a network, its nodes Ann, Bob and Mallory, and the id of a closed channel of Ann and
-/// Bob. Mallory is Ann's neighbour but not a member.
+/// Builds a test network in which Ann and Bob share a members-only chat channel, and the attacker
+/// Mallory is Ann's neighbour but not a member. Returns the network, the three nodes and the
+/// channel's id.
 fn closed_channel_setup() -> (TestNetwork, [ChatNode; 3], String) {
     let mut net = TestNetwork::new(3, ChatTransport::Udp, 1, 0);
     for index in [1, 2] {
@@ -181,8 +182,8 @@ fn replayed_or_altered_message_is_not_delivered() {
     );
 }
 
-/// Returns a node in an open channel that has the neighbour `PEER`, and a builder of unsigned UDP
-/// messages.
+/// Sets up a test node that has joined a public chat channel and has one neighbour, `PEER`. Returns
+/// the node, and a closure that builds unsigned UDP messages for that channel.
 fn open_channel_setup() -> (Ptpchat, impl Fn(&str, &str, u64, Value) -> Vec<u8>) {
     let mut node = node(1, ChatTransport::Udp, at(0));
     node.join(at(0), "tea", false).unwrap();
@@ -230,7 +231,8 @@ fn open_channel_ignores_texts_from_non_members() {
     ));
 }
 
-/// Drains the node's actions, and returns the data of each message with this verb that it sent.
+/// Drains the test node's actions, and returns the JSON body of each message of type `verb` that it
+/// sent.
 fn sent_data(node: &mut Ptpchat, verb: &str) -> Vec<Value> {
     let mut found = Vec::new();
     for action in actions(node) {

@@ -62,14 +62,16 @@ pub(super) struct TestNetwork {
     pub(super) nodes: Vec<Ptpchat>,
     pub(super) events: Vec<Vec<PtpchatEvent>>,
     transport: ChatTransport,
-    /// Packet loss in percent. In addition, 5 % of datagrams are duplicated.
+    /// The percentage of datagrams that the simulated network drops. Independently of this, it
+    /// duplicates 5 % of datagrams.
     loss: u64,
     random: Random,
     /// Packets by arrival time, with their sender and recipient.
     in_transit: BTreeMap<(u64, usize), (usize, usize, Vec<u8>)>,
     /// Pairs of sender and recipient whose packets are dropped.
     pub(super) blocked: BTreeSet<(usize, usize)>,
-    /// For each node behind a NAT, the addresses that it has sent to. Only these can reach it.
+    /// For each simulated node behind a NAT, the addresses that it has sent packets to. The NAT
+    /// lets in packets only from these addresses.
     pub(super) nats: Vec<Option<BTreeSet<SocketAddr>>>,
     /// All messages sent so far, with their senders.
     pub(super) sent: Vec<(usize, Vec<u8>)>,
@@ -101,8 +103,8 @@ impl TestNetwork {
         }
     }
 
-    /// Creates a line topology, in which each node dials its predecessor and reaches only adjacent
-    /// nodes.
+    /// Creates a simulated network with a line topology, in which each node dials its predecessor
+    /// and can reach only the adjacent nodes.
     pub(super) fn line(count: usize, transport: ChatTransport, seed: u8, loss: u64) -> Self {
         let mut net = Self::new(count, transport, seed, loss);
         net.blocked = (0..count)
@@ -286,7 +288,8 @@ impl TestNetwork {
             .collect()
     }
 
-    /// Runs the network for `ms` milliseconds, and admits every node that asks to join.
+    /// Runs the simulated network for `ms` milliseconds, and admits every node that asks to join a
+    /// members-only chat channel.
     pub(super) fn run_and_admit(&mut self, ms: u64) {
         for _ in 0..ms / 100 {
             self.run(100);

@@ -7,8 +7,8 @@ use crate::*;
 
 const SERVER: &str = "5f715c17-4a41-482a-ab1f-45fa2cdd702b";
 
-/// A model of the UDP server of March 2016, which sends HELLO and ROUTING to all its clients every
-/// 2 s.
+/// A mock of ptpchat's reference UDP server (March 2016), which sends a keepalive (HELLO) and a
+/// route advertisement (ROUTING) to all its clients every 2 s.
 #[derive(Default)]
 struct ReferenceServer {
     nodes: BTreeMap<String, (SocketAddr, u64)>,

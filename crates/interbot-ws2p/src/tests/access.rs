@@ -9,8 +9,8 @@ fn keys(names: core::ops::Range<u8>) -> BTreeSet<PubKey> {
         .collect()
 }
 
-/// Returns a node that accepts three inbound links. The test keys numbered 15 to 24 are members of
-/// the currency, and 20 to 29 are preferred peers.
+/// Returns a test node with a limit of three inbound links. It treats test peers 15 to 24 as
+/// members of the currency, and test peers 20 to 29 as preferred peers.
 fn node_with_three_slots() -> Ws2p {
     let mut config = config(1);
     config.inbound = LinkPolicy {
@@ -108,7 +108,8 @@ fn node_at_link_limit_closes_one_inbound_link_every_ten_minutes() {
     );
 }
 
-/// Returns `count` nodes that each advertise an endpoint and have two outbound slots.
+/// Returns a simulated network of `count` nodes, each of which advertises an address to dial and
+/// opens at most two outbound links.
 fn listening_network(count: usize) -> TestNetwork {
     let node = |index: usize| {
         let endpoint = format!("WS2P {:08x} n{index}.example 80", index + 1)

@@ -313,7 +313,8 @@ fn requests_over_rate_limit_get_error() {
     assert_eq!(&**text, r#"{"resId":"299","err":"Too many requests"}"#);
 }
 
-/// The limits on blockchain download (sync) links also apply to peers that reconnect.
+/// Checks that the limits on links for downloading the blockchain also apply to peers that
+/// reconnect.
 #[test]
 fn chain_download_links_are_limited_per_peer_key_and_in_total() {
     let mut node = new_node(

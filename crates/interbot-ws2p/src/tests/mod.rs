@@ -1,4 +1,4 @@
-//! Tests of version 1, and the helpers that the tests of version 2 share.
+//! Tests of WS2P version 1, and the test helpers that are shared with version 2.
 
 mod access;
 mod documents;
@@ -23,7 +23,8 @@ use serde_json::Value;
 use super::handshake::SigningContext;
 use super::*;
 
-/// Returns a named key from Duniter's tests, or a key whose seed is the number in `name`.
+/// Returns a test key pair: the one called `name` in Duniter's test suite, or else one derived from
+/// the number in `name`.
 pub(super) fn test_identity(name: &str) -> Identity {
     let keys = committed("signatures.json")["keys"].clone();
     let known = keys
@@ -127,7 +128,8 @@ impl ScriptedPeer {
         )
     }
 
-    /// Returns the ACK for the node's `challenge`.
+    /// Builds the scripted test peer's signed answer (ACK) to the handshake `challenge` of the node
+    /// under test.
     pub(super) fn ack(&self, challenge: &str) -> String {
         let key = self.key();
         let signature = self.sign(&format!("WS2P:ACK:g1:{key}:{challenge}"));
@@ -141,8 +143,8 @@ impl ScriptedPeer {
         )
     }
 
-    /// Opens an inbound link and runs the handshake. The link is established unless the node
-    /// rejects it.
+    /// Connects this scripted test peer to the node under test, and runs the handshake. The link is
+    /// then established unless the node rejected the peer.
     pub(super) fn handshake(&self, node: &mut Ws2p, now: Instant, keyword: &str) -> LinkId {
         let link = node.handle_accepted(now).unwrap();
         let hello = sent(node).pop().unwrap();

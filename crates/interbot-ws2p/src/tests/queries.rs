@@ -3,7 +3,7 @@
 use super::*;
 use crate::frame;
 
-/// A chain of JSON blocks, indexed by number.
+/// An in-memory blockchain for tests: the JSON text of each block, indexed by height.
 pub(crate) struct MemoryChain(pub(crate) Vec<String>);
 
 impl MemoryChain {

@@ -1,4 +1,5 @@
-//! Test vectors from Duniter and its clients, and a transcript of a link with Duniter 1.8.6.
+//! Tests against vectors from Duniter and its clients, and against a recorded WebSocket session
+//! with Duniter 1.8.6.
 
 use interbot::crypto::sha256;
 use serde::Deserialize;
@@ -186,8 +187,8 @@ fn peer_document_and_block_verification_match_vectors() {
     }
 }
 
-/// In either role, the handshake sends the same messages as in the recorded link with Duniter
-/// 1.8.6.
+/// Checks that this crate's handshake, as initiator and as responder, sends the same messages as a
+/// recorded session with Duniter 1.8.6.
 #[test]
 fn handshake_reproduces_duniter_transcript_in_both_roles() {
     let transcript = committed("transcript.json");

@@ -10,8 +10,9 @@ use core::fmt;
 use serde::de::{self, Deserialize, DeserializeSeed, IntoDeserializer as _, Visitor};
 use serde::ser::{self, Impossible, Serialize};
 
-/// The serde name of public keys. Dunitrust appends a byte with the number of leading zeros of the
-/// Base58 form. This codec writes 0 and ignores the byte when reading.
+/// The serde struct name by which this bincode codec recognises public keys. The Dunitrust
+/// implementation appends an extra byte to each key, which counts the leading zeros of its Base58
+/// form. This codec writes 0 there, and ignores the byte when reading.
 const PUBKEY_STRUCT: &str = "PubKey";
 
 /// The input is malformed, or a value has an unsupported type.
@@ -41,7 +42,8 @@ pub(super) fn to_vec(value: &impl Serialize) -> Vec<u8> {
 
 struct BincodeWriter<'a>(&'a mut Vec<u8>);
 
-/// Writes the elements of a compound value, and then the given suffix.
+/// A bincode serialiser for a compound value, such as a struct or a tuple. It writes the elements,
+/// followed by a fixed byte suffix.
 struct CompoundWriter<'a>(&'a mut Vec<u8>, &'static [u8]);
 
 macro_rules! write_numbers {
@@ -53,7 +55,8 @@ macro_rules! write_numbers {
     )* };
 }
 
-/// Implements serializer methods that fail, for types that no message uses.
+/// Generates serde serializer methods that return an error, for the data types that no WS2P message
+/// uses.
 macro_rules! unsupported {
     ($($name:ident($($argument:ty),*) -> $value:ty),* $(,)?) => { $(
         fn $name(self, $(_: $argument),*) -> Result<$value, BincodeError> {

@@ -23,11 +23,12 @@ use crate::text::{
 /// opening handshake message.
 const MAX_CARD_LEN: usize = 2_048;
 
-/// A third party's endorsement of a node: a signature over the node's public key and a block id
-/// that dates it.
+/// A third party's endorsement of a Duniter node. The endorser signs the node's public key together
+/// with a recent block's number and hash, which act as a timestamp.
 ///
-/// The drafts name certifiers but define no format. This crate uses the line
-/// `CERTIFIER key blockstamp signature` among a card's text endpoints, which Dunitrust preserves.
+/// The WS2P version 2 drafts call these endorsements certifiers, but define no format. This crate
+/// adds the line `CERTIFIER key blockstamp signature` to the node's signed endpoint list, where the
+/// Dunitrust implementation preserves it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certifier {
     key: PubKey,
@@ -108,8 +109,8 @@ pub struct PeerCard {
     node_id: u32,
     created_on: u32,
     endpoints: Vec<EndpointV2>,
-    /// The peer card's entries that are kept as text: endpoints of APIs other than WS2P, and
-    /// third-party endorsements of the node.
+    /// The entries of a node's signed endpoint list that are kept as unparsed text: endpoints of
+    /// APIs other than WS2P, and third-party endorsements of the node.
     endpoints_str: Vec<String>,
     signature: Option<Sig>,
 }
@@ -183,7 +184,8 @@ impl PeerCard {
         )
     }
 
-    /// Rebuilds the peer card's structured endpoint fields from the text that its signature covers.
+    /// Rebuilds the structured fields of a node's signed endpoint list (peer card) from the signed
+    /// text, so that no unsigned data remains in them.
     ///
     /// Different field values can yield the same text, so a relaying peer could otherwise alter a
     /// card without invalidating its signature.

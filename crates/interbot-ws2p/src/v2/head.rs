@@ -9,8 +9,8 @@ use super::message::{Sig, WireKey, WireStamp};
 use crate::head::{HeadLine, SignedHead};
 use crate::text::{Blockstamp, PubKey, Ws2pId, encode_signature, parse_signature};
 
-/// A chain tip announcement (HEAD) in format version 3. Its signature covers its text
-/// [`line`](Self::line) and a trailing LF.
+/// A Duniter node's signed announcement of its chain tip (HEAD), in format version 3. The signature
+/// covers the announcement's text form, [`line`](Self::line), followed by a line feed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HeadV3 {
     pub(super) currency_name: String,
@@ -80,8 +80,8 @@ impl HeadV3 {
     }
 }
 
-/// The binary form of a WS2P version 1 node's chain tip announcement (HEAD format 2), with both of
-/// its signed lines.
+/// The binary encoding of a chain tip announcement (HEAD) in format version 2, which WS2P version 1
+/// nodes produce. It includes both of the announcement's signed text lines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HeadV2 {
     message: HeadFields,
@@ -110,8 +110,9 @@ struct HeadFields {
 }
 
 impl HeadFields {
-    /// Parses a signed text line of a chain tip announcement (HEAD). Returns `None` if the binary
-    /// form cannot reproduce the line exactly.
+    /// Converts one signed text line of a chain tip announcement (HEAD) to binary form. Returns
+    /// `None` if converting it back would not give exactly the same text, which would break the
+    /// signature.
     fn new(text: &str) -> Option<Self> {
         let HeadLine {
             api,

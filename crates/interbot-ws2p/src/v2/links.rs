@@ -28,15 +28,15 @@ use crate::query::{BlockSource, Query, Reply};
 use crate::text::{PubKey, Ws2pId};
 use crate::{DisconnectReason, Ws2p, Ws2pAction, Ws2pEvent, Ws2pTimer};
 
-/// Maximum number of peer endpoint lists or chain tip announcements per message, which keeps frames
-/// well below the size limit.
+/// Maximum number of items in one gossip message, where an item is a peer's signed endpoint list or
+/// a chain tip announcement. It keeps frames well below the size limit.
 const MAX_ITEMS_PER_MESSAGE: usize = 100;
 
 impl Ws2p {
     // Entry points for the version-independent code.
 
-    /// Returns the role that this node declares when it opens an ordinary link: server if it has an
-    /// endpoint, and client otherwise.
+    /// Returns the role that this node declares in the handshake when it dials a peer for gossip:
+    /// server if this node advertises an address at which it listens, and client otherwise.
     pub(crate) fn connect_kind(&self) -> ConnectKind {
         let is_listening = self
             .config
@@ -68,8 +68,9 @@ impl Ws2p {
         )
     }
 
-    /// Sends the initiator's first frame, which starts the handshake of the PKSTL encryption layer,
-    /// or the WS2P handshake on a plaintext link.
+    /// Sends the first frame on an outbound WS2P version 2 link. On an encrypted link it starts the
+    /// handshake of the encryption layer (PKSTL), and on a plaintext link it starts the WS2P
+    /// handshake.
     pub(crate) fn open_session(&mut self, link: LinkId) {
         let Some((local, session)) = self.session(link) else {
             return;
@@ -110,9 +111,9 @@ impl Ws2p {
         );
     }
 
-    /// On a newly established link, stores the peer's signed endpoint list, sends all known
-    /// endpoint lists and chain tip announcements, and requests any blocks that the link was opened
-    /// to download.
+    /// Performs the initial exchange on a newly established WS2P version 2 link. Stores the peer's
+    /// advertised endpoints, and sends it all known peer endpoints and chain tip announcements. If
+    /// the link was opened to download specific blocks, requests them.
     pub(crate) fn send_initial_state(&mut self, link: LinkId) {
         let Some((_, session)) = self.session(link) else {
             return;
@@ -197,7 +198,8 @@ impl Ws2p {
         }
     }
 
-    /// Checks an envelope's version, currency and issuer, and dispatches its payload.
+    /// Checks the protocol version, the Duniter currency and the sender in the envelope of a
+    /// received message, and dispatches the payload.
     fn handle_envelope(&mut self, link: LinkId, message: Envelope) {
         let Some(state) = self.links.get(&link) else {
             return;
@@ -362,8 +364,9 @@ impl Ws2p {
         self.send_payload(link, connect);
     }
 
-    /// Sends the final handshake message, OK, at most once. A low-bandwidth node sends the optional
-    /// SECRET_FLAGS message first, because the Dunitrust implementation waits for both.
+    /// Sends OK, the final handshake message, unless it was already sent. A node in low-bandwidth
+    /// mode first sends the normally optional SECRET_FLAGS handshake message, because the Dunitrust
+    /// implementation waits for both.
     fn send_ok(&mut self, link: LinkId, target: Option<SyncTarget>) {
         let Some((_, session)) = self.session(link) else {
             return;
@@ -647,7 +650,7 @@ impl Ws2p {
         self.send_payload_to(Vec::from([link]), payload);
     }
 
-    /// Wraps a payload in an envelope, and encodes and sends it separately for each link.
+    /// Sends a WS2P version 2 message on each of `links`, encoding it separately for each link.
     pub(crate) fn send_payload_to(&mut self, links: Vec<LinkId>, payload: Payload) {
         let message = Envelope {
             version: VERSION,

@@ -1,4 +1,5 @@
-//! The version 2 envelope and its payloads, encoded as bincode or CBOR (WS-24).
+//! WS2P version 2 messages: the common envelope and the payload types, encoded as bincode or CBOR
+//! (WS-24).
 //!
 //! The bincode encoding matches Dunitrust. For CBOR, the drafts specify only that an envelope is a
 //! map, that bytes are arrays of numbers, and the names `issuer_node_id`, `issuer_pubkey`,
@@ -140,7 +141,7 @@ pub(crate) struct Connect {
     /// A bit set of the optional protocol features that the sender supports, such as compression,
     /// encoded as in an endpoint.
     pub(super) api_features: [u8; 4],
-    /// Flags that give the purpose of the link.
+    /// Handshake flags that state what the link is for, such as downloading the blockchain.
     pub(super) flags_queries: Vec<u8>,
     pub(super) peer_card: Option<PeerCard>,
     /// The block up to which the sender wants to download the blockchain.
@@ -151,10 +152,11 @@ pub(crate) struct Connect {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SecretFlags {
     pub(super) flags: Vec<u8>,
-    /// A proof of membership in the currency's web of trust: a member's public key, and its
-    /// signature of the handshake challenge that the sender received.
+    /// An optional proof that the sender acts for a member of the currency's web of trust: the
+    /// member's public key, and the member's signature over the recipient's handshake challenge.
     ///
-    /// It does not name the sender, so it could be relayed. This crate neither sends nor trusts it.
+    /// The signature does not cover the sender's identity, so another node could relay the proof as
+    /// its own. This crate neither sends nor trusts it.
     pub(super) member_proof: Option<(WireKey, Sig)>,
 }
 
@@ -167,12 +169,13 @@ impl SecretFlags {
 /// The last message of each side in the version 2 handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OkMessage {
-    /// The prefix of the sender's proof-of-work nonces, if it discloses one.
+    /// The prefix that the sending Duniter node puts on its proof-of-work nonces, if it chooses to
+    /// disclose it.
     pub(super) prefix: Option<u16>,
     pub(super) sync_target: Option<SyncTarget>,
 }
 
-/// The payload of an envelope.
+/// The payload of a WS2P version 2 message, with one variant per message type.
 ///
 /// Documents are JSON objects as in version 1. Dunitrust serialises its internal structs instead,
 /// which is not a usable format.
@@ -198,8 +201,8 @@ pub(crate) enum Payload {
 }
 
 impl Payload {
-    /// Wraps a Duniter document in a message payload. Returns `None` for a WS2P version 1 endpoint
-    /// list (peer document), because version 2 uses peer cards instead.
+    /// Converts a Duniter document, such as a block, to a WS2P version 2 message payload. Returns
+    /// `None` for a version 1 peer document (a node's endpoint list), which version 2 cannot carry.
     pub(crate) fn from_document(document: &Document) -> Option<Self> {
         let variant = match document.kind() {
             DocumentKind::Block => Self::Blocks,
@@ -213,7 +216,7 @@ impl Payload {
     }
 }
 
-/// The serialisation format of an envelope.
+/// The serialisation format of a WS2P version 2 message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Encoding {
     #[default]
@@ -221,7 +224,7 @@ pub(super) enum Encoding {
     Bincode,
 }
 
-/// The reason why an envelope was rejected.
+/// The reason why a received WS2P version 2 message could not be decoded or authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EnvelopeError {
     Malformed,
@@ -245,8 +248,8 @@ pub(super) struct Envelope {
 }
 
 impl Envelope {
-    /// Encodes the message envelope without a signature, for a link that the PKSTL encryption layer
-    /// authenticates.
+    /// Encodes the message without a signature, for a link whose encryption layer (PKSTL) already
+    /// authenticates the sender.
     pub(super) fn encode(&self, encoding: Encoding) -> Vec<u8> {
         match encoding {
             Encoding::Cbor => {

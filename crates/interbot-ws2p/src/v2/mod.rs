@@ -40,8 +40,9 @@ pub struct V2Config {
     /// The WS2P version 2 endpoints that this node advertises. Empty by default, for a node that
     /// does not listen.
     pub endpoints: Vec<EndpointV2>,
-    /// Third-party endorsements to include in this node's signed endpoint list (peer card). Peers
-    /// treat a node that a member of the currency endorsed as a member's node.
+    /// Signatures with which third parties endorse this node, to be published along with its
+    /// endpoints. If an endorser is a member of the currency, peers treat this node as belonging to
+    /// a member.
     pub certifiers: Vec<Certifier>,
     /// This node's API features. Defaults to [`EndpointV2::LOW_BANDWIDTH`] and
     /// [`EndpointV2::BINCODE`].
@@ -76,8 +77,9 @@ impl Default for V2Config {
 }
 
 impl V2Config {
-    /// Returns the network features, such as TLS and Tor, of outbound and of inbound links, to
-    /// advertise in chain tip announcements (WS-34).
+    /// Returns two bit sets of network features, such as TLS and Tor: one for the links that this
+    /// node dials, and one for those that it accepts. The node advertises them in its chain tip
+    /// announcements (WS-34).
     pub(super) fn api_conf(&self, dials: bool) -> [u8; 2] {
         let accepts = self
             .endpoints

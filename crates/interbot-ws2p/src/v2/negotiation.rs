@@ -15,7 +15,8 @@ use crate::frame::ProtocolError;
 use crate::handshake::HandshakeStatus;
 use crate::text::{Blockstamp, PubKey};
 
-/// The purpose for which a node participates in a link.
+/// The role that a node declares in the WS2P version 2 handshake, which states what it will use the
+/// link for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectKind {
     /// The node accepted the connection, and is the responder in the handshake.
@@ -26,7 +27,7 @@ pub(crate) enum ConnectKind {
     /// The node opens an ordinary peer link, but advertises no endpoint at which it accepts
     /// connections.
     Client,
-    /// The node downloads the chain, optionally only up to the given block.
+    /// The node opens the link to download the blockchain, optionally only up to the given block.
     Sync(Option<Blockstamp>),
     /// The node opens the link to download one run of up to 250 blocks, which ends with the given
     /// block.
@@ -123,8 +124,9 @@ impl KoReason {
     }
 }
 
-/// Returns the features that both sides support, or `None` if only the peer has the low-bandwidth
-/// feature (WS-27).
+/// Returns the optional protocol features that both sides of a link support. Returns `None`,
+/// meaning that they are incompatible, if the peer has the low-bandwidth feature and this node
+/// lacks it (WS-27).
 pub(super) const fn negotiate_features(local: u8, remote: u8) -> Option<u8> {
     if remote & !local & EndpointV2::LOW_BANDWIDTH != 0 {
         None
@@ -136,18 +138,19 @@ pub(super) const fn negotiate_features(local: u8, remote: u8) -> Option<u8> {
 /// What the caller must do after a handshake message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum NegotiationStep {
-    /// Acknowledge the peer's handshake challenge, which this variant holds. The responder sends
-    /// its own CONNECT message first.
+    /// Send an acknowledgement of the peer's handshake challenge, which this variant holds. If this
+    /// node accepted the connection, it must first send its own opening message (CONNECT).
     SendAck(Hash),
     /// Send OK, the final handshake message.
     SendOk,
-    /// Send OK, the final handshake message, with a description of the blocks that the peer can
-    /// download, optionally only up to the given block.
+    /// Send the final handshake message (OK), and tell the peer which part of the blockchain it can
+    /// download. Holds the last block that the peer asked for, if any.
     SendSyncTarget(Option<Blockstamp>),
-    /// The peer confirmed the handshake, with an OK or SECRET_FLAGS message.
+    /// The peer has confirmed that it accepts the handshake, by sending one of the final handshake
+    /// messages (OK or SECRET_FLAGS).
     Confirmed,
-    /// The peer confirmed the handshake of an outbound blockchain download link. Holds the blocks
-    /// that it can serve, if it announced them.
+    /// The peer has accepted the handshake on a link that this node opened to download the
+    /// blockchain. Holds the range of blocks that the peer offers, if it announced one.
     ConfirmedWithTarget(Option<SyncTarget>),
 }
 
@@ -163,8 +166,9 @@ pub(super) struct Negotiation {
     pub(super) peer_kind: Option<ConnectKind>,
     /// Whether this node has sent OK, its final handshake message.
     pub(super) ok_sent: bool,
-    /// Whether the peer has sent OK, its final handshake message. A SECRET_FLAGS message also
-    /// confirms the handshake, but may still be followed by OK.
+    /// Whether the peer has sent OK, its final handshake message. This is tracked separately from
+    /// confirmation, because the peer can confirm the handshake with a SECRET_FLAGS message before
+    /// it sends OK.
     ok_received: bool,
     /// The API features that both sides support.
     pub(super) features: u8,
@@ -205,8 +209,8 @@ impl Negotiation {
 
     /// Handles a handshake message from `key`. An error closes the link.
     ///
-    /// `check_access` decides whether the peer may have this link. Its argument is `true` for a
-    /// sync link.
+    /// `check_access` decides whether the peer may connect. Its argument is `true` if the link is
+    /// for downloading the blockchain.
     pub(super) fn handle(
         &mut self,
         (key, own_features): (PubKey, u8),

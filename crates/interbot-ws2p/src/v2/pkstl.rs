@@ -33,8 +33,8 @@ const USER: u16 = 0;
 const CONNECT: u16 = 1;
 const ACK: u16 = 2;
 const ED25519: [u8; 4] = 0_u32.to_be_bytes();
-/// Size of the receive window: how many sequence numbers, starting with the expected one, an
-/// encrypted message may have.
+/// Size of the receive window for encrypted messages. A message is accepted only if its sequence
+/// number is less than this far ahead of the expected one.
 const MAX_SEQUENCE_GAP: u64 = 10_000;
 
 /// Returns whether `frame` starts with the magic bytes of the PKSTL encryption layer, as its
@@ -63,7 +63,8 @@ pub(super) struct Pkstl {
     /// This node's ephemeral public key.
     public: [u8; 32],
     connect_sent: bool,
-    /// The peer's signing key, and the derived key, nonce and associated data.
+    /// The peer's public signing key, and the 48 bytes of derived session key material: the
+    /// encryption key, the nonce and the associated data.
     peer: Option<(PubKey, Zeroizing<[u8; 48]>)>,
     /// The peer's handshake acknowledgement, buffered because it arrived before the peer's opening
     /// CONNECT message.

@@ -72,8 +72,8 @@ pub(super) enum ReqResBody {
     },
 }
 
-/// A web-of-trust certification of an identity, in a compact form that is dated by a block number
-/// without the block's hash.
+/// A certification, with which a member of Duniter's web of trust vouches for an identity. In this
+/// compact wire form, its timestamp is only a block number, without the block's hash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CompactCert {
     issuer: WireKey,
@@ -126,7 +126,7 @@ impl SyncTarget {
         ends.chain((last != Blockstamp::before_genesis()).then_some(last))
     }
 
-    /// Returns the download offer of a node whose blockchain is empty.
+    /// Returns the description of downloadable blocks for a node whose blockchain is empty.
     pub(super) fn empty() -> Self {
         Self {
             target_blockstamp: Blockstamp::before_genesis().into(),
@@ -248,7 +248,7 @@ impl RequestBody {
 }
 
 impl ReqResBody {
-    /// Builds the response to `query` from `store`.
+    /// Builds the WS2P version 2 response to `query` from the blockchain in `store`.
     pub(super) fn from_store(query: Query, store: &impl BlockSource) -> Self {
         let chunk = |blocks: Vec<&str>| match &blocks[..] {
             [] => Self::EmptyResponse,
@@ -305,8 +305,8 @@ impl ReqResBody {
         }
     }
 
-    /// Converts pending web-of-trust identities from their WS2P version 1 JSON into a version 2
-    /// response, skipping those without a membership request.
+    /// Converts a JSON list of identities that are waiting to join Duniter's web of trust into a
+    /// WS2P version 2 response. Skips identities that have not requested membership.
     fn from_pending(pending: &str, max_count: u64) -> Self {
         let pending: Value = serde_json::from_str(pending).unwrap_or_default();
         let identities = pending["identities"]

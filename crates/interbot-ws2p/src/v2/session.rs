@@ -16,8 +16,8 @@ use crate::text::PubKey;
 
 /// The result of decoding a frame.
 pub(super) enum DecodedFrame {
-    /// The frame was a handshake message of the encryption layer. Send these frames in response;
-    /// that handshake may now be complete.
+    /// The received frame belonged to the encryption layer's handshake, which may now be complete.
+    /// Holds the frames to send in response.
     Handshake(Vec<Vec<u8>>),
     Message(Box<Envelope>),
     Malformed,
@@ -93,7 +93,8 @@ impl SessionV2 {
         self.pkstl.seal(&message.encode(encoding))
     }
 
-    /// Decodes a frame and authenticates the envelope's issuer. An error closes the link.
+    /// Decodes a received frame, and authenticates the sender of the message in it. An error means
+    /// that the link must be closed.
     pub(super) fn decode(
         &mut self,
         local: &SigningContext<'_>,

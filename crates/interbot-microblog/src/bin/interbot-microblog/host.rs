@@ -41,7 +41,8 @@ struct Host {
     requests: JoinSet<(BlogRequest, Option<Response>)>,
     storage: ItemLog,
     blog: Microblog,
-    /// The followed peers that were shown to the user as fully synced and have not failed since.
+    /// The followed peers that the user has been told are fully synced, and whose sync has not
+    /// failed since.
     synced: BTreeSet<BlogName>,
     /// The posts shown to the user, or `None` in JSON mode.
     timeline: Option<Timeline>,
@@ -130,7 +131,8 @@ impl Host {
         }
     }
 
-    /// Handles the datagram in `buffer`, and then those that are already queued on the socket.
+    /// Handles the received datagram in `buffer`, and then any further datagrams that are already
+    /// queued on the socket.
     fn handle_datagrams(&mut self, buffer: &mut [u8], length: usize, from: SocketAddr) {
         self.blog
             .handle_datagram(self.clock.now(), from, &buffer[..length]);
@@ -172,8 +174,8 @@ impl Host {
         }
     }
 
-    /// Returns the persisted data of a peer's Merkle tree, and adds the posts in it to the
-    /// timeline.
+    /// Loads the stored posts and sync progress of one peer from the storage log, adds the posts to
+    /// the displayed timeline, and returns the loaded data.
     fn load(&mut self, peer: &BlogName) -> Result<Vec<bytes::Bytes>, Failure> {
         let items = self.storage.items_of(peer)?;
         if let Some(timeline) = &mut self.timeline {
@@ -248,7 +250,8 @@ impl Host {
             .map(|error| error.to_string())
     }
 
-    /// Prints an event as text or as JSON. Fails if the server refused the registration.
+    /// Prints an event as text or as JSON. Returns an error if the event reports that the
+    /// rendezvous server refused this peer's registration.
     fn show(&mut self, event: BlogEvent) -> Result<(), Failure> {
         if let BlogEvent::PeerStateChanged { peer, state } = &event {
             let should_print = match state {

@@ -14,17 +14,18 @@ use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot_microblog::{BlogDatagram, BlogHash, BlogKey, BlogMessage, BlogName, BlogPublicKey};
 use serde_json::{Value, json};
 
-/// How long the rendezvous server lists a peer's address after the latest `Hello` from it. It
-/// equals the lifetime of a session.
+/// How long the rendezvous server keeps listing a peer's address after the latest `Hello` message
+/// from that address. This equals the protocol's session lifetime.
 const LISTING_LIFETIME: Duration = Duration::from_secs(3_600);
 /// How long a registered peer name stays bound to its public key after the peer was last seen.
 const NAME_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// How long a newly registered peer name stays reserved if none of the peer's addresses passes the
 /// return-routability check.
 const UNCONFIRMED_NAME_LIFETIME: Duration = Duration::from_secs(600);
-/// Maximum number of registered names.
+/// Maximum number of peer names registered with the rendezvous server.
 const MAX_NAMES: usize = 10_000;
-/// Maximum number of addresses listed per peer name. The least recently seen one is evicted.
+/// Maximum number of addresses that the rendezvous server lists per peer. When it is exceeded, the
+/// least recently seen address is evicted.
 const MAX_ADDRESSES: usize = 8;
 /// Maximum number of pending return-routability checks.
 const MAX_CHALLENGES: usize = 4_096;
@@ -80,8 +81,8 @@ pub(crate) struct Rendezvous {
 }
 
 impl Rendezvous {
-    /// Creates a server without registrations. `seed` must be random, and `udp` is the address of
-    /// its UDP socket.
+    /// Creates a rendezvous server with no registered peers. `seed` must be random, and `udp` is
+    /// the address of the server's UDP socket.
     pub(crate) fn new(key: BlogKey, seed: [u8; 32], udp: SocketAddr, now: Instant) -> Self {
         Self {
             key,
@@ -223,7 +224,8 @@ impl Rendezvous {
         }
     }
 
-    /// Retransmits the challenges that are due, and drops those that have run out of attempts.
+    /// Retransmits the return-routability challenges that are due, and drops those that have run
+    /// out of attempts.
     pub(crate) fn handle_timeout(&mut self, now: Instant) -> Datagrams {
         self.challenges.retain(|_, challenge| {
             now < challenge.due || challenge.sent < CHALLENGE_TIMEOUTS.len()
@@ -292,15 +294,15 @@ impl Rendezvous {
             .then(|| json!({ "name": name.as_str(), "addresses": addresses, "key": key }))
     }
 
-    /// Returns `true` if `name` is registered, and either has no key or its key signed the
-    /// datagram.
+    /// Returns `true` if the peer `name` is registered, and the datagram is signed with that peer's
+    /// key. A peer that registered without a key needs no signature.
     fn authenticate(&self, name: &BlogName, datagram: &BlogDatagram<'_>) -> bool {
         let registration = self.names.get(name);
         registration.is_some_and(|entry| entry.key.is_none_or(|key| datagram.is_signed_by(&key)))
     }
 
-    /// Renews the expiry times of a listed peer address and of the peer's name. Returns `false` if
-    /// the address is not listed, or is listed for a name other than `name`.
+    /// Postpones the expiry of a peer's listed address and of its name registration. Returns
+    /// `false` if the rendezvous server does not list the address for the peer `name`.
     fn refresh(&mut self, now: Instant, address: SocketAddr, name: Option<&BlogName>) -> bool {
         let Some(listing) = self
             .listings

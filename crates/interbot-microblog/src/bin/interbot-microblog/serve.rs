@@ -156,8 +156,8 @@ fn read_request(request: &[u8]) -> Result<Option<Request<'_>>, httparse::Error> 
     }))
 }
 
-/// Loads the server's certificate and key, and first creates a self-signed pair for `host` if there
-/// is none.
+/// Loads the server's TLS certificate and private key. If they do not exist, first creates a
+/// self-signed certificate for `host`.
 fn read_certificate(path: &Path, host: &str) -> Result<TlsAcceptor, Failure> {
     let key_path = format!("{}.key", path.display());
     if !path.exists() {

@@ -63,8 +63,8 @@ impl ItemLog {
             .extend([&[name.len() as u8][..], &length, name, item].concat());
     }
 
-    /// Writes the buffered entries to the file, without syncing. They survive a crash of the
-    /// process.
+    /// Writes the buffered log entries to the file without `fsync`, so they survive a crash of the
+    /// process but not necessarily a power failure.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         if !self.buffered.is_empty() {
             self.file

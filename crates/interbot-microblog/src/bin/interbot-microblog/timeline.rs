@@ -26,7 +26,7 @@ impl Timeline {
         self.posts.len()
     }
 
-    /// Returns the hash of the post with this number, if there is one.
+    /// Returns the hash of the post that is displayed with this number, if there is one.
     pub(crate) fn hash(&self, number: usize) -> Option<BlogHash> {
         Some(self.posts.get(number.checked_sub(1)?)?.1)
     }

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 
 /// Maximum number of buffered input lines, and of pending join requests.
 const MAX_PENDING: usize = 100;
-/// The node looks for more neighbours while it has fewer than this.
+/// The target number of directly connected peers. The node looks for more while it has fewer.
 const TARGET_NEIGHBOURS: usize = 8;
 /// How long the node keeps running after Ctrl-C, to tell the other members that it is leaving the
 /// channel.
@@ -76,7 +76,8 @@ struct Chat {
     node: Ptpchat,
     net: Net,
     start: Instant,
-    /// Lines that were typed while the channel had no other member.
+    /// Chat messages that the user typed while the channel had no other member, and that wait to be
+    /// sent.
     pending_lines: VecDeque<String>,
     /// Nodes that asked to join the closed channel, and are waiting for the user's `/admit`
     /// command.
@@ -268,8 +269,8 @@ impl Chat {
         Ok(())
     }
 
-    /// Admits `node` to the closed channel. This cannot fail, because join requests arrive only for
-    /// the channel that this client has joined.
+    /// Admits `node` to the closed (members-only) chat channel. This cannot fail, because the
+    /// client only receives join requests for the channel that it is in.
     fn admit(&mut self, node: ChatNode) {
         let _ = self.node.admit(now(self.start), &self.args.join, &node);
     }

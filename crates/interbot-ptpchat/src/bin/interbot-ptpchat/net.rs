@@ -24,7 +24,8 @@ pub(crate) enum Input {
     Disconnected(SocketAddr),
 }
 
-/// An event from a background task. The stream id distinguishes successive streams to one peer.
+/// An event from a background TCP task. Its stream id distinguishes a new connection to a peer from
+/// an earlier one.
 enum StreamEvent {
     Dialled(SocketAddr, Option<TcpStream>),
     Bytes(SocketAddr, u64, Vec<u8>),
@@ -194,7 +195,7 @@ impl Streams {
         }
     }
 
-    /// Registers a new stream, or drops it if the peer already has one.
+    /// Registers a new TCP stream, or drops it if a stream to that peer is already open.
     fn open(&mut self, peer: SocketAddr, stream: TcpStream) -> Option<Input> {
         if self.open.contains_key(&peer) {
             return None;
@@ -219,7 +220,7 @@ impl Streams {
     }
 }
 
-/// Reads and writes a stream until either direction ends.
+/// Runs the read and write loops of a TCP stream, until either of them ends.
 async fn run_stream(
     stream: TcpStream,
     peer: SocketAddr,

@@ -27,11 +27,11 @@ pub(crate) struct Chain {
 pub(crate) enum ExtendOutcome {
     /// These blocks were added to the local blockchain, and the last one is its new tip.
     Extended(Vec<Document>),
-    /// The local blockchain is unchanged: it already has all the offered blocks, or the first new
-    /// one does not match its content hash.
+    /// No received block was appended to the local blockchain, because all are already stored, or
+    /// because the first new one does not match its content hash.
     AlreadyKnown,
-    /// The offered blocks belong to a fork that is not far enough ahead of the local blockchain to
-    /// switch to it.
+    /// The received blocks were not adopted, because they belong to a fork that is not far enough
+    /// ahead of the local blockchain to justify switching.
     ShortFork,
     /// The offered blocks cannot be attached, because the parent of the first new one is not in the
     /// local blockchain.
@@ -52,8 +52,8 @@ impl Chain {
     /// Returns whether the content of a new Duniter block must match the content hash that its
     /// issuer signed.
     ///
-    /// Test networks may use made-up block content. The oldest stored block decides for the whole
-    /// chain.
+    /// Test networks may use made-up block content that does not match. The check is therefore
+    /// required only if the oldest stored block passes it.
     pub(crate) fn requires_verified_content(&self) -> bool {
         self.blocks
             .values()

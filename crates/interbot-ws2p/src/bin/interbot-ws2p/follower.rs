@@ -1,4 +1,4 @@
-//! Keeps the local chain up to date.
+//! Keeps the local copy of the Duniter blockchain up to date by downloading blocks from peers.
 //!
 //! Each peer is asked for its tip, and missing blocks are downloaded from the peer that is furthest
 //! ahead.
@@ -14,15 +14,15 @@ use crate::chain::{Chain, ExtendOutcome, MAX_STORED_BLOCKS};
 
 /// Number of blockchain blocks to download per request, as in Duniter.
 const BLOCKS_PER_REQUEST: u64 = 50;
-/// How many blocks before the local chain tip to restart the download when a peer is on another
-/// fork.
+/// How many blocks before the local blockchain tip a download restarts when the peer is on another
+/// fork, in order to find the common ancestor.
 const FORK_WINDOW: u64 = 100;
 
 /// The purpose of a pending request.
 enum Purpose {
     Tip,
-    /// A request for the blocks after the local chain tip, or, to find where a fork starts, for
-    /// those from `FORK_WINDOW` blocks before it.
+    /// A request for consecutive blockchain blocks. It starts after the local chain tip, or
+    /// `FORK_WINDOW` blocks earlier when searching for the start of a fork.
     Chunk {
         from_fork_point: bool,
     },
@@ -56,7 +56,7 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// Initialises the chain with `blocks`.
+    /// Initialises the local blockchain with `blocks`.
     pub(crate) fn load_blocks(&mut self, now: Instant, node: &mut Ws2p, blocks: Vec<Document>) {
         if let ExtendOutcome::Extended(blocks) = self.chain.extend(blocks) {
             for block in &blocks {
@@ -66,8 +66,8 @@ impl Follower {
         }
     }
 
-    /// Starts downloading the blockchain from `url` with WS2P version 2. When that link closes, the
-    /// address becomes a persistent peer.
+    /// Starts downloading the blockchain from `url` with WS2P version 2. Once the download's link
+    /// closes, the node stays connected to that address as an ordinary peer, redialling as needed.
     pub(crate) fn fetch_from(&mut self, now: Instant, node: &mut Ws2p, url: String) {
         if let Some(link) = node.dial_v2_for_sync(now, &url, None) {
             self.sources.insert(
@@ -80,7 +80,8 @@ impl Follower {
         }
     }
 
-    /// Handles an event of the node, and calls `report` for each new document.
+    /// Handles an event from the WS2P state machine, and calls `report` for each new Duniter
+    /// document, such as a block.
     pub(crate) fn handle_event(
         &mut self,
         now: Instant,
@@ -211,8 +212,8 @@ impl Follower {
         }
     }
 
-    /// Fetches a block that a peer announced: with its ancestors if it is ahead of the local tip,
-    /// otherwise alone.
+    /// Fetches a blockchain block that a peer announced. If the block is ahead of the local chain
+    /// tip, its missing ancestors are fetched too.
     fn handle_peer_block(
         &mut self,
         now: Instant,
@@ -243,7 +244,8 @@ impl Follower {
         }
     }
 
-    /// Requests blocks from the peer that is furthest ahead, unless such a request is pending.
+    /// Requests blocks from the peer whose blockchain is furthest ahead of the local one, unless
+    /// such a request is already pending.
     fn fetch(&mut self, now: Instant, node: &mut Ws2p, from_fork_point: bool) {
         let newest = self.chain.newest().map(|newest| newest.number);
         self.peer_tips
@@ -349,8 +351,9 @@ impl Follower {
         }
     }
 
-    /// Relays orphan blocks whose ancestors are no longer being fetched, because other nodes may
-    /// have them. If the chain is empty, the first such block starts it.
+    /// Relays orphan blocks (whose parent is unknown) to peers once this node has stopped fetching
+    /// their ancestors, because the peers may be able to attach them. If the local blockchain is
+    /// empty, the first orphan becomes its first block.
     fn relay_orphans(&mut self, now: Instant, node: &mut Ws2p, report: &mut impl FnMut(&Document)) {
         for (link, block) in std::mem::take(&mut self.orphans) {
             if self.peer_tips.contains_key(&link) {
@@ -369,8 +372,8 @@ impl Follower {
         }
     }
 
-    /// Reports the local blockchain tip to the WS2P state machine, which announces it to peers,
-    /// unless a download is in progress.
+    /// Unless blocks are still being downloaded, passes the local blockchain tip to the WS2P state
+    /// machine, which announces it to peers.
     fn announce_tip(&mut self, now: Instant, node: &mut Ws2p) {
         let is_busy = self
             .requests

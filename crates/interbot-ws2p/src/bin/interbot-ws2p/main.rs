@@ -171,7 +171,8 @@ struct Host {
     reporter: Reporter,
     follower: Follower,
     writers: HashMap<LinkId, Writer>,
-    /// The addresses from the command line, each with its last reported failure.
+    /// The peer addresses given on the command line, each with the connection failure that was last
+    /// printed for it, if any.
     configured: HashMap<String, Option<DisconnectReason>>,
     dialled: HashMap<LinkId, String>,
     inputs: mpsc::Sender<Input>,
@@ -263,7 +264,8 @@ impl Host {
         }
     }
 
-    /// Reports a failed dial, unless the address failed for the same reason last time.
+    /// Prints why a dial failed, unless the previous dial to that address failed for the same
+    /// reason.
     fn report_dial_failure(&mut self, url: Option<String>, reason: DisconnectReason) {
         let Some(url) = url else { return };
         if self.configured.insert(url.clone(), Some(reason)) != Some(Some(reason)) {

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use interbot_ws2p::{Document, DocumentKind};
 use serde_json::{Value, json};
 
-/// Maximum number each of pending identities, certifications and membership requests. The oldest is
-/// evicted first.
+/// Maximum number of pending web-of-trust documents kept of each type (identities, certifications
+/// and membership requests). The oldest is evicted first.
 const MAX_DOCUMENTS_PER_KIND: usize = 1_000;
 
 /// Pending Duniter documents of one type, each as its hash and the JSON with which it is served to
@@ -22,8 +22,9 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
-    /// Stores an identity, certification or membership. Returns `false` if it was already stored,
-    /// and `true` otherwise, also for other kinds of document.
+    /// Adds a pending web-of-trust document (an identity, certification or membership request) to
+    /// the pool, and ignores other types. Returns `false` only if the document was already in the
+    /// pool.
     pub(crate) fn insert(&mut self, document: &Document) -> bool {
         let fields: Value = serde_json::from_str(document.json()).unwrap_or_default();
         // Duniter accepts several names for each field.
@@ -89,7 +90,8 @@ impl Pool {
         is_new
     }
 
-    /// Returns the response body that lists the identities with at least `min_cert` certifications.
+    /// Returns the JSON response that lists the pending web-of-trust identities with at least
+    /// `min_cert` certifications.
     pub(crate) fn to_json(&self, min_cert: u64) -> String {
         let matching = |documents: &Documents, field: &str, key: &Value| -> Vec<Value> {
             documents

@@ -143,7 +143,8 @@ pub(crate) async fn accept(listener: TcpListener, inputs: mpsc::Sender<Input>) {
     }
 }
 
-/// Starts dialling `url`. The returned writer cannot send; dropping it cancels the dial.
+/// Starts opening a WebSocket to `url`. The returned handle cannot send frames, and serves only to
+/// cancel the dial when it is dropped.
 pub(crate) fn dial(link: LinkId, url: String, inputs: mpsc::Sender<Input>) -> Writer {
     let (frames, _) = mpsc::unbounded_channel();
     let task = tokio::spawn(async move {

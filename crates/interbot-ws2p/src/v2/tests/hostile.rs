@@ -5,7 +5,8 @@ use crate::v2::message::Encoding;
 use crate::v2::pkstl::{Pkstl, PkstlError, PkstlOutput};
 use crate::v2::request::{ReqRes, ReqResBody, RequestBody};
 
-/// Returns both ends of an encrypted (PKSTL) session whose handshake is complete.
+/// Returns two connected test instances of the PKSTL encryption layer, which have completed their
+/// handshake with each other.
 fn pkstl_pair() -> [(Pkstl, ScriptedPeer); 2] {
     let [alice, bob] = ["1", "2"].map(ScriptedPeer::new);
     let layer = |byte| Pkstl::new(&RustCrypto, zeroize::Zeroizing::new([byte; 32]));
@@ -152,8 +153,8 @@ fn encryption_layer_rejects_replayed_tampered_and_forged_frames() {
     assert_eq!(fresh.handle(&bob.signing_context(), &zero), Err(PkstlError));
 }
 
-/// Inside an encrypted session, a peer cannot send messages in the name of a key other than the one
-/// that it authenticated with.
+/// Checks that a peer in an encrypted session cannot impersonate another node: the sender named in
+/// each message must be the public key that the peer authenticated with.
 #[test]
 fn message_issuer_must_match_peer_of_encrypted_session() {
     let mut node = new_node("2", v2_config(1));
@@ -275,8 +276,9 @@ fn reordered_forged_or_forked_chunk_of_blocks_is_invalid() {
     }
 }
 
-/// A Duniter block with a line break in a field has no content hash. Otherwise two lines of the
-/// hashed text could be presented as one field, which would shift all later fields.
+/// Checks that computing a Duniter block's content hash fails if a field contains a line break. The
+/// hashed text has one field per line, so a line break would let two different blocks have the same
+/// hash.
 #[test]
 fn block_with_newline_in_field_has_no_content_hash() {
     let mut block: serde_json::Value = chain(1, "a").0[0].parse().unwrap();
@@ -438,7 +440,8 @@ fn peer_endpoint_lists_are_limited_per_public_key_and_expire() {
     );
 }
 
-/// A peer that advertises no reachable WS2P version 2 endpoint is still dialled with version 1.
+/// Checks that a peer is still dialled with WS2P version 1 if it advertises no reachable version 2
+/// endpoint.
 #[test]
 fn peer_without_v2_endpoints_is_dialled_with_v1() {
     let (mut node, peer, link) = connected_node();
@@ -552,8 +555,9 @@ fn plaintext_is_rejected_unless_enabled() {
     assert_eq!(disconnect_reasons(&mut node), [DisconnectReason::Downgrade]);
 }
 
-/// If 250 large blocks do not fit into one frame, a request for exactly that chunk is refused, and
-/// a request for a range gets fewer blocks.
+/// Checks the response when 250 large blockchain blocks do not fit into one frame: a request for
+/// exactly those blocks as a chunk is refused, and a request for a range of heights returns fewer
+/// blocks.
 #[test]
 fn oversized_response_is_refused_for_fixed_chunk_and_truncated_for_block_range() {
     let mut store = chain(250, "a");

@@ -60,8 +60,8 @@ fn v1_only_node_neither_dials_nor_accepts_v2() {
     );
 }
 
-/// Gossip crosses between protocol versions. Nodes 1 and 3 support only WS2P version 1. Node 0
-/// links to them, and to node 2 with version 2.
+/// Checks that gossip is bridged between WS2P versions 1 and 2. In the test network, node 0 is
+/// linked to nodes 1 and 3, which support only version 1, and to node 2 with version 2.
 #[test]
 fn chain_tips_and_documents_are_relayed_between_protocol_versions() {
     let mut net = network(vec![v2_config(0), config(1), v2_config(2), config(3)]);

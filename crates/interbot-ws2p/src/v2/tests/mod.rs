@@ -53,7 +53,8 @@ fn network(configs: Vec<Ws2pConfig>) -> TestNetwork {
     )
 }
 
-/// Returns a chain of validly signed blocks. Chains with different `branch` values share no block.
+/// Returns a test blockchain of `count` validly signed blocks. Blockchains built with different
+/// `branch` values share no block, so they simulate forks.
 fn chain(count: u64, branch: &str) -> MemoryChain {
     let mut previous = [0; 32];
     let blocks = (0..count).map(|number| {
@@ -116,8 +117,8 @@ impl ScriptedV2Peer {
         node.handle_binary(secs(second), link, &bytes);
     }
 
-    /// Opens an inbound link and runs the handshake. The link is established unless the node
-    /// rejects it.
+    /// Connects this scripted test peer to the node under test, and runs the handshake. The link is
+    /// then established unless the node rejected the peer.
     fn handshake(&self, node: &mut Ws2p, second: u64, connect: Connect) -> LinkId {
         let link = node.handle_accepted_v2(secs(second)).unwrap();
         assert_eq!(actions(node), [], "the responder must not send first");
@@ -143,7 +144,8 @@ fn connect(flags: u8) -> Connect {
     }
 }
 
-/// Drains the node's actions and returns the plaintext payloads among them.
+/// Drains the actions of the node under test, and returns the payloads of the unencrypted messages
+/// that it sent.
 fn sent_payloads(node: &mut Ws2p) -> Vec<Payload> {
     let select = |action| {
         if let Ws2pAction::SendBinary { bytes, .. } = action {

@@ -1,5 +1,5 @@
 //! Checks the wire constants and field layouts against the draft specifications of WS2P version 2,
-//! with one test per table in them.
+//! with one test for each table in those specifications.
 
 use super::*;
 use crate::v2::bincode;
@@ -327,8 +327,9 @@ fn fields_of_v3_chain_tip_announcement_are_parsed() {
     }
 }
 
-/// Tries every handshake message in every handshake state. The test writes each message as a
-/// letter, for CONNECT, ACK (`a` with a wrong challenge), SECRET_FLAGS, OK, KO and PEERS.
+/// Checks which messages the WS2P version 2 handshake accepts in each of its states, by trying
+/// every message type in every state. The test abbreviates each message type to one letter; `a` is
+/// an ACK with a wrong challenge.
 #[test]
 fn v2_handshake_accepts_only_expected_messages_in_each_state() {
     let key = ScriptedPeer::new("2").key();

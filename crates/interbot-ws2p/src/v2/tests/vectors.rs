@@ -14,9 +14,9 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap()
 }
 
-/// Messages from the Dunitrust implementation decode and re-encode to the same bytes. In each test
-/// vector, `bincode` is Dunitrust's output, and this crate derived `message` (JSON) and `cbor` from
-/// it.
+/// Checks that messages encoded by Dunitrust, another WS2P version 2 implementation, decode and
+/// re-encode to the same bytes. In each test vector, the `bincode` field is Dunitrust's output, and
+/// the `message` (JSON) and `cbor` fields were derived from it by this crate.
 #[test]
 fn dunitrust_messages_round_trip_byte_for_byte() {
     let mut vectors = committed("v2.json");
