@@ -350,7 +350,7 @@ fn messages_match_vectors() {
 
 proptest::proptest! {
     #[test]
-    fn mutated_message_is_rejected_or_canonical(which in 0_usize..22, offset: usize, byte: u8) {
+    fn mutated_message_is_rejected_or_round_trips(which in 0_usize..22, offset: usize, byte: u8) {
         let (_, message) = &messages()[which];
         let mut bytes = message.encode().to_vec();
         let offset = offset % bytes.len();

@@ -71,7 +71,7 @@ fn unelected_controller_is_ignored() {
 }
 
 #[test]
-fn failover_appoints_backup_and_demotes_old_controller() {
+fn failover_appoints_new_backup_and_demotes_old_controller() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(5);
     let (first, second) = (net.controller(members[0]), net.backup(members[0]));
@@ -125,7 +125,7 @@ fn member_is_elected_if_controller_and_backup_fail() {
 }
 
 #[test]
-fn new_controller_links_to_relay_and_admits_applicants() {
+fn newly_elected_controller_links_to_bootstrap_relay_and_admits_bots() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(4);
     let old = net.controller(members[0]);
@@ -144,7 +144,7 @@ fn new_controller_links_to_relay_and_admits_applicants() {
 }
 
 #[test]
-fn join_is_retried_until_relay_returns() {
+fn join_is_retried_until_bootstrap_relay_is_back_online() {
     let mut net = ClusterNetwork::new(30 * SECOND);
     net.add_members(3);
     let applicant = net.add();
@@ -164,7 +164,7 @@ fn join_is_retried_until_relay_returns() {
 }
 
 #[test]
-fn relay_failure_does_not_affect_members() {
+fn bootstrap_relay_failure_does_not_affect_existing_members() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     net.max_members = 3;
     let members = net.add_members(6);
@@ -196,7 +196,7 @@ fn partitioned_two_member_cluster_has_no_lease_holder() {
 }
 
 #[test]
-fn leaderless_member_leaves_and_contacts_relay() {
+fn member_leaves_leaderless_cluster_and_contacts_bootstrap_relay() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let members = net.add_members(2);
     net.crash(net.controller(members[0]));

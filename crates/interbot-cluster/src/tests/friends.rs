@@ -133,7 +133,7 @@ fn identity_and_friends_survive_restart() {
 }
 
 #[test]
-fn call_from_non_friend_is_reported_and_not_answered() {
+fn connection_request_from_non_friend_is_reported_and_not_answered() {
     let (mut net, ann, bob) = new_network();
     let friend = net.id(bob);
     net.with(ann, |cluster, now| cluster.add_friend(now, friend))
@@ -176,7 +176,7 @@ fn reacts_to(net: &mut ClusterNetwork, to: usize, text: &[u8]) -> bool {
 }
 
 #[test]
-fn call_reencrypted_to_another_recipient_is_ignored() {
+fn connection_request_reencrypted_to_another_recipient_is_ignored() {
     let (mut net, ann, bob) = new_network();
     let other = net.backup(bob);
     befriend(&mut net, ann, bob);
@@ -189,7 +189,7 @@ fn call_reencrypted_to_another_recipient_is_ignored() {
 }
 
 #[test]
-fn controller_cannot_forge_call() {
+fn cluster_controller_cannot_forge_connection_request() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     let address = SocketAddr::new(net.bots[ann].ip, 7700);
@@ -241,7 +241,7 @@ fn friends_exchange_texts_over_direct_link() {
 }
 
 #[test]
-fn friend_connection_without_prior_call_is_refused() {
+fn inbound_link_from_friend_is_refused_unless_requested() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     let (key, ip) = (net.id(bob), net.bots[bob].ip);
@@ -254,7 +254,7 @@ fn friend_connection_without_prior_call_is_refused() {
 }
 
 #[test]
-fn one_time_password_is_valid_for_one_friend_and_one_call() {
+fn one_time_password_is_valid_for_one_friend_and_one_connection_request() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     let (key, ip) = (net.id(bob), net.bots[bob].ip);
@@ -297,7 +297,7 @@ fn one_time_password_is_valid_for_one_friend_and_one_call() {
 }
 
 #[test]
-fn callee_calls_back_if_caller_is_behind_nat() {
+fn friends_connect_in_reverse_direction_if_requester_is_behind_nat() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     net.bots[ann].is_behind_nat = true;
@@ -307,7 +307,7 @@ fn callee_calls_back_if_caller_is_behind_nat() {
 }
 
 #[test]
-fn texts_are_routed_if_no_direct_link_is_possible() {
+fn texts_are_relayed_by_controllers_if_no_direct_link_is_possible() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     net.partition(&[ann], &[bob]);
@@ -369,7 +369,7 @@ fn deliver(net: &mut ClusterNetwork, to: usize, call: &Bytes) {
 }
 
 #[test]
-fn replayed_call_is_ignored() {
+fn replayed_connection_request_is_ignored() {
     for is_routed in [false, true] {
         let (mut net, ann, bob) = new_network();
         befriend(&mut net, ann, bob);
@@ -413,7 +413,7 @@ fn replayed_call_is_ignored() {
 }
 
 #[test]
-fn delayed_call_neither_opens_nor_ends_session() {
+fn delayed_connection_request_neither_opens_nor_ends_session() {
     for is_routed in [false, true] {
         let (mut net, ann, bob) = new_network();
         befriend(&mut net, ann, bob);
@@ -505,7 +505,7 @@ fn friends_connect_despite_wrong_clocks() {
 }
 
 #[test]
-fn delayed_call_does_not_disrupt_next_call() {
+fn delayed_connection_request_does_not_disrupt_next_request() {
     for (is_partitioned, is_offline, is_swapped) in [
         (false, false, false),
         (false, false, true),
@@ -547,7 +547,7 @@ fn delayed_call_does_not_disrupt_next_call() {
 }
 
 #[test]
-fn call_after_crash_is_not_treated_as_replay() {
+fn connection_request_after_crash_is_not_treated_as_replay() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     call(&mut net, ann, bob);
@@ -571,7 +571,7 @@ fn call_after_crash_is_not_treated_as_replay() {
 }
 
 #[test]
-fn incoming_call_writes_only_the_callers_storage_item() {
+fn incoming_connection_request_persists_only_its_senders_state() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     for other in (1..12).filter(|other| *other != bob) {
@@ -590,7 +590,7 @@ fn incoming_call_writes_only_the_callers_storage_item() {
 }
 
 #[test]
-fn new_call_replaces_lost_friend_link() {
+fn new_connection_request_replaces_lost_link_to_friend() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     call(&mut net, ann, bob);
@@ -650,7 +650,7 @@ fn connection_flood_during_key_lookup_does_not_block_voters() {
 }
 
 #[test]
-fn simultaneous_calls_result_in_one_link() {
+fn simultaneous_connection_requests_result_in_one_link() {
     let (mut net, ann, bob) = new_network();
     befriend(&mut net, ann, bob);
     call(&mut net, ann, bob);
@@ -671,7 +671,7 @@ fn simultaneous_calls_result_in_one_link() {
 }
 
 #[test]
-fn key_lookup_requires_majority_of_cluster() {
+fn public_key_lookup_requires_majority_vote_of_cluster() {
     let (mut net, ann, bob) = new_network();
     net.traffic.clear();
     assert_eq!(look_up(&mut net, ann, bob), (Some(net.id(bob)), (4, 4)));
@@ -686,7 +686,7 @@ fn key_lookup_requires_majority_of_cluster() {
 }
 
 #[test]
-fn key_lookup_of_offline_member_gets_no_ballots() {
+fn public_key_lookup_of_offline_member_gets_no_votes() {
     let (mut net, ann, bob) = new_network();
     let handle = net
         .directory(bob)
@@ -725,7 +725,7 @@ fn members_behind_one_ip_address_count_as_one_key_lookup_vote() {
 }
 
 #[test]
-fn call_to_friend_needs_no_further_key_lookup() {
+fn connecting_to_known_friend_needs_no_public_key_lookup() {
     let (mut net, ann, bob) = new_network();
     for (one, other) in [(ann, bob), (bob, ann)] {
         let (key, _) = look_up(&mut net, one, other);
@@ -747,7 +747,7 @@ fn call_to_friend_needs_no_further_key_lookup() {
 }
 
 #[test]
-fn key_lookup_rejects_invalid_handle() {
+fn public_key_lookup_rejects_malformed_bot_handle() {
     let (mut net, ann, _) = new_network();
     for handle in [
         "",
@@ -768,7 +768,7 @@ fn key_lookup_rejects_invalid_handle() {
 /// Checks that a broadcast connection request reaches each controller once, by counting the
 /// delivered copies in a simulated network of 20 clusters.
 #[test]
-fn broadcast_call_reaches_each_cluster_controller_once() {
+fn broadcast_connection_request_reaches_each_cluster_controller_once() {
     let mut net = ClusterNetwork::new(30 * SECOND);
     net.max_members = 3;
     let members = net.add_members(60);

@@ -158,7 +158,7 @@ fn byzantine_relay_cannot_exhaust_memory_or_admit_members() {
 }
 
 #[test]
-fn foreign_controller_cannot_admit_applicant() {
+fn controller_cannot_admit_bot_to_another_cluster() {
     let mut net = ClusterNetwork::new(30 * SECOND);
     let members = net.add_members(5);
     let (relay, controller) = (net.id(RELAY), net.controller(members[0]));
@@ -208,7 +208,7 @@ fn foreign_controller_cannot_admit_applicant() {
 }
 
 #[test]
-fn cluster_admits_four_members_per_address() {
+fn cluster_admits_at_most_four_members_per_ip_address() {
     let mut net = ClusterNetwork::new(30 * SECOND);
     let members = net.add_members(3);
     for port in 1..=6 {
@@ -228,7 +228,7 @@ fn cluster_admits_four_members_per_address() {
 }
 
 #[test]
-fn controller_links_are_limited_per_address() {
+fn links_from_other_cluster_controllers_are_limited_per_ip_address() {
     let mut net = ClusterNetwork::new(30 * SECOND);
     let members = net.add_members(3);
     let controller = net.controller(members[0]);
@@ -379,7 +379,7 @@ fn controller_that_alters_key_lookup_is_detected_and_removed() {
 }
 
 #[test]
-fn equivocating_controller_is_convicted() {
+fn controller_that_signs_conflicting_member_lists_is_detected() {
     let mut net = ClusterNetwork::new(2 * SECOND);
     let (members, controller) = cluster_of_five(&mut net);
     let backup = net.backup(controller);

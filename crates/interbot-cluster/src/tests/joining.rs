@@ -66,7 +66,7 @@ fn arrival(net: &mut ClusterNetwork, applicant: usize, entry_point: usize) -> [u
 }
 
 #[test]
-fn applicant_joins_knowing_only_the_relay() {
+fn new_bot_joins_cluster_knowing_only_the_bootstrap_relay() {
     let mut net = new_network();
     net.add_members(3);
     let applicant = net.add();
@@ -109,7 +109,7 @@ fn every_member_has_the_full_member_list() {
 }
 
 #[test]
-fn only_controllers_stay_linked_to_the_relay() {
+fn only_cluster_controllers_stay_linked_to_the_bootstrap_relay() {
     let (net, members) = two_clusters();
     let relay = net.cluster(RELAY);
     let linked: BTreeSet<BotId> = relay
@@ -174,7 +174,7 @@ fn relay_asks_all_controllers_for_capacity_on_join() {
 }
 
 #[test]
-fn applicant_joins_through_controller_only_if_it_is_sole_member() {
+fn new_bot_joins_through_controller_only_if_cluster_has_no_other_member() {
     let mut net = new_network();
     let founder = net.add_member();
     assert_eq!(start_joining(&mut net).1, founder);
@@ -199,7 +199,7 @@ fn applicant_joins_through_controller_only_if_it_is_sole_member() {
 }
 
 #[test]
-fn members_expect_applicant_only_from_its_address() {
+fn members_accept_joining_bot_only_from_its_announced_ip_address() {
     let (mut net, members) = two_clusters();
     net.traffic.clear();
     let (applicant, _) = start_joining(&mut net);
@@ -219,7 +219,7 @@ fn members_expect_applicant_only_from_its_address() {
 }
 
 #[test]
-fn applicant_falls_back_to_next_entry_point() {
+fn joining_bot_tries_next_cluster_member_if_first_fails() {
     let mut net = new_network();
     net.add_members(5);
     let (applicant, entry_point) = start_joining(&mut net);
@@ -235,7 +235,7 @@ fn applicant_falls_back_to_next_entry_point() {
 }
 
 #[test]
-fn relay_spreads_applicants_over_clusters() {
+fn bootstrap_relay_spreads_joining_bots_over_clusters() {
     let (mut net, members) = two_clusters();
     for _ in 0..8 {
         net.add_member();
@@ -297,7 +297,7 @@ fn member_list_contains_observed_ip_addresses() {
 }
 
 #[test]
-fn forged_join_status_admits_no_member() {
+fn forged_join_confirmation_does_not_add_cluster_member() {
     let mut net = new_network();
     let members = net.add_members(4);
     let (applicant, _) = start_joining(&mut net);
@@ -341,7 +341,7 @@ fn applicant_receives_the_full_member_list() {
 }
 
 #[test]
-fn other_clusters_forget_admitted_applicant() {
+fn other_clusters_stop_expecting_bot_once_it_has_joined_one() {
     let (mut net, members) = two_clusters();
     let (applicant, _) = start_joining(&mut net);
     net.run_for(2 * SECOND);
@@ -354,7 +354,7 @@ fn other_clusters_forget_admitted_applicant() {
 }
 
 #[test]
-fn replayed_join_signature_does_not_block_applicant() {
+fn replaying_old_join_signature_does_not_stop_bot_from_joining() {
     let (mut net, members) = two_clusters();
     let applicant = net.add_member();
     let first = net.controller(applicant);
@@ -390,7 +390,7 @@ fn replayed_join_signature_does_not_block_applicant() {
 }
 
 #[test]
-fn absent_applicant_expires_after_one_minute() {
+fn pending_join_expires_if_bot_does_not_connect_within_one_minute() {
     let (mut net, members) = two_clusters();
     let (applicant, _) = start_joining(&mut net);
     net.crash(applicant);

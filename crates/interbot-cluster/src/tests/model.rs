@@ -258,7 +258,7 @@ impl Model for LeaseModel {
 }
 
 #[test]
-fn leases_never_overlap_in_model() {
+fn model_checker_finds_no_overlapping_leader_leases() {
     // The grant is the lease plus twice the clock skew.
     LeaseModel::new(LEASE + 2, 1, 7, InjectedFault::None)
         .check()
@@ -269,7 +269,7 @@ fn leases_never_overlap_in_model() {
 }
 
 #[test]
-fn model_checker_finds_overlapping_leases_if_grant_is_too_short() {
+fn model_checker_finds_overlapping_leases_if_voters_wait_too_briefly() {
     for (grant, max_skew) in [(LEASE, 1), (LEASE + 1, 1), (LEASE + 2, 2), (LEASE + 3, 2)] {
         let checker = LeaseModel::new(grant, max_skew, 9, InjectedFault::None).check();
         assert!(

@@ -133,7 +133,7 @@ fn measure(bots: usize, is_populated: bool) -> (f64, f64) {
 }
 
 #[test]
-fn join_and_call_cost_is_bounded_with_ten_thousand_bots() {
+fn join_and_broadcast_cost_is_bounded_with_ten_thousand_bots() {
     let (trips, copies) = measure(10_000, false);
     assert!(
         trips <= 4.0 && copies <= 1.1,

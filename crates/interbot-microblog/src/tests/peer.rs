@@ -145,7 +145,7 @@ fn reading() -> (Microblog, u32) {
 }
 
 #[test]
-fn registration_completes_when_server_lists_peer() {
+fn registration_completes_when_rendezvous_server_lists_peer() {
     let mut blog = gull();
     let actions = serve_requests(&mut blog, 0, server);
     let (to, id, bytes) = sent(&actions);
@@ -390,7 +390,7 @@ fn registration_backs_off_after_invalid_responses() {
 }
 
 #[test]
-fn request_without_session_gets_error() {
+fn request_before_session_handshake_gets_error_reply() {
     let mut blog = registered();
     let mut reply = |now: u64, message: BlogMessage<'_>| {
         blog.handle_datagram(at(now), address(OUTSIDER), &message.encode(77, None));
@@ -562,7 +562,7 @@ fn session_is_reopened_after_peer_restart() {
 }
 
 #[test]
-fn missing_merkle_node_restarts_sync_only_if_other_nodes_arrived() {
+fn missing_merkle_node_restarts_sync_immediately_only_after_progress() {
     let (mut blog, id) = reading();
     let tern = address(TERN);
     let mut group = vec![1];
@@ -651,7 +651,7 @@ fn unanswered_hello_triggers_nat_traversal() {
 }
 
 #[test]
-fn signed_hello_reply_from_new_port_starts_handshake_with_that_port() {
+fn signed_hole_punch_from_new_port_starts_handshake_with_that_port() {
     let mut blog = registered();
     blog.follow(at(200), name("tern"), []);
     serve_requests(&mut blog, 200, server);
@@ -774,7 +774,7 @@ fn request_flood_gets_bounded_number_of_replies() {
 }
 
 #[test]
-fn invalid_host_input_is_harmless() {
+fn invalid_api_calls_by_host_application_are_harmless() {
     let mut config = BlogConfig::new(name("gull"));
     config.poll_interval = Duration::MAX;
     let mut blog = Microblog::new(config, key(7), [8; 32], at(5));

@@ -236,7 +236,7 @@ fn chain(nodes: &mut Nodes, count: u32) -> BlogHash {
 }
 
 #[test]
-fn merkle_trees_of_any_shape_are_read_left_to_right() {
+fn merkle_trees_of_any_shape_yield_posts_in_left_to_right_order() {
     let (tree, nodes) = own(2_000);
     let mut shapes = vec![(tree.root(), nodes)];
     for build in [full_groups, chain] {

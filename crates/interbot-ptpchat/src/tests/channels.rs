@@ -65,7 +65,7 @@ fn last_ciphertext(net: &TestNetwork, from: usize, to: usize) -> (Vec<u8>, Vec<u
 }
 
 #[test]
-fn member_leaving_closed_channel_rotates_encryption_keys() {
+fn members_only_channel_keys_are_rotated_when_member_leaves() {
     let mut net = three_members(ChatTransport::Tcp, true, 1);
     let ann = net.nodes[0].local_node().clone();
     let keys = |net: &mut TestNetwork| {
@@ -101,7 +101,7 @@ fn member_leaving_closed_channel_rotates_encryption_keys() {
 }
 
 #[test]
-fn closed_channel_is_unreadable_until_admitted() {
+fn members_only_channel_is_unreadable_until_node_is_admitted() {
     let mut net = TestNetwork::line(3, ChatTransport::Tcp, 1, 0);
     for index in 0..2 {
         net.with_node(index, |node, now| node.join(now, "tea", true))
@@ -236,7 +236,7 @@ fn restarted_member_rejoins_without_admission() {
 }
 
 #[test]
-fn full_channel_evicts_unreachable_member() {
+fn chat_channel_at_member_limit_evicts_unreachable_member() {
     let mut net = TestNetwork::new(1, ChatTransport::Udp, 1, 0);
     let unknown_node =
         |n: usize| ChatNode::parse(&format!("00000000-0000-4000-8000-{n:012}")).unwrap();
@@ -279,7 +279,7 @@ fn idle_channel_member_list_is_announced_once_a_minute() {
 }
 
 #[test]
-fn invalid_host_requests_fail_without_effect() {
+fn invalid_api_calls_fail_without_effect() {
     let mut net = TestNetwork::new(1, ChatTransport::Udp, 1, 0);
     let unknown_node = ChatNode::parse("11111111-1111-4111-8111-111111111111").unwrap();
     net.with_node(0, |node, now| {

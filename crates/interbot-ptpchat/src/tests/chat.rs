@@ -6,7 +6,7 @@ use crate::*;
 const TRANSPORTS: [ChatTransport; 2] = [ChatTransport::Udp, ChatTransport::Tcp];
 
 #[test]
-fn open_channel_delivers_and_acknowledges_text() {
+fn public_channel_delivers_and_acknowledges_chat_message() {
     for transport in TRANSPORTS {
         let mut net = TestNetwork::new(2, transport, 1, 0);
         net.with_node(1, |node, now| node.dial(now, address(0)));
@@ -39,7 +39,7 @@ fn open_channel_delivers_and_acknowledges_text() {
 }
 
 #[test]
-fn closed_channel_delivers_over_four_lossy_hops() {
+fn members_only_channel_delivers_messages_over_four_lossy_hops() {
     for seed in 0..20 {
         let mut net = TestNetwork::line(5, ChatTransport::Udp, seed, 20);
         net.run(15_000);

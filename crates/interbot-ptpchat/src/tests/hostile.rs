@@ -207,7 +207,7 @@ fn open_channel_setup() -> (Ptpchat, impl Fn(&str, &str, u64, Value) -> Vec<u8>)
 }
 
 #[test]
-fn open_channel_ignores_texts_from_non_members() {
+fn public_channel_ignores_chat_messages_from_non_members() {
     let (mut node, write) = open_channel_setup();
     let text = json!({"message": "hi", "recipient": []});
     node.handle_datagram(at(0), address(1), &write("MESSAGE", PEER, 1, text.clone()));
@@ -263,7 +263,7 @@ fn node_wrongly_listed_as_channel_member_responds_with_leave() {
 }
 
 #[test]
-fn certificate_response_repeats_request_id() {
+fn certificate_response_echoes_request_id() {
     let (mut node, write) = open_channel_setup();
     let request = write("GETCERTIFICATE", PEER, 7, Value::Null);
     node.handle_datagram(at(0), address(1), &request);
@@ -400,7 +400,7 @@ fn largest_messages_fit_8192_bytes() {
 }
 
 #[test]
-fn neighbours_are_limited_to_64_except_dialled_addresses() {
+fn neighbour_limit_of_64_does_not_apply_to_outbound_peers() {
     let mut node = node(1, ChatTransport::Udp, at(0));
     node.dial(at(0), address(200));
     let hello = |n: usize| {
@@ -465,7 +465,7 @@ fn forwarded_messages_are_limited_per_neighbour() {
 }
 
 #[test]
-fn routing_loop_ends_with_one_undelivered_event() {
+fn message_in_routing_loop_is_reported_as_undelivered_once() {
     for transport in [ChatTransport::Udp, ChatTransport::Tcp] {
         let mut net = TestNetwork::new(4, transport, 1, 0);
         net.blocked.extend([(1, 3), (3, 1), (2, 3), (3, 2)]);

@@ -126,7 +126,7 @@ fn listening_network(count: usize) -> TestNetwork {
 }
 
 #[test]
-fn nodes_discover_each_other_through_peer_documents() {
+fn nodes_discover_each_other_through_gossiped_endpoint_lists() {
     let mut net = listening_network(8);
     for index in 1..8 {
         net.nodes[index].dial(Instant::ZERO, &TestNetwork::url(index - 1));
@@ -183,7 +183,7 @@ fn simultaneous_dial_leaves_one_link() {
 }
 
 #[test]
-fn concurrent_handshakes_of_one_key_leave_one_link() {
+fn concurrent_handshakes_with_same_peer_key_leave_one_link() {
     let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
     let links = [0; 2].map(|_| node.handle_accepted(secs(0)).unwrap());
     let hellos = sent(&mut node);

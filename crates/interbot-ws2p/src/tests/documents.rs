@@ -76,7 +76,7 @@ fn document_is_reported_once_and_relayed_to_peers_that_lack_it() {
 }
 
 #[test]
-fn document_rejected_by_host_five_times_bans_sender() {
+fn peer_is_banned_after_host_rejects_its_document_five_times() {
     let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
     let link = peer.handshake(&mut node, secs(0), "CONNECT");
     let text = identity(&ScriptedPeer::new("3"), "toc");
@@ -95,7 +95,7 @@ fn document_rejected_by_host_five_times_bans_sender() {
 }
 
 #[test]
-fn document_type_is_taken_from_json_key_not_from_name_field() {
+fn pushed_document_is_classified_by_json_key_and_message_name_is_ignored() {
     let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
     let link = peer.handshake(&mut node, secs(0), "CONNECT");
     actions(&mut node);
@@ -117,7 +117,7 @@ fn document_with_newline_in_field_is_rejected() {
 }
 
 #[test]
-fn peer_document_is_accepted_only_if_newer_and_not_expired() {
+fn peer_endpoint_list_is_accepted_only_if_newer_and_not_expired() {
     let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
     let link = peer.handshake(&mut node, secs(0), "CONNECT");
     node.set_current(secs(0), stamp(1_000));

@@ -92,7 +92,7 @@ fn handshake_timeout_is_doubled_over_tor() {
 }
 
 #[test]
-fn rejected_peer_is_ignored_or_closed_as_configured() {
+fn rejected_peer_is_disconnected_or_left_to_time_out_as_configured() {
     for close_rejected in [false, true] {
         let mut node = new_node(
             "1",
@@ -180,7 +180,7 @@ fn dialled_peer_with_unexpected_key_is_rejected() {
 }
 
 #[test]
-fn premature_handshake_ok_is_ignored_and_repeated_messages_are_errors() {
+fn early_handshake_confirmation_is_ignored_and_repeated_handshake_messages_are_errors() {
     let mut node = new_node("1", config(1));
     let peer = ScriptedPeer::new("2");
     let link = node.handle_accepted(Instant::ZERO).unwrap();
@@ -210,7 +210,7 @@ fn premature_handshake_ok_is_ignored_and_repeated_messages_are_errors() {
 }
 
 #[test]
-fn sync_client_may_reconnect_for_20_minutes_then_waits_20_minutes() {
+fn peer_downloading_chain_may_reconnect_for_20_minutes_then_must_wait_20_minutes() {
     let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
     let link = peer.handshake(&mut node, secs(0), "SYNC");
     assert_eq!(node.connected().count(), 1);

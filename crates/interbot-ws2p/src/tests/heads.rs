@@ -98,7 +98,7 @@ fn relay_delay_is_not_reset_by_further_chain_tip_announcements() {
 }
 
 #[test]
-fn own_chain_tip_is_announced_immediately_and_with_next_batch() {
+fn own_chain_tip_is_announced_immediately_and_again_in_next_gossip_batch() {
     let endpoint = "WS2P 00000001 n0.example 80".parse().unwrap();
     let (mut node, peer) = (
         new_node(
@@ -183,7 +183,7 @@ fn announcement_of_unknown_chain_tip_is_accepted_when_block_arrives() {
 }
 
 #[test]
-fn chain_tip_announcements_are_accepted_from_members_linked_peers_and_own_key() {
+fn chain_tip_announcement_is_accepted_if_signed_by_member_neighbour_or_own_key() {
     let (mut node, peer) = (new_node("1", config(1)), ScriptedPeer::new("2"));
     let link = peer.handshake(&mut node, secs(0), "CONNECT");
     let signed =
@@ -201,7 +201,7 @@ fn chain_tip_announcements_are_accepted_from_members_linked_peers_and_own_key() 
 }
 
 #[test]
-fn strict_validation_requires_both_announcement_formats_to_verify_and_agree() {
+fn strict_mode_requires_both_signed_copies_of_chain_tip_to_verify_and_agree() {
     let peer = ScriptedPeer::new("2");
     let good = peer.head(&stamp(5).to_string(), 1);
     let other = peer.head(&stamp(6).to_string(), 1);

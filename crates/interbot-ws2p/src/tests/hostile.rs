@@ -131,7 +131,7 @@ fn oversized_frame_closes_link() {
 }
 
 #[test]
-fn connect_with_huge_challenge_or_non_base64_signature_is_rejected() {
+fn handshake_with_huge_challenge_or_non_base64_signature_is_rejected() {
     let (mut node, ..) = connected_node();
     let peer = ScriptedPeer::new("3");
     let link = node.handle_accepted(secs(0)).unwrap();
@@ -201,7 +201,7 @@ fn pending_inbound_handshakes_are_limited() {
 }
 
 #[test]
-fn same_invalid_document_five_times_bans_for_two_minutes() {
+fn peer_sending_same_invalid_document_five_times_is_banned_for_two_minutes() {
     let (mut node, peer, link) = connected_node();
     let invalid = r#"{"body":{"name":"IDENTITY","identity":{"uid":"toc"}}}"#;
     for second in 0..4 {
@@ -236,7 +236,7 @@ fn same_invalid_document_five_times_bans_for_two_minutes() {
 }
 
 #[test]
-fn chain_tip_announcement_flood_is_limited_by_verification_rate() {
+fn chain_tip_announcement_flood_hits_signature_verification_rate_limit() {
     let (mut node, peer, link) = connected_node();
     let valid = peer.head(&stamp(5).to_string(), 1);
     // Each HEAD claims another WS2PID, so none is a duplicate and all are invalid.

@@ -67,7 +67,7 @@ fn response_to(count: u64, body: &str) -> String {
 }
 
 #[test]
-fn responses_and_errors_match_duniter() {
+fn responses_and_errors_match_duniter_reference_implementation() {
     let list = |numbers: &[u64]| {
         let blocks: Vec<String> = numbers
             .iter()
@@ -153,7 +153,7 @@ fn responses_and_errors_match_duniter() {
 }
 
 #[test]
-fn checkpoints_are_every_250th_block_too_old_to_be_forked() {
+fn every_250th_block_is_a_checkpoint_once_too_old_to_be_forked() {
     let body = r#"{"name":"MILESTONES_PAGE","params":{}}"#;
     let sizes =
         |pages| format!(r#"body {{"chunkSize":250,"milestonesPerPage":50,"totalPages":{pages}}}"#);

@@ -156,7 +156,7 @@ fn encryption_layer_rejects_replayed_tampered_and_forged_frames() {
 /// Checks that a peer in an encrypted session cannot impersonate another node: the sender named in
 /// each message must be the public key that the peer authenticated with.
 #[test]
-fn message_issuer_must_match_peer_of_encrypted_session() {
+fn message_sender_must_match_authenticated_peer_of_encrypted_session() {
     let mut node = new_node("2", v2_config(1));
     let (link, alice) = (
         node.handle_accepted_v2(secs(0)).unwrap(),
@@ -357,7 +357,7 @@ fn peer_endpoint_list_with_invalid_endorsement_is_rejected() {
 }
 
 #[test]
-fn relayed_peer_endpoint_list_is_rebuilt_from_signed_text() {
+fn unsigned_changes_to_relayed_peer_endpoint_list_are_discarded() {
     let owner = ScriptedPeer::new("11");
     let endpoints = v2_config(5).v2.unwrap().endpoints;
     let card = PeerCard::sign(
@@ -469,7 +469,7 @@ fn peer_without_v2_endpoints_is_dialled_with_v1() {
 }
 
 #[test]
-fn nodes_sharing_local_key_are_each_dialled_with_their_protocol_version() {
+fn other_nodes_with_own_public_key_are_dialled_with_their_advertised_protocol_version() {
     let (mut node, peer, link) = connected_node();
     let own = ScriptedPeer::new("1");
     let endpoints = v2_config(5).v2.unwrap().endpoints;
@@ -506,7 +506,7 @@ fn nodes_sharing_local_key_are_each_dialled_with_their_protocol_version() {
 }
 
 #[test]
-fn own_endpoint_list_drops_endorsements_beyond_size_limit() {
+fn advertised_endpoint_list_omits_third_party_endorsements_beyond_size_limit() {
     let owner = ScriptedPeer::new("11");
     let certifiers: Vec<Certifier> = (20..40_u8)
         .map(|name| {
@@ -559,7 +559,7 @@ fn plaintext_is_rejected_unless_enabled() {
 /// exactly those blocks as a chunk is refused, and a request for a range of heights returns fewer
 /// blocks.
 #[test]
-fn oversized_response_is_refused_for_fixed_chunk_and_truncated_for_block_range() {
+fn oversized_block_response_is_refused_for_whole_chunk_request_and_truncated_for_range_request() {
     let mut store = chain(250, "a");
     for block in &mut store.0 {
         block.push_str(&" ".repeat(40_000));

@@ -163,7 +163,7 @@ fn chain_syncs_in_chunks_from_two_peers() {
 }
 
 #[test]
-fn download_of_one_block_chunk_succeeds_or_reports_peer_on_other_fork() {
+fn download_of_single_chunk_of_blocks_succeeds_or_reports_peer_on_other_fork() {
     let mut net = network(vec![v2_config(0), v2_config(1), v2_config(2)]);
     net.stores[1] = chain(300, "a");
     net.stores[2] = chain(300, "b");
@@ -244,7 +244,7 @@ fn v2_request_ends_with_response_or_timeout() {
 }
 
 #[test]
-fn v2_response_with_pending_identities_converts_to_v1_json() {
+fn v2_response_listing_web_of_trust_applicants_converts_to_v1_json() {
     struct PendingPool(String);
 
     impl BlockSource for PendingPool {

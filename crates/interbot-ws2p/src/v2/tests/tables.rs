@@ -52,7 +52,7 @@ fn payload_types_encode_to_wire_codes_and_names_in_spec() {
 }
 
 #[test]
-fn link_purposes_encode_to_handshake_flags_in_spec() {
+fn connection_roles_encode_to_handshake_flags_in_spec() {
     let last = stamp(249);
     for (kind, flags, chunkstamp) in [
         (ConnectKind::Server, 0, None),
