@@ -97,31 +97,38 @@ impl RecordedStart {
 }
 
 /// A kind of request to the crypto provider or the random generator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CryptoRequest {
     /// Generation of a random value that is not secret, such as a challenge or jitter.
-    #[error("random value")]
     Random,
     /// Generation of an ephemeral X25519 key. The flight recording stores only the public key.
-    #[error("ephemeral key")]
     EphemeralKey,
     /// An X25519 key agreement. The flight recording stores only whether it succeeded.
-    #[error("key agreement")]
     Agree,
     /// Verification of a signature.
-    #[error("signature verification")]
     Verify,
     /// Comparison of a value with a secret, or with a value derived from one.
-    #[error("comparison with a secret")]
     Compare,
     /// An AEAD decryption. The flight recording stores the plaintext, with sensitive content
     /// redacted.
-    #[error("decryption")]
     Open,
     /// Creation of a signature that the flight recording stores. Signatures for handshakes and
     /// posts are not stored.
-    #[error("signature")]
     Sign,
+}
+
+impl core::fmt::Display for CryptoRequest {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str(match self {
+            Self::Random => "random value",
+            Self::EphemeralKey => "ephemeral key",
+            Self::Agree => "key agreement",
+            Self::Verify => "signature verification",
+            Self::Compare => "comparison with a secret",
+            Self::Open => "decryption",
+            Self::Sign => "signature",
+        })
+    }
 }
 
 /// The recorded outcome of a [`CryptoRequest`].

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gossip_ordering_prefers_higher_version_over_fewer_hops() {
+    fn newer_status_report_replaces_older_one_despite_more_hops() {
         let stored = Some((7, Some(3)));
         for (received, expected) in [
             ((8, Some(9)), HeadOrder::Newer),

@@ -880,7 +880,7 @@ fn tree_parent_that_withholds_posts_is_penalized_and_replaced() {
 }
 
 #[test]
-fn invalid_scenario_error_names_key_value_and_constraint() {
+fn scenario_validation_error_reports_field_and_violated_constraint() {
     let error_for = |change: fn(&mut Scenario)| {
         let mut scenario = Scenario::new(5);
         change(&mut scenario);

@@ -36,8 +36,8 @@ enum TreeNodeState {
     /// The Merkle tree node has been received and is held in memory, because the depth-first
     /// traversal has not finished with it and its subtree yet.
     Buffered(Box<[u8]>),
-    /// The traversal is inside this Merkle tree node's subtree, and the node's bytes were dropped
-    /// to save memory.
+    /// State of a Merkle tree node whose children are still being read. The node's own bytes were
+    /// dropped to save memory.
     Expanded,
     /// The traversal has visited this Merkle tree node and its whole subtree.
     Visited {

@@ -146,8 +146,8 @@ pub struct Broadcast {
     plumtree: Plumtree,
     envelopes: EnvelopeState,
     author_rates: AuthorRates,
-    /// Rate limit for one author per [`RATE_WINDOW`], where a message costs 1 plus 1 per KiB
-    /// (P-15).
+    /// Maximum number of broadcasts that are accepted from one author per [`RATE_WINDOW`]. Each KiB
+    /// of a body counts as one more broadcast (rule P-15).
     author_rate_limit: usize,
     links: BTreeMap<LinkId, MemberLink>,
     outgoing: OutgoingPosts,

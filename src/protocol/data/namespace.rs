@@ -75,8 +75,8 @@ impl Default for Quota {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum LocalPolicy {
-    /// Emit change events for the namespace, and mark its values as ones that the bot should act on
-    /// automatically.
+    /// Emits change events for the namespace, and advises the application to enforce its values
+    /// (for example, to apply a shared ban) without asking the owner.
     #[default]
     Apply,
     /// Emit change events for the namespace, but leave it to the bot's owner to act on the values.

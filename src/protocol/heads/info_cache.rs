@@ -21,8 +21,8 @@ const MAX_ATTEMPTS: u32 = 8;
 /// State of the request for a member's metadata (bot info) whose hash appears in a HEAD but is not
 /// cached.
 struct PendingInfo {
-    /// The link to ask first for a member's missing metadata: the one that delivered the status
-    /// report (HEAD) which refers to it. `None` after the first request.
+    /// The link on which a member's missing metadata is requested first, which is the link that
+    /// announced its hash. `None` after the first request.
     first_source: Option<LinkId>,
     attempts: u32,
     /// When the request for a member's missing metadata (bot info) is retried on another link.

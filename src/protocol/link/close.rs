@@ -171,7 +171,7 @@ pub enum CloseReason {
     /// The server refused the link with a cleartext, unauthenticated KO (refusal) frame.
     ///
     /// An on-path attacker can forge this, so it is only a hint for when to redial (rule L-29).
-    #[error("refused without authentication: {code}")]
+    #[error("peer rejected the handshake in an unauthenticated message: {code}")]
     UnauthenticatedReject {
         /// The reason that the server gave in its unauthenticated refusal.
         code: CloseCode,

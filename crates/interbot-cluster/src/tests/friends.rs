@@ -671,7 +671,7 @@ fn simultaneous_connection_requests_result_in_one_link() {
 }
 
 #[test]
-fn public_key_lookup_requires_majority_vote_of_cluster() {
+fn looked_up_public_key_is_accepted_only_if_cluster_majority_confirms_it() {
     let (mut net, ann, bob) = new_network();
     net.traffic.clear();
     assert_eq!(look_up(&mut net, ann, bob), (Some(net.id(bob)), (4, 4)));

@@ -95,7 +95,7 @@ async fn whatever_is_in_the_way_is_said_with_the_next_step() {
         .to_string();
     assert_eq!(
         error,
-        "value exceeds the limit of 65,024 bytes; split it across several keys"
+        "value to be written exceeds the limit of 65,024 bytes; split it across several keys"
     );
     let error = ann
         .put("fakts", "tea", "hot")

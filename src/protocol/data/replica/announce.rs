@@ -134,8 +134,8 @@ impl Replica {
         self.send_status_at(link, self.max_cutoff());
     }
 
-    /// Sends a STATUS message with the local Merkle root as of `cutoff`, and remembers which root
-    /// was announced.
+    /// Announces the Merkle root of the local replica at the timestamp `cutoff` to a neighbour, so
+    /// that it can detect whether the replicas differ.
     fn send_status_at(&mut self, link: LinkId, cutoff: EntryVersion) {
         let summary = self.root_summary(cutoff);
         if let Some(peer) = self.peers.get_mut(&link) {

@@ -182,8 +182,8 @@ impl QueryRouter {
     }
 }
 
-/// Where a response to a flooded query goes next: to this bot, or to the link on which the query
-/// arrived.
+/// The next hop for responses to a flooded query. They are consumed locally if this bot sent the
+/// query, and otherwise forwarded on the link on which the query arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NextHop {
     Local,

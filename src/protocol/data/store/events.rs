@@ -47,7 +47,7 @@ pub enum WriteError {
     #[error("cannot write: this bot is not a member of the community")]
     NotAMember,
     /// The value is longer than 65,024 bytes. Split it across several keys.
-    #[error("value exceeds the limit of 65,024 bytes")]
+    #[error("value to be written exceeds the limit of 65,024 bytes")]
     ValueTooLarge,
     /// The expiry time requested for the written value is not in the future.
     #[error("expiry time is not in the future")]
@@ -142,8 +142,8 @@ pub enum ValueSource {
     /// The value that was read was written identically by this many current members, in a namespace
     /// where a value takes effect only with enough agreeing writers.
     Members(u32),
-    /// The value is a local override, which is not replicated and takes precedence over all
-    /// entries.
+    /// The value is a local override. It is not replicated, and hides all replicated writes to the
+    /// same key.
     LocalOverride,
 }
 
