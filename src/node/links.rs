@@ -35,7 +35,7 @@ const EXTRA_OVERLAY_LINKS: usize = 32;
 /// The retry-after hint for a peer that is refused because the handshake rate limit is exhausted.
 const HANDSHAKE_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The retry-after hint for a peer that is refused because this bot has reached its limit of
-/// inbound links.
+/// inbound member links or of applicant links.
 const FULL_RETRY_AFTER: Duration = Duration::from_secs(60);
 /// How far a peer may overdraw its link's token bucket, in multiples of the burst size, before the
 /// link is closed (P-9).

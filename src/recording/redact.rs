@@ -34,7 +34,7 @@ pub(super) fn redact_input(input: Input) -> Input {
     }
 }
 
-/// Redacts a decrypted link frame for the flight recording, by zeroing any post body, post
+/// Redacts a decrypted link record for the flight recording, by zeroing any post body, post
 /// signature or invitation token in it.
 ///
 /// A malformed post or join message is zeroed completely, which keeps it malformed for the replay.

@@ -371,8 +371,8 @@ impl DataModel {
             .is_none_or(|hash| loaded.contains(&(bot, hash)))
     }
 
-    /// Returns the hash of the value that a simulated write stored, or `None` if the value is not
-    /// large enough to be stored separately as a blob.
+    /// Returns the hash of the value that a simulated write stored, or `None` if the write is a
+    /// delete or its value is too small to be stored separately as a blob.
     fn blob_hash(&self, id: WriteId) -> Option<ValueHash> {
         self.writes[id]
             .value

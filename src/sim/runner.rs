@@ -686,8 +686,8 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Returns all invariant violations of a simulation run: those found in the bots' event
-    /// histories, and those found by the reference models of data and membership.
+    /// Returns the violations of the invariants that the scenario selects: those found in the bots'
+    /// event histories, and those found by the reference models of data and membership.
     fn collect_violations(&mut self) -> Vec<Violation> {
         let selected = &self.scenario.invariants;
         let mut violations = check_invariants(&self.net, selected, &self.published, &self.dials);

@@ -75,8 +75,8 @@ fn drain(node: &mut Node, now: Instant, link: LinkId, reads: bool) -> Vec<u8> {
     sent
 }
 
-/// Advances the test's clock until the node has evicted all posts from its two-minute Plumtree
-/// broadcast cache.
+/// Advances the test's clock until the node has evicted all posts from its Plumtree broadcast
+/// cache, which keeps them for three minutes.
 fn expire_post_cache(node: &mut Node, now: Instant) {
     for minute in 1..6 {
         node.handle_timeout(now + minute * Duration::from_secs(60));

@@ -71,8 +71,8 @@ fn module_graph() -> BTreeMap<String, BTreeSet<String>> {
     graph
 }
 
-/// Returns the top-level modules that a source file refers to through `crate::` paths, ignoring
-/// comments and the file's test module.
+/// Returns the top-level modules and submodules of `protocol` that a source file refers to through
+/// `crate::` paths, ignoring comments and the file's test module.
 fn used_modules(text: &str) -> Vec<String> {
     let lines: Vec<&str> = text.lines().collect();
     let starts_tests = |pair: &[&str]| {

@@ -91,7 +91,7 @@ pub enum BroadcastAction {
         body: Bytes,
     },
     /// This bot has sent or received a new broadcast message. The overlay watches the gaps between
-    /// these to detect an eclipse attack (N-7).
+    /// received ones to detect an eclipse attack (N-7).
     Activity {
         /// `true` if this bot is the author of the message.
         is_local: bool,

@@ -141,8 +141,8 @@ pub enum PeerError {
     /// P-11).
     #[error("send queue stalled")]
     Stalled,
-    /// The peer sent messages far faster than the link's rate limit allows, which can happen only
-    /// if the host did not pause reading from the stream (rule P-9).
+    /// The peer sent messages far faster than the link's rate limit allows and the host did not
+    /// pause reading (rule P-9), or a bot that is applying to join exceeded its link's byte limit.
     #[error("rate limit exceeded")]
     RateLimitExceeded,
     /// The peer repeatedly failed to forward broadcast messages.

@@ -30,8 +30,8 @@ pub enum AcceptError {
     /// The node has the capability `CLIENT_ONLY`, so its host should not listen for connections.
     #[error("client-only node cannot accept connections")]
     ClientOnly,
-    /// The node already has the maximum number of inbound handshakes in progress,
-    /// [`Limits::max_pending_handshakes`].
+    /// The node has no room for an inbound handshake and none to evict, because
+    /// [`Limits::max_pending_handshakes`] is 0.
     #[error("too many pending handshakes")]
     TooManyHandshakes,
 }

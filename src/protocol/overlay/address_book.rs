@@ -166,7 +166,8 @@ impl AddressBook {
     }
 
     /// Resets the count of failed dials to `peer`, because a link with it has opened. If this bot
-    /// dialled that link, also marks the peer's address as verified.
+    /// dialled that link, also marks the peer's address as verified, unless [`MAX_VERIFIED`]
+    /// addresses already are.
     pub(super) fn mark_connected(&mut self, peer: &BotId, is_outbound: bool) {
         let verified = self
             .entries

@@ -183,8 +183,8 @@ impl Overlay {
         }
     }
 
-    /// Dials as many members as this bot lacks overlay neighbours, and one more if a periodic dial
-    /// for peer discovery is due (N-6.3).
+    /// Dials as many members as this bot lacks overlay neighbours, up to [`MAX_CONCURRENT_DIALS`]
+    /// at a time. If it lacks none, dials one member when peer discovery is due (N-6.3).
     pub(super) fn dial_peers(&mut self) {
         let now = self.now;
         self.discovery.dialling.retain(|(_, until)| now < *until);

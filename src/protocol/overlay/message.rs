@@ -64,8 +64,8 @@ pub enum Role {
     /// The role of a backup parent in the spanning tree (hub mode), which can immediately replace a
     /// failed parent.
     Standby,
-    /// The role of a neighbour in the random mesh (p2p mode). Two linked bots always have this role
-    /// for each other.
+    /// The role of a neighbour in the random mesh (p2p mode). This role is symmetric: mesh
+    /// neighbours have it for each other.
     Mesh,
     /// The role of a bot's parent in the spanning tree (hub mode).
     Parent,
@@ -145,7 +145,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// Returns `true` if two bots' overlay position reports contain the same leader heartbeat and
+    /// Returns `true` if two overlay position reports contain the same leader heartbeat and
     /// spanning tree path. Their free connection capacity may differ.
     pub(super) fn has_same_route(&self, other: &Self) -> bool {
         self.heartbeat == other.heartbeat && self.path == other.path

@@ -96,8 +96,8 @@ impl Overlay {
     /// if this bot has not received some of those messages.
     ///
     /// If messages are missing, an outbound link for peer discovery stays open to fetch them
-    /// (N-6.4), unless this bot has no neighbours yet. Otherwise the peer counts as evidence that
-    /// this bot is not being eclipsed (N-7.1).
+    /// (N-6.4), unless this bot has no neighbours yet. If none are missing, the peer on such a link
+    /// counts as evidence that this bot is not being eclipsed (N-7.1).
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn handle_backlog_announced(
         &mut self,

@@ -327,7 +327,7 @@ impl Overlay {
 
     /// Handles a peer's report of its path in the spanning tree. If the peer is this bot's parent,
     /// updates this bot's own path or leaves the parent. Otherwise considers the peer as a new
-    /// parent (N-3).
+    /// parent or standby parent (N-3).
     fn handle_tree_position(&mut self, index: usize) {
         let local_id = ShortId::from(&self.local_id);
         let state = &self.links[index];

@@ -261,8 +261,8 @@ impl Adversary {
         sent
     }
 
-    /// Makes the simulated adversary encrypt and send an arbitrary link-layer frame. The first byte
-    /// of the plaintext is the frame's type.
+    /// Makes the simulated adversary encrypt and send an arbitrary link-layer record. The first
+    /// byte of the plaintext is the record type.
     ///
     /// Returns `false` if the link is not open.
     pub fn send_record(&mut self, now: Instant, link: LinkId, plaintext: &[u8]) -> bool {

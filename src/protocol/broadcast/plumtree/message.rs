@@ -52,8 +52,8 @@ pub enum PlumtreeMessage {
     /// Plumtree's GRAFT message, which makes the link eager (it carries full messages) and requests
     /// missing messages.
     Graft {
-        /// The link's mode counter, incremented for this switch to eager push, by which the two
-        /// peers order concurrent mode changes.
+        /// The link's mode counter, by which the two peers order concurrent mode changes. The
+        /// sender increments it only if the link was lazy.
         version: ModeVersion,
         /// Ids of the requested messages: at most [`MAX_IDS`], possibly none.
         ids: Vec<MessageId>,

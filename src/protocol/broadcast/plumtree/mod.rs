@@ -45,8 +45,8 @@ const IHAVE_INTERVAL: Duration = Duration::from_millis(50);
 /// If an IHAVE on a lazy link arrives this much earlier than the full message on an eager link, the
 /// lazy link replaces the eager one in the tree (S-10).
 const OPTIMIZATION_THRESHOLD: Duration = Duration::from_millis(50);
-/// Limit in bytes on the messages sent in response to one GRAFT request, against amplification.
-/// Requested messages beyond it are announced again instead (S-3.4).
+/// The response to one GRAFT request stops once it has reached this many bytes, to limit
+/// amplification. The remaining requested messages are announced again instead (S-3.4).
 const MAX_GRAFT_RESPONSE_BYTES: usize = 64 * 1024;
 
 /// Maximum number of recent broadcast message ids that are announced to a newly linked peer

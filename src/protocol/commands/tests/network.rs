@@ -322,7 +322,7 @@ impl CommandSim {
 }
 
 impl History {
-    /// Asserts that each command call meant for a single member ran on at most one simulated bot,
+    /// Asserts that each anycast command call (`CallTarget::Any`) ran on at most one simulated bot,
     /// and that every status reported to a caller was true.
     fn assert_consistent(&self) {
         for (id, target) in &self.targets {

@@ -40,8 +40,9 @@ const INITIATOR_WAIT: Duration = Duration::from_secs(5);
 /// Minimum interval between the sync sessions that one neighbour's Merkle root announcements
 /// trigger.
 const MIN_SESSION_INTERVAL: Duration = Duration::from_secs(5);
-/// Initial backoff after a sync session that neither delivered entries nor made the replicas equal
-/// . It grows exponentially up to [`MAX_SESSION_BACKOFF`].
+/// Base of the backoff after sync sessions that neither delivered entries nor made the replicas
+/// equal. It is doubled for each such session, including the first, up to
+/// [`MAX_SESSION_BACKOFF`].
 const SESSION_BACKOFF: Duration = Duration::from_secs(20);
 const MAX_SESSION_BACKOFF: Duration = Duration::from_secs(3_600);
 /// Time for which a neighbour's Merkle root must differ from the local one before
@@ -128,8 +129,8 @@ impl Replica {
         }
     }
 
-    /// Sends a neighbour the local Merkle root, including even the newest writes. This is for when
-    /// no entries are still in flight to that neighbour.
+    /// Sends a neighbour the local Merkle root at the latest permitted cutoff timestamp. This is
+    /// for when no entries are still in flight to that neighbour.
     pub(super) fn send_status(&mut self, link: LinkId) {
         self.send_status_at(link, self.max_cutoff());
     }

@@ -30,8 +30,8 @@ const MAX_UPLOAD_DEBT: u64 = 10_000;
 /// Maximum number of control messages queued for one neighbour, enough for the Merkle root queries
 /// and reports of 1,000 bots that start at once. Further messages are dropped.
 const MAX_CONTROL_MESSAGES: usize = 2_048;
-/// Size in bytes of the unsent sync responses for a neighbour above which this bot stops serving
-/// that neighbour's requests. Two responses of maximum size fit.
+/// Size in bytes of the unsent sync responses for a neighbour at which this bot stops serving that
+/// neighbour's requests. Two responses of maximum size fit.
 const MAX_RESPONSE_BACKLOG: usize = 32 * 1024;
 /// Maximum number of a neighbour's queued sync requests, twice what an honest initiator has
 /// outstanding.

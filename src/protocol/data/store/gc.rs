@@ -107,7 +107,8 @@ impl EntryStore {
     }
 
     /// Garbage-collects this bot's entries in one namespace by declaring all up to some version
-    /// void. Old entries that are still live are first re-signed with a newer version.
+    /// void. If old live entries prevent that and much garbage has accumulated, re-signs some of
+    /// them with a newer version instead, so that a later call can proceed.
     fn collect_namespace(&mut self, now: UnixMillis, ns: NamespaceId) {
         let own = self.index.by_author(ns, &self.local_id);
         let (needed, garbage): (Vec<&SignedEntry>, Vec<&SignedEntry>) =

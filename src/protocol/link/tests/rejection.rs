@@ -285,8 +285,8 @@ fn add_group_order(signature: &mut [u8; 64]) {
     }
 }
 
-/// Returns the handshake configuration of a simulated impostor, which claims to be `id`, signs with
-/// a different key, and passes each signature through `corrupt`.
+/// Returns the handshake configuration of a simulated attacker, which claims to be `id`, signs with
+/// the key of test bot 1, and passes each signature through `corrupt`.
 fn forging_config(id: [u8; 32], corrupt: fn(&mut [u8; 64])) -> Arc<HandshakeConfig> {
     let community = CommunityId::from_name("test");
     let mut config = HandshakeConfig::new(
