@@ -217,8 +217,8 @@ struct Peer {
     end: MonitoredLink,
     /// Index of the test identity that the simulated peer uses.
     key_index: usize,
-    /// Whether this peer is a legitimate member, with which the node under test may complete a
-    /// handshake.
+    /// Whether the node under test may complete a handshake with this peer, which requires a
+    /// member's key and a matching channel binding.
     member: bool,
     /// Number of the messages received by this peer that the fuzz harness has already checked.
     checked: usize,

@@ -49,9 +49,9 @@ unsafe impl GlobalAlloc for CountingAllocator {
 /// Heap usage in bytes, relative to the start of a measurement.
 #[derive(Clone, Copy)]
 pub(crate) struct HeapUsage {
-    /// The heap bytes that were allocated during the memory measurement and not freed by its end.
+    /// The net growth of the heap during the memory measurement: bytes allocated minus bytes freed.
     pub(crate) live: f64,
-    /// The maximum number of heap bytes in use at any one time during the memory measurement.
+    /// The largest net growth of the heap, in bytes, at any time during the memory measurement.
     pub(crate) peak: f64,
 }
 

@@ -272,8 +272,8 @@ impl Election {
         }
     }
 
-    /// Gives up the leader lease and any renewal in progress. Called after a system suspend, during
-    /// which the monotonic clock may have stopped (G-13).
+    /// Gives up the leader lease and any renewal in progress. Call this when the clocks suggest a
+    /// system suspend, during which the monotonic clock may have stopped (G-13).
     pub fn invalidate_lease(&mut self) {
         if let ElectionRole::Controller {
             round,

@@ -59,8 +59,7 @@ pub(super) struct FriendSession {
     /// The one-time password that the friend must present when it connects to this bot. Each
     /// connection request has a new one.
     pub(super) password: Password,
-    /// The number of wrong one-time passwords that the friend has presented since this bot's latest
-    /// connection request.
+    /// The number of wrong one-time passwords that the friend has presented in this session.
     pub(super) failures: u8,
     /// The one-time password that this bot presents when it connects to the friend.
     peer_password: Option<Password>,

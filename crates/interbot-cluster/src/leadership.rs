@@ -133,8 +133,8 @@ impl Cluster {
         self.send_to_member(&controller, &ack);
     }
 
-    /// Handles a cluster member's ACK message to the controller. The ACK reports which version of
-    /// the member list the sender has stored and, unless `round` is 0, acknowledges that round of
+    /// Handles an ACK message from another cluster member. The ACK reports which version of the
+    /// member list the sender has stored and, unless `round` is 0, acknowledges that round of
     /// leader lease renewal.
     pub(super) fn handle_ack(
         &mut self,
@@ -323,9 +323,9 @@ impl Cluster {
         self.publish_directory(next, votes);
     }
 
-    /// Handles a STALE_TERM message, which reports that a member has reached the newer election
-    /// term `term`. If this bot is the controller or a candidate, it stands for election again in a
-    /// later term.
+    /// Handles a STALE_TERM message, which reports that a member has reached the election term
+    /// `term`. If this bot is the controller or a candidate and is not already past that term, it
+    /// stands for election again in a later term, subject to a rate limit.
     pub(super) fn handle_stale_term(&mut self, term: Term) {
         let now = self.now.instant;
         let Some(membership) = &mut self.membership else {

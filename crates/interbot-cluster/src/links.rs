@@ -201,7 +201,7 @@ impl Cluster {
     /// Decides whether the relay accepts a connection from a bot that wants to join a cluster
     /// (G-4).
     ///
-    /// The limits count recent connection attempts rather than open links, so a few addresses
+    /// The limits count recently accepted connections rather than open links, so a few addresses
     /// cannot crowd out other joining bots by reconnecting quickly.
     fn authorize_join_request(&mut self, ip: IpAddr) -> Result<(LinkPurpose, u16), CloseCode> {
         let now = self.now.instant;

@@ -141,8 +141,8 @@ impl Cluster {
         self.close(link, CloseCode::GoingAway);
     }
 
-    /// Sends the controller on the link `to` a random sample of the other clusters' controllers,
-    /// with their keys and addresses.
+    /// Sends the peer on the link `to` the keys and addresses of a random sample of the other
+    /// cluster controllers that this bot is linked to.
     pub(super) fn send_controllers(&mut self, to: LinkId) {
         let mut known: Vec<_> = self
             .links

@@ -57,8 +57,8 @@ pub(super) enum Expiry<'a> {
     GiveUp(PendingRequest),
 }
 
-/// The outgoing requests that await a reply, by id. Remote peers cannot grow this table, which
-/// holds at most a few dozen requests per followed peer.
+/// The outgoing requests that await a reply, by id. The table holds at most a few dozen requests
+/// per followed peer.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     pub(super) pending: BTreeMap<u32, PendingRequest>,

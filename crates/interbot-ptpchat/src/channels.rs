@@ -112,8 +112,8 @@ impl Channel {
     }
 
     /// Returns the destinations for an announcement of a chat channel's member list. For a closed
-    /// (members-only) channel these are the other members. For an open channel the result is a
-    /// single `None`, which stands for flooding (PT-14).
+    /// (members-only) channel these are the other reachable members. If there are none, or if the
+    /// channel is open, the result is a single `None`, which stands for flooding (PT-14).
     fn recipients(&self, local: &ChatNode) -> Vec<Option<ChatNode>> {
         let others = self
             .reachable_members(local)

@@ -127,8 +127,8 @@ impl Ptpchat {
     }
 
     /// Handles a multi-hop (routed or flooded) message by delivering it locally or forwarding it.
-    /// Acknowledges it to the previous hop unless the failure is temporary, so that a
-    /// retransmission could help (PT-8).
+    /// Acknowledges it to the previous hop, except after a temporary failure that a retransmission
+    /// could overcome (PT-8).
     pub(super) fn handle_routed(
         &mut self,
         via: SocketAddr,

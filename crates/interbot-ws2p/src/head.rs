@@ -175,14 +175,14 @@ fn is_api(api: &str) -> bool {
 /// How strictly received chain tip announcements (HEADs) are validated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HeadValidation {
-    /// Validate chain tip announcements strictly. An announcement carries its content in two
-    /// separately signed formats; both signatures must be valid, and both must name the same public
+    /// Validate chain tip announcements strictly. If an announcement carries its content in two
+    /// separately signed formats, both signatures must be valid, and both must name the same public
     /// key, block and node id.
     #[default]
     Strict,
     /// Validate chain tip announcements (HEADs) only as strictly as Duniter does.
     ///
-    /// An announcement carries its content in two separately signed formats. In this mode the
+    /// An announcement may carry its content in two separately signed formats. In this mode the
     /// signature of the newer format may be invalid, the two may disagree, and an announcement of
     /// an unknown block is accepted when it is received a second time.
     Lax,

@@ -118,8 +118,8 @@ impl HeadTable {
             .map(|(_, entry)| &*entry.head)
     }
 
-    /// Returns whether the host has stored the blockchain block with the number and hash in
-    /// `stamp`. Always returns `true` if the host has not reported any blocks.
+    /// Returns whether `stamp` identifies one of the recent blockchain blocks that the host has
+    /// reported. Always returns `true` if the host has not reported any blocks.
     fn knows_block(&self, stamp: &Blockstamp) -> bool {
         self.blocks.is_empty() || self.blocks.contains(stamp)
     }

@@ -397,8 +397,8 @@ pub enum DisconnectReason {
     /// The peer closed the link with a KO (disconnect) message that gave this reason (WS2P version
     /// 2 only).
     PeerKo(KoReason),
-    /// The peer asked to download the blockchain up to a block that is not in this node's chain, so
-    /// it is on another fork (WS2P version 2 only).
+    /// The peer asked to download the blockchain up to a block that is not in this node's chain,
+    /// for example because it is on another fork (WS2P version 2 only).
     OtherBranch,
     /// The peer attempted a downgrade: it used an older protocol version, or omitted the PKSTL
     /// encryption layer where it was required.

@@ -246,9 +246,9 @@ impl Ws2p {
 
     // Dial rounds.
 
-    /// Starts a periodic round of connection maintenance: forgets peers whose advertised endpoints
-    /// have expired, closes duplicate links, closes one inbound link if the inbound limit is
-    /// reached, and dials a first batch of peers (WS-11).
+    /// Starts a periodic round of connection maintenance: forgets WS2P version 2 peers whose
+    /// advertised endpoints have expired, closes duplicate links, closes one inbound link if the
+    /// inbound limit is reached, and dials a first batch of peers (WS-11).
     pub(super) fn start_dial_round(&mut self) {
         self.deadlines
             .set(Ws2pTimer::DialRound, Some(self.now + DIAL_ROUND_INTERVAL));

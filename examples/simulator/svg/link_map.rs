@@ -307,8 +307,8 @@ fn outage_rect(
     );
 }
 
-/// Draws one row of non-overlapping bars in the link lifetime chart, with markers where the links
-/// closed.
+/// Draws one line of non-overlapping bars in the link lifetime chart. Each bar ends in a cross if
+/// its link closed, or in a wedge if the link is still open.
 fn draw_track(
     out: &mut String,
     lanes: &[String],

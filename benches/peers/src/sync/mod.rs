@@ -85,8 +85,8 @@ fn median_time(repetitions: usize, mut run: impl FnMut()) -> f64 {
     median(std::iter::repeat_with(time).take(repetitions).collect())
 }
 
-/// Flushes the CPU caches by reading 16 MiB, because a real bot does other work between sync
-/// sessions.
+/// Evicts the contents of the CPU core's own caches by reading 16 MiB, because a real bot does
+/// other work between sync sessions.
 fn evict_caches() {
     static OTHER: LazyLock<Vec<u64>> = LazyLock::new(|| (0..2 << 20).collect());
     black_box(OTHER.iter().step_by(8).sum::<u64>());

@@ -203,8 +203,8 @@ fn inner_merkle_node_with_invalid_length_is_rejected() {
     assert_eq!(children(&[0; 33]), None);
 }
 
-/// Builds a test Merkle tree in the shape that some other implementations use: only full groups of
-/// 32 nodes get a parent, and leftover nodes move up a level unchanged.
+/// Builds a test Merkle tree in which only full groups of 32 nodes get a parent, and leftover nodes
+/// move up a level unchanged.
 fn full_groups(nodes: &mut Nodes, count: u32) -> BlogHash {
     let mut level: Vec<BlogHash> = (1..=count)
         .map(|number| put(nodes, numbered(number).to_vec()))

@@ -302,7 +302,8 @@ impl Rendezvous {
     }
 
     /// Postpones the expiry of a peer's listed address and of its name registration. Returns
-    /// `false` if the rendezvous server does not list the address for the peer `name`.
+    /// `false` if the rendezvous server does not list the address, or if `name` is given and the
+    /// address is listed for another peer.
     fn refresh(&mut self, now: Instant, address: SocketAddr, name: Option<&BlogName>) -> bool {
         let Some(listing) = self
             .listings
