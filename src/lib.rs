@@ -228,6 +228,8 @@ pub mod wire;
 #[allow(dead_code, unreachable_pub, unused_imports)]
 mod wire;
 
+/// The `bytes` crate, whose types appear in this API.
+pub use bytes;
 pub use identity::{BotId, CommunityId, IdError, Identity};
 pub use ids::LinkId;
 pub use node::{
@@ -303,6 +305,64 @@ pub mod heads {
 /// exchanges AEAD-protected messages and keepalives. A [`Node`] manages its links itself. Use
 /// `Link` directly to carry a protocol of your own. Rules L-n of the
 /// [specification](manual::protocol) define the protocol.
+///
+/// A link performs no I/O. Pass received bytes to [`step`](link::Link::step), write the result of
+/// [`take_output`](link::Link::take_output) to the stream, and call
+/// [`handle_timeout`](link::Link::handle_timeout) at [`wake_at`](link::Link::wake_at).
+///
+/// # Examples
+///
+/// ```
+/// use std::sync::Arc;
+///
+/// use interbot::crypto::RustCrypto;
+/// use interbot::link::{
+///     ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
+/// };
+/// use interbot::{ChannelBinding, CommunityId, Identity, Instant};
+///
+/// // Fixed seeds keep the example short. Real seeds must be random and secret.
+/// let community = CommunityId::from_name("example");
+/// let config = |seed| {
+///     let identity = Identity::from_seed([seed; 32]);
+///     let params = PeerParams::default();
+///     HandshakeConfig::new(Arc::new(RustCrypto), &identity, community, true, params)
+/// };
+/// let (ann, bob) = (Arc::new(config(1)?), Arc::new(config(2)?));
+/// let now = Instant::ZERO;
+/// let timeouts = LinkTimeouts::default();
+///
+/// let mut client = Link::dial(
+///     ann,
+///     now,
+///     [3; 32],
+///     ChannelBinding::None,
+///     LinkKind::Member,
+///     bob.id(),
+///     &mut ChallengeCache::default(),
+///     timeouts,
+/// );
+/// let mut server = Link::accept(bob, now, [4; 32], ChannelBinding::None, timeouts);
+///
+/// // First round trip: CONNECT and CONNECT+ACK.
+/// let connect = client.take_output();
+/// assert_eq!(server.step(now, &mut &connect[..]), LinkStep::ConnectReceived);
+/// server.send_connect_ack()?;
+/// let connect_ack = server.take_output();
+/// assert_eq!(client.step(now, &mut &connect_ack[..]), LinkStep::NeedMore);
+///
+/// // Second round trip: ACK and OK. A real server checks `server.peer()` before it admits.
+/// let ack = client.take_output();
+/// assert_eq!(server.step(now, &mut &ack[..]), LinkStep::PeerAuthenticated);
+/// server.admit(now);
+/// let ok = server.take_output();
+/// assert_eq!(client.step(now, &mut &ok[..]), LinkStep::Open);
+///
+/// assert!(client.send(now, b"hello"));
+/// let record = client.take_output();
+/// assert_eq!(server.step(now, &mut &record[..]), LinkStep::Message("hello".into()));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub mod link {
     pub use crate::protocol::link::{
         AuthenticatedPeer, Capabilities, ChallengeCache, ChannelBinding, CloseCode, CloseReason,
@@ -397,11 +457,13 @@ pub mod merkle {
     //!
     //! # Examples
     //!
+    //! The application chooses how to hash keys and entries. This example uses the `blake3` crate.
+    //!
     //! This store sends each 72-byte [`TreeEntry`] as its own payload. A real store sends the
     //! application's data, and computes the tree entry from it on receipt.
     //!
     //! ```
-    //! use bytes::Bytes;
+    //! use interbot::bytes::Bytes;
     //! use interbot::merkle::{
     //!     EntryHash, EntryVersion, ReceivedEntry, SyncInitiator, SyncOutcome, SyncStore, Tree,
     //!     TreeEntry, TreeKey, respond,

@@ -9,60 +9,7 @@
 //! The entry point is [`Link`]. It performs no I/O: pass received bytes to [`Link::step`], write
 //! the result of [`Link::take_output`] to the stream, and call [`Link::handle_timeout`] at
 //! [`Link::wake_at`].
-//!
-//! # Examples
-//!
-//! ```
-//! use std::sync::Arc;
-//!
-//! use interbot::crypto::RustCrypto;
-//! use interbot::link::{
-//!     ChallengeCache, HandshakeConfig, Link, LinkKind, LinkStep, LinkTimeouts, PeerParams,
-//! };
-//! use interbot::{ChannelBinding, CommunityId, Identity, Instant};
-//!
-//! // Fixed seeds keep the example short. Real seeds must be random and secret.
-//! let community = CommunityId::from_name("example");
-//! let config = |seed| {
-//!     let identity = Identity::from_seed([seed; 32]);
-//!     let params = PeerParams::default();
-//!     HandshakeConfig::new(Arc::new(RustCrypto), &identity, community, true, params)
-//! };
-//! let (ann, bob) = (Arc::new(config(1)?), Arc::new(config(2)?));
-//! let now = Instant::ZERO;
-//! let timeouts = LinkTimeouts::default();
-//!
-//! let mut client = Link::dial(
-//!     ann,
-//!     now,
-//!     [3; 32],
-//!     ChannelBinding::None,
-//!     LinkKind::Member,
-//!     bob.id(),
-//!     &mut ChallengeCache::default(),
-//!     timeouts,
-//! );
-//! let mut server = Link::accept(bob, now, [4; 32], ChannelBinding::None, timeouts);
-//!
-//! // First round trip: CONNECT and CONNECT+ACK.
-//! let connect = client.take_output();
-//! assert_eq!(server.step(now, &mut &connect[..]), LinkStep::ConnectReceived);
-//! server.send_connect_ack()?;
-//! let connect_ack = server.take_output();
-//! assert_eq!(client.step(now, &mut &connect_ack[..]), LinkStep::NeedMore);
-//!
-//! // Second round trip: ACK and OK. A real server checks `server.peer()` before it admits.
-//! let ack = client.take_output();
-//! assert_eq!(server.step(now, &mut &ack[..]), LinkStep::PeerAuthenticated);
-//! server.admit(now);
-//! let ok = server.take_output();
-//! assert_eq!(client.step(now, &mut &ok[..]), LinkStep::Open);
-//!
-//! assert!(client.send(now, b"hello"));
-//! let record = client.take_output();
-//! assert_eq!(server.step(now, &mut &record[..]), LinkStep::Message("hello".into()));
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
+//! The public module [`link`](crate::link) has an example.
 
 mod challenge_cache;
 mod close;
