@@ -276,7 +276,7 @@ impl Report {
         )?;
         writeln!(
             out,
-            "latency p50 {:.2} ms, p99 {:.2} ms; {:.1} sealed bytes per post and bot",
+            "latency p50 {:.2} ms, p99 {:.2} ms; {:.1} encrypted bytes per post and bot",
             quantile(&self.latencies_us, 0.50),
             quantile(&self.latencies_us, 0.99),
             self.bytes_per_post_per_bot()

@@ -81,7 +81,7 @@ impl fmt::Display for TreeShape {
         let last = count - 1;
         write!(
             f,
-            "{count} bots on loopback: a tree {deepest} deep, #{} reads the feed, #{last} is client-only",
+            "{count} bots on loopback: a tree {deepest} deep, #{} publishes, #{last} is client-only",
             self.author
         )
     }

@@ -109,6 +109,9 @@ pub enum SyncState {
     Confirming,
     /// Reachable members have confirmed the local Merkle root. Neighbours now push new entries as
     /// they are written.
+    ///
+    /// Roots are compared as of a recent cutoff, so the confirmation does not cover the very
+    /// latest writes. All members must declare the same namespaces, or their replicas differ.
     Synchronised {
         /// Number of other members that reported the same Merkle root as this bot.
         ///
