@@ -60,7 +60,7 @@ fn reference_encoding(entry: &SignedEntry) -> Vec<u8> {
     }
     match value {
         Some(Value::Inline(bytes)) => {
-            out.push(bytes.len() as u8);
+            out.extend((bytes.len() as u16).to_be_bytes());
             out.extend(bytes);
         }
         Some(Value::Blob { length, hash }) => {

@@ -121,7 +121,7 @@ enum Step {
 /// Generates the value bytes for a fuzzed key-value entry. The possible lengths test the size
 /// limits for inline values, for one fragment and for a whole value.
 fn value(spec: &EntrySpec) -> Bytes {
-    let length = [0, 5, 32, 33, 500, 16_128, 20_000, 65_024][usize::from(spec.value % 8)];
+    let length = [0, 5, 1_024, 1_025, 5_000, 16_128, 20_000, 65_024][usize::from(spec.value % 8)];
     vec![spec.value; length].into()
 }
 
@@ -173,7 +173,7 @@ impl EntrySpec {
     fn encode(&self) -> Bytes {
         let (author, value) = (signing_key(self.author), value(self));
         let flags = [0, 0, 0, 1][usize::from(self.kind % 4)];
-        let is_inline = flags == 0 && value.len() <= 32;
+        let is_inline = flags == 0 && value.len() <= 1_024;
         let mut out = vec![flags | if is_inline { 2 } else { 0 }];
         out.extend(id(author).as_bytes());
         out.extend([version(self.time).0.to_be_bytes(); 2].concat());
@@ -181,7 +181,7 @@ impl EntrySpec {
         out.extend(b"\x05notes");
         out.extend([1, b'a' + self.key % 26]);
         if is_inline {
-            out.push(value.len() as u8);
+            out.extend((value.len() as u16).to_be_bytes());
             out.extend(&value);
         } else if flags == 0 {
             out.extend((value.len() as u32).to_be_bytes());
@@ -408,7 +408,7 @@ impl Harness {
             }
             Step::Entry { spec, with_blob } => {
                 let value = value(&spec);
-                let value = if with_blob && (33..16_000).contains(&value.len()) {
+                let value = if with_blob && (1_025..15_000).contains(&value.len()) {
                     value
                 } else {
                     Bytes::new()

@@ -125,7 +125,7 @@ pub enum ScheduleStep {
         bot: usize,
         /// The key to write in the replicated store.
         key: DataKey,
-        /// Size in bytes of the value to write to the replicated store. Values over 32 bytes are
+        /// Size in bytes of the value to write to the replicated store. Values over 1 KiB are
         /// stored and transferred separately, as blobs.
         bytes: usize,
     },

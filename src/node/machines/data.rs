@@ -127,7 +127,7 @@ impl Node {
         self.settle(now);
     }
 
-    /// Requests the contents of a blob: a value of more than 32 bytes, which the replicated store
+    /// Requests the contents of a blob: a value of more than 1 KiB, which the replicated store
     /// refers to by its hash.
     ///
     /// The blob is read from storage or fetched from a neighbour, and arrives as

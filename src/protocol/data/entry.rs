@@ -17,15 +17,13 @@ use crate::wire::{DecodeError, FixedReader};
 const MAX_NAMESPACE_LEN: usize = 32;
 /// Maximum length of a key in the replicated key-value store, in bytes.
 pub const MAX_KEY_LEN: usize = 128;
-/// Maximum length in bytes of a value that is stored inline in its signed entry. It equals the
-/// length of the hash that would replace the value.
-pub const MAX_INLINE_LEN: usize = 32;
+/// Maximum length in bytes of a value that is stored inline in its signed entry (1 KiB).
+///
+/// Inline values are held in memory. Longer ones are blobs, which are read from storage on demand.
+pub const MAX_INLINE_LEN: usize = 1024;
 /// Maximum length of a value in the replicated key-value store, in bytes (65,024). A value and its
 /// signed entry together fit in 64 KiB.
 pub const MAX_VALUE_LEN: usize = 64 * 1024 - 512;
-/// Maximum length of an encoded [`SignedEntry`], in bytes.
-const MAX_ENTRY_LEN: usize =
-    FIXED_FIELDS_LEN + 2 + MAX_NAMESPACE_LEN + MAX_KEY_LEN + 4 + 32 + SIGNATURE_LEN;
 
 /// Total length in bytes of the fixed-size fields of an encoded key-value entry: `flags`, `author`,
 /// `version`, `since` and `expiry`.
@@ -39,9 +37,9 @@ const FLAG_INLINE: u8 = 2;
 /// The value of an entry: either the bytes themselves, or a reference to a blob.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Value {
-    /// A value of at most 32 bytes, stored inside the signed entry.
+    /// A value of at most 1,024 bytes, stored inside the signed entry.
     Inline(Bytes),
-    /// A value of 33 to 65,024 bytes, which is stored and transferred separately from its entry.
+    /// A value of 1,025 to 65,024 bytes, which is stored and transferred separately from its entry.
     Blob {
         /// Length of the blob in bytes.
         length: u32,
@@ -52,7 +50,7 @@ pub enum Value {
 
 impl Value {
     /// Converts `bytes` to the form in which a key-value entry holds a value: the bytes themselves
-    /// if there are at most 32, and otherwise their hash and length.
+    /// if there are at most 1,024, and otherwise their hash and length.
     ///
     /// Returns `None` if `bytes` is longer than [`MAX_VALUE_LEN`].
     #[must_use]
@@ -87,6 +85,23 @@ impl Value {
             Self::Blob { hash, .. } => *hash,
         }
     }
+
+    /// Returns the hash and the declared length of the blob, or `None` if the value is inline.
+    pub(super) const fn blob(&self) -> Option<BlobRef> {
+        match *self {
+            Self::Inline(_) => None,
+            Self::Blob { length, hash } => Some(BlobRef { hash, length }),
+        }
+    }
+}
+
+/// An entry's reference to a blob. Entries can declare different lengths for one hash, of which at
+/// most one is true.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct BlobRef {
+    pub(super) hash: ValueHash,
+    /// Length of the blob in bytes, as declared by the entry's author.
+    pub(super) length: u32,
 }
 
 /// The fields of a key-value write before its author signs it.
@@ -107,7 +122,7 @@ pub(crate) struct UnsignedEntry<'a> {
 impl UnsignedEntry<'_> {
     /// Encodes the key-value entry and signs it for `community`.
     pub(crate) fn sign(&self, community: &CommunityId, signer: &dyn Signer) -> SignedEntry {
-        let mut out = Vec::with_capacity(MAX_ENTRY_LEN);
+        let mut out = Vec::new();
         let flags = match self.value {
             Some(Value::Inline(_)) => FLAG_INLINE,
             Some(Value::Blob { .. }) => FLAG_BLOB,
@@ -124,7 +139,7 @@ impl UnsignedEntry<'_> {
         }
         match self.value {
             Some(Value::Inline(bytes)) => {
-                out.push(u8::try_from(bytes.len()).unwrap_or(u8::MAX));
+                out.extend(u16::try_from(bytes.len()).unwrap_or(u16::MAX).to_be_bytes());
                 out.extend(bytes);
             }
             Some(Value::Blob { length, hash }) => {
@@ -144,7 +159,7 @@ const ENTRY_DOMAIN: &[u8] = b"interbot entry 1\0";
 
 /// One write or deletion of a key, signed by its author.
 ///
-/// The entry is held in its canonical encoding of 125 to 319 bytes (rule E-1 of the
+/// The entry is held in its canonical encoding of 125 to 1,309 bytes (rule E-1 of the
 /// [specification](crate::manual::data)). Decoding does not check the signature; use
 /// [`verify`](Self::verify) for that.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -200,7 +215,7 @@ impl SignedEntry {
                 }
             }
             FLAG_INLINE => {
-                let length = r.u8()?.into();
+                let length = r.u16()?.into();
                 r.bytes(length)?;
                 if length > MAX_INLINE_LEN {
                     return Err(DecodeError);
@@ -285,9 +300,19 @@ impl SignedEntry {
                 })
             }
             FLAG_INLINE => Some(Value::Inline(Bytes::copy_from_slice(
-                &rest[1..rest.len() - SIGNATURE_LEN],
+                &rest[2..rest.len() - SIGNATURE_LEN],
             ))),
             _ => None,
+        }
+    }
+
+    /// Returns the hash and the declared length of the entry's blob, or `None` if the entry has an
+    /// inline value or is a tombstone.
+    pub(super) fn blob(&self) -> Option<BlobRef> {
+        if self.0[0] == FLAG_BLOB {
+            self.value()?.blob()
+        } else {
+            None
         }
     }
 

@@ -10,6 +10,7 @@
 //!
 //! Rules E-1 to E-10 of the [specification](crate::manual::data) define the behaviour.
 
+mod blob_refs;
 mod deferred;
 mod events;
 mod gc;
@@ -32,12 +33,13 @@ pub use events::{
     MergeOutcome, Provenance, ResolvedValue, StoreAction, StoreEvent, ValueSource, WriteError,
 };
 
+use self::blob_refs::BlobRefs;
 use self::deferred::{DeferredEntries, DeferredEntry, deferred_id};
 use self::index::EntryIndex;
 use self::undo_log::UndoLog;
 use super::clock::{VERSION_LIMIT, is_future};
 use super::entry::{SignedEntry, TreeKeyHasher, Value};
-use super::ids::{EntryVersion, TreeKey};
+use super::ids::{EntryVersion, TreeKey, ValueHash};
 use super::namespace::{
     AuthorStatus, FLOOR_NAMESPACE, LocalPolicy, Members, NamespaceId, Namespaces,
 };
@@ -82,6 +84,7 @@ pub struct EntryStore {
     /// Time up to which the application has been notified of expired key-value entries, by
     /// [`StoreEvent::Expired`].
     expired_until: UnixMillis,
+    pub(super) blob_refs: BlobRefs,
     outbox: VecDeque<StoreAction>,
 }
 
@@ -112,6 +115,7 @@ impl EntryStore {
             write_windows: BTreeMap::new(),
             last_gc: UnixMillis(0),
             expired_until: UnixMillis(0),
+            blob_refs: BlobRefs::default(),
             outbox: VecDeque::new(),
         }
     }
@@ -145,6 +149,65 @@ impl EntryStore {
     /// if the namespace is not declared.
     pub(crate) fn set_local_policy(&mut self, namespace: &str, policy: LocalPolicy) {
         self.index.namespaces.set_local_policy(namespace, policy);
+    }
+
+    /// Returns `false` if [`merge`](Self::merge) would retain nothing of `signed`, so that its blob
+    /// need not be fetched. Does not verify the signature.
+    pub(super) fn would_keep(&mut self, now: UnixMillis, signed: &SignedEntry) -> bool {
+        let Some(ns) = self.validate(signed) else {
+            return false;
+        };
+        let entry = self.tree_entry(signed);
+        let old = self.tree.get(&entry.key);
+        if old.is_some_and(|old| (old.version, old.hash) >= (entry.version, entry.hash))
+            || self.is_below_floor(ns, &signed.author(), entry.version)
+        {
+            return false;
+        }
+        if is_future(now, entry.version) {
+            let id = deferred_id(signed, entry.hash);
+            return !self.deferred.contains(&id) && self.deferred.has_room(&id);
+        }
+        old.is_some() || self.fits_quota(ns, &entry.key, &signed.author())
+    }
+
+    /// Forgets the entries and overrides that refer to a blob for which `is_lost` returns `true`,
+    /// so that no read returns a value that storage has lost.
+    ///
+    /// Returns the entries that were removed from the Merkle tree.
+    pub(super) fn discard_blobs(
+        &mut self,
+        is_lost: impl Fn(&ValueHash) -> bool,
+    ) -> Vec<SignedEntry> {
+        let has_lost_blob =
+            |signed: &SignedEntry| signed.blob().is_some_and(|blob| is_lost(&blob.hash));
+        let deferred = self
+            .deferred
+            .iter()
+            .filter(|(_, deferred)| has_lost_blob(&deferred.signed));
+        for id in deferred.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.remove_deferred(&id);
+        }
+        let overrides = self.overrides.iter().filter(|(_, value)| {
+            value
+                .as_ref()
+                .and_then(Value::blob)
+                .is_some_and(|blob| is_lost(&blob.hash))
+        });
+        for key in overrides.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.overrides.remove(&key);
+            self.persist_override(&key, None);
+        }
+        let entries: Vec<SignedEntry> = self
+            .index
+            .iter()
+            .filter(|signed| has_lost_blob(signed))
+            .cloned()
+            .collect();
+        for signed in &entries {
+            self.remove(&self.index.hasher.tree_key_of(signed), None);
+        }
+        entries
     }
 
     /// Validates an entry received from a peer, and inserts it if it is new.

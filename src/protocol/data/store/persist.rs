@@ -33,6 +33,10 @@ fn storage_key(prefix: &str, hash: &[u8; 32]) -> Bytes {
     storage::item_key(prefix, &hash[..24])
 }
 
+fn blob_hash(signed: &SignedEntry) -> Option<ValueHash> {
+    signed.blob().map(|blob| blob.hash)
+}
+
 impl EntryStore {
     /// Rebuilds a store from the items written through [`StoreAction::Persist`].
     ///
@@ -65,8 +69,9 @@ impl EntryStore {
                 DEFERRED_PREFIX => store.restore_deferred(FixedReader::new(&body)),
                 _ => store.restore_override(FixedReader::new(&body)),
             });
-            if result.is_err() {
-                corrupted.push(String::from_utf8_lossy(&key).into_owned());
+            match result {
+                Ok(blob) => store.blob_refs.set(&key, blob),
+                Err(DecodeError) => corrupted.push(String::from_utf8_lossy(&key).into_owned()),
             }
         }
         store.tree = Tree::build(super::sketch_seed(&community), entries);
@@ -79,28 +84,33 @@ impl EntryStore {
         (store, corrupted)
     }
 
+    /// Restores an entry from its storage item, and returns the hash of its blob, if any.
     fn restore_entry(
         &mut self,
         r: FixedReader<'_>,
         entries: &mut Vec<TreeEntry>,
-    ) -> Result<(), DecodeError> {
+    ) -> Result<Option<ValueHash>, DecodeError> {
         let signed = SignedEntry::decode(Bytes::copy_from_slice(r.rest()))?;
+        let blob = blob_hash(&signed);
         // Skip the entry but keep its item, because the namespace may be declared again.
         let Some(ns) = self.index.namespaces.find(signed.namespace()) else {
-            return Ok(());
+            return Ok(blob);
         };
         let entry = self.tree_entry(&signed);
         let newest = &mut self.newest[usize::from(signed.author() != self.local_id)];
         *newest = (*newest).max(entry.version);
         self.index.insert(&entry.key, ns, &signed);
         entries.push(entry);
-        Ok(())
+        Ok(blob)
     }
 
-    fn restore_deferred(&mut self, mut r: FixedReader<'_>) -> Result<(), DecodeError> {
+    fn restore_deferred(
+        &mut self,
+        mut r: FixedReader<'_>,
+    ) -> Result<Option<ValueHash>, DecodeError> {
         let is_superseded = r.bool()?;
         let signed = SignedEntry::decode(Bytes::copy_from_slice(r.rest()))?;
-        let hash = signed.hash(&self.community);
+        let (hash, blob) = (signed.hash(&self.community), blob_hash(&signed));
         self.deferred.insert(
             deferred_id(&signed, hash),
             DeferredEntry {
@@ -108,7 +118,7 @@ impl EntryStore {
                 is_superseded,
             },
         );
-        Ok(())
+        Ok(blob)
     }
 
     /// Drops held-back future-dated entries that are already in the Merkle tree. A crash while such
@@ -130,7 +140,10 @@ impl EntryStore {
         }
     }
 
-    fn restore_override(&mut self, mut r: FixedReader<'_>) -> Result<(), DecodeError> {
+    fn restore_override(
+        &mut self,
+        mut r: FixedReader<'_>,
+    ) -> Result<Option<ValueHash>, DecodeError> {
         let text = |r: &mut FixedReader<'_>| {
             let length = r.u8()?.into();
             core::str::from_utf8(r.bytes(length)?)
@@ -151,18 +164,22 @@ impl EntryStore {
                 hash: ValueHash(*r.array()?),
             }),
         };
+        let blob = value.as_ref().and_then(Value::blob).map(|blob| blob.hash);
         if let Some(ns) = self.index.namespaces.find(&namespace) {
             self.overrides.insert((ns, key, author), value);
         }
-        Ok(())
+        Ok(blob)
     }
 
-    fn persist(&mut self, key: Bytes, body: &[u8]) {
+    /// Writes a storage item, which keeps the blob `blob` from being deleted.
+    fn persist(&mut self, key: Bytes, body: &[u8], blob: Option<ValueHash>) {
+        self.blob_refs.set(&key, blob);
         let value = storage::encode_item(&self.local_id, &key, body);
         self.outbox.push_back(StoreAction::Persist { key, value });
     }
 
     fn unpersist(&mut self, key: Bytes) {
+        self.blob_refs.set(&key, None);
         self.outbox.push_back(StoreAction::Persist {
             key,
             value: Bytes::new(),
@@ -170,7 +187,11 @@ impl EntryStore {
     }
 
     pub(super) fn persist_entry(&mut self, tree_key: &TreeKey, signed: &SignedEntry) {
-        self.persist(storage_key(ENTRY_PREFIX, &tree_key.0), signed.bytes());
+        self.persist(
+            storage_key(ENTRY_PREFIX, &tree_key.0),
+            signed.bytes(),
+            blob_hash(signed),
+        );
     }
 
     pub(super) fn unpersist_entry(&mut self, tree_key: &TreeKey) {
@@ -183,7 +204,11 @@ impl EntryStore {
             &deferred.signed.bytes()[..],
         ]
         .concat();
-        self.persist(storage_key(DEFERRED_PREFIX, &hash.0), &body);
+        self.persist(
+            storage_key(DEFERRED_PREFIX, &hash.0),
+            &body,
+            blob_hash(&deferred.signed),
+        );
     }
 
     pub(super) fn unpersist_deferred(&mut self, (_, _, hash): &DeferredId) {
@@ -223,6 +248,7 @@ impl EntryStore {
                 body.extend(hash.0);
             }
         }
-        self.persist(item_key, &body);
+        let blob = value.and_then(|value| value.as_ref()?.blob());
+        self.persist(item_key, &body, blob.map(|blob| blob.hash));
     }
 }

@@ -338,8 +338,8 @@ impl EntryStore {
     }
 }
 
-/// Checks the size of a value to be written: at most 32 bytes if it is embedded in its entry, and
-/// 33 to 65,024 bytes if it is a separate blob.
+/// Checks the size of a value to be written: at most 1,024 bytes if it is embedded in its entry,
+/// and 1,025 to 65,024 bytes if it is a separate blob.
 pub(super) fn check_value(value: &Value) -> Result<(), WriteError> {
     let is_valid = match value {
         Value::Inline(bytes) => bytes.len() <= MAX_INLINE_LEN,

@@ -39,8 +39,8 @@ fn blobs_of_every_length_replicate_by_push_and_by_sync() {
     sim.connect_tree(0..5, 1);
     sim.run_until_synced(&[0, 1, 2, 3, 4], 60 * SECOND);
     let lengths = [
-        32,
-        33,
+        1_024,
+        1_025,
         15_000,
         16_100,
         16_128,
@@ -104,15 +104,15 @@ fn bot_relays_but_does_not_store_blobs_of_namespace_it_ignores() {
 #[test]
 fn unreferenced_blobs_are_deleted_from_storage() {
     let mut sim = ReplicaSim::new(1, 3);
-    let version = |round: usize| blob(round as u8, 100 + round);
+    let version = |round: usize| blob(round as u8, 2_000 + round);
     for round in 0..1_000 {
         sim.put(0, "key", version(round));
-        sim.put(0, "other", blob(7, 1_000));
+        sim.put(0, "other", blob(7, 1_500));
     }
     sim.run_for(SECOND);
     let items = sim.net.disk(0).items.len();
     assert!(items < 120, "{items} storage items");
-    assert!(has_blob(&sim, 0, &blob(7, 1_000)));
+    assert!(has_blob(&sim, 0, &blob(7, 1_500)));
     assert!(has_blob(&sim, 0, &version(999)));
 
     // A restart deletes the remaining unreferenced blobs.

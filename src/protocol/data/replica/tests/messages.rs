@@ -72,7 +72,7 @@ fn signed_entry(seed: u8, version: u64, key: &str, value: &[u8]) -> SignedEntry 
 const VERSION: u64 = WALL << 16 | 1;
 /// A test value that is too long to be embedded in its key-value entry, and is therefore stored as
 /// a separate blob.
-const BLOB: &[u8] = &[7; 40];
+const BLOB: &[u8] = &[7; 1_025];
 
 fn inline_entry() -> SignedEntry {
     signed_entry(1, VERSION, "key", b"text")

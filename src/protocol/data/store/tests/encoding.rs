@@ -90,12 +90,12 @@ fn any_bit_flip_invalidates_entry() {
 #[test]
 fn short_value_is_stored_inline_and_long_value_as_blob() {
     assert_eq!(
-        Value::from_bytes(&[7; 32]),
-        Some(Value::Inline(Bytes::from_static(&[7; 32])))
+        Value::from_bytes(&[7; 1_024]),
+        Some(Value::Inline(Bytes::from_static(&[7; 1_024])))
     );
-    let long = Value::from_bytes(&[7; 33]).expect("within the limit");
-    assert!(matches!(long, Value::Blob { length: 33, .. }));
-    assert_eq!(long.hash().0, *blake3::hash(&[7; 33]).as_bytes());
+    let long = Value::from_bytes(&[7; 1_025]).expect("within the limit");
+    assert!(matches!(long, Value::Blob { length: 1_025, .. }));
+    assert_eq!(long.hash().0, *blake3::hash(&[7; 1_025]).as_bytes());
     assert!(
         Value::from_bytes(&[7; crate::protocol::data::MAX_VALUE_LEN]).is_some()
             && Value::from_bytes(&[7; crate::protocol::data::MAX_VALUE_LEN + 1]).is_none()

@@ -146,7 +146,7 @@ fn failed_write_leaves_store_unchanged() {
         (
             "notes",
             "key",
-            inline(&"x".repeat(33)),
+            inline(&"x".repeat(1_025)),
             None,
             WriteError::ValueTooLarge,
         ),
@@ -168,33 +168,6 @@ fn failed_write_leaves_store_unchanged() {
         Err(WriteError::NotAMember)
     );
     assert_eq!((store.len(), drain(&mut store)), (0, Vec::new()));
-}
-
-#[test]
-fn blobs_are_not_fetched_once_author_exceeds_twice_byte_quota() {
-    let mut store = store(1);
-    let value = |byte: u8, length| {
-        Some(Value::from_bytes(&alloc::vec![byte; length]).expect("length is within the limit"))
-    };
-    let some = signed_at(2, T0, "notes", "some", &value(1, 500));
-    let more = signed_at(2, T0, "notes", "more", &value(2, 300));
-    assert_eq!(store.merge(T0, &some), MergeOutcome::New);
-    assert!(store.wants_blob(&some));
-    assert_eq!(store.merge(T0, &more), MergeOutcome::New);
-    assert!(store.wants_blob(&some), "800 bytes");
-    assert_eq!(
-        store.merge(T0, &signed_at(2, T0, "notes", "one", &some_inline("x"))),
-        MergeOutcome::New
-    );
-    assert!(
-        !store.wants_blob(&some) && !store.wants_blob(&more),
-        "801 bytes"
-    );
-    let honest = signed_at(3, T0, "notes", "some", &value(3, 100));
-    assert_eq!(store.merge(T0, &honest), MergeOutcome::New);
-    assert!(store.wants_blob(&honest));
-    store.set_local_policy("notes", LocalPolicy::Ignore);
-    assert!(!store.wants_blob(&honest));
 }
 
 #[test]

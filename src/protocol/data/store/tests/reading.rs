@@ -270,7 +270,7 @@ fn local_override_hides_replicated_value() {
         Err(WriteError::InvalidKey)
     );
     assert_eq!(
-        store.set_override("topics", None, "x", Some(inline(&"x".repeat(33)))),
+        store.set_override("topics", None, "x", Some(inline(&"x".repeat(1_025)))),
         Err(WriteError::ValueTooLarge)
     );
 }

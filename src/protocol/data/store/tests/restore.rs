@@ -90,7 +90,7 @@ fn populated_store() -> (EntryStore, StoreDisk) {
             "notes",
             Some(&id(2)),
             "key",
-            Some(Value::from_bytes(&[7; 40]).expect("length is within the limit")),
+            Some(Value::from_bytes(&[7; 2_000]).expect("length is within the limit")),
         )
         .expect("arguments are valid");
     store

@@ -59,9 +59,12 @@ fn entries() -> Vec<(&'static str, SignedEntry)> {
         ),
         (
             "longest inline value",
-            sign(2, EntryVersion(0), None, ["a", "b"], &value(32)),
+            sign(2, EntryVersion(0), None, ["a", "b"], &value(1_024)),
         ),
-        ("shortest blob", sign(2, version, expiry, names, &value(33))),
+        (
+            "shortest blob",
+            sign(2, version, expiry, names, &value(1_025)),
+        ),
         (
             "all fields at their maximum",
             sign(
@@ -144,7 +147,7 @@ fn invalid_entries() -> Vec<Json> {
         let lengths = [namespace, key]
             .map(|name| u8::try_from(name.len()).expect("length is within the limit"));
         let names = [&lengths[..1], namespace, &lengths[1..], key].concat();
-        signed(&[&unsigned(&short)[..57], &names, &[0][..]].concat())
+        signed(&[&unsigned(&short)[..57], &names, &[0, 0][..]].concat())
     };
     assert!(SignedEntry::decode(named(b"notes", b"key").into()).is_ok());
     let mut last = short.clone();
@@ -183,14 +186,17 @@ fn invalid_entries() -> Vec<Json> {
             "tombstone with value",
             signed(&[unsigned(&deleted), [0].into()].concat()),
         ),
-        ("blob of 32 bytes", with(&blob, 67, &32_u32.to_be_bytes())),
+        (
+            "blob of 1,024 bytes",
+            with(&blob, 67, &1_024_u32.to_be_bytes()),
+        ),
         (
             "blob of 65,025 bytes",
             with(&blob, 67, &65_025_u32.to_be_bytes()),
         ),
         (
-            "inline value of 33 bytes",
-            signed(&[&unsigned(&short)[..67], &[33], &[7; 33][..]].concat()),
+            "inline value of 1,025 bytes",
+            signed(&[&unsigned(&short)[..67], &[4, 1], &[7; 1_025][..]].concat()),
         ),
         ("empty namespace", named(b"", b"key")),
         ("a namespace of 33 bytes", named(&[b'a'; 33], b"key")),

@@ -1,0 +1,60 @@
+//! Reference counts of blobs, the values that are stored outside their entries.
+//!
+//! The counts are kept per storage item, so they cover everything that survives a restart, whether
+//! or not it is in the Merkle tree.
+
+use alloc::collections::btree_map::Entry;
+use alloc::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use crate::protocol::data::ValueHash;
+
+/// The blobs to which the storage items of an entry store refer.
+#[derive(Debug, Default)]
+pub(crate) struct BlobRefs {
+    by_item: BTreeMap<Bytes, ValueHash>,
+    counts: BTreeMap<ValueHash, usize>,
+    /// Blobs that have lost their last reference, and that the caller has not been told about.
+    released: BTreeSet<ValueHash>,
+}
+
+impl BlobRefs {
+    /// Sets the blob to which the storage item `key` refers. Pass `None` if the item was deleted or
+    /// has no blob.
+    pub(super) fn set(&mut self, key: &Bytes, blob: Option<ValueHash>) {
+        let old = match blob {
+            Some(hash) => {
+                *self.counts.entry(hash).or_default() += 1;
+                self.released.remove(&hash);
+                // Copy the key, so that it does not keep a larger buffer alive.
+                self.by_item.insert(Bytes::copy_from_slice(key), hash)
+            }
+            None => self.by_item.remove(key),
+        };
+        if let Some(old) = old
+            && let Entry::Occupied(mut count) = self.counts.entry(old)
+        {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+                self.released.insert(old);
+            }
+        }
+    }
+
+    /// Returns `true` if some storage item refers to the blob `hash`.
+    pub(crate) fn contains(&self, hash: &ValueHash) -> bool {
+        self.counts.contains_key(hash)
+    }
+
+    /// Iterates over the hashes of all referenced blobs, in ascending order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &ValueHash> {
+        self.counts.keys()
+    }
+
+    /// Returns the next blob that has lost its last reference, or `None` if there is none.
+    pub(crate) fn pop_released(&mut self) -> Option<ValueHash> {
+        self.released.pop_first()
+    }
+}
