@@ -93,6 +93,12 @@ pub(crate) fn decode_item(local_id: &BotId, key: &[u8], value: &Bytes) -> Result
     Err(item_bot_id(contents).map_or(ItemError::Corrupted, ItemError::WrongIdentity))
 }
 
+/// Prefix of the storage keys of blobs, the values of shared data that are longer than 1 KiB.
+///
+/// [`Node::restore`](crate::Node::restore) needs only the keys of these items. To save memory, a
+/// host may pass any non-empty value in place of the stored one.
+pub const BLOB_PREFIX: &str = "data/blob/";
+
 /// A key-value pair that the host must persist. It replaces any earlier item with the same key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]

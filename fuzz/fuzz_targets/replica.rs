@@ -1,9 +1,9 @@
 //! Fuzzes a [`Replica`] of the shared key-value store against a Byzantine member that sends any
 //! messages in any order.
 //!
-//! Checks that the replica stores only entries that a member has signed, and that memory is
-//! bounded. Afterwards the replica must converge with an honest neighbour, and neither of the two
-//! may report a protocol violation by the other.
+//! Checks that the replica stores only entries that a member has signed and whose blobs it has, and
+//! that memory is bounded. Afterwards the replica must converge with an honest neighbour, and
+//! neither of the two may report a protocol violation by the other.
 #![no_main]
 
 use std::alloc::System;
@@ -96,9 +96,10 @@ enum Step {
     /// The adversary responds to the replica's oldest pending sync request, either honestly from
     /// its own store, or with the request's hash followed by the arbitrary `body`.
     SyncResponse { honest: bool, body: Vec<u8> },
-    /// The adversary requests an entry's large value (blob) with a BLOB_REQUEST message.
+    /// The adversary requests an entry's large value (blob) up to 256 times in one BLOB_REQUEST
+    /// message.
     BlobRequest { spec: EntrySpec },
-    /// The adversary sends part of a large value in a BLOB_FRAGMENT message, with one bit flipped
+    /// The adversary sends part of a large value in a BLOBS message, with one bit flipped
     /// if `corrupt` is set.
     BlobFragment {
         spec: EntrySpec,
@@ -203,13 +204,13 @@ fn message(number: u64, fields: &[&[u8]]) -> Vec<u8> {
     out.to_vec()
 }
 
-/// Encodes a BLOB_FRAGMENT message, which carries the part of a large value that starts at
+/// Encodes a BLOBS message, which carries the part of a large value that starts at
 /// `offset`.
 fn blob_fragment(hash: &[u8], offset: u64, bytes: &[u8]) -> Vec<u8> {
     let mut out = BytesMut::new();
     CborWriter(&mut out)
         .array(4)
-        .uint(BLOB_FRAGMENT)
+        .uint(BLOBS)
         .bytes(hash)
         .uint(offset)
         .bytes(bytes);
@@ -284,7 +285,7 @@ impl Bot {
             now,
             "notes",
             &key,
-            vec![value; usize::from(value)].into(),
+            vec![value; 16 * usize::from(value)].into(),
             None,
         );
         self.drain(now);
@@ -304,7 +305,7 @@ const ROOT_REPORT: u64 = 44;
 const SYNC_REQUEST: u64 = 45;
 const SYNC_RESPONSE: u64 = 46;
 const BLOB_REQUEST: u64 = 47;
-const BLOB_FRAGMENT: u64 = 48;
+const BLOBS: u64 = 48;
 
 /// The fuzz harness: the replica under test and the state of the adversary that attacks it.
 struct Harness {
@@ -477,13 +478,8 @@ impl Harness {
                 }
             }
             Step::BlobRequest { spec } => {
-                let key = [b'a' + spec.key % 26];
-                let key = TreeKeyHasher::new(&community()).tree_key(
-                    "notes",
-                    &id(HIGH_MEMBER),
-                    &String::from_utf8_lossy(&key),
-                );
-                self.send(message(BLOB_REQUEST, &[&key.0, &hash(&value(&spec))]));
+                let hashes = hash(&value(&spec)).repeat(1 + usize::from(spec.key));
+                self.send(message(BLOB_REQUEST, &[&hashes]));
             }
             Step::BlobFragment {
                 spec,
@@ -545,8 +541,9 @@ fn query_id(query: &[u8]) -> [u8; 16] {
         .expect("SHA-256 output has at least 16 bytes")
 }
 
-/// Checks that each of the entries in `tree` was signed by a member and has a valid version.
-fn check(replica: &mut Replica, tree: &[TreeEntry]) {
+/// Checks that each of the entries in `tree` was signed by a member, has a valid version, and has
+/// its blob in storage.
+fn check(Bot { replica, disk }: &Bot, tree: &[TreeEntry]) {
     for entry in tree {
         let entry = replica
             .store()
@@ -558,6 +555,12 @@ fn check(replica: &mut Replica, tree: &[TreeEntry]) {
         );
         let members: [BotId; 3] = [LOW_MEMBER, NODE, HIGH_MEMBER].map(id);
         assert!(members.contains(&entry.author()) && entry.version() < EntryVersion(1 << 63));
+        if let Some(blob @ Value::Blob { .. }) = entry.value() {
+            let is_stored = disk
+                .values()
+                .any(|value| Value::from_bytes(value).as_ref() == Some(&blob));
+            assert!(is_stored, "entry is visible without its blob");
+        }
     }
 }
 
@@ -625,7 +628,7 @@ fuzz_target!(|steps: Vec<Step>| {
         bot.replica.status().entries,
         "replica holds an entry that no step wrote"
     );
-    check(&mut bot.replica, &all);
+    check(&bot, &all);
     // Connect an honest neighbour. The adversary stays connected but sends nothing more.
     let mut neighbour = Bot::new(LOW_MEMBER, now);
     for key in 0..10 {

@@ -159,7 +159,12 @@ impl Node {
             }
             MessageKind::Data => {
                 let message = decoded(DataMessage::decode(bytes))?;
-                let tokens = bytes.len() / DATA_BYTES_PER_TOKEN;
+                let tokens = match message {
+                    // The receiver's own requests pace these, and unsolicited ones are cheap to
+                    // drop.
+                    DataMessage::SyncResponse(_) | DataMessage::Blobs(_) if data.is_some() => 0,
+                    _ => bytes.len() / DATA_BYTES_PER_TOKEN,
+                };
                 let Some(data) = data else {
                     // P-16: a bot without shared data ignores data messages.
                     trace!(?link, "dropping data message: shared data is disabled");

@@ -191,12 +191,10 @@ impl DataModel {
         if changed.is_empty() {
             return;
         }
-        let status = net.with_node(BotRef(bot), |node, _| node.data_status());
-        let has_all_blobs = status.is_some_and(|status| status.missing_blobs == 0);
         let Some(data) = net.node(BotRef(bot)).data() else {
             return;
         };
-        let mut found = Vec::new();
+        let mut found: Vec<WriteId> = Vec::new();
         for ((key_author, key), ids) in changed {
             let key_author = key_author.map(|key_author| net.id(BotRef(key_author)));
             let provenance = data.provenance(
@@ -228,11 +226,7 @@ impl DataModel {
                             .or(first)
                     }
                 };
-                if let Some(&id) = id
-                    && (has_all_blobs || self.blob_hash(id).is_none())
-                {
-                    found.push(id);
-                }
+                found.extend(id);
             }
         }
         self.disks.entry(bot).or_default().stored.extend(found);

@@ -81,8 +81,7 @@ pub enum LocalPolicy {
     Apply,
     /// Emit change events for the namespace, but leave it to the bot's owner to act on the values.
     Notify,
-    /// Replicate the namespace's entries for other members, but emit no change events and do not
-    /// store its large values (blobs).
+    /// Replicate the namespace's entries for other members, but emit no change events.
     Ignore,
 }
 

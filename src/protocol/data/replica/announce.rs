@@ -37,6 +37,11 @@ const STATUS_DEBOUNCE: Duration = Duration::from_millis(200);
 /// How long this bot waits for a neighbour to start a sync session when it is the neighbour's turn
 /// to initiate one.
 const INITIATOR_WAIT: Duration = Duration::from_secs(5);
+/// Additional wait for each entry that a neighbour which is catching up lacks. It may be
+/// fetching them from another bot.
+const CATCH_UP_WAIT_PER_ENTRY: Duration = Duration::from_millis(1);
+/// Maximum number of missing entries for which [`CATCH_UP_WAIT_PER_ENTRY`] is granted.
+const MAX_CATCH_UP_ENTRIES: u64 = 600_000;
 /// Minimum interval between the sync sessions that one neighbour's Merkle root announcements
 /// trigger.
 const MIN_SESSION_INTERVAL: Duration = Duration::from_secs(5);
@@ -180,16 +185,26 @@ impl Replica {
             peer.diverged_since = None;
             peer.divergence_reported = false;
             peer.unproductive_sessions = 0;
-            let peer_id = peer.id;
+            let (peer_id, was_served) = (peer.id, peer.is_being_served(now));
             if !self.is_idle() {
                 self.round.outcomes.insert(peer_id, SyncOutcome::Converged);
+            } else if was_served {
+                // The neighbour's session may have outlasted the local round.
+                self.start_round_if_unconfirmed();
             }
             return;
         }
         peer.diverged_since.get_or_insert(now);
+        if is_first && !summary.is_synchronised {
+            // The neighbour's first request is about to arrive.
+            peer.served_at = Some(now);
+        }
+        let lacking = (self.store.len() as u64)
+            .saturating_sub(summary.entries)
+            .min(MAX_CATCH_UP_ENTRIES);
         let delay = match peer.unproductive_sessions {
             // a neighbour that is behind initiates. Otherwise the smaller id does.
-            0 if is_behind => 2 * INITIATOR_WAIT,
+            0 if is_behind => 2 * INITIATOR_WAIT + CATCH_UP_WAIT_PER_ENTRY * lacking as u32,
             0 if self.local_id < peer.id => Duration::ZERO,
             0 => INITIATOR_WAIT,
             attempts => SESSION_BACKOFF
@@ -224,7 +239,15 @@ impl Replica {
             .min_by_key(|(_, peer)| peer.sync_at)
             .map(|(link, _)| *link)
         {
-            self.start_session(link);
+            if !self
+                .peers
+                .get(&link)
+                .is_some_and(|peer| self.should_yield_to(peer))
+            {
+                self.start_session(link);
+            } else if let Some(peer) = self.peers.get_mut(&link) {
+                peer.sync_at = Some(now + INITIATOR_WAIT);
+            }
         }
     }
 

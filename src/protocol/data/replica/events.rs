@@ -64,7 +64,8 @@ pub enum DataEvent {
     Blob {
         /// Hash of the requested blob.
         hash: ValueHash,
-        /// The blob, or `None` if neither this bot nor a neighbour has it.
+        /// The blob, or `None` if it is not stored. That happens if the value has been overwritten
+        /// and collected since it was read, or if storage has lost it and no neighbour has a copy.
         value: Option<Bytes>,
     },
     /// A neighbour's Merkle root has differed from the local one for 5 minutes, and sync sessions
@@ -107,8 +108,8 @@ pub enum SyncState {
     /// After fetching entries, the bot is asking the other members for their Merkle roots again, to
     /// confirm that its replica now matches theirs.
     Confirming,
-    /// Reachable members have confirmed the local Merkle root. Neighbours now push new entries as
-    /// they are written.
+    /// Reachable members have confirmed the local Merkle root. The values of all entries are
+    /// present, and neighbours now push new entries as they are written.
     ///
     /// Roots are compared as of a recent cutoff, so the confirmation does not cover the very
     /// latest writes. All members must declare the same namespaces, or their replicas differ.
@@ -179,7 +180,8 @@ pub struct DataStatus {
     pub root: Root,
     /// Number of entries in the local replica, including tombstones.
     pub entries: u64,
-    /// Number of blobs that are known to be missing. At most 4,096 are tracked at a time.
+    /// Number of received entries that are waiting for their blobs, counted once for each neighbour
+    /// that sent them. They are not part of the replica yet, so reads return the previous values.
     pub missing_blobs: u64,
     /// Number of members that did not confirm the local Merkle root when roots were last compared.
     pub mismatches: u32,

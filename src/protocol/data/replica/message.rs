@@ -1,13 +1,14 @@
 //! Wire messages of the data protocol and their CBOR encoding.
 
+use alloc::vec::Vec;
+
 use bytes::{Bytes, BytesMut};
 
 use super::root_query::{RootQuery, RootReport, RootSummary};
+use crate::protocol::data::ValueHash;
 use crate::protocol::data::sync::MAX_SYNC_MESSAGE_LEN;
-use crate::protocol::data::{TreeKey, ValueHash};
 use crate::wire::number::data::{
-    BLOB_FRAGMENT, BLOB_REQUEST, ENTRY, ROOT_QUERY, ROOT_REPORT, STATUS, SYNC_REQUEST,
-    SYNC_RESPONSE,
+    BLOB_REQUEST, BLOBS, ENTRY, ROOT_QUERY, ROOT_REPORT, STATUS, SYNC_REQUEST, SYNC_RESPONSE,
 };
 use crate::wire::{CborError, CborReader, CborWriter, DecodeError, FixedReader};
 
@@ -16,6 +17,21 @@ use crate::wire::{CborError, CborReader, CborWriter, DecodeError, FixedReader};
 pub const MAX_DATA_MESSAGE_LEN: usize = 16 * 1024;
 /// Maximum length of a message's variable-size content, leaving room for the CBOR framing.
 pub(super) const MAX_PAYLOAD_LEN: usize = MAX_DATA_MESSAGE_LEN - 256;
+/// Maximum number of hashes in one blob request.
+pub(super) const MAX_BLOBS_PER_REQUEST: usize = MAX_PAYLOAD_LEN / 32;
+/// Maximum number of blob fragments in one message.
+pub(super) const MAX_FRAGMENTS_PER_MESSAGE: usize = 64;
+
+/// A part of a blob, or the statement that the sender does not have the blob.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BlobFragment {
+    /// BLAKE3 hash of the whole blob.
+    pub hash: ValueHash,
+    /// Byte offset of this fragment in the blob.
+    pub offset: u32,
+    /// The bytes of the fragment, or empty if the sender does not have the blob.
+    pub bytes: Bytes,
+}
 
 /// A message of the protocol that replicates the shared key-value store between neighbours.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,22 +56,10 @@ pub enum DataMessage {
     SyncRequest(Bytes),
     /// An encoded response from the responder of a Merkle-tree sync session to the initiator.
     SyncResponse(Bytes),
-    /// Requests an entry's blob: a value that is too long to be stored inline.
-    BlobRequest {
-        /// Merkle tree key of the entry that refers to the requested blob.
-        entry: TreeKey,
-        /// BLAKE3 hash of the requested blob.
-        value: ValueHash,
-    },
-    /// Carries one fragment of a requested blob. Fragments are sent in order from offset 0.
-    BlobFragment {
-        /// Hash of the whole blob.
-        value: ValueHash,
-        /// Byte offset of this fragment in the blob.
-        offset: u32,
-        /// The bytes of this blob fragment, or empty if the sender does not have the blob.
-        bytes: Bytes,
-    },
+    /// Requests 1 to 504 blobs by their hashes.
+    BlobRequest(Vec<ValueHash>),
+    /// Carries 1 to 64 fragments of requested blobs.
+    Blobs(Vec<BlobFragment>),
 }
 
 impl DataMessage {
@@ -81,19 +85,8 @@ impl DataMessage {
             (ROOT_REPORT, 2) => Self::RootReport(decode_fixed(r.bytes()?, RootReport::decode)?),
             (SYNC_REQUEST, 2) => Self::SyncRequest(bytes.slice_ref(read_sync_message(&mut r)?)),
             (SYNC_RESPONSE, 2) => Self::SyncResponse(bytes.slice_ref(read_sync_message(&mut r)?)),
-            (BLOB_REQUEST, 3) => Self::BlobRequest {
-                entry: TreeKey(*r.byte_array()?),
-                value: ValueHash(*r.byte_array()?),
-            },
-            (BLOB_FRAGMENT, 4) => {
-                let value = ValueHash(*r.byte_array()?);
-                let offset = u32::try_from(r.uint()?).map_err(|_| CborError::OutOfRange)?;
-                Self::BlobFragment {
-                    value,
-                    offset,
-                    bytes: bytes.slice_ref(r.bytes()?),
-                }
-            }
+            (BLOB_REQUEST, 2) => Self::BlobRequest(read_hashes(&mut r)?),
+            (BLOBS, 4..) => Self::Blobs(read_fragments(&mut r, bytes, items - 1)?),
             _ => return Err(CborError::OutOfRange),
         };
         r.end()?;
@@ -110,21 +103,19 @@ impl DataMessage {
             Self::RootReport(report) => w.array(2).uint(ROOT_REPORT).bytes(&report.to_bytes()),
             Self::SyncRequest(request) => w.array(2).uint(SYNC_REQUEST).bytes(request),
             Self::SyncResponse(response) => w.array(2).uint(SYNC_RESPONSE).bytes(response),
-            Self::BlobRequest { entry, value } => w
-                .array(3)
-                .uint(BLOB_REQUEST)
-                .bytes(&entry.0)
-                .bytes(&value.0),
-            Self::BlobFragment {
-                value,
-                offset,
-                bytes,
-            } => w
-                .array(4)
-                .uint(BLOB_FRAGMENT)
-                .bytes(&value.0)
-                .uint((*offset).into())
-                .bytes(bytes),
+            Self::BlobRequest(hashes) => {
+                let hashes: Vec<u8> = hashes.iter().flat_map(|hash| hash.0).collect();
+                w.array(2).uint(BLOB_REQUEST).bytes(&hashes)
+            }
+            Self::Blobs(fragments) => {
+                w.array(1 + 3 * fragments.len() as u64).uint(BLOBS);
+                for fragment in fragments {
+                    w.bytes(&fragment.hash.0)
+                        .uint(fragment.offset.into())
+                        .bytes(&fragment.bytes);
+                }
+                &mut w
+            }
         };
     }
 }
@@ -147,4 +138,40 @@ fn read_sync_message<'a>(r: &mut CborReader<'a>) -> Result<&'a [u8], CborError> 
         return Err(CborError::OutOfRange);
     }
     Ok(bytes)
+}
+
+/// Reads the concatenated hashes of a blob request.
+fn read_hashes(r: &mut CborReader<'_>) -> Result<Vec<ValueHash>, CborError> {
+    match r.bytes()?.as_chunks() {
+        (hashes, []) if (1..=MAX_BLOBS_PER_REQUEST).contains(&hashes.len()) => {
+            Ok(hashes.iter().copied().map(ValueHash).collect())
+        }
+        _ => Err(CborError::OutOfRange),
+    }
+}
+
+/// Reads `items` array items as blob fragments, which share the buffer `message`.
+fn read_fragments(
+    r: &mut CborReader<'_>,
+    message: &Bytes,
+    items: u64,
+) -> Result<Vec<BlobFragment>, CborError> {
+    if !items.is_multiple_of(3) || items / 3 > MAX_FRAGMENTS_PER_MESSAGE as u64 {
+        return Err(CborError::OutOfRange);
+    }
+    let mut fragments = Vec::new();
+    for _ in 0..items / 3 {
+        let hash = ValueHash(*r.byte_array()?);
+        let offset = u32::try_from(r.uint()?).map_err(|_| CborError::OutOfRange)?;
+        let bytes = message.slice_ref(r.bytes()?);
+        if bytes.len() > MAX_PAYLOAD_LEN {
+            return Err(CborError::OutOfRange);
+        }
+        fragments.push(BlobFragment {
+            hash,
+            offset,
+            bytes,
+        });
+    }
+    Ok(fragments)
 }

@@ -18,6 +18,7 @@ mod message;
 mod peers;
 mod push;
 mod query_routing;
+mod receive;
 mod root_query;
 mod round;
 mod session;
@@ -34,18 +35,19 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use blobs::BlobIndex;
+use blobs::{BlobIndex, RestoredBlobs};
 pub use events::{DataAction, DataEvent, DataStatus, MergeReport, ReplicaDivergence, SyncState};
-pub use message::{DataMessage, MAX_DATA_MESSAGE_LEN};
+pub use message::{BlobFragment, DataMessage, MAX_DATA_MESSAGE_LEN};
 use peers::DataPeer;
 use push::{Outgoing, PushQueue};
 use query_routing::QueryRouter;
+use receive::Origin;
 pub use root_query::{RootQuery, RootQueryId, RootReport, RootSummary};
 use round::SyncRound;
 use session::SyncSession;
 use watermark::Watermark;
 
-use super::store::{EntryStore, MergeOutcome, StoreAction, StoreEvent, WriteError};
+use super::store::{EntryStore, StoreAction, WriteError};
 use super::{AuthorStatus, LocalPolicy, Members, Namespaces, SignedEntry, Value, ValueHash};
 use crate::crypto::{CryptoProvider, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
@@ -60,6 +62,9 @@ const MIN_SLEEP: Duration = Duration::from_millis(5);
 /// Upper bound for the delay returned by [`Replica::wake_at`], so that steps of the wall clock are
 /// noticed.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
+/// Size in bytes of the unconfirmed storage writes at which sync sessions and blob requests pause,
+/// so that a slow disk does not make the host buffer the whole data set.
+const MAX_UNDURABLE_BYTES: usize = 16 * 1024 * 1024;
 
 /// The reason why a peer's data message was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -114,6 +119,9 @@ pub struct Replica {
     new_blob: Option<(ValueHash, Bytes)>,
     last_write: u64,
     durable: u64,
+    /// Id and size in bytes of each storage write that is not durable yet.
+    undurable: VecDeque<(u64, usize)>,
+    undurable_bytes: usize,
     /// Id of the storage write that persists this bot's newest key-value entry. Messages queued
     /// later are not sent until that write is durable.
     last_own_write: u64,
@@ -139,11 +147,11 @@ impl Replica {
         items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> (Self, Vec<String>) {
         let rate = author_rate(&namespaces);
-        let mut blobs = BlobIndex::default();
+        let mut blobs = RestoredBlobs::default();
         // Blobs stay in storage. Only their ids are indexed, so they are never all in memory.
         let others = items
             .into_iter()
-            .filter(|(key, value)| !blobs.restore(key, value));
+            .filter(|(key, value)| !blobs.insert(key, value));
         let (store, corrupted) =
             EntryStore::restore(crypto.clone(), identity, community, namespaces, others);
         let mut replica = Self {
@@ -163,7 +171,7 @@ impl Replica {
             query_router: QueryRouter::default(),
             round: SyncRound::new(now.instant),
             session: None,
-            blobs,
+            blobs: BlobIndex::default(),
             synced_push_bucket: TokenBucket::new(announce::SYNCED_PUSH_RATE, now.instant),
             next_status_at: now.instant,
             report: MergeReport::default(),
@@ -171,10 +179,12 @@ impl Replica {
             new_blob: None,
             last_write: 0,
             durable: 0,
+            undurable: VecDeque::new(),
+            undurable_bytes: 0,
             last_own_write: 0,
             outbox: VecDeque::new(),
         };
-        replica.sweep_blobs();
+        replica.restore_blobs(blobs);
         replica.drive();
         (replica, corrupted)
     }
@@ -190,18 +200,15 @@ impl Replica {
         );
         self.send_status(link);
         self.send_open_query(link);
-        self.retry_missing_blobs();
         self.drive();
     }
 
-    /// Handles the closing of a link: ends any sync session on it, and moves its outstanding blob
-    /// requests to other neighbours.
+    /// Handles the closing of a link: ends any sync session on it, and drops the entries from it
+    /// that are still waiting for their blobs.
     pub fn handle_link_down(&mut self, now: Now, link: LinkId) {
         self.update_time(now);
-        if let Some(peer) = self.peers.remove(&link) {
-            self.drop_session(link);
-            self.reassign_requests(peer.transfers);
-        }
+        self.peers.remove(&link);
+        self.drop_session(link);
         self.drive();
     }
 
@@ -210,7 +217,8 @@ impl Replica {
     /// # Errors
     ///
     /// Returns [`DataMessageError`] if the message was not accepted. The variant determines whether
-    /// the link must be closed.
+    /// the link must be closed. A violation may also lie in an earlier message from the same link
+    /// that had to wait, such as an entry whose blob has only now arrived.
     pub fn handle_message(
         &mut self,
         now: Now,
@@ -220,7 +228,11 @@ impl Replica {
         self.update_time(now);
         let result = self.dispatch_message(link, message);
         self.drive();
-        result
+        let violation = self
+            .peers
+            .get_mut(&link)
+            .and_then(|peer| peer.violation.take());
+        violation.map_or(result, Err)
     }
 
     /// Runs the timers that are due. Early and repeated calls are harmless.
@@ -234,6 +246,12 @@ impl Replica {
     pub fn handle_persisted(&mut self, now: Now, write: u64) {
         self.update_time(now);
         self.durable = self.durable.max(write);
+        while let Some(&(id, size)) = self.undurable.front()
+            && id <= write
+        {
+            self.undurable.pop_front();
+            self.undurable_bytes -= size;
+        }
         self.drive();
     }
 
@@ -277,7 +295,8 @@ impl Replica {
             {
                 Outgoing::Message(message) => {
                     self.on_message_sent(now, link, &message);
-                    self.update_pending_blobs(&message);
+                    self.blobs.on_message_sent(&message);
+                    self.read_ahead(link);
                     return Some(message);
                 }
                 Outgoing::Idle => return None,
@@ -305,13 +324,21 @@ impl Replica {
         let may_sync = self.session.is_none() && self.is_idle();
         let peer_deadlines = self.peers.values().flat_map(|peer| {
             let sync_at = if may_sync { peer.sync_at } else { None };
-            [sync_at, peer.transfers.wake_at(), peer.unthrottle_at()]
+            [
+                sync_at,
+                peer.fetcher.wake_at(self.now.instant),
+                peer.unthrottle_at(self.now.instant),
+            ]
         });
-        let next = [self.round.wake_at(), self.blobs.wake_at(), store]
-            .into_iter()
-            .chain(peer_deadlines)
-            .flatten()
-            .fold(session_or_status, Instant::min);
+        let next = [
+            self.round.wake_at(),
+            self.blobs.wake_at(self.now.instant),
+            store,
+        ]
+        .into_iter()
+        .chain(peer_deadlines)
+        .flatten()
+        .fold(session_or_status, Instant::min);
         // A deadline in the past was handled by the last input or waits for another event, so do
         // not spin on it.
         next.clamp(self.now.instant + MIN_SLEEP, self.now.instant + MAX_SLEEP)
@@ -337,19 +364,14 @@ impl Replica {
     ) -> Result<(), WriteError> {
         self.update_time(now);
         let stored_value = Value::from_bytes(&value).ok_or(WriteError::ValueTooLarge)?;
-        let before = self.store.len();
         let signed = self
             .store
             .write(now.wall, namespace, key, stored_value, expiry)?;
-        if let Some((hash, length)) = blobs::blob_ref(&signed) {
-            // Persist the blob before its entry, so that a crash cannot leave an entry without its
-            // blob.
-            self.store_blob(hash, &value);
-            self.blobs.add_pending(self.now.instant, (hash, length));
-            self.new_blob = Some((hash, value));
+        if let Some(blob) = signed.blob() {
+            self.store_blob(blob, &value);
+            self.blobs.add_pending(self.now.instant, blob);
+            self.new_blob = Some((blob.hash, value));
         }
-        // Only overwriting an existing key can orphan a blob.
-        self.note_orphan_candidates(usize::from(self.store.len() <= before));
         self.drive();
         self.new_blob = None;
         Ok(())
@@ -364,17 +386,14 @@ impl Replica {
     pub fn delete(&mut self, now: Now, namespace: &str, key: &str) -> Result<(), WriteError> {
         self.update_time(now);
         self.store.delete(now.wall, namespace, key)?;
-        self.note_orphan_candidates(1);
         self.drive();
         Ok(())
     }
 
-    /// Sets whether this bot applies, only reports, or ignores the changes in a namespace, and
-    /// fetches or deletes the namespace's large values (blobs) accordingly.
+    /// Sets whether this bot applies, only reports, or ignores the changes in a namespace.
     pub fn set_local_policy(&mut self, now: Now, namespace: &str, policy: LocalPolicy) {
         self.update_time(now);
         self.store.set_local_policy(namespace, policy);
-        self.sweep_blobs();
         self.drive();
     }
 
@@ -397,13 +416,12 @@ impl Replica {
             .as_ref()
             .map(|value| Value::from_bytes(value).ok_or(WriteError::ValueTooLarge))
             .transpose()?;
-        let blob = stored_value.as_ref().and_then(blobs::blob_ref_of);
+        let blob = stored_value.as_ref().and_then(Value::blob);
         self.store
             .set_override(namespace, author, key, stored_value)?;
-        if let (Some((hash, _)), Some(value)) = (blob, value) {
-            self.store_blob(hash, &value);
+        if let (Some(blob), Some(value)) = (blob, value) {
+            self.store_blob(blob, &value);
         }
-        self.note_orphan_candidates(1);
         self.drive();
         Ok(())
     }
@@ -412,7 +430,6 @@ impl Replica {
     pub fn clear_override(&mut self, now: Now, namespace: &str, author: Option<&BotId>, key: &str) {
         self.update_time(now);
         self.store.clear_override(namespace, author, key);
-        self.note_orphan_candidates(1);
         self.drive();
     }
 
@@ -424,7 +441,8 @@ impl Replica {
         self.drive();
     }
 
-    /// Loads a blob from storage or from a neighbour. The result is emitted as [`DataEvent::Blob`].
+    /// Loads a blob from storage, or from a neighbour if the stored copy is corrupted. The result
+    /// is emitted as [`DataEvent::Blob`].
     pub fn load_blob(&mut self, now: Now, hash: ValueHash) {
         self.update_time(now);
         self.load_for_application(hash);
@@ -460,7 +478,11 @@ impl Replica {
             state: self.state(),
             root: self.store.root(),
             entries: self.store.len() as u64,
-            missing_blobs: self.blobs.missing() as u64,
+            missing_blobs: self
+                .peers
+                .values()
+                .map(|peer| peer.fetcher.len() as u64)
+                .sum(),
             mismatches: self.round.mismatches,
         }
     }
@@ -487,14 +509,13 @@ impl Replica {
             return Ok(());
         };
         let cost = match &message {
-            // Responses and fragments were requested by this bot. Sync requests are charged when
-            // they are served.
+            // This bot asked for the responses and blobs. Requests wait in bounded queues instead
+            // of being dropped.
             DataMessage::SyncResponse(_)
-            | DataMessage::BlobFragment { .. }
+            | DataMessage::Blobs(_)
+            | DataMessage::BlobRequest(_)
             | DataMessage::SyncRequest(_) => 0,
-            DataMessage::Entry { .. }
-            | DataMessage::RootReport(_)
-            | DataMessage::BlobRequest { .. } => 1,
+            DataMessage::Entry { .. } | DataMessage::RootReport(_) => 1,
             DataMessage::Status(_) => 4,
             DataMessage::RootQuery(_) => 10,
         };
@@ -510,18 +531,10 @@ impl Replica {
             DataMessage::RootReport(report) => return self.handle_root_report(link, &report),
             DataMessage::SyncRequest(request) => return self.handle_sync_request(link, request),
             DataMessage::SyncResponse(response) => {
-                return self.handle_sync_response(link, &response);
+                return self.handle_sync_response(link, response);
             }
-            DataMessage::BlobRequest { entry, value } => {
-                self.handle_blob_request(link, entry, value)
-            }
-            DataMessage::BlobFragment {
-                value,
-                offset,
-                bytes,
-            } => {
-                return self.handle_blob_fragment(link, value, offset, &bytes);
-            }
+            DataMessage::BlobRequest(hashes) => return self.handle_blob_request(link, hashes),
+            DataMessage::Blobs(fragments) => return self.handle_blobs(link, &fragments),
         }
         Ok(())
     }
@@ -540,15 +553,16 @@ impl Replica {
         };
         // an attached blob must match the entry's length and hash.
         if !value.is_empty() {
-            let matches_entry = blobs::blob_ref(&signed).is_some_and(|(hash, length)| {
-                value.len() == length as usize && *blake3::hash(value).as_bytes() == hash.0
+            let matches_entry = signed.blob().is_some_and(|blob| {
+                value.len() == blob.length as usize
+                    && *blake3::hash(value).as_bytes() == blob.hash.0
             });
             if !matches_entry {
                 debug!(?link, "rejecting entry whose attached blob does not match");
                 return Err(DataMessageError::Malformed);
             }
         }
-        let (author, now) = (signed.author(), self.now.instant);
+        let author = signed.author();
         if self.members.status(&author) == AuthorStatus::Unknown {
             debug!(?link, %author, "dropping entry of a non-member");
             return Err(DataMessageError::Dropped);
@@ -559,28 +573,8 @@ impl Replica {
             debug!(?link, %author, "dropping entry: author rate limit exceeded");
             return Err(DataMessageError::Dropped);
         }
-        match self.store.merge(self.now.wall, &signed) {
-            outcome @ (MergeOutcome::New | MergeOutcome::Replaced) => {
-                self.author_bucket(author).consume(now, 1);
-                self.note_orphan_candidates(usize::from(outcome == MergeOutcome::Replaced));
-                self.store_or_fetch_blob(&signed, value, Some(link));
-                self.push_queue
-                    .push(signed, value, Some(link), self.last_own_write);
-                Ok(())
-            }
-            MergeOutcome::Duplicate | MergeOutcome::Superseded => {
-                trace!(?link, %author, "dropping duplicate or superseded entry");
-                Ok(())
-            }
-            MergeOutcome::InvalidSignature => {
-                debug!(?link, %author, "rejecting entry with invalid signature");
-                Err(DataMessageError::InvalidSignature)
-            }
-            outcome @ (MergeOutcome::Deferred | MergeOutcome::Rejected) => {
-                debug!(?link, %author, ?outcome, "not forwarding inadmissible entry");
-                Err(DataMessageError::Dropped)
-            }
-        }
+        let value = Some(value).filter(|value| !value.is_empty());
+        self.receive_entry(link, &signed, value, Origin::Push)
     }
 
     /// Returns `true` if `author` has not exhausted its rate limit for pushed entries.
@@ -620,8 +614,15 @@ impl Replica {
         self.outbox.push_back(DataAction::Notify(event));
     }
 
+    /// Returns `true` if so much is waiting to be written that no more data should be requested.
+    const fn is_storage_behind(&self) -> bool {
+        self.undurable_bytes >= MAX_UNDURABLE_BYTES
+    }
+
     fn persist(&mut self, key: Bytes, value: Bytes) {
         self.last_write += 1;
+        self.undurable.push_back((self.last_write, value.len()));
+        self.undurable_bytes += value.len();
         self.outbox.push_back(DataAction::Persist {
             write: self.last_write,
             key,
@@ -634,14 +635,16 @@ impl Replica {
     fn drive(&mut self) {
         self.store.handle_timeout(self.now.wall);
         self.drain_store();
+        self.merge_uploads();
+        self.advance_session();
         self.check_session_timeout();
         self.handle_status_timers();
         self.advance_round();
         self.start_due_session();
-        self.handle_blob_timeouts();
-        self.request_missing_blobs();
-        self.load_requested_blobs();
+        self.fetch_blobs();
+        self.abandon_repairs();
         self.drain_store();
+        self.collect_blobs();
         let state = self.state();
         if state != self.reported_state {
             debug!(?state, "data synchronisation state changed");
@@ -666,10 +669,10 @@ impl Replica {
                 StoreAction::Persist { key, value } => self.persist(key, value),
                 StoreAction::Announce(signed) => {
                     self.last_own_write = self.last_write;
-                    let value = blobs::blob_ref(&signed).and_then(|(hash, _)| {
+                    let value = signed.blob().and_then(|blob| {
                         self.new_blob
                             .as_ref()
-                            .filter(|(new_hash, _)| *new_hash == hash)
+                            .filter(|(new_hash, _)| *new_hash == blob.hash)
                             .map(|(_, value)| value.clone())
                     });
                     self.push_queue.push(
@@ -679,14 +682,7 @@ impl Replica {
                         self.last_own_write,
                     );
                 }
-                StoreAction::Notify(event) => {
-                    if let StoreEvent::Released(signed) = &event {
-                        // A blob that arrived with a deferred entry was not stored, so fetch it
-                        // now.
-                        self.store_or_fetch_blob(signed, &Bytes::new(), None);
-                    }
-                    self.notify(DataEvent::Store(event));
-                }
+                StoreAction::Notify(event) => self.notify(DataEvent::Store(event)),
             }
         }
     }

@@ -227,10 +227,7 @@ impl Replica {
             Phase::Syncing => self.sync_next(),
             // A session with a mismatching neighbour need not wait for the remaining reports.
             Phase::Querying { .. } if self.session.is_none() => {
-                if let Some(link) = self
-                    .mismatching_neighbour()
-                    .filter(|link| !self.peer_should_initiate(*link))
-                {
+                if let Some(link) = self.mismatching_neighbour() {
                     self.start_session(link);
                 }
             }
@@ -261,11 +258,11 @@ impl Replica {
         !self.is_member(&self.local_id) || self.members.current().count() > 1
     }
 
-    /// Returns `true` if the replica is not synchronised and a synchronisation round is in progress
-    /// or due.
+    /// Returns `true` if the replica is not synchronised and a synchronisation round is in
+    /// progress, is due, or starts as soon as a neighbour announces its root.
     pub(super) fn is_catching_up(&self) -> bool {
         let is_due = !matches!(self.round.phase, Phase::Idle { until } if until > self.now.instant);
-        self.round.confirmations.is_none() && is_due
+        self.round.confirmations.is_none() && (is_due || !self.has_data_peer())
     }
 
     /// Returns `true` if no synchronisation round is in progress.
@@ -486,30 +483,23 @@ impl Replica {
         tally
     }
 
-    /// Returns `true` if the neighbour rather than this bot should initiate their sync session,
-    /// because the neighbour is catching up and has fewer entries.
-    fn peer_should_initiate(&self, link: LinkId) -> bool {
-        let Some(peer) = self.peers.get(&link) else {
-            return false;
-        };
+    /// Returns `true` if this bot should not start a sync session with `peer` now, because the
+    /// neighbour has fewer entries and is running a session itself.
+    pub(super) fn should_yield_to(&self, peer: &DataPeer) -> bool {
         let local = (self.store.len() as u64, self.local_id);
-        peer.summary
-            .is_some_and(|summary| !summary.is_synchronised && (summary.entries, peer.id) < local)
+        peer.diverged_since.is_some()
+            && peer.is_being_served(self.now.instant)
+            && peer
+                .summary
+                .is_some_and(|summary| (summary.entries, peer.id) < local)
     }
 
     /// Returns `true` if a neighbour is syncing from this bot, and [`MAX_SERVING_WAIT`] has not
     /// elapsed.
     fn is_serving_peer(&self) -> bool {
         let now = self.now.instant;
-        let is_fetching = |peer: &DataPeer| {
-            peer.last_request_at
-                .is_some_and(|requested_at| now.since(requested_at) < STRAGGLER_TIMEOUT)
-        };
-        self.round.query_times[0].is_some_and(|sent| now.since(sent) < MAX_SERVING_WAIT)
-            && self
-                .peers
-                .iter()
-                .any(|(link, peer)| is_fetching(peer) && self.peer_should_initiate(*link))
+        self.round.query_times[1].is_some_and(|sent| now.since(sent) < MAX_SERVING_WAIT)
+            && self.peers.values().any(|peer| self.should_yield_to(peer))
     }
 
     /// Returns `true` if all members have reported their Merkle root or a majority matches the
@@ -580,10 +570,9 @@ impl Replica {
     ///
     /// Entries written before a link opened are not pushed, so only a session can deliver them.
     fn mismatching_neighbour(&mut self) -> Option<LinkId> {
-        let candidates = self
-            .peers
-            .iter()
-            .filter(|(_, peer)| !self.round.outcomes.contains_key(&peer.id));
+        let candidates = self.peers.iter().filter(|(_, peer)| {
+            !self.round.outcomes.contains_key(&peer.id) && !self.should_yield_to(peer)
+        });
         let summaries: Vec<(LinkId, RootSummary)> = candidates
             .filter_map(|(link, peer)| Some((*link, peer.summary?)))
             .collect();

@@ -2,7 +2,12 @@
 //!
 //! [`sync`] implements the reconciliation itself. This module chooses the neighbour, enforces
 //! timeouts (D-14), and merges the received entries into the store.
+//!
+//! Both sides apply backpressure instead of dropping messages. The initiator sends a
+//! request only after it has handled a response, so leaving a request or a response queued pauses
+//! the session.
 
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -11,12 +16,12 @@ use bytes::Bytes;
 use super::events::DataEvent;
 use super::message::DataMessage;
 use super::peers::DataPeer;
+use super::receive::Origin;
 use super::{DataMessageError, Replica};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::{debug, trace};
 use crate::protocol::data::SignedEntry;
-use crate::protocol::data::store::MergeOutcome;
 use crate::protocol::data::sync::{self, ReceivedEntry, SyncInitiator, SyncOutcome, SyncProgress};
 use crate::time::Instant;
 
@@ -31,6 +36,14 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time added to a sync session's deadline for each accepted entry. A long session must thus
 /// deliver 50 entries (about 10 kB) per second.
 const TIME_PER_ENTRY: Duration = Duration::from_millis(20);
+/// Time added to a sync session's deadline for each byte of an accepted entry's blob, which
+/// corresponds to 100 kB/s.
+const TIME_PER_BLOB_BYTE: Duration = Duration::from_micros(10);
+/// Maximum number of queued sync responses, twice the number of requests that can be outstanding.
+const MAX_QUEUED_RESPONSES: usize = 128;
+/// Number of surplus local entries up to which the first request of a session is sized for them. A
+/// greater surplus is probably out of date, because the neighbour is fetching the entries itself.
+const MAX_TRUSTED_SURPLUS: u64 = 64;
 /// Number of received entries between two [`DataEvent::Progress`] events.
 const PROGRESS_EVENT_INTERVAL: u64 = 1_000;
 
@@ -40,22 +53,28 @@ pub(super) struct SyncSession {
     pub(super) peer: BotId,
     link: LinkId,
     initiator: SyncInitiator,
+    /// Responses that have not been handled yet, because earlier entries wait for their blobs or
+    /// for storage.
+    responses: VecDeque<Bytes>,
+    /// The outcome that the initiator has reported. The session ends once all its blobs have
+    /// arrived.
+    outcome: Option<SyncOutcome>,
     started_at: Instant,
+    /// Time by which the session's progress has extended its time limit.
+    extension: Duration,
     last_activity: Instant,
     /// Number of entries from this sync session that the local store has accepted.
     accepted: u64,
     /// `true` if the local store did not accept an entry from this sync session, in which case the
     /// two replicas still differ when the session completes.
-    has_rejected: bool,
+    pub(super) has_rejected: bool,
     reported_progress: u64,
 }
 
 impl SyncSession {
-    /// Returns the session's time limit: `base` plus [`TIME_PER_ENTRY`] for each accepted entry.
+    /// Returns the session's time limit: `base` plus the extensions for progress.
     fn deadline(&self, base: Duration) -> Instant {
-        self.started_at
-            + base
-            + TIME_PER_ENTRY.saturating_mul(u32::try_from(self.accepted).unwrap_or(u32::MAX))
+        self.started_at + base + self.extension
     }
 
     fn expires_at(&self) -> Instant {
@@ -73,18 +92,6 @@ impl SyncSession {
     }
 }
 
-/// The result of merging a batch of entries from a sync session.
-#[derive(Clone, Copy, Debug, Default)]
-struct MergeSummary {
-    accepted: u64,
-    /// Set if the store rejected or deferred an entry of the synced batch. Duplicate and outdated
-    /// entries do not count.
-    has_rejected: bool,
-    /// Set if an entry received by sync was so old that a neighbour should already have pushed it,
-    /// which shows that this replica missed updates.
-    found_gap: bool,
-}
-
 impl Replica {
     /// Starts a sync session with the most promising neighbour that has not been tried in this
     /// synchronisation round.
@@ -92,7 +99,9 @@ impl Replica {
     /// Returns `false` if there is no such neighbour.
     pub(super) fn sync_with_best_neighbour(&mut self) -> bool {
         let candidates = self.peers.iter().filter(|(_, peer)| {
-            peer.summary.is_some() && !self.round.outcomes.contains_key(&peer.id)
+            peer.summary.is_some()
+                && !self.round.outcomes.contains_key(&peer.id)
+                && !self.should_yield_to(peer)
         });
         let best = candidates.min_by_key(|(_, peer)| {
             let reported = self.round.report_of(&peer.id).or(peer.summary.as_ref());
@@ -124,9 +133,13 @@ impl Replica {
         peer.last_session_at = Some(now);
         peer.first_rejected = None;
         peer.clear_unsent_requests();
-        let diff_estimate = peer.summary.map_or(0, |summary| {
-            summary.entries.abs_diff(self.store.len() as u64)
-        });
+        let local = self.store.len() as u64;
+        let remote = peer.summary.map_or(local, |summary| summary.entries);
+        let diff_estimate = if local.saturating_sub(remote) > MAX_TRUSTED_SURPLUS {
+            0
+        } else {
+            remote.abs_diff(local)
+        };
         let (mut initiator, mut out) = (SyncInitiator::default(), Vec::new());
         initiator.start(
             &mut self.store,
@@ -137,7 +150,10 @@ impl Replica {
             peer: peer_id,
             link,
             initiator,
+            responses: VecDeque::new(),
+            outcome: None,
             started_at: now,
+            extension: Duration::ZERO,
             last_activity: now,
             accepted: 0,
             has_rejected: false,
@@ -146,21 +162,56 @@ impl Replica {
         self.send_sync_requests(link, out);
     }
 
-    /// Restarts the sync session's response timeout after `message` was sent, if it is a sync
-    /// request or a sync request is still waiting in the send queue.
-    ///
-    /// The responder must not be blamed for time that requests spend in the local send queue.
+    /// Updates the timers of the sync sessions on `link`, in both directions, after `message` was
+    /// sent.
     pub(super) fn on_message_sent(&mut self, now: Instant, link: LinkId, message: &DataMessage) {
-        let Some(session) = self.session.as_mut().filter(|session| session.link == link) else {
+        let Some(peer) = self.peers.get_mut(&link) else {
             return;
         };
-        if matches!(message, DataMessage::SyncRequest(_))
-            || self
-                .peers
-                .get(&link)
-                .is_some_and(DataPeer::has_unsent_requests)
+        // A session's blobs can take long after its last request, but blobs alone are not a
+        // session.
+        let is_blobs = matches!(message, DataMessage::Blobs(_));
+        if matches!(message, DataMessage::SyncResponse(_))
+            || (is_blobs && peer.is_being_served(now))
+        {
+            peer.served_at = Some(now);
+        }
+        // The responder must not be blamed for time that requests spend in the local send queue, or
+        // that it spends fetching the blobs of uploaded entries.
+        if let Some(session) = self.session.as_mut().filter(|session| session.link == link)
+            && (is_blobs
+                || matches!(message, DataMessage::SyncRequest(_))
+                || peer.has_unsent_requests())
         {
             session.last_activity = session.last_activity.max(now);
+        }
+    }
+
+    /// Returns the sync session that this bot has initiated on `link`, if any.
+    pub(super) fn session_on(&mut self, link: LinkId) -> Option<&mut SyncSession> {
+        self.session.as_mut().filter(|session| session.link == link)
+    }
+
+    /// Restarts the response timeout of the sync session on `link`, because a requested blob
+    /// fragment has arrived.
+    pub(super) fn touch_session(&mut self, link: LinkId) {
+        let now = self.now.instant;
+        if let Some(session) = self.session_on(link) {
+            session.last_activity = now;
+        }
+    }
+
+    /// Accounts for an entry from a sync session on `link` that the store has accepted.
+    pub(super) fn count_accepted(&mut self, link: LinkId, signed: &SignedEntry) {
+        if let Some(session) = self.session_on(link) {
+            session.accepted += 1;
+            let blob_length = signed.blob().map_or(0, |blob| blob.length);
+            session.extension += TIME_PER_ENTRY + TIME_PER_BLOB_BYTE * blob_length;
+        }
+        self.round.data_changed = true;
+        // a neighbour should have pushed so old an entry, so this replica has missed updates.
+        if signed.version() <= self.settled_version() {
+            self.mark_unsynchronised();
         }
     }
 
@@ -170,110 +221,113 @@ impl Replica {
         }
     }
 
-    /// Handles a sync response from the neighbour on `link`.
+    /// Queues a sync response from the neighbour on `link`.
     pub(super) fn handle_sync_response(
         &mut self,
         link: LinkId,
-        response: &[u8],
+        response: Bytes,
     ) -> Result<(), DataMessageError> {
+        self.touch_session(link);
         // D-8: without a session on this link, the response belongs to one that has ended.
-        let Some(session) = self.session.as_mut().filter(|session| session.link == link) else {
+        let Some(session) = self.session_on(link) else {
             trace!(?link, "dropping sync response without a session");
             return Ok(());
         };
-        session.last_activity = self.now.instant;
-        let mut out = Vec::new();
-        let Ok(progress) = session
-            .initiator
-            .handle_response(&mut self.store, response, &mut out)
-        else {
-            debug!(?link, "rejecting invalid sync response");
-            self.finish_session(SyncOutcome::Aborted);
-            return Err(DataMessageError::Malformed);
-        };
-        self.send_sync_requests(link, out);
-        self.apply_progress(link, progress)
+        if session.responses.len() >= MAX_QUEUED_RESPONSES {
+            debug!(?link, "dropping sync response: queue is full");
+            return Err(DataMessageError::Dropped);
+        }
+        session.responses.push_back(response);
+        Ok(())
     }
 
-    /// Merges the entries from one sync response, reports progress, and ends the sync session if it
-    /// has finished.
+    /// Handles the queued sync responses that need not wait, and ends the session once it has an
+    /// outcome and all its blobs have arrived.
+    pub(super) fn advance_session(&mut self) {
+        let is_storage_behind = self.is_storage_behind();
+        while let Some(session) = &mut self.session
+            && let Some(peer) = self.peers.get(&session.link)
+        {
+            let (link, has_waiting) = (session.link, peer.fetcher.count(Origin::Session) > 0);
+            match session.outcome {
+                None => {}
+                Some(_) if has_waiting => return,
+                // a session counts as a match only if every entry was accepted.
+                Some(SyncOutcome::Converged) if session.has_rejected => {
+                    return self.finish_session(SyncOutcome::Diverged);
+                }
+                Some(outcome) => return self.finish_session(outcome),
+            }
+            // After the last response the initiator compares the whole trees, so the local one
+            // must contain all entries of the earlier responses by then.
+            let is_last = session.initiator.outstanding_requests() <= 1;
+            if (is_last && has_waiting) || peer.fetcher.is_congested() || is_storage_behind {
+                return;
+            }
+            let Some(response) = session.responses.pop_front() else {
+                return;
+            };
+            let mut requests = Vec::new();
+            let result =
+                match session
+                    .initiator
+                    .handle_response(&mut self.store, &response, &mut requests)
+                {
+                    Ok(progress) => {
+                        self.send_sync_requests(link, requests);
+                        self.apply_progress(link, &progress)
+                    }
+                    Err(_) => Err(DataMessageError::Malformed),
+                };
+            if let Err(error) = result {
+                debug!(?link, %error, "rejecting invalid sync response");
+                self.blame(link, result);
+                self.finish_session(SyncOutcome::Aborted);
+            }
+        }
+    }
+
+    /// Merges the entries from one sync response, and reports progress.
     fn apply_progress(
         &mut self,
         link: LinkId,
-        progress: SyncProgress,
+        progress: &SyncProgress,
     ) -> Result<(), DataMessageError> {
-        let result = self.merge_received(link, &progress.received);
+        self.merge_received(link, &progress.received, Origin::Session)?;
         let Some(session) = &mut self.session else {
             return Ok(());
         };
-        let Ok(merged) = result else {
-            self.finish_session(SyncOutcome::Aborted);
-            return Err(DataMessageError::InvalidSignature);
-        };
-        session.accepted += merged.accepted;
-        session.has_rejected |= merged.has_rejected;
-        let has_rejected = session.has_rejected;
-        self.round.data_changed |= merged.accepted > 0;
-        let should_report = progress.outcome.is_none()
-            && progress.done >= session.reported_progress + PROGRESS_EVENT_INTERVAL;
-        if should_report {
+        session.outcome = progress.outcome;
+        if progress.outcome.is_none()
+            && progress.done >= session.reported_progress + PROGRESS_EVENT_INTERVAL
+        {
             session.reported_progress = progress.done;
             self.notify(DataEvent::Progress {
                 done: progress.done,
                 expected: progress.expected,
             });
         }
-        if merged.found_gap {
-            self.mark_unsynchronised();
-        }
-        match progress.outcome {
-            // a session counts as a match only if every entry was accepted.
-            Some(SyncOutcome::Converged) if has_rejected => {
-                self.finish_session(SyncOutcome::Diverged)
-            }
-            Some(outcome) => self.finish_session(outcome),
-            None => {}
-        }
         Ok(())
     }
 
-    /// Merges entries that a neighbour delivered in a sync session.
+    /// Merges entries that a neighbour delivered in a sync session, or makes them wait for their
+    /// blobs. Fails only for a protocol violation.
     fn merge_received(
         &mut self,
         link: LinkId,
         received: &[ReceivedEntry],
-    ) -> Result<MergeSummary, DataMessageError> {
-        let mut merged = MergeSummary::default();
-        let settled = self.settled_version();
-        for ReceivedEntry { entry, payload } in received {
+        origin: Origin,
+    ) -> Result<(), DataMessageError> {
+        for ReceivedEntry { payload, .. } in received {
             let signed =
                 SignedEntry::decode(payload.clone()).map_err(|_| DataMessageError::Malformed)?;
-            let outcome = self.store.merge(self.now.wall, &signed);
-            self.report.count(&outcome);
-            match outcome {
-                MergeOutcome::New | MergeOutcome::Replaced => {
-                    merged.accepted += 1;
-                    merged.found_gap |= signed.version() <= settled;
-                    self.note_orphan_candidates(usize::from(outcome == MergeOutcome::Replaced));
-                    self.store_or_fetch_blob(&signed, &Bytes::new(), Some(link));
-                    self.push_synced_entry(signed, link);
-                }
-                MergeOutcome::InvalidSignature => {
-                    debug!(?link, "rejecting synced entry with invalid signature");
-                    return Err(DataMessageError::InvalidSignature);
-                }
-                MergeOutcome::Duplicate | MergeOutcome::Superseded => {}
-                MergeOutcome::Deferred | MergeOutcome::Rejected => {
-                    trace!(?link, ?outcome, "synced entry is not admissible");
-                    merged.has_rejected = true;
-                    if let Some(peer) = self.peers.get_mut(&link) {
-                        peer.first_rejected.get_or_insert(entry.key);
-                    }
-                }
+            match self.receive_entry(link, &signed, None, origin) {
+                Ok(()) | Err(DataMessageError::Dropped) => {}
+                Err(error) => return Err(error),
             }
         }
         self.drain_store();
-        Ok(merged)
+        Ok(())
     }
 
     /// Ends the current sync session, and stores its outcome for the synchronisation round and for
@@ -344,8 +398,7 @@ impl Replica {
 
     // ---- Responder side ----
 
-    /// Handles a neighbour's sync request. Uploaded entries are merged at once; any other request
-    /// is queued until the link has room for the response.
+    /// Queues a neighbour's sync request.
     pub(super) fn handle_sync_request(
         &mut self,
         link: LinkId,
@@ -354,32 +407,46 @@ impl Replica {
         let Some(peer) = self.peers.get_mut(&link) else {
             return Ok(());
         };
-        let Ok(expects_response) = sync::expects_response(&request) else {
+        let Ok(kind) = sync::request_kind(&request) else {
             debug!(?link, "rejecting malformed sync request");
             return Err(DataMessageError::Malformed);
         };
-        if expects_response {
-            peer.last_request_at = Some(self.now.instant);
-            if !peer.enqueue_request(request) {
-                debug!(?link, "dropping sync request: queue is full");
-                return Err(DataMessageError::Dropped);
-            }
-            return Ok(());
-        }
-        let Ok(received) = sync::respond(&mut self.store, &request, &mut Vec::new()) else {
-            debug!(?link, "rejecting upload with a malformed entry");
-            return Err(DataMessageError::Malformed);
-        };
-        if !peer.charge_upload(self.now.instant, received.len()) {
-            debug!(
-                ?link,
-                entries = received.len(),
-                "dropping upload: work limit exceeded"
-            );
+        peer.served_at = Some(self.now.instant);
+        if !peer.enqueue_request(request, kind) {
+            debug!(?link, ?kind, "dropping sync request: queue is full");
             return Err(DataMessageError::Dropped);
         }
-        self.merge_received(link, &received)?;
         Ok(())
+    }
+
+    /// Merges the neighbours' queued uploads, as far as their rate limits, the transfer of blobs
+    /// and storage allow.
+    pub(super) fn merge_uploads(&mut self) {
+        let now = self.now.instant;
+        let links: Vec<LinkId> = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.has_uploads())
+            .map(|(link, _)| *link)
+            .collect();
+        for link in links {
+            while !self.is_storage_behind()
+                && let Some(peer) = self.peers.get_mut(&link)
+                && let Some(upload) = peer.next_upload(now)
+            {
+                let result = match sync::respond(&mut self.store, &upload, &mut Vec::new()) {
+                    Ok(received) => {
+                        peer.charge_upload(now, received.len());
+                        self.merge_received(link, &received, Origin::Upload)
+                    }
+                    Err(_) => {
+                        debug!(?link, "rejecting upload with a malformed entry");
+                        Err(DataMessageError::Malformed)
+                    }
+                };
+                self.blame(link, result);
+            }
+        }
     }
 
     /// Responds to a neighbour's next queued sync request, unless the neighbour is over its rate

@@ -167,23 +167,6 @@ impl EntryStore {
         }
     }
 
-    /// Returns `true` if the entry has a blob that this bot should store.
-    ///
-    /// Blobs are skipped in ignored namespaces, and if the author declares more than twice its byte
-    /// quota (E-4.3).
-    #[must_use]
-    pub(crate) fn wants_blob(&self, signed: &SignedEntry) -> bool {
-        let Some(ns) = self.index.namespaces.find(signed.namespace()) else {
-            return false;
-        };
-        let config = self.index.namespaces.config(ns);
-        let within_quota =
-            self.index.usage(ns, &signed.author()).bytes <= config.quota.bytes.saturating_mul(2);
-        matches!(signed.value(), Some(Value::Blob { .. }))
-            && config.local_policy != LocalPolicy::Ignore
-            && within_quota
-    }
-
     /// Iterates over the future-dated entries that are held back until their timestamp is reached
     /// (E-6).
     pub fn deferred(&self) -> impl Iterator<Item = &SignedEntry> {

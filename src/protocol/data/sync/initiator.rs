@@ -7,7 +7,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::encoding::{RequestTag, SyncRequest, SyncResponse};
-use super::{DiffEstimator, ReceivedEntry, SyncStore, descendants, diff_estimator};
+use super::{
+    DiffEstimator, MAX_SYNC_MESSAGE_LEN, ReceivedEntry, SyncStore, descendants, diff_estimator,
+};
 use crate::macros::trace;
 use crate::protocol::data::TreeKey;
 use crate::protocol::data::tree::{
@@ -98,6 +100,8 @@ pub struct SyncInitiator {
     pub(super) unproductive_responses: u32,
     requests_sent: u32,
     done: u64,
+    /// Total length in bytes of the `done` entries that the session has delivered.
+    done_bytes: u64,
     outcome: Option<SyncOutcome>,
 }
 
@@ -196,7 +200,26 @@ impl SyncInitiator {
             .extend(received.iter().map(|received| received.entry));
         received.extend(self.advance(store, out));
         self.done += received.len() as u64;
+        self.done_bytes += received
+            .iter()
+            .map(|received| received.payload.len() as u64)
+            .sum::<u64>();
         Ok(self.progress(received))
+    }
+
+    /// Returns the number of requests that await their response.
+    pub(crate) fn outstanding_requests(&self) -> usize {
+        self.outstanding.len()
+    }
+
+    /// Returns the number of entries to request in one list. It is chosen so that entries of the
+    /// average length so far fill about three quarters of a response.
+    fn list_capacity(&self) -> u32 {
+        let capacity =
+            (MAX_SYNC_MESSAGE_LEN as u64 * 3 / 4 * self.done).checked_div(self.done_bytes);
+        capacity.map_or(MAX_LIST_LEN, |capacity| {
+            capacity.clamp(2, MAX_LIST_LEN.into()) as u32
+        })
     }
 
     fn progress(&mut self, received: Vec<ReceivedEntry>) -> SyncProgress {
@@ -360,6 +383,15 @@ impl SyncInitiator {
             }
             return;
         }
+        if local_count == 0 {
+            // Every entry of the subtree differs, so a sketch could save nothing.
+            if task.remote_count <= self.list_capacity() {
+                self.send_request(store, task, None, out);
+            } else {
+                self.halve(&task);
+            }
+            return;
+        }
         // T-5: all keys in a subtree of depth 32 or more have the same fingerprint, so it has no
         // sketch.
         let shape =
@@ -399,6 +431,11 @@ impl SyncInitiator {
     /// the response being handled.
     pub(super) fn has_other_requests(&self) -> bool {
         self.outstanding.len() > 1 || !self.tasks.is_empty()
+    }
+
+    /// Splits a subtree in which the local tree has no entries into its two children.
+    pub(super) fn halve(&mut self, task: &SubtreeTask) {
+        self.split(task, 1, task.remote_count / 2 + 1);
     }
 
     /// Splits the reconciliation of a Merkle subtree into one task per descendant subtree `bits`

@@ -63,17 +63,31 @@ pub struct ReceivedEntry {
     pub payload: Bytes,
 }
 
-/// Returns `true` if the encoded sync request is a subtree comparison, and `false` if it is an
-/// upload of entries, which has no response.
+/// What a sync request asks of the responder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RequestKind {
+    /// Compare the whole tree.
+    CompareTree,
+    /// Compare a proper subtree.
+    CompareSubtree,
+    /// Merge entries. There is no response.
+    Upload,
+}
+
+/// Returns the kind of an encoded sync request.
 ///
 /// # Errors
 ///
 /// Returns [`DecodeError`] if the request is malformed.
-pub(super) fn expects_response(request: &[u8]) -> Result<bool, DecodeError> {
-    Ok(matches!(
-        SyncRequest::decode(request)?,
-        SyncRequest::Compare { .. }
-    ))
+pub(super) fn request_kind(request: &[u8]) -> Result<RequestKind, DecodeError> {
+    Ok(match SyncRequest::decode(request)? {
+        SyncRequest::Compare {
+            prefix: Prefix::ALL,
+            ..
+        } => RequestKind::CompareTree,
+        SyncRequest::Compare { .. } => RequestKind::CompareSubtree,
+        SyncRequest::Upload(_) => RequestKind::Upload,
+    })
 }
 
 /// Iterates in key order over the subtrees `bits` levels below `prefix`.

@@ -110,6 +110,14 @@ impl SyncInitiator {
         if task.prefix == Prefix::ALL && self.has_other_requests() {
             return;
         }
+        // If the local subtree is empty, the count tells all. Long entries can overflow a short
+        // list.
+        if shape.is_none() && local_count == 0 && remote_count <= MAX_LIST_LEN {
+            return self.halve(&SubtreeTask {
+                remote_count,
+                ..task
+            });
+        }
         // Treat a list that was too long like the longest sketch, so that the subtree is split.
         let capacity = shape.unwrap_or(SketchShape::LONGEST).capacity();
         let count_gap = remote_count.abs_diff(local_count);

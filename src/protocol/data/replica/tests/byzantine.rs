@@ -5,8 +5,7 @@ use interbot_testkit::network::{Interceptor, Rng, Simulation};
 use super::network::*;
 use super::*;
 use crate::crypto::InsecureCrypto;
-use crate::protocol::data::entry::UnsignedEntry;
-use crate::protocol::data::{EntryVersion, MergePolicy, Quota, Root, TreeKeyHasher, Value};
+use crate::protocol::data::{EntryVersion, MergePolicy, Quota, Root, TreeKeyHasher};
 use crate::wire::FixedReader;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -220,52 +219,6 @@ fn latest_merkle_root_query_is_deduplicated_however_old() {
 }
 
 #[test]
-fn corrupted_blob_is_rejected_and_fetched_from_another_peer() {
-    let value = Bytes::from(vec![7; 40_000]);
-    let hash = ValueHash(*blake3::hash(&value).as_bytes());
-    let flip_bit: Interceptor<DataMessage> = Box::new(|_, mut message| {
-        if let DataMessage::BlobFragment {
-            offset: 1.., bytes, ..
-        } = &mut message
-        {
-            let mut corrupted = bytes.to_vec();
-            corrupted[9] ^= 1;
-            *bytes = corrupted.into();
-        }
-        vec![message]
-    });
-    // If this were tolerated, a peer could keep a transfer alive without ever completing it.
-    let repeat_first_fragment: Interceptor<DataMessage> = Box::new(|_, message| match message {
-        DataMessage::BlobFragment { offset: 0, .. } => vec![message; 2],
-        other => vec![other],
-    });
-    for (interceptor, error) in [
-        (flip_bit, DataMessageError::InvalidSignature),
-        (repeat_first_fragment, DataMessageError::Malformed),
-    ] {
-        let mut sim = ReplicaSim::new(3, 1);
-        sim.link(0, 1);
-        sim.run_until_synced(&[0, 1], SYNC_TIMEOUT);
-        sim.put(0, "long", value.clone());
-        sim.run_for(5 * SECOND);
-        sim.intercept(1, interceptor);
-        sim.link(1, 2);
-        sim.run_for(5 * SECOND);
-        assert_eq!(sim.bots[2].errors, [error]);
-
-        sim.link(0, 2);
-        sim.run_for(5 * SECOND);
-        sim.with(2, |replica, now| replica.load_blob(now, hash));
-        sim.run_for(SECOND);
-        let loaded = DataEvent::Blob {
-            hash,
-            value: Some(value.clone()),
-        };
-        assert!(sim.bots[2].events.contains(&loaded), "{error:?}");
-    }
-}
-
-#[test]
 fn flood_of_sync_requests_uses_bounded_resources_at_responder() {
     let mut sim = ReplicaSim::new(3, 1);
     sim.link(0, 1);
@@ -402,49 +355,4 @@ fn replayed_entry_is_not_resurrected_after_tombstone_collection() {
     let _ = sim.replica(1).handle_message(now, link, replayed);
     assert_eq!(sim.replica(1).store.root(), root);
     assert_eq!(count_keys(&mut sim, 1, 0), 0);
-}
-
-/// Tests that a malicious entry which declares a wrong length for another author's blob neither
-/// blocks that blob's replication nor closes links between honest bots.
-#[test]
-fn entry_with_wrong_blob_length_does_not_block_blob_or_close_link() {
-    let value: Bytes = (0..5_000_u32).map(|i| i as u8).collect();
-    let hash = ValueHash(*blake3::hash(&value).as_bytes());
-    let mut sim = ReplicaSim::new(4, 1);
-    let link = LinkId(sim.link(0, 1).0);
-    sim.run_for(5 * SECOND);
-    // Bot 3 is Byzantine. It is never linked, and its entries are injected at bot 0.
-    let wrong_reference = Value::Blob {
-        length: 4_000,
-        hash,
-    };
-    let signer = InsecureCrypto.signer(identity(3).seed());
-    for key in 0..8 {
-        let version = EntryVersion::at(sim.clock(3).wall);
-        let entry = UnsignedEntry {
-            author: identity(3).id(),
-            version,
-            since: version,
-            expiry: None,
-            namespace: "notes",
-            key: &format!("{key}"),
-            value: Some(&wrong_reference),
-        };
-        let message = DataMessage::Entry {
-            signed: entry.sign(&community(), &*signer).bytes().clone(),
-            value: Bytes::new(),
-        };
-        sim.with(0, |replica, now| replica.handle_message(now, link, message))
-            .unwrap();
-    }
-    sim.put(0, "long", value);
-    sim.run_for(5 * SECOND);
-    // Bot 2 connects late, so it receives the correct and the wrong entries in any order.
-    sim.link(1, 2);
-    sim.run_for(60 * SECOND);
-    for bot in 0..3 {
-        let has_blob = sim.replica(bot).blobs.has(&hash);
-        assert!(has_blob, "bot {bot}: {}", sim.describe());
-        assert_eq!(sim.bots[bot].errors, [], "bot {bot}");
-    }
 }

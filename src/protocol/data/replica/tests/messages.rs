@@ -9,9 +9,9 @@ use super::network::{community, encode};
 use super::*;
 use crate::crypto::{RustCrypto, sha256};
 use crate::protocol::data::entry::UnsignedEntry;
-use crate::protocol::data::replica::blobs::blob_ref;
 use crate::protocol::data::replica::query_routing::is_sampled;
-use crate::protocol::data::{EntryVersion, MergePolicy, Quota, Root, TreeKeyHasher, sync};
+use crate::protocol::data::store::MergeOutcome;
+use crate::protocol::data::{EntryVersion, MergePolicy, Quota, Root, sync};
 use crate::wire::{CborWriter, FixedReader};
 
 const WALL: u64 = 1_760_000_000_000;
@@ -210,8 +210,7 @@ fn examples() -> Vec<Example> {
     let mut initiator = receiver();
     start_sync(&mut initiator);
     let response = sync_response(&sync_request(&mut initiator));
-    let (hash, length) = blob_ref(&blob_entry()).unwrap();
-    assert_eq!(length as usize, BLOB.len());
+    let hash = blob_entry().blob().unwrap().hash;
     let entry = |entry: &SignedEntry, value| DataMessage::Entry {
         signed: entry.bytes().clone(),
         value,
@@ -253,10 +252,7 @@ fn examples() -> Vec<Example> {
         ),
         (
             "blob request",
-            DataMessage::BlobRequest {
-                entry: TreeKeyHasher::new(&community()).tree_key_of(&blob_entry()),
-                value: hash,
-            },
+            DataMessage::BlobRequest(vec![hash]),
             |bot| {
                 receive(
                     bot,
@@ -270,11 +266,11 @@ fn examples() -> Vec<Example> {
         ),
         (
             "blob fragment",
-            DataMessage::BlobFragment {
-                value: hash,
+            DataMessage::Blobs(vec![BlobFragment {
+                hash,
                 offset: 0,
                 bytes: blob,
-            },
+            }]),
             |bot| {
                 receive(
                     bot,
@@ -300,7 +296,8 @@ fn data_message_with_flipped_bit_has_no_effect() {
         };
         let baseline = drain_effects(&mut ready());
         let good = encode(&message);
-        for bit in 0..8 * good.len() {
+        // Beyond the header of a long message, every ninth bit is enough.
+        for bit in (0..8 * good.len()).filter(|bit| *bit < 8 * 300 || bit % 9 == 0) {
             let mut changed = good.to_vec();
             changed[bit / 8] ^= 1 << (bit % 8);
             if let Ok(message) = DataMessage::decode(&changed.into()) {
@@ -398,7 +395,7 @@ fn refused_messages() -> Vec<(&'static str, Vec<u8>)> {
         out.to_vec()
     };
     let entry = |entry: &SignedEntry| raw(42, &[entry.bytes(), &[]]);
-    let (hash, _) = blob_ref(&blob_entry()).unwrap();
+    let hash = blob_entry().blob().unwrap().hash;
     let fragment = |offset: u64, bytes: &[u8]| {
         let mut out = BytesMut::new();
         CborWriter(&mut out)
@@ -416,7 +413,7 @@ fn refused_messages() -> Vec<(&'static str, Vec<u8>)> {
     corrupted_upload[9] ^= 1;
     let with_flags = |flags: u8| raw(41, &[&with(&summary.to_bytes(), 0, &[flags])]);
     vec![
-        ("missing array item", raw(47, &[&[1; 32]])),
+        ("missing array item", raw(47, &[])),
         ("extra array item", raw(41, &[&summary.to_bytes(), &[]])),
         ("trailing byte", [example("root query"), vec![0]].concat()),
         (
@@ -438,6 +435,11 @@ fn refused_messages() -> Vec<(&'static str, Vec<u8>)> {
         ("empty sync request", raw(45, &[&[]])),
         ("sync request of 16,129 bytes", raw(45, &[&[2; 16_129]])),
         ("blob fragment at offset 2^32", fragment(1 << 32, &[1])),
+        ("blob fragment of 16,129 bytes", fragment(0, &[7; 16_129])),
+        ("blob request without a hash", raw(47, &[&[]])),
+        ("blob request of 33 bytes", raw(47, &[&[1; 33]])),
+        ("blob request with 505 hashes", raw(47, &[&[1; 505 * 32]])),
+        ("blobs without a fragment", raw(48, &[])),
         ("16,385 bytes", fragment(0, &[7; 16_385 - 41])),
         ("malformed entry", raw(42, &[&[0; 120], &[]])),
         (

@@ -2,6 +2,7 @@
 
 mod blobs;
 mod byzantine;
+mod cold_sync;
 mod convergence;
 mod messages;
 mod network;

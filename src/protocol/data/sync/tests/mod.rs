@@ -117,7 +117,7 @@ fn finish_session(
         for request in outbound.drain(..) {
             assert!(
                 request.len()
-                    <= if expects_response(&request) == Ok(true) {
+                    <= if request_kind(&request) != Ok(RequestKind::Upload) {
                         1_200
                     } else {
                         MAX_SYNC_MESSAGE_LEN

@@ -1,0 +1,396 @@
+//! Fetching of blobs from the neighbours that offered their entries.
+//!
+//! Each neighbour has its own queue, request window and timeout, so a neighbour that withholds
+//! blobs delays only the entries that nobody else offers.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use core::ops::RangeInclusive;
+use core::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::ids::LinkId;
+use crate::macros::{debug, trace};
+use crate::protocol::data::entry::BlobRef;
+use crate::protocol::data::replica::message::{
+    BlobFragment, DataMessage, MAX_BLOBS_PER_REQUEST, MAX_PAYLOAD_LEN,
+};
+use crate::protocol::data::replica::receive::Origin;
+use crate::protocol::data::replica::{DataMessageError, Replica};
+use crate::protocol::data::{EntryHash, SignedEntry, ValueHash};
+use crate::time::Instant;
+
+/// Maximum number of blobs requested from one neighbour at a time.
+pub(super) const MAX_REQUESTED_BLOBS: usize = 2_048;
+/// Maximum total length in bytes of the blobs requested from one neighbour at a time. It
+/// allows 80 MB/s at a round-trip time of 50 ms.
+const MAX_REQUESTED_BYTES: u64 = 4 * 1024 * 1024;
+/// Maximum number of entries from one neighbour that wait for their blobs, about 3 MB.
+const MAX_WAITING_ENTRIES: usize = 8_192;
+/// Number of waiting entries at which sync sessions with the neighbour pause. It is enough to keep
+/// the request window full.
+const SYNC_PAUSE_THRESHOLD: usize = MAX_WAITING_ENTRIES / 2;
+/// Time to wait for the next fragment of a requested blob.
+const FRAGMENT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Delay before requesting a blob that is already requested from another neighbour, if there is
+/// nothing else to request. This is BitTorrent's endgame mode.
+const IDLE_DUPLICATE_DELAY: Duration = Duration::from_secs(3);
+/// Delay before requesting a blob that is already requested from another neighbour, if other blobs
+/// are queued.
+const BUSY_DUPLICATE_DELAY: Duration = Duration::from_secs(60);
+
+/// Identifies an entry that waits for its blob. Entries with the same blob sort together.
+type WaitingId = (ValueHash, EntryHash);
+
+fn ids_of(hash: &ValueHash) -> RangeInclusive<WaitingId> {
+    (*hash, EntryHash([0; 32]))..=(*hash, EntryHash([0xff; 32]))
+}
+
+/// The entries from one neighbour that wait for their blobs, and the requests for those blobs.
+#[derive(Debug, Default)]
+pub(in crate::protocol::data::replica) struct BlobFetcher {
+    /// The waiting entries. Their signatures are verified when they are merged.
+    waiting: BTreeMap<WaitingId, (SignedEntry, Origin)>,
+    /// Number of waiting entries of each origin.
+    counts: [usize; Origin::COUNT],
+    /// Blobs that have not been requested yet, in the order in which they were offered.
+    queue: VecDeque<BlobRef>,
+    /// Blobs that were skipped because another neighbour is sending them, each with the time of
+    /// skipping.
+    skipped: VecDeque<(Instant, BlobRef)>,
+    /// Declared length of each requested blob.
+    requested: BTreeMap<ValueHash, u32>,
+    requested_bytes: u64,
+    /// Requested blobs whose request has not been sent yet.
+    unsent: VecDeque<ValueHash>,
+    /// The blob that is being received, and its bytes so far.
+    incoming: Option<(ValueHash, BytesMut)>,
+    /// Deadline for the next fragment, while any blob is requested.
+    deadline: Option<Instant>,
+}
+
+/// The effect of a received blob fragment.
+enum FragmentOutcome {
+    /// The fragment belongs to no outstanding request.
+    Ignored,
+    /// More fragments of the blob must follow.
+    Partial,
+    /// The neighbour does not have the blob.
+    Absent,
+    /// The blob is complete, and matches its hash.
+    Complete(Bytes),
+}
+
+impl BlobFetcher {
+    /// Returns the number of entries that wait for their blobs.
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Returns the number of entries of the given origin that wait for their blobs.
+    pub(crate) const fn count(&self, origin: Origin) -> usize {
+        self.counts[origin as usize]
+    }
+
+    /// Returns `true` if so many entries are waiting that sync sessions must not add more.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.len() >= SYNC_PAUSE_THRESHOLD
+    }
+
+    /// Returns `true` if an entry waits for the blob `hash`.
+    pub(super) fn is_wanted(&self, hash: &ValueHash) -> bool {
+        self.waiting.range(ids_of(hash)).next().is_some()
+    }
+
+    /// Makes an entry with the hash `id` wait for its blob. Returns `false` if too many entries are
+    /// waiting.
+    pub(crate) fn insert(
+        &mut self,
+        id: EntryHash,
+        signed: &SignedEntry,
+        blob: BlobRef,
+        origin: Origin,
+    ) -> bool {
+        if let Some((_, old)) = self.waiting.get_mut(&(blob.hash, id)) {
+            // A sync session must wait for the entry even if it was pushed before.
+            if matches!(origin, Origin::Session | Origin::Upload) {
+                self.counts[*old as usize] -= 1;
+                self.counts[origin as usize] += 1;
+                *old = origin;
+            }
+            return true;
+        }
+        // The queues also hold blobs that have since arrived from another neighbour.
+        if self.len() >= MAX_WAITING_ENTRIES
+            || self.queue.len() + self.skipped.len() >= 4 * MAX_WAITING_ENTRIES
+        {
+            return false;
+        }
+        if !self.is_wanted(&blob.hash) {
+            self.queue.push_back(blob);
+        }
+        self.waiting
+            .insert((blob.hash, id), (signed.deep_clone(), origin));
+        self.counts[origin as usize] += 1;
+        true
+    }
+
+    /// Removes and returns the entries that wait for the blob `hash`, oldest first.
+    fn take_waiting(&mut self, hash: &ValueHash) -> Vec<(SignedEntry, Origin)> {
+        let ids: Vec<WaitingId> = self
+            .waiting
+            .range(ids_of(hash))
+            .map(|(id, _)| *id)
+            .collect();
+        let mut entries: Vec<_> = ids
+            .iter()
+            .filter_map(|id| self.waiting.remove(id))
+            .collect();
+        for (_, origin) in &entries {
+            self.counts[*origin as usize] -= 1;
+        }
+        entries.sort_by_key(|(signed, _)| signed.version());
+        entries
+    }
+
+    /// Returns when the oldest skipped blob is to be requested regardless of other neighbours.
+    fn skipped_due_at(&self) -> Option<Instant> {
+        let delay = if self.queue.is_empty() {
+            IDLE_DUPLICATE_DELAY
+        } else {
+            BUSY_DUPLICATE_DELAY
+        };
+        self.skipped.front().map(|(at, _)| *at + delay)
+    }
+
+    fn is_needed(&self, blob: &BlobRef) -> bool {
+        self.is_wanted(&blob.hash) && !self.requested.contains_key(&blob.hash)
+    }
+
+    fn fits_window(&self, blob: &BlobRef) -> bool {
+        self.requested.len() < MAX_REQUESTED_BLOBS
+            && self.requested_bytes + u64::from(blob.length) <= MAX_REQUESTED_BYTES
+    }
+
+    /// Requests the skipped blobs that are due, as far as the window has room.
+    fn request_skipped(&mut self, now: Instant) {
+        while let Some(&(_, blob)) = self.skipped.front() {
+            if self.is_needed(&blob) {
+                if self.skipped_due_at() > Some(now) || !self.fits_window(&blob) {
+                    return;
+                }
+                self.request(now, blob);
+            }
+            self.skipped.pop_front();
+        }
+    }
+
+    /// Removes and returns the next blob to request, or `None` if there is none or the window is
+    /// full.
+    fn pop_queued(&mut self) -> Option<BlobRef> {
+        while self.fits_window(self.queue.front()?) {
+            let blob = self.queue.pop_front()?;
+            if self.is_needed(&blob) {
+                return Some(blob);
+            }
+        }
+        None
+    }
+
+    fn request(&mut self, now: Instant, blob: BlobRef) {
+        self.requested.insert(blob.hash, blob.length);
+        self.requested_bytes += u64::from(blob.length);
+        self.unsent.push_back(blob.hash);
+        self.deadline.get_or_insert(now + FRAGMENT_TIMEOUT);
+    }
+
+    /// Returns `true` if a request is ready to be sent.
+    pub(crate) fn has_next(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
+    /// Returns the next batch of requests, or `None` if there is none.
+    pub(crate) fn next(&mut self) -> Option<DataMessage> {
+        let count = self.unsent.len().min(MAX_BLOBS_PER_REQUEST);
+        (count > 0).then(|| DataMessage::BlobRequest(self.unsent.drain(..count).collect()))
+    }
+
+    /// Returns the next deadline after `now`, if any.
+    pub(crate) fn wake_at(&self, now: Instant) -> Option<Instant> {
+        // A skipped blob that is overdue waits for room in the window, not for a timer.
+        let skipped = self.skipped_due_at().filter(|at| *at > now);
+        self.deadline.into_iter().chain(skipped).min()
+    }
+
+    /// Adds a fragment to the blob that is being received.
+    fn handle_fragment(
+        &mut self,
+        now: Instant,
+        BlobFragment {
+            hash,
+            offset,
+            bytes,
+        }: &BlobFragment,
+    ) -> Result<FragmentOutcome, DataMessageError> {
+        let Some(&length) = self.requested.get(hash) else {
+            return Ok(FragmentOutcome::Ignored);
+        };
+        if *offset == 0 {
+            // A sender that could restart a blob could evade the timeout forever.
+            if self.incoming.is_some() {
+                return Err(DataMessageError::Malformed);
+            }
+            if bytes.is_empty() {
+                self.complete_request(now, hash);
+                return Ok(FragmentOutcome::Absent);
+            }
+            self.incoming = Some((*hash, BytesMut::with_capacity(length as usize)));
+        }
+        // The remainder of a transfer that has timed out continues nothing.
+        let incoming = self
+            .incoming
+            .as_mut()
+            .filter(|(other, received)| other == hash && received.len() == *offset as usize);
+        let Some((_, received)) = incoming else {
+            return Ok(FragmentOutcome::Ignored);
+        };
+        // Fragments must have the maximum length, so that a sender cannot trickle a blob.
+        if bytes.len() != MAX_PAYLOAD_LEN.min(length as usize - received.len()) {
+            return Err(DataMessageError::Malformed);
+        }
+        received.extend_from_slice(bytes);
+        if received.len() < length as usize {
+            self.deadline = Some(now + FRAGMENT_TIMEOUT);
+            return Ok(FragmentOutcome::Partial);
+        }
+        let value = core::mem::take(received).freeze();
+        self.incoming = None;
+        if *blake3::hash(&value).as_bytes() != hash.0 {
+            return Err(DataMessageError::InvalidSignature);
+        }
+        self.complete_request(now, hash);
+        Ok(FragmentOutcome::Complete(value))
+    }
+
+    fn complete_request(&mut self, now: Instant, hash: &ValueHash) {
+        self.requested_bytes -= self.requested.remove(hash).map_or(0, u64::from);
+        self.deadline = (!self.requested.is_empty()).then(|| now + FRAGMENT_TIMEOUT);
+        // A neighbour that responds to requests without reading them must not grow this queue.
+        if self.unsent.len() > 2 * MAX_REQUESTED_BLOBS {
+            self.unsent.retain(|hash| self.requested.contains_key(hash));
+            self.unsent.truncate(MAX_REQUESTED_BLOBS);
+        }
+    }
+}
+
+impl Replica {
+    /// Gives up on the neighbours whose blobs are overdue, and fills the other request windows.
+    pub(in crate::protocol::data::replica) fn fetch_blobs(&mut self) {
+        let now = self.now.instant;
+        let is_active = |fetcher: &BlobFetcher| {
+            fetcher.deadline.is_some() || !fetcher.queue.is_empty() || !fetcher.skipped.is_empty()
+        };
+        let links: Vec<LinkId> = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| is_active(&peer.fetcher))
+            .map(|(link, _)| *link)
+            .collect();
+        for link in links {
+            let Some(fetcher) = self.fetcher(link) else {
+                continue;
+            };
+            if fetcher.deadline.is_some_and(|deadline| deadline <= now) {
+                // the entries are dropped. A later sync session offers them again.
+                debug!(?link, entries = fetcher.len(), "blob requests timed out");
+                for (signed, origin) in core::mem::take(fetcher).waiting.into_values() {
+                    self.drop_entry(link, &signed, origin);
+                }
+            } else if !self.is_storage_behind() {
+                self.fill_request_window(link);
+            }
+        }
+    }
+
+    fn fetcher(&mut self, link: LinkId) -> Option<&mut BlobFetcher> {
+        self.peers.get_mut(&link).map(|peer| &mut peer.fetcher)
+    }
+
+    /// Requests queued blobs from a neighbour, and skips those that another one is sending
+    ///
+    fn fill_request_window(&mut self, link: LinkId) {
+        let now = self.now.instant;
+        if let Some(fetcher) = self.fetcher(link) {
+            fetcher.request_skipped(now);
+        }
+        while let Some(blob) = self.fetcher(link).and_then(BlobFetcher::pop_queued) {
+            let is_requested = self
+                .peers
+                .values()
+                .any(|peer| peer.fetcher.requested.contains_key(&blob.hash));
+            match self.fetcher(link) {
+                Some(fetcher) if is_requested => fetcher.skipped.push_back((now, blob)),
+                Some(fetcher) => fetcher.request(now, blob),
+                None => {}
+            }
+        }
+    }
+
+    /// Handles blob fragments from a neighbour, and merges the entries whose blobs they complete.
+    pub(in crate::protocol::data::replica) fn handle_blobs(
+        &mut self,
+        link: LinkId,
+        fragments: &[BlobFragment],
+    ) -> Result<(), DataMessageError> {
+        let now = self.now.instant;
+        for fragment in fragments {
+            let hash = fragment.hash;
+            let Some(fetcher) = self.fetcher(link) else {
+                break;
+            };
+            match fetcher.handle_fragment(now, fragment) {
+                Ok(FragmentOutcome::Ignored) => {
+                    trace!(
+                        ?link,
+                        ?hash,
+                        "dropping blob fragment that matches no request"
+                    );
+                    continue;
+                }
+                Ok(FragmentOutcome::Partial) => {}
+                Ok(FragmentOutcome::Absent) => {
+                    debug!(?link, ?hash, "neighbour no longer has the blob");
+                    for (signed, origin) in fetcher.take_waiting(&hash) {
+                        self.drop_entry(link, &signed, origin);
+                    }
+                }
+                Ok(FragmentOutcome::Complete(value)) => self.complete_fetch(hash, &value),
+                Err(error) => {
+                    debug!(?link, ?hash, %error, "rejecting blob fragment");
+                    return Err(error);
+                }
+            }
+            self.touch_session(link);
+        }
+        Ok(())
+    }
+
+    /// Merges the entries that waited for a blob, whichever neighbour offered them.
+    fn complete_fetch(&mut self, hash: ValueHash, value: &Bytes) {
+        let mut entries = Vec::new();
+        for (link, peer) in &mut self.peers {
+            entries.extend(
+                peer.fetcher
+                    .take_waiting(&hash)
+                    .into_iter()
+                    .map(|entry| (*link, entry)),
+            );
+        }
+        for (link, (signed, origin)) in entries {
+            let result = self.receive_entry(link, &signed, Some(value), origin);
+            self.blame(link, result);
+        }
+        self.complete_repair(hash, value);
+    }
+}

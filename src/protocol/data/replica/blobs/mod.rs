@@ -1,0 +1,351 @@
+//! Blobs: values that are too long to be stored inside their entries.
+//!
+//! An entry is merged only after its blob has arrived. Until then the entry waits outside
+//! the store, and reads return the previous value. Equal Merkle roots therefore mean equal values,
+//! and a neighbour that offers an entry always has its blob.
+//!
+//! Blobs are content-addressed by their BLAKE3 hash and kept in the host's storage. This module
+//! indexes, loads and deletes them. [`fetch`] and [`serve`] transfer them.
+
+mod fetch;
+mod serve;
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+pub(super) use self::fetch::BlobFetcher;
+pub(super) use self::serve::BlobServer;
+use super::message::DataMessage;
+use super::receive::Origin;
+use super::{DataAction, DataEvent, Replica};
+use crate::ids::LinkId;
+use crate::macros::debug;
+use crate::protocol::data::entry::BlobRef;
+use crate::protocol::data::{SignedEntry, ValueHash};
+use crate::storage::{self, BLOB_PREFIX};
+use crate::time::Instant;
+
+/// Number of hash bytes in a blob's storage key. 24 bytes resist collisions and fit the key length
+/// limit.
+const KEY_HASH_LEN: usize = 24;
+/// How long a locally written blob counts as unsent if no neighbour requests it. A neighbour that
+/// already has the blob never will, so the wait needs a limit.
+const PENDING_BLOB_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long an unreferenced blob is kept for neighbours that have just been sent its entry
+///
+const GARBAGE_LIFETIME: Duration = Duration::from_secs(30);
+/// Total size in bytes of the unreferenced blobs that are kept however small the store is.
+const MIN_GARBAGE_BYTES: u64 = 512 * 1024;
+
+/// Returns the storage key of a blob. It includes the length, so that a restart needs only the
+/// keys.
+pub(super) fn storage_key(blob: BlobRef) -> Bytes {
+    // Blobs are shorter than 64 KiB, so two bytes hold the length.
+    let name = [
+        &blob.hash.0[..KEY_HASH_LEN],
+        &blob.length.to_be_bytes()[2..],
+    ]
+    .concat();
+    storage::item_key(BLOB_PREFIX, &name)
+}
+
+/// The blobs that were found in storage at startup: their lengths, by the leading bytes of their
+/// hashes.
+#[derive(Debug, Default)]
+pub(super) struct RestoredBlobs(BTreeMap<[u8; KEY_HASH_LEN], u32>);
+
+impl RestoredBlobs {
+    /// Adds the storage item `key`. Returns `false` if it is not a blob.
+    pub(super) fn insert(&mut self, key: &[u8], value: &[u8]) -> bool {
+        let Some((prefix, length)) = parse_storage_key(key).filter(|_| !value.is_empty()) else {
+            return false;
+        };
+        self.0.insert(prefix, length);
+        true
+    }
+}
+
+/// Returns the leading hash bytes and the length in a blob's storage key, or `None` if `key` is not
+/// that of a blob.
+fn parse_storage_key(key: &[u8]) -> Option<([u8; KEY_HASH_LEN], u32)> {
+    let (digits, []) = key.strip_prefix(BLOB_PREFIX.as_bytes())?.as_chunks::<2>() else {
+        return None;
+    };
+    let digit = |digit: u8| u8::try_from(char::from(digit).to_digit(16)?).ok();
+    let name = digits
+        .iter()
+        .map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?));
+    let name: Vec<u8> = name.collect::<Option<_>>()?;
+    let (prefix, length) = name.split_first_chunk()?;
+    Some((*prefix, u16::from_be_bytes(length.try_into().ok()?).into()))
+}
+
+/// Index of the blobs in storage, and of the operations on them that are in progress.
+#[derive(Debug, Default)]
+pub(super) struct BlobIndex {
+    /// Length of each stored blob.
+    stored: BTreeMap<ValueHash, u32>,
+    /// Total length of the stored blobs.
+    stored_bytes: u64,
+    /// Blobs that have lost their last reference, each with the time at which it is deleted.
+    garbage: VecDeque<(Instant, BlobRef)>,
+    /// Total length of the blobs in `garbage`.
+    garbage_bytes: u64,
+    /// Blobs that this bot wrote and has not sent to any neighbour yet, each with the time of the
+    /// write.
+    pending: BTreeMap<BlobRef, Instant>,
+    /// When timed-out blobs are next removed from `pending`.
+    prune_pending_at: Instant,
+    /// Blobs that the host has been asked to read, by storage key.
+    loading: BTreeMap<Bytes, ValueHash>,
+    /// Blobs that are being read from storage for the application.
+    awaited: BTreeSet<ValueHash>,
+    /// Blobs that the application is waiting for, but that storage has lost.
+    repairing: BTreeSet<ValueHash>,
+}
+
+impl BlobIndex {
+    /// Returns the stored blob with this hash, or `None` if there is none.
+    pub(super) fn get(&self, hash: &ValueHash) -> Option<BlobRef> {
+        let length = *self.stored.get(hash)?;
+        Some(BlobRef {
+            hash: *hash,
+            length,
+        })
+    }
+
+    /// Adds a blob to the index. Returns `false` if it was already there.
+    fn insert(&mut self, blob: BlobRef) -> bool {
+        let is_new = self.stored.insert(blob.hash, blob.length).is_none();
+        if is_new {
+            self.stored_bytes += u64::from(blob.length);
+        }
+        is_new
+    }
+
+    /// Tracks a blob that this bot has just written, until a neighbour receives it.
+    pub(super) fn add_pending(&mut self, now: Instant, blob: BlobRef) {
+        if now >= self.prune_pending_at {
+            self.prune_pending_at = now + PENDING_BLOB_TIMEOUT;
+            self.pending
+                .retain(|_, at| now.since(*at) < PENDING_BLOB_TIMEOUT);
+        }
+        self.pending.insert(blob, now);
+    }
+
+    /// Returns the number of recently written blobs that no neighbour has received.
+    pub(super) fn pending_count(&self, now: Instant) -> usize {
+        self.pending
+            .values()
+            .filter(|at| now.since(**at) < PENDING_BLOB_TIMEOUT)
+            .count()
+    }
+
+    /// Marks the locally written blobs whose last byte is in `message` as sent.
+    pub(super) fn on_message_sent(&mut self, message: &DataMessage) {
+        if self.pending.is_empty() {
+            return;
+        }
+        match message {
+            DataMessage::Blobs(fragments) => {
+                for fragment in fragments {
+                    let length = fragment.offset + fragment.bytes.len() as u32;
+                    self.pending.remove(&BlobRef {
+                        hash: fragment.hash,
+                        length,
+                    });
+                }
+            }
+            DataMessage::Entry { signed, value } if !value.is_empty() => {
+                if let Some(blob) = SignedEntry::decode(signed.clone())
+                    .ok()
+                    .and_then(|signed| signed.blob())
+                {
+                    self.pending.remove(&blob);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns when the next unreferenced blob is to be deleted, if that is after `now`.
+    pub(super) fn wake_at(&self, now: Instant) -> Option<Instant> {
+        self.garbage
+            .front()
+            .map(|(at, _)| *at)
+            .filter(|at| *at > now)
+    }
+}
+
+impl Replica {
+    /// Reconciles the blobs found in storage with the restored entries. Deletes the blobs that
+    /// nothing refers to, and discards the entries whose blob is missing.
+    pub(super) fn restore_blobs(&mut self, RestoredBlobs(mut found): RestoredBlobs) {
+        let mut lost = BTreeSet::new();
+        for &hash in self.store.blob_refs.iter() {
+            match found.remove(&hash.0[..KEY_HASH_LEN]) {
+                Some(length) => self.blobs.insert(BlobRef { hash, length }),
+                None => lost.insert(hash),
+            };
+        }
+        if !lost.is_empty() {
+            debug!(
+                blobs = lost.len(),
+                "discarding entries whose blobs are not in storage"
+            );
+            self.store.discard_blobs(|hash| lost.contains(hash));
+        }
+        for (prefix, length) in found {
+            // The rest of the hash is unknown, and is not part of the key.
+            let mut hash = ValueHash([0; 32]);
+            hash.0[..KEY_HASH_LEN].copy_from_slice(&prefix);
+            self.persist(storage_key(BlobRef { hash, length }), Bytes::new());
+        }
+    }
+
+    /// Persists `value`, which has been verified against `blob`, unless it is already stored.
+    ///
+    /// Call this before draining the store, so that the blob is written before its entry and a
+    /// crash cannot leave the entry without it.
+    pub(super) fn store_blob(&mut self, blob: BlobRef, value: &Bytes) {
+        if self.blobs.insert(blob) {
+            self.persist(storage_key(blob), value.clone());
+        }
+    }
+
+    fn delete_blob(&mut self, hash: &ValueHash) {
+        if let Some(length) = self.blobs.stored.remove(hash) {
+            self.blobs.stored_bytes -= u64::from(length);
+            self.persist(
+                storage_key(BlobRef {
+                    hash: *hash,
+                    length,
+                }),
+                Bytes::new(),
+            );
+        }
+    }
+
+    /// Deletes the unreferenced blobs that have expired, and as many more as it takes to bring the
+    /// rest down to half the size of the referenced ones.
+    pub(super) fn collect_blobs(&mut self) {
+        let now = self.now.instant;
+        while let Some(hash) = self.store.blob_refs.pop_released() {
+            if let Some(blob) = self.blobs.get(&hash) {
+                self.blobs.garbage.push_back((now + GARBAGE_LIFETIME, blob));
+                self.blobs.garbage_bytes += u64::from(blob.length);
+            }
+        }
+        while let Some(&(expires_at, blob)) = self.blobs.garbage.front() {
+            let live_bytes = self
+                .blobs
+                .stored_bytes
+                .saturating_sub(self.blobs.garbage_bytes);
+            let fits = self.blobs.garbage_bytes <= MIN_GARBAGE_BYTES.max(live_bytes / 2);
+            // A host may reorder a read with later writes, so a blob outlives the reads of it.
+            if (fits && expires_at > now) || self.blobs.loading.contains_key(&storage_key(blob)) {
+                break;
+            }
+            self.blobs.garbage.pop_front();
+            self.blobs.garbage_bytes -= u64::from(blob.length);
+            // A later write may have stored the same value again.
+            if !self.store.blob_refs.contains(&blob.hash) {
+                self.delete_blob(&blob.hash);
+            }
+        }
+    }
+
+    /// Asks the host to read a stored blob, unless a read is already in progress.
+    fn load_from_storage(&mut self, blob: BlobRef) {
+        let key = storage_key(blob);
+        if self.blobs.loading.insert(key.clone(), blob.hash).is_none() {
+            self.outbox.push_back(DataAction::LoadBlob { key });
+        }
+    }
+
+    /// Loads a blob for the application, which receives it as [`DataEvent::Blob`].
+    pub(super) fn load_for_application(&mut self, hash: ValueHash) {
+        match self.blobs.get(&hash) {
+            Some(blob) => {
+                self.blobs.awaited.insert(hash);
+                self.load_from_storage(blob);
+            }
+            None => self.notify(DataEvent::Blob { hash, value: None }),
+        }
+    }
+
+    /// Verifies a blob that the host has read from storage, and passes it to the application and
+    /// the neighbours that requested it.
+    pub(super) fn accept_loaded_blob(&mut self, key: &Bytes, value: Option<Bytes>) {
+        let Some(hash) = self.blobs.loading.remove(key) else {
+            return;
+        };
+        let value = value.filter(|value| *blake3::hash(value).as_bytes() == hash.0);
+        for peer in self.peers.values_mut() {
+            peer.server.handle_loaded(&hash, value.as_ref());
+        }
+        let is_awaited = self.blobs.awaited.remove(&hash);
+        if value.is_none() {
+            debug!(?key, "stored blob is missing or corrupted");
+            if is_awaited {
+                self.blobs.repairing.insert(hash);
+            }
+            self.repair_blob(hash);
+        } else if is_awaited {
+            self.notify(DataEvent::Blob { hash, value });
+        }
+    }
+
+    /// Takes the entries of a blob that storage has lost out of the store, and requests the blob
+    /// from the neighbours.
+    fn repair_blob(&mut self, hash: ValueHash) {
+        self.delete_blob(&hash);
+        if !self.store.blob_refs.contains(&hash) {
+            return;
+        }
+        let links: Vec<LinkId> = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.summary.is_some())
+            .map(|(link, _)| *link)
+            .collect();
+        for signed in self.store.discard_blobs(|lost| *lost == hash) {
+            for link in &links {
+                // An entry that cannot wait for its blob is left to the next sync session.
+                let _ = self.receive_entry(*link, &signed, None, Origin::Repair);
+            }
+        }
+        self.mark_unsynchronised();
+    }
+
+    /// Passes a fetched blob to the application if it is waiting for the blob to be repaired.
+    fn complete_repair(&mut self, hash: ValueHash, value: &Bytes) {
+        if self.blobs.repairing.remove(&hash) {
+            self.notify(DataEvent::Blob {
+                hash,
+                value: Some(value.clone()),
+            });
+        }
+    }
+
+    /// Ends the application's wait for the lost blobs that no neighbour is being asked for any
+    /// more.
+    pub(super) fn abandon_repairs(&mut self) {
+        let is_wanted =
+            |hash: &ValueHash| self.peers.values().any(|peer| peer.fetcher.is_wanted(hash));
+        let abandoned: Vec<ValueHash> = self
+            .blobs
+            .repairing
+            .iter()
+            .copied()
+            .filter(|hash| !is_wanted(hash))
+            .collect();
+        for hash in abandoned {
+            self.blobs.repairing.remove(&hash);
+            self.load_for_application(hash);
+        }
+    }
+}
