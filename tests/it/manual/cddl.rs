@@ -33,7 +33,7 @@ const VECTORS: [(&str, &str, &str, &str); 8] = [
 
 /// The names of the invalid test vectors that the CDDL schema cannot reject, because the constraint
 /// that they violate is stated only in a comment or concerns the contents of a byte string.
-const NOT_EXPRESSIBLE_IN_CDDL: [&str; 17] = [
+const NOT_EXPRESSIBLE_IN_CDDL: [&str; 18] = [
     "IHAVE with a truncated id",
     "CONTACTS with invalid UTF-8 in an address",
     "BUCKETS with three digests",
@@ -41,6 +41,7 @@ const NOT_EXPRESSIBLE_IN_CDDL: [&str; 17] = [
     "SUMMARIES with unsorted buckets",
     "summary with an unknown flag",
     "summary with a root but no root flag",
+    "blob request of 33 bytes",
     "entry with a blob that does not match its hash",
     "inline entry with an attached blob",
     "names out of order",
