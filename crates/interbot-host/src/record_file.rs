@@ -29,6 +29,7 @@ use bytes::Bytes;
 
 use super::store::{EDITION, NOTE, RecordStore, StoreError, is_newer};
 use interbot::node::StorageItem;
+use interbot::storage::BLOB_PREFIX;
 
 #[cfg(test)]
 mod tests;
@@ -109,7 +110,7 @@ impl RecordFile {
         }
     }
 
-    /// Everything that the node stored, for [`Node::restore`](interbot::Node::restore).
+    /// Everything that the node stored, for [`Node::restore`](interbot::Node::restore). The values of blobs are replaced by a placeholder.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -297,7 +298,11 @@ impl RecordJournal {
 
     fn read(&self) -> io::Result<Vec<StorageItem>> {
         let mut records = Vec::with_capacity(self.places.len());
-        self.for_each(|record| {
+        self.for_each(|mut record| {
+            // The node needs only the keys of blobs, and loads their values on demand.
+            if record.key.starts_with(BLOB_PREFIX.as_bytes()) {
+                record.value = Bytes::from_static(&[0]);
+            }
             records.push(record);
             Ok(())
         })?;

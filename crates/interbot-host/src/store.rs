@@ -26,6 +26,9 @@ pub type StoreError = Box<dyn Error + Send + Sync>;
 pub trait RecordStore: Send + 'static {
     /// Reads all records, in any order; once, before the node starts.
     ///
+    /// The values of the items under [`BLOB_PREFIX`](interbot::storage::BLOB_PREFIX) may be replaced by
+    /// any non-empty placeholder.
+    ///
     /// # Errors
     /// [`StoreError`]; the bot does not start.
     fn read_all(&mut self) -> Result<Vec<StorageItem>, StoreError>;

@@ -53,6 +53,22 @@ fn sorted(file: &RecordFile) -> Vec<StorageItem> {
 }
 
 #[test]
+fn read_all_omits_blob_values_but_get_returns_them() {
+    let (folder, key) = (TestFolder::new("blobs"), format!("{BLOB_PREFIX}00"));
+    let blob = record(&key, "a long value");
+    folder.write(&[&[record("a", "1"), blob.clone()]]);
+    let mut file = RecordFile::open(&folder.file()).expect("file is intact");
+    assert_eq!(
+        file.read_all().expect("file is readable"),
+        [record("a", "1"), record(&key, "\0")]
+    );
+    assert_eq!(
+        file.get(&blob.key).expect("file is readable"),
+        Some(blob.value)
+    );
+}
+
+#[test]
 fn a_flipped_bit_anywhere_is_found_when_the_file_is_opened() {
     let folder = TestFolder::new("flipped");
     let whole = folder
