@@ -66,6 +66,11 @@ fn socket_for(address: SocketAddr) -> Result<TcpSocket> {
     } else {
         TcpSocket::new_v6()?
     };
+    // Limit only the unsent bytes where possible. A small send buffer also limits the bytes in
+    // flight, and with them the throughput, to about 2 MB/s at a round-trip time of 50 ms.
+    #[cfg(target_os = "linux")]
+    socket2::SockRef::from(&socket).set_tcp_notsent_lowat(SEND_BUFFER)?;
+    #[cfg(not(target_os = "linux"))]
     socket.set_send_buffer_size(SEND_BUFFER)?;
     Ok(socket)
 }
