@@ -488,7 +488,7 @@ fn an_import_ends_when_its_long_values_are_elsewhere_too() {
     let bob_id = bob.event("ready")["bot"].clone();
     bob.end();
     let many: serde_json::Map<_, _> = (0..1_000)
-        .map(|at| (at.to_string(), format!("{at:1000}").into()))
+        .map(|at| (at.to_string(), format!("{at:2000}").into()))
         .collect();
     std::fs::write(place.0.join("facts.json"), Value::from(many).to_string()).unwrap();
     let import = || {
@@ -514,7 +514,7 @@ fn an_import_ends_when_its_long_values_are_elsewhere_too() {
         "get",
         json!({ "namespace": "own", "key": "999", "bot": bob_id }),
     );
-    assert_eq!(last["result"]["text"], format!("{:1000}", 999));
+    assert_eq!(last["result"]["text"], format!("{:2000}", 999));
     assert!(import().starts_with(
         "0 entries written, 1000 were there already\nlong values may still be on their way"
     ));
