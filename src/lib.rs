@@ -263,9 +263,9 @@ pub use {
 /// [specification](manual::network) define the protocol.
 pub mod commands {
     pub use crate::protocol::commands::{
-        CallError, CallId, CallRequest, CallStatus, CallTarget, CommandEvent, CommandName,
-        CommandScope, HandlerResult, InvalidCommandName, Invocation, InvocationId, Principal,
-        RespondError, ShortText,
+        CallError, CallId, CallRequest, CallStatus, CallTarget, CommandEvent, CommandLimits,
+        CommandName, CommandScope, HandlerResult, InvalidCommandName, Invocation, InvocationId,
+        Principal, RespondError, ShortText,
     };
 }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::monitor::Monitor;
 use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, CommunityId};
+use crate::protocol::commands::CommandLimits;
 use crate::protocol::data::Namespaces;
 use crate::protocol::heads::{BotInfo, BotInfoError};
 use crate::protocol::join::{Invitation, Origin};
@@ -100,6 +101,8 @@ pub struct Config {
     pub capabilities: Capabilities,
     /// The node's timeouts, rate limits and memory bounds.
     pub limits: Limits,
+    /// The rate and concurrency limits on command calls from other members.
+    pub command_limits: CommandLimits,
     /// Hooks that observe the node's inputs, outputs and messages. The Cargo feature `trace`
     /// provides two: `Tracer` and `Recorder`.
     #[cfg_attr(feature = "serde", serde(skip))]
@@ -138,6 +141,7 @@ impl Config {
             prefer_aes: false,
             capabilities: Capabilities::NONE,
             limits: Limits::default(),
+            command_limits: CommandLimits::default(),
             monitors: Vec::new(),
         }
     }
@@ -249,6 +253,7 @@ struct UncheckedConfig {
     prefer_aes: bool,
     capabilities: Capabilities,
     limits: Limits,
+    command_limits: CommandLimits,
 }
 
 #[cfg(feature = "serde")]
@@ -275,6 +280,7 @@ impl TryFrom<UncheckedConfig> for Config {
             prefer_aes: fields.prefer_aes,
             capabilities: fields.capabilities,
             limits: fields.limits,
+            command_limits: fields.command_limits,
             monitors: Vec::new(),
         })
     }

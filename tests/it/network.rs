@@ -1069,7 +1069,7 @@ fn broadcast_command_calls_are_rate_limited_at_first_hop() {
         net.dial(bots[index], bots[0]);
     }
     net.run_for(20 * SECOND);
-    for _ in 0..60 {
+    for _ in 0..120 {
         net.with_node(bots[1], |node, now| node.call(now, ping(CallTarget::All)))
             .expect("the call is valid");
     }
@@ -1078,7 +1078,66 @@ fn broadcast_command_calls_are_rate_limited_at_first_hop() {
         .iter()
         .map(|bot| net.node(*bot).stats().broadcast.rate_limited)
         .collect();
-    assert_eq!(excess, [20, 0, 0], "the first hop forwards only 40");
+    assert_eq!(excess, [20, 0, 0], "the first hop forwards only 100");
+}
+
+/// Calls `ping` on another bot 100 times a second for `seconds`, with handlers that take 600 ms,
+/// and returns how many calls were completed and how many were refused as busy.
+fn sustained_calls(seconds: u32, configure: impl FnOnce(&mut Config)) -> (usize, usize) {
+    let mut net = Network::new(3);
+    net.enable_fast_mode();
+    let ids = (0..2).map(|index| Network::identity_of(index).id());
+    let mut config = Config::new(CommunityId::from_name("test"), ids, Network::START_TIME);
+    configure(&mut config);
+    let (caller, callee) = (net.add_bot(config.clone()), net.add_bot(config));
+    net.dial(caller, callee);
+    net.with_node(callee, |node, now| {
+        let name = CommandName::new("ping").expect("the name is valid");
+        node.register_command(now, name, "").expect("it fits");
+        node.grant(now, Principal::AnyMember, CommandScope::All);
+    });
+    net.run_for(5 * SECOND);
+    let (target, mut handled) = (CallTarget::One(net.id(callee)), 0);
+    for tick in 0..(seconds + 1) * 100 {
+        if tick < seconds * 100 {
+            net.with_node(caller, |node, now| node.call(now, ping(target)))
+                .expect("the call is valid");
+        }
+        net.run_for(SECOND / 100);
+        while let Some((at, event)) = net.events(callee).get(handled).cloned()
+            && at + 6 * SECOND / 10 <= net.now()
+        {
+            handled += 1;
+            if let Event::Command(event) = event
+                && let CommandEvent::Invocation(call) = *event
+            {
+                let result = HandlerResult::Done(call.arguments);
+                net.with_node(callee, |node, now| node.respond(now, &call.id, result))
+                    .expect("the call is running");
+            }
+        }
+    }
+    let (mut done, mut busy) = (0, 0);
+    for (_, event) in net.events(caller) {
+        if let Event::Command(event) = event
+            && let CommandEvent::Status { status, .. } = &**event
+        {
+            done += usize::from(matches!(status, CallStatus::Done(_)));
+            busy += usize::from(*status == CallStatus::Busy);
+        }
+    }
+    (done, busy)
+}
+
+#[test]
+fn default_command_limits_sustain_100_calls_a_second_with_60_running() {
+    assert_eq!(sustained_calls(30, |_| {}), (3_000, 0));
+}
+
+#[test]
+fn configured_call_rate_refuses_further_calls_as_busy() {
+    let limit = |config: &mut Config| config.command_limits.call_rate = interbot::Rate::new(1, 10);
+    assert_eq!(sustained_calls(1, limit), (10, 90));
 }
 
 #[test]

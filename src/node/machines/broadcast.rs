@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::node::start::StartContext;
 use crate::node::{Config, Event, Input, Node, RestoreError};
-use crate::protocol::broadcast::{Broadcast, MAX_POST_BODY, PostId, PublishError};
+use crate::protocol::broadcast::{AuthorLimits, Broadcast, MAX_POST_BODY, PostId, PublishError};
 use crate::time::Instant;
 
 /// Creates the broadcast state machine, and restores from storage this bot's post sequence number
@@ -17,13 +17,16 @@ pub(super) fn init(
     incarnation: u64,
 ) -> Result<Box<Broadcast>, RestoreError> {
     let (crypto, items) = (start.crypto.clone(), start.stored.take(b"posts/"));
-    let author_posts = config.limits.max_author_posts;
+    let limits = AuthorLimits {
+        messages: config.limits.max_author_posts,
+        broadcast_envelopes: config.command_limits.broadcast_rate,
+    };
     let broadcast = Broadcast::restore(
         crypto,
         start.identity,
         config.community,
         incarnation,
-        author_posts,
+        limits,
         items,
     );
     broadcast

@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 
 use crate::node::start::StartContext;
-use crate::node::{Input, Node};
+use crate::node::{Config, Input, Node};
 use crate::protocol::commands::{
     CallError, CallId, CallRequest, CommandName, CommandScope, Commands, HandlerResult,
     InvocationId, Principal, RespondError, ShortText,
@@ -13,9 +13,10 @@ use crate::time::Instant;
 
 /// Creates the state machine for remote command calls, and restores from storage the table with
 /// which it detects duplicate calls.
-pub(super) fn init(start: &mut StartContext<'_>) -> Box<Commands> {
+pub(super) fn init(config: &Config, start: &mut StartContext<'_>) -> Box<Commands> {
     let (seed, items) = (start.seed("commands"), start.stored.take(b"command/"));
-    let (commands, corrupted) = Commands::restore(start.identity.id(), seed, start.now, items);
+    let (mut commands, corrupted) = Commands::restore(start.identity.id(), seed, start.now, items);
+    commands.set_limits(config.command_limits);
     start.corrupted_keys.extend(corrupted);
     Box::new(commands)
 }

@@ -93,7 +93,7 @@ impl Machines {
         let admissions = admissions::init(start)?;
         let heads = heads::init(config, start);
         let broadcast = broadcast::init(config, start, heads.version().incarnation)?;
-        let commands = commands::init(start);
+        let commands = commands::init(config, start);
         let overlay = overlay::init(config, start);
         let data = data::init(config, start);
         Ok(Self {

@@ -12,14 +12,6 @@ use crate::time::Instant;
 use crate::util::replay_window::ReplayWindow;
 use crate::util::token_bucket::{Rate, TokenBucket};
 
-/// Rate limit for the envelopes (signed command messages) that one author addresses to all members
-/// (S-7.6).
-///
-/// The limit is low because each such envelope is a call to which every member responds.
-const BROADCAST_RATE: Rate = Rate {
-    per_second: 2,
-    burst: 40,
-};
 /// Number of recently sent command messages that are remembered in order to recognise when this bot
 /// is retransmitting one.
 ///
@@ -46,6 +38,8 @@ pub(super) struct EnvelopeState {
     signer: Box<dyn Signer>,
     /// Number of envelopes (signed command messages) that this bot has signed since startup.
     sent_count: u32,
+    /// Rate limit for the envelopes that one author addresses to all members (S-7.6).
+    broadcast_rate: Rate,
     authors: BTreeMap<BotId, AuthorState>,
     /// The command messages that this bot sent recently, newest first. Each is a truncated hash of
     /// its recipient and body, with its number of retransmissions.
@@ -57,6 +51,7 @@ impl EnvelopeState {
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
+        broadcast_rate: Rate,
     ) -> Self {
         let signer = identity.signer(&*crypto);
         Self {
@@ -65,6 +60,7 @@ impl EnvelopeState {
             crypto,
             signer,
             sent_count: 0,
+            broadcast_rate,
             authors: BTreeMap::new(),
             recent_sends: VecDeque::new(),
         }
@@ -136,7 +132,7 @@ impl EnvelopeState {
     /// Marks the sequence number of a verified envelope (signed command message) as seen in its
     /// author's anti-replay window.
     ///
-    /// Returns `false` if the envelope is for all members and exceeds [`BROADCAST_RATE`].
+    /// Returns `false` if the envelope is for all members and exceeds the rate limit for those.
     pub(super) fn mark_seen(&mut self, now: Instant, envelope: &Envelope) -> bool {
         let EnvelopeSeq {
             incarnation, count, ..
@@ -144,7 +140,7 @@ impl EnvelopeState {
         let new = || AuthorState {
             incarnation,
             seen: ReplayWindow::default(),
-            broadcast_limit: TokenBucket::new(BROADCAST_RATE, now),
+            broadcast_limit: TokenBucket::new(self.broadcast_rate, now),
         };
         let author = self.authors.entry(envelope.author()).or_insert_with(new);
         if incarnation > author.incarnation {

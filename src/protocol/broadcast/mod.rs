@@ -50,6 +50,7 @@ use crate::protocol::heads::{HeadVersion, Heads};
 use crate::protocol::link::PeerError;
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now};
+use crate::util::token_bucket::Rate;
 
 /// Replay limit for envelopes (signed command messages): one is dropped if its author has published
 /// more than this many status reports (HEADs) since signing it (S-7.2).
@@ -130,6 +131,16 @@ pub enum PublishError {
     Busy,
 }
 
+/// The rate limits that [`Broadcast`] applies to each author.
+#[derive(Clone, Copy, Debug)]
+pub struct AuthorLimits {
+    /// Number of posts and envelopes that are accepted in 10 seconds, where each full KiB counts as
+    /// one more message (P-15).
+    pub messages: usize,
+    /// Rate limit for envelopes that are addressed to all members (S-7.6).
+    pub broadcast_envelopes: Rate,
+}
+
 /// Broadcast state of an open link to a member.
 struct MemberLink {
     peer: BotId,
@@ -162,22 +173,21 @@ pub struct Broadcast {
 impl Broadcast {
     /// Creates a broadcast state machine without stored state.
     ///
-    /// `incarnation` is the incarnation in this bot's HEADs. `author_rate_limit` is the number of
-    /// messages accepted per author in 10 seconds, where each full KiB counts as one more message.
+    /// `incarnation` is the incarnation in this bot's HEADs.
     #[must_use]
     pub fn new(
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
         incarnation: u64,
-        author_rate_limit: usize,
+        limits: AuthorLimits,
     ) -> Self {
         Self::restore(
             CryptoProviders::new(crypto),
             identity,
             community,
             incarnation,
-            author_rate_limit,
+            limits,
             [],
         )
         .expect("restoring from no storage items cannot fail")
@@ -196,7 +206,7 @@ impl Broadcast {
         identity: &Identity,
         community: CommunityId,
         incarnation: u64,
-        author_rate_limit: usize,
+        limits: AuthorLimits,
         items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> Result<Self, BadStorageItem> {
         let (counter, cursors) = persist::read(&identity.id(), items)?;
@@ -212,9 +222,14 @@ impl Broadcast {
                 cursors,
             ),
             plumtree: Plumtree::default(),
-            envelopes: EnvelopeState::new(crypto.other, identity, community),
+            envelopes: EnvelopeState::new(
+                crypto.other,
+                identity,
+                community,
+                limits.broadcast_envelopes,
+            ),
             author_rates: AuthorRates::default(),
-            author_rate_limit,
+            author_rate_limit: limits.messages,
             links: BTreeMap::new(),
             outgoing: OutgoingPosts::default(),
             cursor_write: None,

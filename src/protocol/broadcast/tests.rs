@@ -10,6 +10,11 @@ use super::*;
 use crate::crypto::RustCrypto;
 use crate::wire::CborError;
 
+const LIMITS: AuthorLimits = AuthorLimits {
+    messages: 10_000,
+    broadcast_envelopes: Rate::new(10, 100),
+};
+
 /// Creates a test instance of the component that numbers and validates posts. The keys of the local
 /// bot and of the members are derived from the given seeds.
 fn sequencer(seed: u8, members: &[u8]) -> PostSequencer {
@@ -97,7 +102,7 @@ fn published_post_is_delivered_to_peer() {
             &identities[own],
             CommunityId::from_name("test"),
             1,
-            10_000,
+            LIMITS,
         );
         broadcast.set_members(members.clone());
         broadcast.handle_link_up(
@@ -132,7 +137,7 @@ fn flushing_own_posts_sends_each_in_full_once_to_lazy_plumtree_peer() {
             &own,
             CommunityId::from_name("test"),
             1,
-            10_000,
+            LIMITS,
         ),
         LinkId(1),
     );

@@ -9,18 +9,13 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use super::CommandLimits;
 use super::message::{Call, CallId, CallStatus, MAX_PAYLOAD};
 use crate::identity::BotId;
 use crate::time::UnixMillis;
 
-/// The deduplication table's size limit in bytes for one caller: about 2,000 calls without a
-/// result, or 30 with results of maximum size.
-const MAX_BYTES_PER_CALLER: usize = 512 * 1024;
-/// The deduplication table's size limit in bytes for all callers together. It equals 32 times the
-/// per-caller limit.
-const MAX_TOTAL_BYTES: usize = 16 * 1024 * 1024;
 /// Divisor that gives each caller's guaranteed share of the command deduplication table's total
-/// size. The share fits one running command, and is available even if the table is full.
+/// size. The share is available even if the table is full.
 const GUARANTEED_SHARE_DIVISOR: usize = 512;
 /// The bytes that each call in the deduplication table is charged in addition to its result, to
 /// cover its overhead in memory and on disk.
@@ -86,9 +81,10 @@ pub(super) struct DedupTable {
 
 impl Default for DedupTable {
     fn default() -> Self {
+        let limits = CommandLimits::default();
         Self {
-            max_bytes_per_caller: MAX_BYTES_PER_CALLER,
-            max_total_bytes: MAX_TOTAL_BYTES,
+            max_bytes_per_caller: limits.max_stored_bytes_per_caller,
+            max_total_bytes: limits.max_stored_bytes,
             callers: BTreeMap::new(),
         }
     }

@@ -17,6 +17,7 @@
 mod client;
 mod dedup;
 mod events;
+mod limits;
 mod message;
 mod persist;
 mod server;
@@ -39,6 +40,7 @@ pub use events::{
     CallError, CallRequest, CallTarget, CommandAction, CommandEvent, CommandScope, HandlerResult,
     Invocation, InvocationId, Principal, RespondError,
 };
+pub use limits::CommandLimits;
 pub use message::{
     Call, CallId, CallStatus, CommandMessage, Cookie, MAX_CALL_TIMEOUT_MS, MAX_COMMAND_MESSAGE,
     MAX_PAYLOAD,
@@ -121,6 +123,7 @@ pub struct Commands {
     registered: BTreeMap<CommandName, ShortText>,
     /// The access control list for incoming calls.
     grants: BTreeSet<(Principal, CommandScope)>,
+    limits: CommandLimits,
     dedup: DedupTable,
     rate_limits: BTreeMap<BotId, RateLimits>,
     /// This bot's outgoing command calls that are still in progress, by call id.
@@ -152,6 +155,7 @@ impl Commands {
             remote_commands: BTreeMap::new(),
             registered: BTreeMap::new(),
             grants: BTreeSet::new(),
+            limits: CommandLimits::default(),
             dedup: DedupTable::default(),
             rate_limits: BTreeMap::new(),
             calls: BTreeMap::new(),
@@ -191,6 +195,14 @@ impl Commands {
             }
         }
         (commands, corrupted)
+    }
+
+    /// Replaces the default limits on incoming calls.
+    pub fn set_limits(&mut self, limits: CommandLimits) {
+        self.limits = limits;
+        self.dedup.max_bytes_per_caller = limits.max_stored_bytes_per_caller;
+        self.dedup.max_total_bytes = limits.max_stored_bytes;
+        self.rate_limits.clear();
     }
 
     /// Handles a message of the command protocol. The caller must have verified that `from` signed

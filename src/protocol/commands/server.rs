@@ -9,29 +9,13 @@ use super::events::{
     CommandEvent, CommandScope, HandlerResult, Invocation, InvocationId, Principal, RespondError,
 };
 use super::message::{Call, CallId, CallStatus, CommandMessage, Cookie, MAX_PAYLOAD};
-use super::{CommandName, Commands};
+use super::{CommandLimits, CommandName, Commands};
 use crate::crypto::sha256;
 use crate::identity::BotId;
 use crate::macros::debug;
 use crate::time::{Instant, Now};
-use crate::util::token_bucket::{Rate, TokenBucket};
+use crate::util::token_bucket::TokenBucket;
 
-/// The rate limit for new calls from one member. It is faster than people type commands, and it
-/// bounds the disk load, which is two writes per call.
-const CALL_RATE: Rate = Rate {
-    per_second: 2,
-    burst: 40,
-};
-/// The rate limit for all command messages from one member. Excess messages are dropped.
-const MESSAGE_RATE: Rate = Rate {
-    per_second: 20,
-    burst: 400,
-};
-/// Maximum number of commands that run concurrently for one caller, which leaves room for other
-/// callers.
-const MAX_RUNNING_PER_CALLER: usize = 8;
-/// Maximum number of concurrent invocations from all callers, which bounds the handlers' load.
-const MAX_RUNNING: usize = 64;
 /// How far ahead of our clock a command call may be dated, in milliseconds, and still run without a
 /// cookie exchange to prove its freshness.
 const MAX_FRESH_SKEW_MS: u64 = 60_000;
@@ -50,10 +34,10 @@ pub(super) struct RateLimits {
 }
 
 impl RateLimits {
-    fn new(now: Instant) -> Self {
+    fn new(limits: &CommandLimits, now: Instant) -> Self {
         Self {
-            calls: TokenBucket::new(CALL_RATE, now),
-            messages: TokenBucket::new(MESSAGE_RATE, now),
+            calls: TokenBucket::new(limits.call_rate, now),
+            messages: TokenBucket::new(limits.message_rate(), now),
         }
     }
 }
@@ -69,7 +53,7 @@ impl Commands {
         let limits = self
             .rate_limits
             .entry(from)
-            .or_insert_with(|| RateLimits::new(now));
+            .or_insert_with(|| RateLimits::new(&self.limits, now));
         let is_admitted = limits.messages.try_consume(now);
         if !is_admitted {
             debug!(%from, "dropping command message: rate limit exceeded");
@@ -182,7 +166,8 @@ impl Commands {
 
     fn is_at_concurrency_limit(&self, caller: BotId) -> bool {
         let running_for_caller = self.running.keys().filter(|id| id.caller == caller).count();
-        running_for_caller >= MAX_RUNNING_PER_CALLER || self.running.len() >= MAX_RUNNING
+        running_for_caller >= self.limits.max_running_per_caller
+            || self.running.len() >= self.limits.max_running
     }
 
     /// Returns `true` if `entry` fits in the deduplication table, evicting entries if necessary.

@@ -235,10 +235,10 @@ fn flooding_caller_gets_busy_without_affecting_other_callers() {
             .filter(|status| **status == expected)
             .count()
     };
-    // The message burst is 400, and 8 calls can run at once.
+    // The message burst is 2,000, and 64 calls can run at once.
     assert_eq!(
         (count(&CallStatus::Accepted), count(&CallStatus::Busy)),
-        (8, 392)
+        (64, 1_936)
     );
     assert_eq!(
         statuses(&receive_call(&mut bot, now(0), 2, &call(1))),
@@ -249,6 +249,10 @@ fn flooding_caller_gets_busy_without_affecting_other_callers() {
 #[test]
 fn command_dedup_table_is_limited_per_caller_and_evicts_expired_calls() {
     let mut bot = server();
+    bot.set_limits(CommandLimits {
+        max_stored_bytes_per_caller: 512 * 1024,
+        ..CommandLimits::default()
+    });
     let large: Bytes = [&[0x59, 0x3f, 0xfd][..], &[0; 0x3ffd]].concat().into();
     let (mut ms, mut number, mut done) = (0, 0, 0);
     // Makes one call from member 1 and responds with a maximal result. Returns the initial
@@ -310,6 +314,10 @@ fn command_dedup_table_is_limited_per_caller_and_evicts_expired_calls() {
 #[test]
 fn unanswered_incoming_call_expires_and_frees_concurrency_slot() {
     let mut bot = server();
+    bot.set_limits(CommandLimits {
+        max_running_per_caller: 8,
+        ..CommandLimits::default()
+    });
     for number in 1..=8 {
         assert_eq!(
             statuses(&receive_call(&mut bot, now(0), 1, &call(number))),
@@ -367,7 +375,7 @@ fn full_dedup_table_keeps_guaranteed_share_for_new_caller() {
     let running = dedup::DedupEntry::new(&call(number), CallStatus::Accepted);
     assert!(table.has_capacity(&new_caller, &running));
     assert!(
-        number < 32 * 32 + 8,
+        number < 2_017 + 32 * 3,
         "{number} results exceed the total limit"
     );
 }
