@@ -146,6 +146,7 @@ impl Node {
                 continue;
             };
             target.state = DialState::Linked(link);
+            target.dialled_at = now;
             let address = target.address.clone();
             self.outbox.push(Action::Dial {
                 link,

@@ -14,6 +14,12 @@ pub fn delay(min: Duration, max: Duration, failures: u32, random: &mut Random) -
     Duration::from_nanos((nanos / 2).saturating_add(random.below(nanos)))
 }
 
+/// Returns a random delay between two thirds of `max` and `max`.
+pub fn at_most(max: Duration, random: &mut Random) -> Duration {
+    let jitter = u64::try_from(max.as_nanos() / 3).unwrap_or(u64::MAX).max(1);
+    max.saturating_sub(Duration::from_nanos(random.below(jitter)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -536,40 +536,79 @@ fn backpressure_propagates_to_publisher_without_losing_posts() {
     assert!(bots.iter().all(|bot| close_reasons(&net, *bot).is_empty()));
 }
 
+/// Returns the intervals between the failed dials of `bot`.
+fn redial_intervals(net: &Network, bot: BotRef) -> Vec<Duration> {
+    let failures = net
+        .events(bot)
+        .iter()
+        .filter_map(|(at, event)| match event {
+            Event::LinkDown { reason, .. } if *reason == CloseReason::Unreachable => Some(*at),
+            _ => None,
+        });
+    let times: Vec<Instant> = failures.collect();
+    times
+        .windows(2)
+        .map(|pair| pair[1].since(pair[0]))
+        .collect()
+}
+
 #[test]
-fn unreachable_peer_is_redialled_with_backoff() {
+fn bot_with_another_link_redials_unreachable_peer_with_backoff() {
+    let (mut net, bots) = tree(13, 4);
+    net.crash(bots[0]);
+    net.run_for(3600 * SECOND);
+    let waits = redial_intervals(&net, bots[1]);
+    assert!((7..19).contains(&waits.len()), "{waits:?}");
+    let expected = SECOND / 2..=901 * SECOND;
+    assert!(
+        waits.iter().all(|wait| expected.contains(wait)),
+        "{waits:?}"
+    );
+
+    // The loss of the last link ends the long backoff.
+    net.restart(bots[0]);
+    net.crash(bots[3]);
+    net.run_for(31 * SECOND);
+    assert_eq!(net.peers(bots[1]), [net.id(bots[0])]);
+}
+
+#[test]
+fn bot_without_links_redials_every_30_seconds() {
     let (mut net, bots) = tree(13, 2);
     net.crash(bots[0]);
     net.run_for(3600 * SECOND);
-    let times: Vec<Instant> = net
-        .events(bots[1])
-        .iter()
-        .filter(|(_, event)| {
-            matches!(
-                event,
-                Event::LinkDown {
-                    reason: CloseReason::Unreachable,
-                    ..
-                }
-            )
-        })
-        .map(|(index, _)| *index)
-        .collect();
-    assert!(
-        (8..20).contains(&times.len()),
-        "{} attempts in an hour",
-        times.len()
-    );
-    for pair in times.windows(2) {
-        let wait = pair[1].since(pair[0]);
-        assert!(
-            wait >= Duration::from_millis(500) && wait <= Duration::from_secs(901),
-            "{wait:?}"
-        );
+    let waits = redial_intervals(&net, bots[1]);
+    assert!((120..190).contains(&waits.len()), "{waits:?}");
+    assert!(waits.iter().all(|wait| *wait <= 30 * SECOND), "{waits:?}");
+}
+
+#[test]
+fn overlay_merges_within_a_minute_after_long_partition() {
+    for (seed, count) in (0..).zip([2, 2, 3, 4, 6, 10, 10, 16]) {
+        let topology = [Topology::Hub, Topology::PeerToPeer][seed as usize % 2];
+        let mut net = Network::new(seed);
+        net.enable_fast_mode();
+        let ids = (0..count).map(|index| Network::identity_of(index).id());
+        let config = Config::new(CommunityId::from_name("test"), ids, Network::START_TIME);
+        let mut bots = Vec::new();
+        for index in 0..count {
+            let overlay = OverlayConfig::new(topology, Some(index.to_string()), 8);
+            let bot = net.add_bot(config.clone().with_overlay(overlay));
+            let first = Network::identity_of(0).id();
+            net.with_node(bot, |node, now| node.add_peer_address(now, first, "0"));
+            bots.push(bot);
+        }
+        net.run_for(120 * SECOND);
+        net.partition(&[&bots[..count / 2]]);
+        net.run_for(1_500 * SECOND);
+        net.heal();
+        net.publish(bots[0], b"healed")
+            .expect("publishing is not blocked");
+        net.run_for(60 * SECOND);
+        for bot in &bots[1..] {
+            assert_eq!(net.posts(*bot).len(), 1, "{count} bots, {topology:?}");
+        }
     }
-    net.restart(bots[0]);
-    net.run_for(901 * SECOND);
-    assert_eq!(net.peers(bots[1]), [net.id(bots[0])]);
 }
 
 #[test]

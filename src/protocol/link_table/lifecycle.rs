@@ -86,14 +86,7 @@ impl LinkTable {
         };
         let linked = self.iter().find(|(_, entry)| is_to_peer(entry));
         let state = linked.map_or(DialState::Waiting(now), |(id, _)| DialState::Linked(id));
-        self.targets.insert(
-            peer,
-            DialTarget {
-                address,
-                state,
-                failures: 0,
-            },
-        );
+        self.targets.insert(peer, DialTarget::new(address, state));
         Ok(())
     }
 
@@ -205,7 +198,16 @@ impl LinkTable {
             let dial_at = retry_at.max(now + penalty);
             debug!(link = ?id, %peer, delay = ?dial_at.since(now), "scheduling redial");
             target.state = DialState::Waiting(dial_at);
+            target.not_before = target.not_before.max(now + penalty);
             will_redial = true;
+        }
+        // L-57: a bot without any link redials often.
+        if self.open_member_links().next().is_none() {
+            for (other, target) in &mut self.targets {
+                if *other == peer || entry.opened_at.is_some() {
+                    target.limit_backoff(now, limits, random);
+                }
+            }
         }
         let has_departed = matches!(
             reason,

@@ -52,6 +52,11 @@ pub struct Limits {
     pub backoff_min: Duration,
     /// Maximum delay between redials, before jitter. Defaults to 10 min.
     pub backoff_max: Duration,
+    /// Maximum time between the starts of two dials to a peer while the node has no open link at
+    /// all. Defaults to 30 s.
+    ///
+    /// This overrides the backoff, but not a retry-after from the peer or its penalty.
+    pub isolated_redial_interval: Duration,
     /// Time that a link must stay open to reset the redial delay to its minimum. Defaults to 60 s.
     pub backoff_reset_after: Duration,
     /// Number of encrypted bytes per link that may await the host's write confirmation. Defaults to
@@ -122,6 +127,7 @@ impl Default for Limits {
             dial_timeout: Duration::from_secs(30),
             backoff_min: Duration::from_secs(1),
             backoff_max: Duration::from_secs(600),
+            isolated_redial_interval: Duration::from_secs(30),
             backoff_reset_after: Duration::from_secs(60),
             send_window_bytes: 32 * 1024,
             queue_high_bytes: 32 * 1024,

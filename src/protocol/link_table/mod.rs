@@ -149,6 +149,13 @@ impl LinkTable {
             .collect()
     }
 
+    /// Iterates over the open links with members.
+    fn open_member_links(&self) -> impl Iterator<Item = &LinkEntry> {
+        self.iter()
+            .map(|(_, entry)| entry)
+            .filter(|entry| entry.is_open() && entry.applicant.is_none())
+    }
+
     pub(crate) fn ids(&self) -> impl Iterator<Item = LinkId> {
         self.slots.iter().map(|(id, _)| *id)
     }

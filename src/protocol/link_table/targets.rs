@@ -18,6 +18,10 @@ pub(crate) struct DialTarget {
     /// The number of consecutive connections to this peer that failed or closed quickly, which
     /// determines the redial backoff.
     pub(crate) failures: u32,
+    /// When the latest dial to this peer started.
+    pub(crate) dialled_at: Instant,
+    /// The earliest time for the next dial that the peer's retry-after and its penalty allow.
+    pub(crate) not_before: Instant,
 }
 
 /// Whether a peer that the node must stay connected to has a link or is waiting to be dialled.
@@ -30,6 +34,29 @@ pub(crate) enum DialState {
 }
 
 impl DialTarget {
+    pub(crate) const fn new(address: String, state: DialState) -> Self {
+        Self {
+            address,
+            state,
+            failures: 0,
+            dialled_at: Instant::ZERO,
+            not_before: Instant::ZERO,
+        }
+    }
+
+    /// Shortens the backoff because the node has no open link, so that the next dial starts within
+    /// [`Limits::isolated_redial_interval`] of the previous one (L-57).
+    pub(crate) fn limit_backoff(&mut self, now: Instant, limits: &Limits, random: &mut Random) {
+        if let DialState::Waiting(at) = &mut self.state {
+            // If the previous dial led to a link that lasted, count from now. Otherwise all peers
+            // of a failed bot would redial it at the same instant.
+            let has_lasted = now.since(self.dialled_at) >= limits.backoff_reset_after;
+            let since = if has_lasted { now } else { self.dialled_at };
+            let due = since + backoff::at_most(limits.isolated_redial_interval, random);
+            *at = (*at).min(due.max(self.not_before));
+        }
+    }
+
     /// Returns when the peer is to be dialled next, or `None` if it already has a link.
     pub(crate) fn dial_at(&self) -> Option<Instant> {
         match self.state {
@@ -66,6 +93,7 @@ impl DialTarget {
             | CloseReason::UnauthenticatedReject { retry_after, .. } => *retry_after,
             _ => Duration::ZERO,
         };
+        self.not_before = now + retry_after;
         let at = now + delay.max(retry_after);
         self.state = DialState::Waiting(at);
         at

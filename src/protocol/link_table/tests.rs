@@ -141,11 +141,7 @@ fn send_queue_stall_detection_forgives_one_late_timer() {
 #[test]
 fn redial_backoff_grows_and_resets_after_stable_link() {
     let (limits, mut random) = (Limits::default(), random());
-    let mut target = DialTarget {
-        address: String::new(),
-        state: DialState::Waiting(at(0)),
-        failures: 0,
-    };
+    let mut target = DialTarget::new(String::new(), DialState::Waiting(at(0)));
     let mut wait = |open_for, reason: &CloseReason| {
         let retry = target.schedule_retry(at(100), open_for, reason, &limits, &mut random);
         assert_eq!(target.dial_at(), Some(retry));
@@ -171,4 +167,25 @@ fn redial_backoff_grows_and_resets_after_stable_link() {
         retry_after: Duration::from_secs(3_000),
     };
     assert_eq!(wait(None, &asked), Duration::from_secs(3_000));
+}
+
+#[test]
+fn redial_without_any_link_starts_within_30_seconds_unless_peer_asks_to_wait() {
+    let (limits, mut random) = (Limits::default(), random());
+    let mut next_dial = |failed_at, reason: CloseReason| {
+        let mut target = DialTarget::new(String::new(), DialState::Waiting(at(0)));
+        (target.failures, target.dialled_at) = (20, at(100));
+        target.schedule_retry(at(failed_at), None, &reason, &limits, &mut random);
+        target.limit_backoff(at(failed_at), &limits, &mut random);
+        target.dial_at().expect("the target has no link")
+    };
+    // A dial fails at once if it is refused, and after 30 s if its packets are lost.
+    for failed_at in [100, 130] {
+        assert!((at(120)..=at(130)).contains(&next_dial(failed_at, CloseReason::Unreachable)));
+    }
+    let full = CloseReason::Peer {
+        code: CloseCode::Full,
+        retry_after: Duration::from_secs(60),
+    };
+    assert_eq!(next_dial(100, full), at(160));
 }

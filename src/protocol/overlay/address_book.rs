@@ -49,6 +49,9 @@ struct AddressEntry {
     failures: u8,
     /// `true` if this bot has dialled this address and reached the member.
     is_verified: bool,
+    /// `true` while this address is being dialled ahead of its backoff. A failure of such a dial is
+    /// not counted.
+    is_early_dial: bool,
     /// The earliest time at which this address may be dialled.
     dial_at: Instant,
 }
@@ -67,6 +70,7 @@ impl AddressEntry {
             free_slots,
             failures: 0,
             is_verified: false,
+            is_early_dial: false,
             dial_at: Instant::ZERO,
         }
     }
@@ -88,6 +92,8 @@ pub(super) struct AddressBook {
     entries: Vec<AddressEntry>,
     /// `true` if an address has changed since the address book was last persisted.
     pub(super) is_dirty: bool,
+    /// Index of the entry at which [`Self::choose_early`] continues its round.
+    next_early: usize,
 }
 
 impl AddressBook {
@@ -153,6 +159,28 @@ impl AddressBook {
         });
         let (_, entry) = ranked.max_by(|(a, _), (b, _)| a.cmp(b))?;
         entry.dial_at = now + MIN_REDIAL_DELAY;
+        entry.is_early_dial = false;
+        entry.contact(members)
+    }
+
+    /// Selects the next member, in round-robin order, to dial regardless of its backoff (N-6.7).
+    ///
+    /// `is_eligible` receives an entry's id, and whether its latest dial failed.
+    pub(super) fn choose_early(
+        &mut self,
+        members: &BTreeSet<BotId>,
+        is_eligible: impl Fn(ShortId, bool) -> bool,
+    ) -> Option<Contact> {
+        let len = self.entries.len();
+        let index = (0..len)
+            .map(|offset| (self.next_early + offset) % len)
+            .find(|index| {
+                let entry = &self.entries[*index];
+                is_eligible(entry.id, entry.failures > 0)
+            })?;
+        self.next_early = index + 1;
+        let entry = &mut self.entries[index];
+        entry.is_early_dial = true;
         entry.contact(members)
     }
 
@@ -184,6 +212,12 @@ impl AddressBook {
     /// Counts a failed dial to `peer`, and delays the next one by exponential backoff with jitter.
     pub(super) fn mark_failed(&mut self, now: Instant, peer: &BotId, random: &mut Random) {
         if let Some(entry) = self.entry(peer) {
+            if core::mem::take(&mut entry.is_early_dial)
+                && entry.failures > 0
+                && now < entry.dial_at
+            {
+                return;
+            }
             entry.dial_at = now
                 + backoff::delay(
                     MIN_REDIAL_DELAY,
@@ -267,7 +301,7 @@ impl AddressBook {
             .collect();
         Some(Self {
             entries: entries?,
-            is_dirty: false,
+            ..Self::default()
         })
     }
 

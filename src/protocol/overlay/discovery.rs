@@ -12,6 +12,7 @@ use crate::crypto::{Random, sha256};
 use crate::identity::BotId;
 use crate::macros::{debug, trace};
 use crate::time::Instant;
+use crate::util::backoff;
 
 /// Minimum number of mesh neighbours that a bot dials itself, so that inbound links alone cannot
 /// eclipse it (N-4).
@@ -42,6 +43,9 @@ const DISCOVERY_LINK_TIMEOUT: Duration = Duration::from_secs(20);
 /// Number of regular overlay dials per extra dial to a member that has sent no status report for an
 /// hour, and may therefore be in another partition (N-6.6).
 const SILENT_DIAL_RATIO: usize = 4;
+/// Maximum interval between the dials with which a bot without links, or the root of a partition,
+/// looks for unreachable members (N-6.7).
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(30);
 /// Time after which the overlay gives up on a connection attempt for which the host has reported
 /// neither success nor failure.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -53,6 +57,8 @@ pub(super) struct Discovery {
     dialling: Vec<(BotId, Instant)>,
     /// When the next periodic dial for peer discovery is due.
     discover_at: Instant,
+    /// When the next dials that disregard the backoff are due (N-6.7).
+    reconnect_at: Instant,
     /// Current backoff, before jitter, between periodic dials for peer discovery.
     interval: Duration,
     /// Number of peer discovery attempts that yielded no neighbour since the backoff was last
@@ -75,6 +81,7 @@ impl Discovery {
         Self {
             dialling: Vec::new(),
             discover_at: now,
+            reconnect_at: now + RECONNECT_INTERVAL,
             interval: MIN_DISCOVERY_INTERVAL,
             failures: 0,
             dials: 0,
@@ -244,6 +251,9 @@ impl Overlay {
                 break;
             };
             debug!(peer = %contact.id, "dialling overlay peer");
+            if self.links.is_empty() {
+                self.discovery.reconnect_at = now + RECONNECT_INTERVAL;
+            }
             self.discovery
                 .dialling
                 .push((contact.id, now + DIAL_TIMEOUT));
@@ -259,6 +269,53 @@ impl Overlay {
                     rotation: self.discovery.silent_rotation,
                 });
             }
+        }
+    }
+
+    /// Returns how many members this bot dials regardless of their backoff in each
+    /// [`RECONNECT_INTERVAL`] (N-6.7).
+    ///
+    /// Each partition has one root, so its dials merge partitions at a cost that does not grow with
+    /// the number of members.
+    fn reconnect_dials(&self) -> usize {
+        if self.links.is_empty() {
+            MAX_CONCURRENT_DIALS
+        } else {
+            usize::from(self.root() == self.local_id)
+        }
+    }
+
+    /// Dials unreachable members regardless of their backoff, if that is due (N-6.7).
+    ///
+    /// If there is no such member or all are being dialled, the dials stay due, and start as soon
+    /// as another dial fails.
+    pub(super) fn reconnect(&mut self) {
+        let now = self.now;
+        if now < self.discovery.reconnect_at {
+            return;
+        }
+        for _ in 0..self.reconnect_dials() {
+            let (links, dialling) = (&self.links, &self.discovery.dialling);
+            let is_eligible = |peer, has_failed| {
+                let mut busy = links
+                    .iter()
+                    .map(|state| &state.peer)
+                    .chain(dialling.iter().map(|(other, _)| other));
+                (has_failed || links.is_empty()) && !busy.any(|other| ShortId::from(other) == peer)
+            };
+            let Some(contact) = self.address_book.choose_early(&self.members, is_eligible) else {
+                return;
+            };
+            debug!(peer = %contact.id, "dialling unreachable member ahead of its backoff");
+            self.discovery.reconnect_at =
+                now + backoff::at_most(RECONNECT_INTERVAL, &mut self.random);
+            self.discovery
+                .dialling
+                .push((contact.id, now + DIAL_TIMEOUT));
+            self.outbox.push_back(OverlayAction::Dial {
+                peer: contact.id,
+                address: contact.address,
+            });
         }
     }
 
@@ -290,7 +347,10 @@ impl Overlay {
                 .iter()
                 .any(|state| state.is_outbound && !state.is_neighbour());
         let next_discovery = (!is_discovering).then_some(self.discovery.discover_at);
+        let reconnect = Some(self.discovery.reconnect_at)
+            .filter(|at| *at > self.now && self.reconnect_dials() > 0);
         discovery_deadlines
+            .chain(reconnect)
             .chain(dials)
             .chain(retry)
             .chain(self.announce_at)

@@ -526,6 +526,7 @@ impl Overlay {
                 self.discovery.discover_now(self.now);
             }
             self.dial_peers();
+            self.reconnect();
             self.persist_if_due();
         }
         let due = self.due_at();
