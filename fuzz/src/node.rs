@@ -171,6 +171,7 @@ fn limits(two_inbound: bool) -> Limits {
     limits.queue_high_bytes = 2048;
     limits.queue_low_bytes = 512;
     limits.queue_max_bytes = 8192;
+    limits.broadcast_queue_max_bytes = 8192;
     limits.link_message_rate = Rate::new(10, 5);
     limits.max_author_posts = 16;
     limits.max_unpersisted_posts = 3;

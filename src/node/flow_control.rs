@@ -1,9 +1,9 @@
 //! Backpressure, link timers, and closing of links.
 //!
-//! The node never drops a message because a peer is slow. While one link's send queue is congested,
-//! the node stops reading from all other links, so that backpressure travels hop by hop to the
-//! author. A link that stalls for too long is closed. See rules P-9 to P-12 of the [wire
-//! protocol](crate::manual::protocol).
+//! No link pauses another. Messages for a slow peer wait in that link's bounded send queue, and a
+//! link that stalls or falls too far behind is closed. The node stops reading from a link only if
+//! its peer exceeds the rate limit or the node's own storage lags. See rules P-9 to P-12 of the
+//! [wire protocol](crate::manual::protocol).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -25,18 +25,15 @@ impl Node {
     pub(super) fn update_flow_control(&mut self, now: Instant) -> bool {
         let mut overflowing = Vec::new();
         let is_storage_behind = self.machines.broadcast.is_full();
-        let (touched, congested) = self.links.take_touched(is_storage_behind);
-        for index in touched {
+        for index in self.links.take_touched(is_storage_behind) {
             let (id, entry) = self.links.entry_at(index);
             // P-11: close a link whose queue exceeds the hard limit.
             if entry.is_queue_overflowing(&self.limits) {
                 overflowing.push(id);
             }
-            // P-10: pause this link if any other link is congested.
-            let is_blocked =
-                congested > usize::from(entry.send_queue.congested) || is_storage_behind;
-            // P-9: also pause it while it is over its rate limit.
-            let pause = entry.is_open() && (is_blocked || entry.rate_limited_until.is_some());
+            // P-9, P-12: pause a link that is over its rate limit, and all while storage lags.
+            let pause =
+                entry.is_open() && (is_storage_behind || entry.rate_limited_until.is_some());
             // L-49: a link that is paused or has a backlog must not time out.
             let suspend_keepalive = pause || entry.send_queue.has_backlog();
             if let Some(link) = entry.link_mut() {

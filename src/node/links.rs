@@ -118,7 +118,7 @@ impl Node {
     /// Passes bytes that were read from a link's stream to the node.
     ///
     /// Bytes must be passed in stream order, and may be split anywhere. Pass at most 256 KiB per
-    /// call, so that the messages which the node forwards fit the send queues of the other links.
+    /// call, so that the node's responses fit the link's send queue.
     /// Bytes for a closed link are ignored.
     ///
     /// # Errors

@@ -34,6 +34,9 @@ const LEDGER_BYTES_PER_TOKEN: usize = 200;
 const HEAD_BYTES_PER_TOKEN: usize = 140;
 /// For rate limiting, a data replication message costs one extra token per this many bytes (P-9).
 const DATA_BYTES_PER_TOKEN: usize = 1024;
+/// For rate limiting, a Plumtree control message costs one extra token per this many bytes (P-9),
+/// which is the size of eight message ids.
+const PLUMTREE_BYTES_PER_TOKEN: usize = 64;
 /// The extra cost, in tokens of the link's rate limit, of a small request that makes the receiver
 /// scan a whole table (P-9).
 const SCAN_REQUEST_TOKENS: usize = 50;
@@ -85,7 +88,7 @@ impl Node {
                     link,
                     decoded(PlumtreeMessage::decode(bytes))?,
                 );
-                Ok(0)
+                Ok(bytes.len() / PLUMTREE_BYTES_PER_TOKEN)
             }
             MessageKind::Ledger => {
                 let message = decoded(LedgerMessage::decode(bytes))?;

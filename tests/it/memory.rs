@@ -183,15 +183,14 @@ fn flood_of_half_open_connections_retains_memory_for_at_most_256() {
 #[test]
 fn memory_for_stalled_peer_is_bounded_by_send_window_and_queue() {
     let limits = Limits::default();
-    let bound = i64::try_from(limits.send_window_bytes + limits.queue_max_bytes)
+    let bound = i64::try_from(limits.send_window_bytes + limits.broadcast_queue_max_bytes)
         .expect("the size fits an i64");
     let mut posts = sequencer(3, 1);
     let bytes = retained_bytes(|node| {
         let (stalled, _link) = connect(node, T0, 2, 1);
         let (sender, mut link) = connect(node, T0, 3, 2);
-        // The host ignores the pause and keeps reading until the stalled link's queue is almost
-        // full.
-        for _ in 0..105 {
+        // Fill the stalled link's queue almost completely.
+        for _ in 0..820 {
             assert!(link.send(T0, &encoded_post(&mut posts, &[7; 10_000])));
             let bytes = link.take_output();
             node.handle_bytes(T0, sender, &bytes)
@@ -200,11 +199,11 @@ fn memory_for_stalled_peer_is_bounded_by_send_window_and_queue() {
         }
         assert_eq!(node.links().count(), 2, "not closed yet");
     });
-    assert_bound("a full queue", bytes, bound + 300 * KIB);
+    assert_bound("a full queue", bytes, bound + 600 * KIB);
     let after = retained_bytes(|node| {
         let (stalled, _link) = connect(node, T0, 2, 1);
         let (sender, mut link) = connect(node, T0, 3, 2);
-        for _ in 0..200 {
+        for _ in 0..900 {
             assert!(link.send(T0, &encoded_post(&mut posts, &[7; 10_000])));
             let bytes = link.take_output();
             node.handle_bytes(T0, sender, &bytes)
@@ -288,7 +287,7 @@ fn authenticated_non_members_retain_no_memory() {
 #[test]
 fn peer_that_floods_pings_without_reading_replies_is_disconnected() {
     let limits = Limits::default();
-    let max = i64::try_from(limits.send_window_bytes + limits.queue_max_bytes)
+    let max = i64::try_from(limits.send_window_bytes + limits.broadcast_queue_max_bytes)
         .expect("the size fits an i64");
     let mut peak = 0;
     let bytes = retained_bytes(|node| {

@@ -612,16 +612,14 @@ fn overlay_merges_within_a_minute_after_long_partition() {
 }
 
 #[test]
-fn backpressure_deadlock_in_ring_is_broken_by_closing_one_link() {
-    for seed in 0..10 {
-        let mut net = Network::new(200 + seed);
-        let bots = net.add_members("test", 6);
+fn congestion_on_all_links_of_a_ring_closes_no_link() {
+    for seed in 0..3 {
+        let (mut net, bots) = unlinked(200 + seed, 6);
         for index in 0..6 {
             net.dial(bots[index], bots[(index + 1) % 6]);
         }
         net.run_for(5 * SECOND);
-        // Fill all send queues during a partition. After it heals, backpressure keeps every bot
-        // from reading.
+        // Fill all send queues during a partition.
         let alone: Vec<[BotRef; 1]> = bots.iter().map(|bot| [*bot]).collect();
         net.partition(&alone.iter().map(|bot| &bot[..]).collect::<Vec<_>>());
         let mut published = 0;
@@ -633,13 +631,7 @@ fn backpressure_deadlock_in_ring_is_broken_by_closing_one_link() {
         }
         net.heal();
         net.run_for(30 * SECOND);
-        let stalled: CloseReason = PeerError::Stalled.into();
-        let cut = bots
-            .iter()
-            .flat_map(|bot| close_reasons(&net, *bot))
-            .filter(|reason| *reason == stalled)
-            .count();
-        assert_eq!(cut, 1, "seed {seed}");
+        assert!(bots.iter().all(|bot| close_reasons(&net, *bot).is_empty()));
         let delivered: usize = bots.iter().map(|bot| net.posts(*bot).len()).sum();
         assert_eq!(delivered, published * 5, "seed {seed}");
     }

@@ -42,11 +42,7 @@ impl Node {
             return;
         };
         let (inviter, address) = (applicant.inviter(), applicant.address());
-        let target = DialTarget {
-            address,
-            state: DialState::Waiting(now),
-            failures: 0,
-        };
+        let target = DialTarget::new(address, DialState::Waiting(now));
         self.links.targets.entry(inviter).or_insert(target);
     }
 

@@ -45,8 +45,8 @@ impl Node {
     /// # Errors
     ///
     /// - [`PublishError::TooLong`] if `body` is longer than 64,512 bytes.
-    /// - [`PublishError::Busy`] if a link is congested, storage or polling is behind, or this bot
-    ///   has reached its rate limit. Retry after [`Event::PublishReady`].
+    /// - [`PublishError::Busy`] if all links are congested, storage or polling is behind, or this
+    ///   bot has reached its rate limit. Retry after [`Event::PublishReady`].
     ///
     /// # Examples
     ///
@@ -101,13 +101,13 @@ impl Node {
     }
 
     /// Returns `true` if this bot cannot publish a post now, because of slow storage, a full output
-    /// queue, a congested link (P-10) or the per-author rate limit (P-15).
+    /// queue, congestion on all links (P-10) or the per-author rate limit (P-15).
     fn is_publish_blocked(&self) -> bool {
         let (posts, bytes) = self.machines.broadcast.unpersisted_posts();
         posts >= self.limits.max_unpersisted_posts
             || bytes >= self.limits.max_unpersisted_bytes
             || self.outbox.len() >= self.limits.max_queued_outputs
-            || self.links.any_congested()
+            || self.links.all_congested()
             || self
                 .machines
                 .broadcast

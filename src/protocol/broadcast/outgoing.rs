@@ -10,7 +10,7 @@ use crate::time::Instant;
 /// Maximum number of this bot's posts that may wait for their first transmission. Above it, the
 /// oldest are dropped.
 const MAX_UNSENT: usize = 8_192;
-/// Maximum total body size of unsent local posts: half the capacity of a link's send queue.
+/// Maximum total body size of unsent local posts in bytes.
 const MAX_UNSENT_BYTES: usize = 512 * 1024;
 
 /// The queues that hold this bot's posts between publication and their first transmission.

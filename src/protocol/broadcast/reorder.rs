@@ -8,6 +8,7 @@ use core::{fmt, mem};
 
 use super::cursors::DeliveryCursors;
 use super::message::{Post, PostId};
+use super::plumtree::MAX_CACHE_ENTRIES;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::time::Instant;
@@ -15,17 +16,16 @@ use crate::time::Instant;
 /// Limit for one author's buffered out-of-order posts. Above it, the buffer stops waiting for that
 /// author's oldest missing posts.
 ///
-/// The post count equals the number of ids that Plumtree announces on a new link, and the byte
-/// limit is half of Plumtree's cache size.
+/// This holds the contents of a neighbour's Plumtree cache, and the posts that arrive meanwhile.
 const MAX_BUFFERED_PER_AUTHOR: Usage = Usage {
-    posts: 512,
-    bytes: 2 << 20,
+    posts: MAX_CACHE_ENTRIES,
+    bytes: 8 << 20,
 };
 /// Limit for the buffered out-of-order posts of all authors together. Above it, the buffer stops
 /// waiting for missing posts.
 const MAX_BUFFERED_TOTAL: Usage = Usage {
-    posts: 4_096,
-    bytes: 8 << 20,
+    posts: 2 * MAX_CACHE_ENTRIES,
+    bytes: 16 << 20,
 };
 /// Limit on received posts that await a storage write before they can be delivered. Above it, the
 /// node stops reading from links.

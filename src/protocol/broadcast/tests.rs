@@ -312,11 +312,11 @@ fn out_of_order_post_is_buffered_until_reorder_timeout() {
 #[test]
 fn sequence_gap_delays_only_posts_of_same_author() {
     let (mut eve, mut bob) = (sequencer(1, &[1, 2, 3]), sequencer(2, &[1, 2, 3]));
-    for n in 1..=2_000 {
+    for n in 1..=200 {
         eve.counter.next_seq = 2 * n;
-        receive(&mut bob, 0, &eve.publish(b"after a gap"));
+        receive(&mut bob, 0, &eve.publish(&[0; MAX_POST_BODY]));
     }
-    assert_eq!(delivered(&mut bob).len(), 2_000 - 512);
+    assert_eq!(delivered(&mut bob).len(), 200 - 130);
     receive(&mut bob, 0, &sequencer(3, &[]).publish(b"hello"));
     assert_eq!(delivered(&mut bob), [&b"hello"[..]]);
 }

@@ -180,10 +180,7 @@ impl LinkEntry {
     pub(crate) fn enqueue(&mut self, now: Instant, bytes: Bytes, limits: &Limits) {
         match &mut self.stage {
             LinkStage::Connected(link) if link.is_open() => {
-                // An applicant is not trusted, so its backlog must not pause other links.
-                let may_congest = self.applicant.is_none();
-                self.send_queue
-                    .enqueue(now, link, bytes, limits, may_congest);
+                self.send_queue.enqueue(now, link, bytes, limits);
             }
             _ => trace!(
                 len = bytes.len(),
@@ -203,7 +200,7 @@ impl LinkEntry {
     }
 
     /// Returns `true` if the link's unwritten bytes, including keepalive responses, exceed the
-    /// maximum send queue size (rule P-11).
+    /// maximum size of a lane of the send queue (rule P-11).
     pub(crate) fn is_queue_overflowing(&self, limits: &Limits) -> bool {
         let unwritten = self.send_queue.queued_bytes
             + self.send_queue.in_flight
@@ -212,6 +209,7 @@ impl LinkEntry {
             > limits
                 .send_window_bytes
                 .saturating_add(limits.queue_max_bytes)
+            || self.send_queue.broadcast_bytes > limits.broadcast_queue_max_bytes
     }
 
     /// Returns the earliest deadline of this link, or `None` if no timer is running.

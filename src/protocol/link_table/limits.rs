@@ -23,7 +23,8 @@ pub struct Limits {
     /// Maximum number of open inbound links. Defaults to 32.
     ///
     /// Further peers are refused with [`CloseCode::Full`](crate::CloseCode::Full). Each link can
-    /// queue up to [`queue_max_bytes`](Self::queue_max_bytes) and receives a copy of every post.
+    /// queue up to [`queue_max_bytes`](Self::queue_max_bytes) of its own messages and receives a
+    /// copy of every post.
     ///
     /// With the overlay enabled, the limit is raised to at least twice the overlay's number of
     /// children plus 32, to leave room for standby and discovery links.
@@ -64,22 +65,30 @@ pub struct Limits {
     ///
     /// Further messages wait in the link's send queue.
     pub send_window_bytes: usize,
-    /// High watermark of a link's send queue, in bytes. Defaults to 32 KiB.
+    /// High watermark of a link's queue of broadcast messages, in bytes, above which the link is
+    /// congested. Defaults to 32 KiB.
     ///
-    /// Above it the link is congested, and the node pauses reading from all other links.
+    /// Publishing fails with [`PublishError::Busy`](crate::PublishError::Busy) while all links are
+    /// congested.
     pub queue_high_bytes: usize,
-    /// Low watermark of a link's send queue, in bytes, below which congestion ends. Defaults to 8
-    /// KiB.
-    pub queue_low_bytes: usize,
-    /// Size of a link's send queue, in bytes, above which the link is closed. Defaults to 1 MiB.
+    /// Low watermark of a link's queues, in bytes. Defaults to 8 KiB.
     ///
-    /// It must leave room for messages that were already received when reading was paused.
+    /// Below it congestion ends, and the node queues further gossip and shared data.
+    pub queue_low_bytes: usize,
+    /// Size in bytes of a link's queued messages other than broadcasts, above which the link is
+    /// closed. Defaults to 1 MiB.
     pub queue_max_bytes: usize,
+    /// Size in bytes of a link's queued posts, command messages and their announcements, above
+    /// which the link is closed. Defaults to 8 MiB.
+    ///
+    /// All links share one copy of each post. The limit should exceed 4 MiB, the size of the recent
+    /// posts that a peer can request at once.
+    pub broadcast_queue_max_bytes: usize,
     /// Length of the interval in which a link with queued messages must write a minimum number of
     /// bytes, or be closed as stalled. Defaults to 10 s.
     ///
-    /// Each link adds up to 50 % of random jitter, so that a cycle of mutually blocked bots loses
-    /// only one link.
+    /// Each link adds up to 50 % of random jitter, so that links which stall together are not all
+    /// redialled at once.
     pub stall_timeout: Duration,
     /// Number of bytes that a link with queued messages must write in each
     /// [`stall_timeout`](Self::stall_timeout) to stay open. Defaults to 16 KiB.
@@ -133,6 +142,7 @@ impl Default for Limits {
             queue_high_bytes: 32 * 1024,
             queue_low_bytes: 8 * 1024,
             queue_max_bytes: 1024 * 1024,
+            broadcast_queue_max_bytes: 8 << 20,
             stall_timeout: Duration::from_secs(10),
             stall_min_bytes: 16 * 1024,
             link_message_rate: Rate {

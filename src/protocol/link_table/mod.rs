@@ -71,9 +71,6 @@ pub(crate) struct LinkTable {
     slots: Vec<(LinkId, Box<LinkEntry>)>,
     deadlines: Deadlines<LinkId>,
     touched: Touched,
-    /// The number of links whose send queue was congested at the last flow control update
-    /// ([`Self::take_touched`]).
-    congested: usize,
     /// Whether storage writes were backlogged at the last flow control update
     /// ([`Self::take_touched`]).
     storage_backlogged: bool,
@@ -101,10 +98,6 @@ impl LinkTable {
     pub(crate) fn remove(&mut self, id: LinkId) -> Option<LinkEntry> {
         let (_, entry) = self.slots.remove(self.index_of(id)?);
         self.deadlines.set(id, None);
-        if entry.send_queue.counted_as_congested {
-            self.congested -= 1;
-            self.touched = Touched::All;
-        }
         Some(*entry)
     }
 
@@ -160,30 +153,20 @@ impl LinkTable {
         self.slots.iter().map(|(id, _)| *id)
     }
 
-    /// Returns the indices of the links that need a flow control update, and the number of
-    /// congested links.
+    /// Returns the indices of the links that need a flow control update.
     ///
-    /// These are the links modified since the last call. If the number of congested links or
-    /// `storage_backlogged` has changed, all links are returned, because both affect which may be
-    /// read.
-    pub(crate) fn take_touched(&mut self, storage_backlogged: bool) -> (Range<usize>, usize) {
-        let all = 0..self.slots.len();
-        let touched = match core::mem::take(&mut self.touched) {
+    /// These are the links modified since the last call, or all links if `storage_backlogged` has
+    /// changed.
+    pub(crate) fn take_touched(&mut self, storage_backlogged: bool) -> Range<usize> {
+        if self.storage_backlogged != storage_backlogged {
+            self.storage_backlogged = storage_backlogged;
+            self.touched = Touched::All;
+        }
+        match core::mem::take(&mut self.touched) {
             Touched::None => 0..0,
             Touched::One(id) => self.index_of(id).map_or(0..0, |index| index..index + 1),
-            Touched::All => all.clone(),
-        };
-        let before = self.congested;
-        for (_, entry) in &mut self.slots[touched.clone()] {
-            let send_queue = &mut entry.send_queue;
-            self.congested = self.congested + usize::from(send_queue.congested)
-                - usize::from(send_queue.counted_as_congested);
-            send_queue.counted_as_congested = send_queue.congested;
+            Touched::All => 0..self.slots.len(),
         }
-        let affects_all = self.congested != before || self.storage_backlogged != storage_backlogged;
-        self.storage_backlogged = storage_backlogged;
-        let indices = if affects_all { all } else { touched };
-        (indices, self.congested)
     }
 
     /// Recomputes the deadline of the link at `index`.
@@ -213,8 +196,10 @@ impl LinkTable {
         self.deadlines.due(now)
     }
 
-    pub(crate) const fn any_congested(&self) -> bool {
-        self.congested > 0
+    /// Returns `true` if there is an open link with a member, and all such links are congested.
+    pub(crate) fn all_congested(&self) -> bool {
+        let mut links = self.open_member_links().peekable();
+        links.peek().is_some() && links.all(|entry| entry.send_queue.congested)
     }
 
     /// Returns the number of inbound streams whose handshake has not completed.

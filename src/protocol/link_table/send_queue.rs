@@ -1,7 +1,8 @@
-//! The per-link send queue, with backpressure and stall detection (rules P-10 and P-11).
+//! The per-link send queue, with stall detection (rules P-10 and P-11).
 //!
 //! Messages are encrypted only as fast as the host writes them. Until then, the queues of all links
-//! share one copy of a broadcast message.
+//! share one copy of a broadcast message. Broadcasts arrive at a rate that other members choose, so
+//! they wait in a lane of their own and cannot starve the link's other messages.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -13,15 +14,28 @@ use crate::crypto::Random;
 use crate::protocol::broadcast::Post;
 use crate::protocol::link::Link;
 use crate::time::Instant;
+use crate::wire::MessageKind;
+
+/// Maximum time for which a broadcast message may wait in a send queue. A peer that falls further
+/// behind is disconnected (P-11).
+const MAX_BROADCAST_DELAY: Duration = Duration::from_secs(120);
 
 /// The queued messages and the flow control state of one link.
 pub(crate) struct SendQueue {
     /// Number of this link's bytes that were handed to the host for sending, and that the host has
     /// not yet reported as written.
     pub(crate) in_flight: usize,
-    /// Plaintext messages that wait for space in the send window.
+    /// Plaintext messages other than broadcasts that wait for space in the send window.
     queue: VecDeque<Bytes>,
+    /// Total size of the messages in `queue`, in bytes.
     pub(crate) queued_bytes: usize,
+    /// Posts, envelopes and Plumtree messages that wait for space in the send window, each with the
+    /// time at which it was queued. They share a lane because S-6 relies on their order.
+    broadcasts: VecDeque<(Instant, Bytes)>,
+    /// Total size of the messages in `broadcasts`, in bytes.
+    pub(crate) broadcast_bytes: usize,
+    /// Bytes that `broadcasts` has sent in excess of `queue` while both had messages waiting.
+    broadcast_lead: isize,
     /// The start of the current interval in which the send queue must make progress, or `None` if
     /// the queue is empty.
     queued_since: Option<Instant>,
@@ -34,11 +48,9 @@ pub(crate) struct SendQueue {
     /// Only one is forgiven until the next progress, so that always-late timers still detect a
     /// stall.
     late_timer_ignored: bool,
-    /// `true` if this link's send queue has exceeded its high watermark. The node then applies
-    /// backpressure by pausing reads from other links.
+    /// `true` if the queued broadcasts have exceeded the high watermark, and have not fallen below
+    /// the low watermark since.
     pub(crate) congested: bool,
-    /// Whether the link table currently includes this link in its count of congested links.
-    pub(super) counted_as_congested: bool,
     /// `true` if the host was asked to pause reading from this link.
     pub(crate) paused: bool,
     /// `true` if a send action for this link is in the node's output queue.
@@ -61,12 +73,14 @@ impl SendQueue {
             in_flight: 0,
             queue: VecDeque::new(),
             queued_bytes: 0,
+            broadcasts: VecDeque::new(),
+            broadcast_bytes: 0,
+            broadcast_lead: 0,
             queued_since: None,
             written_since_check: 0,
             stall_timeout: limits.stall_timeout.saturating_add(jitter),
             late_timer_ignored: false,
             congested: false,
-            counted_as_congested: false,
             paused: false,
             send_pending: false,
             more_to_send: false,
@@ -76,21 +90,20 @@ impl SendQueue {
     }
 
     /// Sends a message on `link` if the send window allows, and otherwise queues it.
-    ///
-    /// The link can become congested only if `may_congest` is `true`.
-    pub(crate) fn enqueue(
-        &mut self,
-        now: Instant,
-        link: &mut Link,
-        bytes: Bytes,
-        limits: &Limits,
-        may_congest: bool,
-    ) {
-        self.queued_bytes += bytes.len();
-        self.queue.push_back(bytes);
+    pub(crate) fn enqueue(&mut self, now: Instant, link: &mut Link, bytes: Bytes, limits: &Limits) {
+        if matches!(
+            MessageKind::of(&bytes),
+            Some(MessageKind::Post | MessageKind::Envelope | MessageKind::Plumtree)
+        ) {
+            self.broadcast_bytes += bytes.len();
+            self.broadcasts.push_back((now, bytes));
+        } else {
+            self.queued_bytes += bytes.len();
+            self.queue.push_back(bytes);
+        }
         self.fill_window(now, link, limits);
-        self.congested |= may_congest && self.queued_bytes > limits.queue_high_bytes;
-        if !self.queue.is_empty() && self.queued_since.is_none() {
+        self.congested |= self.broadcast_bytes > limits.queue_high_bytes;
+        if !self.is_empty() && self.queued_since.is_none() {
             self.queued_since = Some(now);
             self.written_since_check = 0;
         }
@@ -109,7 +122,7 @@ impl SendQueue {
         self.in_flight = self.in_flight.saturating_sub(bytes);
         self.written_since_check = self.written_since_check.saturating_add(bytes);
         self.total_written += bytes as u64;
-        let had_backlog = !self.queue.is_empty();
+        let had_backlog = !self.is_empty();
         if had_backlog && let Some(link) = link {
             self.fill_window(now, link, limits);
         }
@@ -128,7 +141,7 @@ impl SendQueue {
     }
 
     /// Returns `true` if the peer read too few bytes from the send queue during a whole stall
-    /// detection interval (rule P-11).
+    /// detection interval, or has fallen [`MAX_BROADCAST_DELAY`] behind (rule P-11).
     ///
     /// Starts the next interval if the current one has ended.
     pub(crate) fn is_stalled(&mut self, now: Instant, limits: &Limits) -> bool {
@@ -138,7 +151,11 @@ impl SendQueue {
         else {
             return false;
         };
-        let made_progress = self.written_since_check >= limits.stall_min_bytes;
+        let is_behind = self
+            .broadcasts
+            .front()
+            .is_some_and(|(queued_at, _)| now.since(*queued_at) > MAX_BROADCAST_DELAY);
+        let made_progress = self.written_since_check >= limits.stall_min_bytes && !is_behind;
         // A late timer indicates that the local process was suspended, which is not the peer's
         // fault.
         let is_late = now > since + self.stall_timeout + Duration::from_secs(1);
@@ -160,13 +177,35 @@ impl SendQueue {
         self.queued_since.map(|since| since + self.stall_timeout)
     }
 
+    fn is_empty(&self) -> bool {
+        self.queue.is_empty() && self.broadcasts.is_empty()
+    }
+
+    /// Removes the next message to send. While both lanes have messages, each gets half of the
+    /// bytes (P-13).
+    fn pop(&mut self) -> Option<Bytes> {
+        if self.queue.is_empty() || self.broadcasts.is_empty() {
+            self.broadcast_lead = 0;
+        }
+        if (self.broadcast_lead < 0 || self.queue.is_empty())
+            && let Some((_, message)) = self.broadcasts.pop_front()
+        {
+            self.broadcast_bytes -= message.len();
+            self.broadcast_lead += message.len().cast_signed();
+            return Some(message);
+        }
+        let message = self.queue.pop_front()?;
+        self.queued_bytes -= message.len();
+        self.broadcast_lead -= message.len().cast_signed();
+        Some(message)
+    }
+
     /// Encrypts queued messages until the send window is full or the queue is empty.
     fn fill_window(&mut self, now: Instant, link: &mut Link, limits: &Limits) {
         while self.in_flight + link.output_len() < limits.send_window_bytes {
-            let Some(message) = self.queue.pop_front() else {
+            let Some(message) = self.pop() else {
                 break;
             };
-            self.queued_bytes -= message.len();
             let was_sent = link.send(now, &message);
             invariant!(
                 was_sent,
@@ -183,8 +222,10 @@ impl SendQueue {
             }
         }
         // P-10: congestion ends below the low watermark.
-        self.congested &= self.queued_bytes >= limits.queue_low_bytes;
-        if self.queue.is_empty() {
+        self.congested &= self.broadcast_bytes >= limits.queue_low_bytes;
+        if self.is_empty() {
+            // Release the memory that a backlog allocated.
+            self.broadcasts.shrink_to(4);
             self.congested = false;
             self.queued_since = None;
             self.late_timer_ignored = false;

@@ -23,6 +23,13 @@ fn random() -> Random {
     Random::derive(&[7; 32], "links")
 }
 
+/// Returns a message of `len` bytes that starts like a post.
+fn broadcast(len: usize) -> Bytes {
+    let mut bytes = alloc::vec![0x83, 1];
+    bytes.resize(len, 7);
+    bytes.into()
+}
+
 /// Runs a test handshake, and returns the client side of the established link.
 fn open_link() -> Link {
     let community = CommunityId::from_name("links");
@@ -77,16 +84,16 @@ fn open_link() -> Link {
 fn messages_beyond_send_window_queue_until_bytes_are_written() {
     let (limits, mut link) = (Limits::default(), open_link());
     let mut send_queue = SendQueue::new(&limits, &mut random());
-    let message = Bytes::from(alloc::vec![7; 10_000]);
+    let message = broadcast(10_000);
     let mut sent = 0;
     for n in 1..=20 {
-        send_queue.enqueue(at(0), &mut link, message.clone(), &limits, true);
+        send_queue.enqueue(at(0), &mut link, message.clone(), &limits);
         // The host polls the output, but does not report it as written yet.
         let bytes = link.take_output().len();
         (sent, send_queue.in_flight) = (sent + bytes, send_queue.in_flight + bytes);
         assert_eq!(
             send_queue.congested,
-            send_queue.queued_bytes > limits.queue_high_bytes,
+            send_queue.broadcast_bytes > limits.queue_high_bytes,
             "message {n}"
         );
     }
@@ -94,13 +101,16 @@ fn messages_beyond_send_window_queue_until_bytes_are_written() {
         (limits.send_window_bytes..limits.send_window_bytes + 20_000).contains(&sent),
         "{sent}"
     );
-    assert_eq!(send_queue.queued_bytes, 200_000 - 10_000 * (sent / 10_000));
+    assert_eq!(
+        send_queue.broadcast_bytes,
+        200_000 - 10_000 * (sent / 10_000)
+    );
     while send_queue.has_backlog() {
         assert!(send_queue.handle_written(at(1), Some(&mut link), 10_000, &limits));
         send_queue.in_flight += link.take_output().len();
     }
     assert!(
-        send_queue.queued_bytes == 0 && !send_queue.congested && send_queue.wake_at().is_none()
+        send_queue.broadcast_bytes == 0 && !send_queue.congested && send_queue.wake_at().is_none()
     );
 }
 
@@ -114,7 +124,6 @@ fn send_queue_stall_detection_forgives_one_late_timer() {
             &mut link,
             Bytes::from(alloc::vec![7; 10_000]),
             &limits,
-            true,
         );
         send_queue.in_flight += link.take_output().len();
     }
@@ -135,6 +144,28 @@ fn send_queue_stall_detection_forgives_one_late_timer() {
     assert!(
         send_queue.is_stalled(third + Duration::from_secs(5), &limits),
         "the second late timer is not ignored"
+    );
+}
+
+#[test]
+fn backlog_of_broadcasts_leaves_half_of_the_link_to_other_messages() {
+    let (limits, mut link) = (Limits::default(), open_link());
+    let mut send_queue = SendQueue::new(&limits, &mut random());
+    for message in [broadcast(4_000), Bytes::from(alloc::vec![7; 500])] {
+        for _ in 0..400 {
+            send_queue.enqueue(at(0), &mut link, message.clone(), &limits);
+        }
+    }
+    let before = (send_queue.broadcast_bytes, send_queue.queued_bytes);
+    for _ in 0..5 {
+        let _ = link.take_output();
+        send_queue.handle_written(at(0), Some(&mut link), 0, &limits);
+    }
+    let broadcasts = before.0 - send_queue.broadcast_bytes;
+    let others = before.1 - send_queue.queued_bytes;
+    assert!(
+        others > 64_000 && broadcasts.abs_diff(others) <= 4_000,
+        "{broadcasts} and {others} bytes"
     );
 }
 

@@ -229,9 +229,8 @@ fn link_does_not_time_out_while_reading_is_paused() {
 
 #[test]
 fn link_to_peer_that_does_not_read_is_closed_when_send_queue_overflows() {
-    let mut node = node();
-    let (mut stalled_peer, mut sender) = (connect(&mut node, 2), connect(&mut node, 3));
-    let _ = &mut stalled_peer;
+    let mut node = node_with(|config| config.limits.broadcast_queue_max_bytes = 1 << 20);
+    let (stalled_peer, mut sender) = (connect(&mut node, 2), connect(&mut node, 3));
     let mut sequencer = author(3, 1);
     let (mut events, mut stalled) = (0, None);
     for n in 0..200u64 {
@@ -243,11 +242,12 @@ fn link_to_peer_that_does_not_read_is_closed_when_send_queue_overflows() {
         let bytes = sender.link.take_output();
         node.handle_bytes(T0, sender.id, &bytes)
             .expect("the output queue has room");
-        // The host ignores the pause, and never reports a write on the stalled link.
+        // The host never reports a write on the stalled link.
         while let Output::Do(action) = node.poll() {
             match action {
                 Action::Persist { id, .. } => node.handle_persisted(T0, id),
                 Action::Notify(Event::Post { .. }) => events += 1,
+                Action::PauseReading { link } => panic!("{link:?} was paused"),
                 Action::Notify(Event::LinkDown { link, reason, .. }) => {
                     stalled = Some((n, link, reason))
                 }
@@ -319,45 +319,28 @@ fn slowly_reading_peer_stays_connected_while_it_makes_progress() {
     );
 }
 
-/// Checks that a node which stopped reading because of a congested send queue resumes only when
-/// that queue falls below 8 KiB (P-10).
 #[test]
-fn reading_resumes_only_when_send_queue_is_below_low_watermark() {
-    const POSTS: usize = 100;
+fn publishing_is_blocked_only_while_all_links_are_congested() {
     let mut node = node();
-    let (slow, mut sender) = (connect(&mut node, 2), connect(&mut node, 3));
-    let mut sequencer = author(3, 1);
-    let mut message_len = 0;
-    for _ in 0..POSTS {
-        let message = encoded(&sequencer.publish(&[7; 1_000]));
-        message_len = message.len();
-        assert!(sender.link.send(T0, &message));
-    }
-    let bytes = sender.link.take_output();
-    node.handle_bytes(T0, sender.id, &bytes)
-        .expect("the output queue has room");
-    // A record adds a frame header, the inner kind and an AEAD tag to the message.
-    let record_len = 5 + 1 + message_len + 16;
-    let (mut paused, mut resumed, mut sealed) = (Vec::new(), Vec::new(), 0);
-    while resumed.is_empty() {
+    connect(&mut node, 2);
+    let publish = |node: &mut Node, reader: Option<LinkId>| {
+        let is_accepted = node.publish(T0, &[7; 10_000]).is_ok();
         while let Output::Do(action) = node.poll() {
             match action {
-                Action::Send { link, bytes } if link == slow.id => {
-                    sealed += bytes.len() / record_len
+                Action::Persist { id, .. } => node.handle_persisted(T0, id),
+                Action::Send { link, bytes } if Some(link) == reader => {
+                    node.handle_written(T0, link, bytes.len())
                 }
-                Action::PauseReading { link } => paused.push(link),
-                Action::ResumeReading { link } => resumed.push(link),
                 _ => {}
             }
         }
-        node.handle_written(T0, slow.id, record_len);
-    }
-    let queued = (POSTS - sealed) * message_len;
-    assert_eq!((paused, resumed), (vec![sender.id], vec![sender.id]));
-    assert!(
-        queued < 8 * 1024 && queued + message_len >= 8 * 1024,
-        "{queued} bytes are queued"
-    );
+        is_accepted
+    };
+    // Four posts fill the send window, and four more exceed the high watermark.
+    assert_eq!((0..100).filter(|_| publish(&mut node, None)).count(), 8);
+    let (reader, drained, _) = connect_at(&mut node, 3, 3, T0);
+    assert!(drained.events.contains(&Event::PublishReady));
+    assert!((0..100).all(|_| publish(&mut node, Some(reader.id))));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Plumtree's message cache, which holds recent broadcast messages for serving GRAFT requests, and
 //! tracks which peers have each message (S-5).
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -23,9 +23,9 @@ const MIN_EVICTION_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum total size in bytes of the messages in the Plumtree cache (S-5.2). Above it, only the
 /// ids of the oldest messages are kept.
 pub(super) const MAX_CACHE_BYTES: usize = 4 << 20;
-/// Maximum number of messages in the Plumtree cache: about as many 500-byte messages as fit in
+/// Maximum number of messages in the Plumtree cache, which counts each as at least 256 bytes of
 /// [`MAX_CACHE_BYTES`].
-const MAX_CACHE_ENTRIES: usize = 8_192;
+pub(crate) const MAX_CACHE_ENTRIES: usize = MAX_CACHE_BYTES / 256;
 
 /// A set of peers, stored as a bit mask of their slots in [`PeerSlots`](super::peer::PeerSlots).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,6 +70,7 @@ impl PeerSet {
 /// A cached broadcast message and the peers that are known to have it.
 #[derive(Debug)]
 pub(super) struct CacheEntry {
+    id: MessageId,
     accepted_at: Instant,
     /// Peers that have sent or announced the message, or to which it was sent.
     pub(super) holders: PeerSet,
@@ -88,12 +89,12 @@ impl CacheEntry {
 /// A FIFO cache of broadcast messages, bounded by age, count and total size.
 #[derive(Debug, Default)]
 pub(super) struct MessageCache {
-    /// Ids of the cached broadcast messages in order of arrival, at the same indices as in
-    /// `entries`.
-    ///
-    /// The ids are stored separately so that a lookup scans only a few cache lines.
-    ids: VecDeque<MessageId>,
+    /// The cached messages in order of arrival.
     entries: VecDeque<CacheEntry>,
+    /// For each cached message, its index in `entries` plus `evicted`, wrapping on overflow.
+    positions: BTreeMap<MessageId, usize>,
+    /// Number of entries that were ever evicted, wrapping on overflow.
+    evicted: usize,
     /// How many of the newest cached broadcast messages may still have to be announced by id
     /// (IHAVE) on lazy links.
     pub(super) unannounced: usize,
@@ -119,8 +120,10 @@ impl MessageCache {
             self.unannounced += 1;
         }
         self.bytes += bytes.len();
-        self.ids.push_back(message_id);
+        self.positions
+            .insert(message_id, self.evicted.wrapping_add(self.entries.len()));
         self.entries.push_back(CacheEntry {
+            id: message_id,
             accepted_at: now,
             holders,
             bytes,
@@ -129,7 +132,7 @@ impl MessageCache {
     }
 
     pub(super) fn contains(&self, message_id: MessageId) -> bool {
-        self.ids.contains(&message_id)
+        self.positions.contains_key(&message_id)
     }
 
     pub(super) fn get_mut(&mut self, message_id: MessageId) -> Option<&mut CacheEntry> {
@@ -163,10 +166,10 @@ impl MessageCache {
         filter: impl Fn(&CacheEntry) -> bool,
     ) -> impl Iterator<Item = MessageId> {
         let first = self.entries.len().saturating_sub(count);
-        let newest = self.ids.range(first..).zip(self.entries.range(first..));
-        newest
-            .filter(move |(_, entry)| !entry.bytes.is_empty() && filter(entry))
-            .map(|(message_id, _)| *message_id)
+        self.entries
+            .range(first..)
+            .filter(move |entry| !entry.bytes.is_empty() && filter(entry))
+            .map(|entry| entry.id)
     }
 
     /// Forgets which cached broadcast messages the peer in `slot` has, so that its index in the
@@ -199,14 +202,17 @@ impl MessageCache {
         if !is_due && self.entries.len() < MAX_CACHE_ENTRIES && self.bytes <= MAX_CACHE_BYTES {
             return;
         }
-        while self.entries.front().is_some_and(|entry| {
-            now.since(entry.accepted_at) >= CACHE_TTL || self.entries.len() >= MAX_CACHE_ENTRIES
-        }) {
-            self.ids.pop_front();
-            self.bytes -= self
-                .entries
-                .pop_front()
-                .map_or(0, |entry| entry.bytes.len());
+        while let Some(oldest) = self.entries.front()
+            && (now.since(oldest.accepted_at) >= CACHE_TTL
+                || self.entries.len() >= MAX_CACHE_ENTRIES)
+        {
+            // The id may have been inserted again since.
+            if self.positions.get(&oldest.id) == Some(&self.evicted) {
+                self.positions.remove(&oldest.id);
+            }
+            self.bytes -= oldest.bytes.len();
+            self.entries.pop_front();
+            self.evicted = self.evicted.wrapping_add(1);
             self.stripped = self.stripped.saturating_sub(1);
         }
         while self.bytes > MAX_CACHE_BYTES
@@ -218,7 +224,6 @@ impl MessageCache {
         if self.entries.len() < self.entries.capacity() / 4 {
             // Release the memory that a burst of messages allocated.
             self.entries.shrink_to(self.entries.len() * 2);
-            self.ids.shrink_to(self.entries.len() * 2);
         }
         if is_due {
             self.evict_at = self
@@ -229,7 +234,7 @@ impl MessageCache {
     }
 
     fn position(&self, message_id: MessageId) -> Option<usize> {
-        // Search from the back, because most lookups are for recent messages.
-        self.ids.iter().rposition(|known| *known == message_id)
+        let position = self.positions.get(&message_id)?;
+        Some(position.wrapping_sub(self.evicted))
     }
 }

@@ -4,19 +4,25 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::cache::PeerSet;
-use super::message::{MAX_IDS, MessageId};
+use super::cache::{MAX_CACHE_ENTRIES, PeerSet};
+use super::message::MessageId;
 use super::peer::PeerSlots;
 use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::time::Instant;
 
 /// Per-peer limit on the tracked broadcast messages that the peer was the first to announce and
-/// that have not arrived. Beyond it, new ids from that peer are ignored.
-const MAX_OUTSTANDING: u16 = 512;
-/// Minimum interval between batches of Plumtree GRAFT requests, so that this bot stays within its
-/// peers' rate limit for GRAFTs (S-5.1).
+/// that have not arrived: as many as its cache holds. Beyond it, new ids from that peer are ignored
+/// (S-5.1).
+const MAX_OUTSTANDING: usize = MAX_CACHE_ENTRIES;
+/// Minimum interval between batches of Plumtree GRAFT requests.
 const MIN_GRAFT_INTERVAL: Duration = Duration::from_millis(50);
+/// Extra time that a peer gets to supply a message, for each message that precedes it in the same
+/// batch of requests (S-3.2).
+const TIME_PER_REQUEST: Duration = Duration::from_millis(1);
+/// Upper bound of that extra time, so that a peer cannot delay a message for long by announcing
+/// many others.
+const MAX_BATCH_TIME: Duration = Duration::from_secs(1);
 
 /// A message that was announced by IHAVE and has not been received.
 #[derive(Clone, Copy, Debug)]
@@ -31,16 +37,26 @@ pub(super) struct MissingMessage {
     requested_from: PeerSet,
     /// When the last GRAFT for the message was sent, or `None` if there was none.
     pub(super) requested_at: Option<Instant>,
+    /// `true` if the message was the first of its batch of requests, so that its arrival measures
+    /// the round-trip time.
+    pub(super) is_first_of_batch: bool,
     /// When the next GRAFT for the message is due.
     request_at: Instant,
+    /// Number of the announcement among all that were tracked. Messages that are due together are
+    /// requested in this order.
+    order: u64,
 }
 
 /// The messages that peers have announced and that this bot has not received.
 #[derive(Debug, Default)]
 pub(super) struct MissingSet {
     entries: BTreeMap<MessageId, MissingMessage>,
-    /// When the next batch of GRAFTs is due, or `None` if no message is missing.
-    request_at: Option<Instant>,
+    /// The ids in `entries`, by the `request_at` and `order` of each.
+    schedule: BTreeMap<(Instant, u64), MessageId>,
+    /// Number of announcements that were ever tracked.
+    announcements: u64,
+    /// The earliest time for the next batch of GRAFTs.
+    next_batch_at: Instant,
     /// Number of announced broadcast messages that this bot gave up on because no announcing peer
     /// supplied them.
     pub(super) missed: u64,
@@ -79,10 +95,14 @@ impl MissingSet {
             holders,
             requested_from: PeerSet::default(),
             requested_at: None,
+            is_first_of_batch: false,
             request_at,
+            order: self.announcements,
         };
+        self.announcements += 1;
         self.entries.insert(message_id, missing);
-        self.request_at = Some(self.request_at.map_or(request_at, |at| at.min(request_at)));
+        self.schedule
+            .insert((request_at, missing.order), message_id);
     }
 
     pub(super) fn contains(&self, message_id: MessageId) -> bool {
@@ -97,13 +117,14 @@ impl MissingSet {
         peers: &mut PeerSlots,
     ) -> Option<MissingMessage> {
         let missing = self.entries.remove(&message_id)?;
+        self.schedule.remove(&(missing.request_at, missing.order));
         if let Some(peer) = peers.get_mut(missing.first_announcer) {
             peer.score.outstanding -= 1;
         }
         if self.entries.is_empty() {
             // An emptied `BTreeMap` keeps its root node, and the set is empty most of the time.
             self.entries = BTreeMap::new();
-            self.request_at = None;
+            self.schedule = BTreeMap::new();
         }
         Some(missing)
     }
@@ -112,7 +133,7 @@ impl MissingSet {
     /// the statistics.
     pub(super) fn clear(&mut self, peers: &mut PeerSlots) {
         self.entries.clear();
-        self.request_at = None;
+        self.schedule.clear();
         for (_, peer) in peers.iter_mut() {
             peer.score.outstanding = 0;
         }
@@ -127,41 +148,35 @@ impl MissingSet {
         now: Instant,
         peers: &mut PeerSlots,
     ) -> BTreeMap<usize, Vec<MessageId>> {
-        let mut requests = BTreeMap::new();
-        if self.request_at.is_none_or(|at| now < at) {
+        let mut requests: BTreeMap<usize, Vec<MessageId>> = BTreeMap::new();
+        if self.request_at().is_none_or(|at| now < at) {
             return requests;
         }
-        let missed = &mut self.missed;
-        self.entries.retain(|message_id, missing| {
-            if now < missing.request_at {
-                return true;
-            }
-            let Some(slot) = missing.next_candidate(peers) else {
-                if let Some(peer) = peers.get_mut(missing.first_announcer) {
-                    peer.score.outstanding -= 1;
-                }
-                debug!(?message_id, "abandoning message that no announcer supplied");
-                *missed += 1;
-                return false;
+        self.next_batch_at = now + MIN_GRAFT_INTERVAL;
+        let later = self.schedule.split_off(&(now, u64::MAX));
+        for message_id in core::mem::replace(&mut self.schedule, later).into_values() {
+            let Some(missing) = self.entries.get_mut(&message_id) else {
+                continue;
             };
-            let ids: &mut Vec<MessageId> = requests.entry(slot).or_default();
-            if ids.len() < MAX_IDS {
-                ids.push(*message_id);
-                missing.requested_from.insert(PeerSet::single(slot));
-                missing.requested_at = Some(now);
-                let timeout = peers
-                    .get_mut(slot)
-                    .map_or(MIN_GRAFT_INTERVAL, |peer| peer.graft_timeout());
-                missing.request_at = now + timeout;
-            }
-            true
-        });
-        self.request_at = self
-            .entries
-            .values()
-            .map(|missing| missing.request_at)
-            .min()
-            .map(|at| at.max(now + MIN_GRAFT_INTERVAL));
+            let Some(slot) = missing.next_candidate(peers) else {
+                debug!(?message_id, "abandoning message that no announcer supplied");
+                self.missed += 1;
+                self.remove(message_id, peers);
+                continue;
+            };
+            let ids = requests.entry(slot).or_default();
+            let timeout = peers
+                .get_mut(slot)
+                .map_or(MIN_GRAFT_INTERVAL, |peer| peer.graft_timeout());
+            let preceding = u32::try_from(ids.len()).unwrap_or(u32::MAX);
+            missing.requested_from.insert(PeerSet::single(slot));
+            missing.requested_at = Some(now);
+            missing.is_first_of_batch = ids.is_empty();
+            missing.request_at = now + timeout + (TIME_PER_REQUEST * preceding).min(MAX_BATCH_TIME);
+            self.schedule
+                .insert((missing.request_at, missing.order), message_id);
+            ids.push(message_id);
+        }
         requests
     }
 
@@ -175,6 +190,7 @@ impl MissingSet {
             missing.requested_from.remove(PeerSet::single(slot));
             if missing.first_announcer == slot {
                 let Some(next) = missing.holders.first() else {
+                    self.schedule.remove(&(missing.request_at, missing.order));
                     return false;
                 };
                 missing.first_announcer = next;
@@ -191,8 +207,10 @@ impl MissingSet {
         self.entries.len()
     }
 
-    pub(super) const fn request_at(&self) -> Option<Instant> {
-        self.request_at
+    /// Returns when the next batch of GRAFTs is due, or `None` if no message is missing.
+    pub(super) fn request_at(&self) -> Option<Instant> {
+        let ((at, _), _) = self.schedule.first_key_value()?;
+        Some(self.next_batch_at.max(*at))
     }
 }
 

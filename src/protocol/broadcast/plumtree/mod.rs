@@ -29,7 +29,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-pub(crate) use cache::ANNOUNCE_PERIOD;
+pub(crate) use cache::{ANNOUNCE_PERIOD, MAX_CACHE_ENTRIES};
 use cache::{MessageCache, PeerSet};
 pub use message::{MAX_IDS, MessageId, ModeVersion, PlumtreeMessage};
 use missing::{MissingMessage, MissingSet};
@@ -45,13 +45,6 @@ const IHAVE_INTERVAL: Duration = Duration::from_millis(50);
 /// If an IHAVE on a lazy link arrives this much earlier than the full message on an eager link, the
 /// lazy link replaces the eager one in the tree (S-10).
 const OPTIMIZATION_THRESHOLD: Duration = Duration::from_millis(50);
-/// The response to one GRAFT request stops once it has reached this many bytes, to limit
-/// amplification. The remaining requested messages are announced again instead (S-3.4).
-const MAX_GRAFT_RESPONSE_BYTES: usize = 64 * 1024;
-
-/// Maximum number of recent broadcast message ids that are announced to a newly linked peer
-/// (S-1.2). A receiver tracks no more missing messages per peer than this.
-const MAX_INITIAL_IDS: usize = 512;
 
 /// An output of [`Plumtree`]. The enum is exhaustive because the caller must handle every variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,7 +126,7 @@ impl Plumtree {
         self.cache.remove_holder(PeerSet::single(slot));
         let ids: Vec<MessageId> = self
             .cache
-            .newest(MAX_INITIAL_IDS, |entry| entry.is_announceable(self.now))
+            .newest(MAX_CACHE_ENTRIES, |entry| entry.is_announceable(self.now))
             .collect();
         // S-1.2: the first IHAVE signals Plumtree support, so it is sent even if it is empty.
         let (first, rest) = ids.split_at(ids.len().min(MAX_IDS));
@@ -168,15 +161,7 @@ impl Plumtree {
                         is_eager: true,
                     });
                 }
-                if ids.is_empty() {
-                    return;
-                }
-                // S-5.1: the mode change applies even if the requests are rate limited.
-                if peer.allow_graft(self.now) {
-                    self.serve(slot, link_id, &ids);
-                } else {
-                    debug!(?link_id, "ignoring GRAFT requests above the rate limit");
-                }
+                self.serve(slot, link_id, &ids);
             }
             PlumtreeMessage::Prune { version, duplicate } => {
                 if peer.merge_mode(version, false) {
@@ -198,11 +183,6 @@ impl Plumtree {
             }
             PlumtreeMessage::IHave { ids } => {
                 let has_ids = !ids.is_empty();
-                // S-5.1: limit the number of announced ids per second.
-                if !peer.allow_ihave(self.now, ids.len()) {
-                    debug!(?link_id, "dropping IHAVE above the rate limit");
-                    return;
-                }
                 let is_new_link = peer.is_new(self.now);
                 // S-9: messages from before startup may already have been delivered.
                 let skip_backlog = is_new_link && self.now < self.skip_backlog_until;
@@ -293,7 +273,9 @@ impl Plumtree {
     pub fn handle_timeout(&mut self, now: Instant) {
         self.advance_time(now);
         for (slot, ids) in self.missing.due_requests(self.now, &mut self.peers) {
-            self.graft(slot, ids);
+            for ids in ids.chunks(MAX_IDS) {
+                self.graft(slot, ids.to_vec());
+            }
         }
         self.flush_ihaves();
         self.cache.evict(self.now);
@@ -362,8 +344,6 @@ impl Plumtree {
     }
 
     /// Sends the given cached messages to every peer that lacks them, as if each had sent GRAFT.
-    ///
-    /// Each peer receives about 64 KiB at most, and an IHAVE for the remaining messages.
     pub fn push_to_all(&mut self, ids: &[MessageId]) {
         let peers: Vec<(usize, LinkId)> = self
             .peers
@@ -478,7 +458,7 @@ impl Plumtree {
             if let Some(peer) = self
                 .peers
                 .get_mut(from)
-                .filter(|_| missing.first_announcer == from)
+                .filter(|_| missing.first_announcer == from && missing.is_first_of_batch)
             {
                 peer.score.rtt.update(self.now.since(requested_at));
             }
@@ -493,11 +473,10 @@ impl Plumtree {
         }
     }
 
-    /// Sends the cached messages among `ids` to the peer in `slot`, up to
-    /// [`MAX_GRAFT_RESPONSE_BYTES`] (S-3.4).
+    /// Sends the cached messages among `ids` to the peer in `slot` (S-3.4).
+    ///
+    /// Each message crosses a link once at most, which bounds amplification.
     fn serve(&mut self, slot: usize, link_id: LinkId, ids: &[MessageId]) {
-        let mut remaining = MAX_GRAFT_RESPONSE_BYTES;
-        let mut rest = Vec::new();
         for message_id in ids {
             let Some(entry) = self
                 .cache
@@ -510,20 +489,12 @@ impl Plumtree {
                 // The peer has the message, or it is already in flight.
                 continue;
             }
-            if remaining == 0 {
-                rest.push(*message_id);
-                continue;
-            }
-            remaining = remaining.saturating_sub(entry.bytes.len());
             entry.holders.insert(PeerSet::single(slot));
             let bytes = entry.bytes.clone();
             self.outbox.push_back(PlumtreeAction::Forward {
                 link: link_id,
                 bytes,
             });
-        }
-        if !rest.is_empty() {
-            self.send(link_id, PlumtreeMessage::IHave { ids: rest.into() });
         }
     }
 

@@ -1,4 +1,4 @@
-//! Per-link Plumtree state: mode, round-trip time, rate limits and withholding detection.
+//! Per-link Plumtree state: mode, round-trip time and withholding detection.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -8,10 +8,6 @@ use super::message::{MessageId, ModeVersion};
 use crate::ids::LinkId;
 use crate::time::Instant;
 
-/// Maximum number of message ids that a peer may announce with IHAVE per second (S-5.1).
-const MAX_IDS_PER_SECOND: u16 = 1_000;
-/// Maximum number of GRAFTs with requests that are served per peer and second (S-5.1).
-const MAX_GRAFTS_PER_SECOND: u16 = 20;
 /// Grace period in which a peer is not suspected of withholding broadcasts. It starts when the peer
 /// sends a message that this bot cannot accept yet (S-6.3).
 ///
@@ -31,7 +27,6 @@ const GRAFT_TIMEOUT_BOUNDS: (Duration, Duration) =
 pub(super) struct PlumtreePeer {
     pub(super) id: LinkId,
     opened_at: Instant,
-    counters: RateCounters,
     /// Whether the Plumtree link is eager, paired with a counter of mode changes. The two peers
     /// agree on the mode by each keeping the greatest pair (S-4).
     mode: (ModeVersion, bool),
@@ -46,7 +41,7 @@ pub(super) struct PlumtreePeer {
 pub(super) struct PeerScore {
     pub(super) rtt: RttEstimator,
     /// Number of messages that this peer was the first to announce and that have not arrived yet.
-    pub(super) outstanding: u16,
+    pub(super) outstanding: usize,
     /// The broadcast message that this peer is suspected of withholding: one that this bot had to
     /// request from another peer, and then forwarded to this peer.
     ///
@@ -59,15 +54,6 @@ pub(super) struct PeerScore {
     offences: u8,
 }
 
-/// Counts of the message ids and GRAFTs that a peer has sent in the current second, for rate
-/// limiting. Much smaller than a pair of token buckets.
-#[derive(Debug, Default)]
-struct RateCounters {
-    second: u32,
-    ids: u16,
-    grafts: u16,
-}
-
 impl PlumtreePeer {
     pub(super) fn new(id: LinkId, opened_at: Instant, rtt: Duration) -> Self {
         let mut score = Box::<PeerScore>::default();
@@ -75,7 +61,6 @@ impl PlumtreePeer {
         Self {
             id,
             opened_at,
-            counters: RateCounters::default(),
             mode: (ModeVersion::default(), true),
             supports_lazy_push: false,
             score,
@@ -130,36 +115,6 @@ impl PlumtreePeer {
 
     pub(super) fn is_eager(&self) -> bool {
         self.mode.1
-    }
-
-    /// Counts `id_count` announced ids, and returns `true` if the peer is still within
-    /// [`MAX_IDS_PER_SECOND`].
-    pub(super) fn allow_ihave(&mut self, now: Instant, id_count: usize) -> bool {
-        let counters = self.counters_at(now);
-        counters.ids = counters
-            .ids
-            .saturating_add(u16::try_from(id_count).unwrap_or(u16::MAX));
-        counters.ids <= MAX_IDS_PER_SECOND
-    }
-
-    /// Counts one GRAFT, and returns `true` if the peer is still within [`MAX_GRAFTS_PER_SECOND`].
-    pub(super) fn allow_graft(&mut self, now: Instant) -> bool {
-        let counters = self.counters_at(now);
-        counters.grafts = counters.grafts.saturating_add(1);
-        counters.grafts <= MAX_GRAFTS_PER_SECOND
-    }
-
-    /// Returns the peer's rate counters, after resetting them if a new second has begun.
-    fn counters_at(&mut self, now: Instant) -> &mut RateCounters {
-        // Truncation is harmless, because the value is only compared for equality.
-        let second = (now.as_nanos() / 1_000_000_000) as u32;
-        if self.counters.second != second {
-            self.counters = RateCounters {
-                second,
-                ..RateCounters::default()
-            };
-        }
-        &mut self.counters
     }
 
     pub(super) const fn mode_version(&self) -> ModeVersion {

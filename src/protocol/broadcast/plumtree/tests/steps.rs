@@ -219,7 +219,7 @@ fn new_link_receives_ihave_for_recent_messages() {
     }
     actions(&mut plumtree);
     plumtree.handle_link_up(ms(123_000), EVE, RTT);
-    let newest: Vec<u64> = (188..700).collect();
+    let newest: Vec<u64> = (4..700).collect();
     let announced: Vec<PlumtreeAction> = newest
         .chunks(64)
         .map(|chunk| send(EVE, ihave(chunk)))
@@ -295,41 +295,28 @@ fn making_plumtree_link_eager_sends_graft_only_if_it_was_lazy() {
 }
 
 #[test]
-fn response_to_plumtree_graft_is_limited_to_64_kib() {
-    let mut plumtree = lazy(&[BOB], &[BOB]);
-    let big = Bytes::from(vec![0; 30 * 1024]);
-    for number in 0..10 {
-        plumtree.broadcast(ms(number * 5), None, message_id(number), &big);
+fn large_backlog_is_requested_at_once_in_order_of_announcement() {
+    let mut plumtree = linked(&[ANN]);
+    let backlog: Vec<u64> = (0..5_000).rev().collect();
+    for numbers in backlog.chunks(64) {
+        plumtree.handle_message(ms(1), ANN, ihave(numbers));
     }
-    actions(&mut plumtree);
-    let all: Vec<u64> = (0..10).collect();
-    plumtree.handle_message(ms(60), BOB, graft(2, &all));
-    let sent = PlumtreeAction::Forward {
-        link: BOB,
-        bytes: big,
-    };
-    assert_eq!(
-        actions(&mut plumtree),
-        [
-            sent.clone(),
-            sent.clone(),
-            sent,
-            send(BOB, ihave(&[3, 4, 5, 6, 7, 8, 9]))
-        ]
-    );
+    plumtree.handle_timeout(ms(201));
+    let requests = backlog.chunks(64).map(|chunk| send(ANN, graft(0, chunk)));
+    assert_eq!(actions(&mut plumtree), requests.collect::<Vec<_>>());
 }
 
 #[test]
 fn ihave_flood_leaves_set_of_missing_messages_bounded() {
     let mut plumtree = lazy(&[ANN, BOB], &[BOB]);
-    for at in 0..10_000 {
+    let mut peak = 0;
+    for at in 0..2_000 {
         let numbers: Vec<u64> = (at * 64..at * 64 + 64).collect();
         plumtree.handle_message(ms(at), BOB, ihave(&numbers));
         plumtree.handle_timeout(ms(at));
-        assert!(plumtree.missing.len() <= 512);
+        peak = peak.max(plumtree.missing.len());
     }
-    let requests = actions(&mut plumtree).len();
-    assert!(requests <= 200, "{requests} GRAFTs exceed 20 per second");
+    assert_eq!(peak, 16_384);
     plumtree.handle_timeout(ms(20_000));
     plumtree.handle_timeout(ms(30_000));
     assert_eq!((plumtree.missing.len(), plumtree.wake_at()), (0, None));
@@ -343,7 +330,7 @@ fn message_flood_leaves_cache_bounded() {
         plumtree.broadcast(ms(number), Some(ANN), message_id(number), &big);
         actions(&mut plumtree);
         assert!(
-            plumtree.cache.len() <= 8_192
+            plumtree.cache.len() <= 16_384
                 && plumtree.cache.bytes() <= cache::MAX_CACHE_BYTES + big.len()
         );
     }
