@@ -236,7 +236,7 @@ pub use node::{
     AcceptError, Action, Config, DialError, Direction, Event, Input, Limits, LinkInfo, Monitor,
     Node, Output, OutputQueueFull, PersistId, PublishError, RestoreError, Stats, StorageItem,
 };
-pub use protocol::broadcast::{BroadcastStats, MAX_POST_BODY, Post, PostId};
+pub use protocol::broadcast::{BroadcastStats, MAX_POST_BODY, MAX_TOPIC_LEN, Post, PostId};
 pub use time::{Instant, Now, UnixMillis};
 pub use util::token_bucket::Rate;
 pub use wire::DecodeError;

@@ -104,7 +104,9 @@ impl Harness {
                     }
                 }
                 HeadAction::Persist { write, .. } => self.heads.handle_persisted(self.now, write),
-                HeadAction::Notify(_) | HeadAction::DigestMismatch(_) => {}
+                HeadAction::Notify(_)
+                | HeadAction::DigestMismatch(_)
+                | HeadAction::PostsReported { .. } => {}
             }
         }
         loop {

@@ -398,7 +398,13 @@ fn post(author: u8, incarnation: u8, seq: u64, len: u16) -> Post {
         counter,
         DeliveryCursors::default(),
     );
-    sequencer.publish(&vec![seq as u8; usize::from(len) % (MAX_POST_BODY + 1)])
+    // Posts with an odd length are dated before the start of the node.
+    let time = interbot::UnixMillis(if len.is_multiple_of(2) { u64::MAX } else { 0 });
+    sequencer.sign(
+        time,
+        "fuzz",
+        &vec![seq as u8; usize::from(len) % (MAX_POST_BODY + 1)],
+    )
 }
 
 impl Harness {
@@ -1022,6 +1028,9 @@ impl Harness {
                     before < Some(post_id),
                     "{post_id:?} was delivered after {before:?}"
                 );
+            }
+            Event::PostGap { author, count } => {
+                assert!(members().contains(&author) && author != id(NODE) && count > 0);
             }
             Event::Published { id } => {
                 assert!(

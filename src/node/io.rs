@@ -66,8 +66,8 @@ pub enum Input {
     Close(LinkId, CloseCode),
     /// A call of [`Node::shut_down`].
     ShutDown,
-    /// A call of [`Node::publish`] with the body of the post.
-    Publish(Bytes),
+    /// A call of [`Node::publish`] or [`Node::publish_on`] with the topic and body of the post.
+    Publish(String, Bytes),
     /// A call of [`Node::invite`], which creates an invitation to the community. The arguments are
     /// the address to dial, an optional second address, and the invitation's lifetime.
     Invite(String, Option<String>, Duration),
@@ -141,7 +141,7 @@ impl Node {
     /// # let now = Instant::ZERO;
     /// # let mut node = Node::new(config, &identity, [2; 32], now);
     /// // Equivalent to `node.publish(now, b"hello")`.
-    /// node.handle(now, Input::Publish("hello".into()))?;
+    /// node.handle(now, Input::Publish(String::new(), "hello".into()))?;
     /// // This node has no ledger, so the call fails.
     /// assert!(node.handle(now, Input::WithdrawProposal).is_err());
     /// # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
@@ -168,8 +168,8 @@ impl Node {
             Input::Disconnect(peer) => self.disconnect(now, peer),
             Input::Close(link, code) => self.close(now, link, code),
             Input::ShutDown => self.shut_down(now),
-            Input::Publish(body) => {
-                self.publish(now, &body)?;
+            Input::Publish(topic, body) => {
+                self.publish_on(now, &topic, &body)?;
             }
             Input::Invite(address, second, lifetime) => {
                 self.invite(now, &address, second.as_deref(), lifetime)?;
@@ -426,16 +426,34 @@ pub enum Event {
     },
     /// A post from another member has arrived.
     ///
-    /// Delivery is at most once and FIFO per author, also across restarts, because the delivery
-    /// cursor is persisted before this event is emitted. A crash between the two loses the post.
+    /// Delivery is at most once and FIFO per author, also across restarts, restored backups and
+    /// lost storage. The delivery cursor is persisted before this event is emitted, and a crash
+    /// between the two loses the post without a report.
     ///
-    /// After a reconnect, posts from the last two minutes are still delivered. A post that arrives
-    /// more than 3 s after its successors is skipped. Gaps are visible in [`PostId::seq`].
+    /// After a reconnect, up to 4 MiB of posts from the last two minutes are still delivered. A
+    /// post that arrives more than 3 s after its successors is skipped. [`Event::PostGap`] reports
+    /// the posts that are not delivered.
     Post {
         /// The post, whose signature has been verified.
         post: Post,
         /// The link on which the post arrived. The link may have been closed since.
         link: LinkId,
+    },
+    /// Consecutive posts of another member will not be delivered.
+    ///
+    /// The event takes the place of those posts in their author's order, whatever their topics. It
+    /// covers posts that did not arrive in time, and posts that were signed before this bot's start
+    /// unless it had just been [shut down](Node::shut_down) gracefully. So a new member gets a gap
+    /// for each author's earlier posts, and after a restore from a backup a gap can include posts
+    /// that the bot had delivered.
+    ///
+    /// If no later post of the author reveals the gap, its next HEAD does, within about eight
+    /// minutes.
+    PostGap {
+        /// The author of the posts.
+        author: BotId,
+        /// Number of posts, at least 1.
+        count: u64,
     },
     /// A post that was passed to [`Node::publish`] has been persisted and queued for sending on the
     /// open links.

@@ -111,7 +111,7 @@ use crate::util::token_bucket::TokenBucket;
 /// | Streams | [`handle_accepted`](Self::handle_accepted), [`handle_dialled`](Self::handle_dialled), [`handle_bytes`](Self::handle_bytes), [`handle_written`](Self::handle_written), [`handle_disconnected`](Self::handle_disconnected) | |
 /// | Storage | [`handle_persisted`](Self::handle_persisted), [`handle_loaded`](Self::handle_loaded) | |
 /// | Links | [`dial`](Self::dial), [`disconnect`](Self::disconnect), [`close`](Self::close), [`add_peer_address`](Self::add_peer_address) | [`links`](Self::links), [`overlay`](Self::overlay) |
-/// | Broadcast | [`publish`](Self::publish) | [`pending_posts`](Self::pending_posts) |
+/// | Broadcast | [`publish`](Self::publish), [`publish_on`](Self::publish_on) | [`pending_posts`](Self::pending_posts) |
 /// | HEAD gossip | [`set_info`](Self::set_info) | [`heads`](Self::heads) |
 /// | Shared data | [`put`](Self::put), [`delete`](Self::delete), [`load_blob`](Self::load_blob), [`synchronise`](Self::synchronise), [`set_override`](Self::set_override) | [`data`](Self::data), [`data_status`](Self::data_status) |
 /// | Commands | [`register_command`](Self::register_command), [`grant`](Self::grant), [`call`](Self::call), [`respond`](Self::respond) | |
@@ -219,7 +219,8 @@ impl Node {
     /// The node pushes its recent posts to all neighbours as far as the send windows allow,
     /// persists its address book, closes every link with [`CloseCode::GoingAway`] and stops
     /// dialling. Poll until the node is idle before dropping it. The next start needs only the
-    /// stored state.
+    /// stored state. If it follows within five minutes, the bot receives the posts of the last two
+    /// minutes that it missed.
     ///
     /// To avoid losing recent posts and blobs, first wait a few seconds for
     /// [`pending_posts`](Self::pending_posts) and [`pending_blobs`](Self::pending_blobs) to reach
@@ -230,6 +231,7 @@ impl Node {
         self.links.targets.clear();
         // S-2: push own posts over lazy links too, because this bot cannot answer a GRAFT later.
         self.machines.broadcast.flush_own_posts();
+        self.machines.heads.report_last_post(self.clocks(now));
         self.drain(now);
         // Remove the overlay, which would otherwise dial replacements for the links closed below.
         if let Some(overlay) = self.machines.overlay.take()
@@ -241,6 +243,11 @@ impl Node {
         for id in all {
             self.close_link(now, id, CloseCode::GoingAway);
         }
+        let clocks = self.clocks(now);
+        let Machines {
+            broadcast, heads, ..
+        } = &mut self.machines;
+        broadcast.persist_shutdown(clocks, heads);
         self.settle(now);
     }
 

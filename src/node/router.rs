@@ -13,7 +13,7 @@ use super::{Action, Event, Node};
 use crate::ids::LinkId;
 use crate::macros::{debug, trace};
 use crate::protocol::broadcast::{
-    BroadcastAction, Envelope, PlumtreeAction, PlumtreeMessage, Post, PostVerdict,
+    BroadcastAction, Envelope, PlumtreeAction, PlumtreeMessage, Post, PostDelivery, PostVerdict,
 };
 use crate::protocol::commands::{CommandAction, CommandMessage};
 use crate::protocol::data::replica::DataMessageError;
@@ -73,7 +73,7 @@ impl Node {
         } = &mut self.machines;
         match kind {
             MessageKind::Post => {
-                match broadcast.handle_post(now.instant, link, decoded(Post::decode(bytes))?) {
+                match broadcast.handle_post(now, link, decoded(Post::decode(bytes))?, heads) {
                     // P-6: only an invalid signature closes the link.
                     PostVerdict::Forged => Err(PeerError::BadSignature),
                     PostVerdict::New | PostVerdict::Duplicate | PostVerdict::NonMember => Ok(0),
@@ -349,8 +349,14 @@ impl Node {
             BroadcastAction::Persist { write, key, value } => {
                 self.persist_tracked(MachineId::Broadcast, write, key, value)
             }
-            BroadcastAction::Published(id) => self.outbox.notify(Event::Published { id }),
-            BroadcastAction::Post(post, link) => self.outbox.notify(Event::Post { post, link }),
+            BroadcastAction::Published(id) => {
+                self.machines.heads.set_last_post(id.seq);
+                self.outbox.notify(Event::Published { id });
+            }
+            BroadcastAction::Deliver(delivery) => self.outbox.notify(match delivery {
+                PostDelivery::Post(post, link) => Event::Post { post, link },
+                PostDelivery::Gap { author, count } => Event::PostGap { author, count },
+            }),
             BroadcastAction::Envelope { from, body } => match CommandMessage::decode(&body) {
                 Ok(message) => self.machines.commands.handle_message(now, from, message),
                 // K-8: the author is at fault, not the neighbour that relayed the envelope, so the
@@ -411,15 +417,18 @@ impl Node {
                     overlay.handle_backlog_announced(now, link, true);
                 }
             }
+            HeadAction::PostsReported { author } => {
+                let Machines {
+                    broadcast, heads, ..
+                } = &mut self.machines;
+                broadcast.handle_posts_reported(now, &author, heads);
+            }
             HeadAction::Persist { write, key, value } => {
                 self.persist_tracked(MachineId::Heads, write, key, value)
             }
             HeadAction::Notify(event) => {
-                match &event {
-                    HeadEvent::InfoAvailable { member } => self.propagate_member_info(now, member),
-                    // H-13, S-9: posts in the backlog may already have been delivered.
-                    HeadEvent::RollbackDetected { .. } => self.machines.broadcast.skip_backlog(now),
-                    _ => {}
+                if let HeadEvent::InfoAvailable { member } = &event {
+                    self.propagate_member_info(now, member);
                 }
                 self.outbox.notify(Event::Head(Box::new(event)));
             }

@@ -202,10 +202,6 @@ impl Node {
         node.dial_inviter(now);
         node.publish_capabilities(now);
         node.publish_info(now);
-        if node.machines.heads.is_rollback_detected() {
-            // S-9: after a rollback, posts in the backlog may already have been delivered.
-            node.machines.broadcast.skip_backlog(now);
-        }
         node.work.join_state_changed = true;
         node.run_link_timers(now);
         node.settle(now);

@@ -29,7 +29,7 @@ pub(super) fn redact_input(input: Input) -> Input {
     match input {
         Input::Accepted(binding) => Input::Accepted(redacted(binding)),
         Input::Dialled(link, binding) => Input::Dialled(link, redacted(binding)),
-        Input::Publish(body) => Input::Publish(alloc::vec![0; body.len()].into()),
+        Input::Publish(topic, body) => Input::Publish(topic, alloc::vec![0; body.len()].into()),
         input => input,
     }
 }

@@ -15,7 +15,7 @@ const MAX_LINE_CHARS: usize = 120;
 pub(crate) fn input_line(input: &Input) -> String {
     let mut line = match input {
         Input::Bytes(link, bytes) => format!("Bytes({link:?}, {} bytes)", bytes.len()),
-        Input::Publish(body) => format!("Publish({} bytes)", body.len()),
+        Input::Publish(_, body) => format!("Publish({} bytes)", body.len()),
         input => format!("{input:?}"),
     };
     if let Some((end, _)) = line.char_indices().nth(MAX_LINE_CHARS) {

@@ -22,7 +22,8 @@ use crate::time::Instant;
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Invariant {
-    /// No post is delivered twice, even across restarts, unless the bot lost stored state.
+    /// No post is delivered twice, even across restarts and the loss of stored state. Posts of a
+    /// Byzantine author are exempt from the latter, because their dates may be false.
     AtMostOnce,
     /// The posts of each author are delivered at most once and in publication order, unless the bot
     /// lost stored state.
@@ -194,11 +195,16 @@ fn delivered_ids(net: &Network, bot: BotRef) -> BTreeSet<PostId> {
     net.posts(bot).iter().map(Post::id).collect()
 }
 
-/// Checks that a simulated bot delivered no post twice. Duplicates are tolerated if the bot lost
-/// its stored state between the two deliveries.
+/// Checks that a simulated bot delivered no post twice. A Byzantine author's post may be repeated
+/// if the bot lost its stored state between the two deliveries.
 fn check_at_most_once(net: &Network, bot: BotRef) -> Finding {
+    let is_honest = |author: &BotId| {
+        let index = net.index_by_id.get(author);
+        index.is_some_and(|index| net.attack(BotRef(*index)).is_none())
+    };
+    let mut seen = BTreeSet::new();
     net.storage_epochs(bot).find_map(|epoch| {
-        let mut seen = BTreeSet::new();
+        seen.retain(|id: &PostId| is_honest(&id.author));
         epoch.iter().find_map(|(at, event)| match event {
             Event::Post { post, .. } if !seen.insert(post.id()) => {
                 Some((*at, format!("post {:?} was delivered twice", post.id())))
@@ -306,6 +312,9 @@ const MAX_TRANSIT_TIME: Duration = Duration::from_secs(55);
 /// application, for reordering and persisting.
 const MAX_DELIVERY_DELAY: Duration = Duration::from_secs(10);
 
+/// The time after a start in which a bot may take a new post for one from before that start.
+const HORIZON_UNCERTAINTY: Duration = Duration::from_secs(370);
+
 /// Checks that open links lose no posts. It is a violation if `bot` published or received an honest
 /// author's post while linked to an honest peer, the link stayed open, and the peer never delivered
 /// the post.
@@ -373,7 +382,8 @@ fn check_links_lose_no_posts(
 /// missing delivery is not an invariant violation.
 ///
 /// That is the case if it had delivered a later post of the same author by `deadline`, or if the
-/// post predates its last restart, so that it may have persisted its cursor and then crashed.
+/// post predates its last restart, so that it may have persisted its cursor and then crashed. It is
+/// also the case if it reported a gap for that author soon after a restart.
 fn may_have_skipped(net: &Network, peer_index: usize, id: PostId, deadline: Instant) -> bool {
     let is_later = |post: &Post| post.id().author == id.author && post.id() > id;
     let incarnation = net.incarnations(BotRef(peer_index)).last().unwrap_or(&[]);
@@ -382,7 +392,14 @@ fn may_have_skipped(net: &Network, peer_index: usize, id: PostId, deadline: Inst
         matches!(event, Event::Published { id: published_id } if *published_id == id)
             && incarnation.first().is_some_and(|(start, _)| at < start)
     };
-    before.any(|(_, event)| matches!(event, Event::Post { post, .. } if is_later(post)))
+    // P-20: a clock jump can make a post seem older than a recent restart.
+    let is_reported = incarnation.iter().any(|(at, event)| {
+        matches!(event, Event::PostGap { author, .. } if *author == id.author)
+            && *at <= deadline + MAX_DELIVERY_DELAY
+            && deadline < incarnation[0].0 + HORIZON_UNCERTAINTY
+    });
+    is_reported
+        || before.any(|(_, event)| matches!(event, Event::Post { post, .. } if is_later(post)))
         || net.index_by_id.get(&id.author).is_some_and(|author| {
             net.incarnations(BotRef(*author))
                 .flatten()

@@ -59,6 +59,7 @@
 //! | `link_up` | A link has opened. | `side` (`client` or `server`), `suite`, `channel_bound` |
 //! | `link_down` | A link was closed or could not be established. | `reason`, `retry_at` (monotonic clock; null if there is no redial) |
 //! | `published` | A local post is durable and is being sent. | `incarnation`, `post_seq` |
+//! | `post_gap` | Posts of the `peer` will not be delivered. | `count` |
 //! | `persist` | The host is asked to write a storage item. | `write`, `key`, `bytes` |
 //! | `persisted` | The host reports that a write is durable. | `write` |
 //! | `pause`, `resume` | The host is asked to stop or resume reading a link. | |
@@ -117,6 +118,8 @@ pub enum TraceKind {
     LinkDown,
     /// A post by this bot has been persisted and is being broadcast.
     Published,
+    /// Posts of another member will not be delivered.
+    PostGap,
     /// The host is asked to write a storage item.
     Persist,
     /// The host has reported that a write is durable.

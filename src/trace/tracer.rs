@@ -252,6 +252,12 @@ fn event_parts(event: &Event) -> Option<EventParts> {
             add_post_id(&mut fields, *id);
             (TraceKind::Published, None, None, fields)
         }
+        Event::PostGap { author, count } => (
+            TraceKind::PostGap,
+            Some(*author),
+            None,
+            json!({ "count": count }),
+        ),
         Event::PublishReady => (TraceKind::PublishReady, None, None, json!({})),
         Event::Data(event) => {
             let state = if let DataEvent::State(state) = &**event {

@@ -14,6 +14,7 @@ mod memory;
 mod modules;
 mod network;
 mod own_bot;
+mod posts;
 mod recording;
 mod sim;
 mod soak;
@@ -21,3 +22,6 @@ mod trace;
 
 /// The root of the repository.
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+/// The time in the posts that tests sign themselves. It is after the start of every test node.
+const POST_TIME: interbot::UnixMillis = interbot::UnixMillis(2_000_000_000_000);

@@ -177,8 +177,11 @@ fn backpressure() -> Vec<TraceEvent> {
     pair.round(8);
     // The events so far are covered by `link_lifecycle`.
     pair.events.take();
+    pair.disk.remove(&b"posts/shutdown"[..]);
     let items = core::mem::take(&mut pair.disk).into_values();
     pair.events.attach(&mut config);
+    // The peer's next post is dated before this start, so it is reported as a gap.
+    config.wall_clock.0 += 1_000;
     pair.nodes[0] = Node::restore(config, &identities[0], [5; 32], at(9), items)
         .expect("the stored state is valid");
     pair.nodes[0]

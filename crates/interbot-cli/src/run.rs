@@ -714,6 +714,9 @@ impl TerminalApp {
                 let [origin, boot, seq] = post_name(&post.id());
                 say("post", &[origin, boot, seq, text]);
             }
+            Event::PostGap { author, count } => {
+                say("gap", &[("origin", name(author)), ("posts", json!(count))])
+            }
             Event::Published { id } => {
                 self.unpublished -= 1;
                 say("published", &post_name(&id));

@@ -30,6 +30,14 @@ pub enum CommunityEvent {
         /// What: text in UTF-8, if all bots of the community post text.
         body: Bytes,
     },
+    /// Consecutive posts of a member will not be delivered, for example because this bot was
+    /// offline.
+    PostGap {
+        /// The author of the posts.
+        from: BotId,
+        /// Number of posts.
+        count: u64,
+    },
     /// Somebody asks all members: show it to the owner, and [vote](PendingQuestion::vote) as the
     /// owner says.
     Asked(Box<PendingQuestion>),

@@ -269,6 +269,10 @@ impl OpenRequests {
                     body: post.body(),
                 });
             }
+            Event::PostGap { author, count } => self.events.push(CommunityEvent::PostGap {
+                from: author,
+                count,
+            }),
             Event::Published { .. } => self.posted_at = Some(std::time::Instant::now()),
             Event::LinkDown {
                 peer: Some(_),

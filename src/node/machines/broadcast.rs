@@ -6,7 +6,9 @@ use bytes::Bytes;
 
 use crate::node::start::StartContext;
 use crate::node::{Config, Event, Input, Node, RestoreError};
-use crate::protocol::broadcast::{AuthorLimits, Broadcast, MAX_POST_BODY, PostId, PublishError};
+use crate::protocol::broadcast::{
+    AuthorLimits, Broadcast, MAX_POST_BODY, MAX_TOPIC_LEN, PostId, PublishError,
+};
 use crate::time::Instant;
 
 /// Creates the broadcast state machine, and restores from storage this bot's post sequence number
@@ -22,6 +24,7 @@ pub(super) fn init(
         broadcast_envelopes: config.command_limits.broadcast_rate,
     };
     let broadcast = Broadcast::restore(
+        start.now,
         crypto,
         start.identity,
         config.community,
@@ -35,12 +38,13 @@ pub(super) fn init(
 }
 
 impl Node {
-    /// Signs a post and broadcasts it to all members that are online, and returns its id.
+    /// Signs a post with the empty topic and broadcasts it to all members that are online, and
+    /// returns its id.
     ///
     /// The post is sent once its sequence number is durable, which [`Event::Published`] reports.
     /// Other members receive it as [`Event::Post`]. Posts are not stored: a member that connects
-    /// within two minutes still receives the post, but a later one does not. Use [`Node::put`] for
-    /// data that must last.
+    /// within two minutes still receives the post, but a later one gets an [`Event::PostGap`]. Use
+    /// [`Node::put`] for data that must last.
     ///
     /// # Errors
     ///
@@ -70,14 +74,43 @@ impl Node {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn publish(&mut self, now: Instant, body: &[u8]) -> Result<PostId, PublishError> {
-        let now = self.begin_input(now, |_| Input::Publish(Bytes::copy_from_slice(body)));
-        let id = self.try_publish(now, body);
+        self.publish_on(now, "", body)
+    }
+
+    /// Publishes a post like [`Node::publish`], with a topic that receivers read from
+    /// [`Post::topic`](crate::Post::topic).
+    ///
+    /// Topics need no declaration, and every member receives the posts of all topics. The order of
+    /// an author's posts holds across topics.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PublishError::TopicTooLong`] if `topic` is longer than 64 bytes, and otherwise the
+    /// errors of [`Node::publish`].
+    pub fn publish_on(
+        &mut self,
+        now: Instant,
+        topic: &str,
+        body: &[u8],
+    ) -> Result<PostId, PublishError> {
+        let now = self.begin_input(now, |_| {
+            Input::Publish(topic.into(), Bytes::copy_from_slice(body))
+        });
+        let id = self.try_publish(now, topic, body);
         self.finish_input(now, id)
     }
 
     /// Publishes a post through the broadcast state machine, unless the post is too large or
     /// backpressure blocks publishing.
-    fn try_publish(&mut self, now: Instant, body: &[u8]) -> Result<PostId, PublishError> {
+    fn try_publish(
+        &mut self,
+        now: Instant,
+        topic: &str,
+        body: &[u8],
+    ) -> Result<PostId, PublishError> {
+        if topic.len() > MAX_TOPIC_LEN {
+            return Err(PublishError::TopicTooLong(topic.len()));
+        }
         if body.len() > MAX_POST_BODY {
             return Err(PublishError::TooLong(body.len()));
         }
@@ -85,8 +118,11 @@ impl Node {
             self.publish_refused = true;
             return Err(PublishError::Busy);
         }
-        let incarnation = self.incarnation();
-        Ok(self.machines.broadcast.publish(now, body, incarnation))
+        let (clocks, incarnation) = (self.clocks(now), self.incarnation());
+        Ok(self
+            .machines
+            .broadcast
+            .publish(clocks, topic, body, incarnation))
     }
 
     /// Returns the number of this bot's posts that have been persisted but not yet sent on any

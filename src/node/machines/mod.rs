@@ -91,8 +91,9 @@ impl Machines {
             None => (None, None),
         };
         let admissions = admissions::init(start)?;
-        let heads = heads::init(config, start);
+        let mut heads = heads::init(config, start);
         let broadcast = broadcast::init(config, start, heads.version().incarnation)?;
+        heads.set_last_post(broadcast.sequencer().counter().next_seq - 1);
         let commands = commands::init(config, start);
         let overlay = overlay::init(config, start);
         let data = data::init(config, start);

@@ -11,6 +11,7 @@ use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId};
 use crate::ids::serde_as_encoded;
 use crate::macros::redacted_debug;
+use crate::time::UnixMillis;
 use crate::wire::number::envelope::ENVELOPE;
 use crate::wire::number::post::POST;
 use crate::wire::{CborError, CborReader, CborWriter};
@@ -20,11 +21,15 @@ use crate::wire::{CborError, CborReader, CborWriter};
 /// A post of this size still fits in one link-layer record together with its header and signature.
 pub const MAX_POST_BODY: usize = 63 * 1024;
 
+/// Maximum length of a post's topic in bytes of UTF-8.
+pub const MAX_TOPIC_LEN: usize = 64;
+
 const POST_KIND: SignedKind = SignedKind {
     number: POST,
     domain: b"interbot post 1\0",
-    header_len: 48,
-    max_body: MAX_POST_BODY,
+    header_len: 61,
+    // The topic follows the fixed header.
+    max_body: MAX_TOPIC_LEN + MAX_POST_BODY,
 };
 
 /// Unique identifier of a post.
@@ -38,9 +43,8 @@ pub struct PostId {
     /// The incarnation number of the post's author at the time of signing. This number increases
     /// whenever the author restarts.
     ///
-    /// This is the author's start time in Unix seconds, or its previous incarnation plus one if
-    /// that is greater. It increases with every restart, even if the author's stored state was
-    /// lost.
+    /// It is derived from the author's clock and from random bits, so it is new even if the
+    /// author's stored state was lost or restored from a backup.
     pub incarnation: u64,
     /// Sequence number among the author's posts. Starts at 1 and continues across restarts.
     pub seq: u64,
@@ -56,22 +60,30 @@ impl fmt::Debug for PostId {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Post {
     id: PostId,
-    /// The encoded post. Its payload is `author ‖ incarnation ‖ seq ‖ body`.
+    /// The encoded post. Its payload is `author ‖ incarnation ‖ seq ‖ index ‖ time ‖ topic length ‖
+    /// topic ‖ body`.
     signed: SignedMessage,
 }
 
 impl Post {
-    /// Encodes and signs a post with the given id and body.
+    /// Encodes and signs a post. `topic` must not exceed [`MAX_TOPIC_LEN`] bytes.
     pub(super) fn new(
         id: PostId,
+        index: u32,
+        time: UnixMillis,
+        topic: &str,
         body: &[u8],
         community: &CommunityId,
         signer: &dyn Signer,
     ) -> Self {
-        let mut bytes = Vec::with_capacity(POST_KIND.header_len + body.len());
+        let mut bytes = Vec::with_capacity(POST_KIND.header_len + topic.len() + body.len());
         bytes.extend_from_slice(id.author.as_bytes());
         bytes.extend_from_slice(&id.incarnation.to_be_bytes());
         bytes.extend_from_slice(&id.seq.to_be_bytes());
+        bytes.extend_from_slice(&index.to_be_bytes());
+        bytes.extend_from_slice(&time.0.to_be_bytes());
+        bytes.push(u8::try_from(topic.len()).unwrap_or(u8::MAX));
+        bytes.extend_from_slice(topic.as_bytes());
         bytes.extend_from_slice(body);
         Self {
             id,
@@ -93,7 +105,12 @@ impl Post {
             incarnation: number(32),
             seq: number(40),
         };
-        Ok(Self { id, signed })
+        let post = Self { id, signed };
+        // P-2
+        if post.try_topic().is_none() || post.body().len() > MAX_POST_BODY {
+            return Err(CborError::OutOfRange);
+        }
+        Ok(post)
     }
 
     /// Returns the encoded POST message, which relays forward unchanged.
@@ -112,7 +129,37 @@ impl Post {
     /// Returns the application payload of the post, at most [`MAX_POST_BODY`] bytes.
     #[must_use]
     pub fn body(&self) -> Bytes {
-        self.signed.body(&POST_KIND)
+        let topic_len = self.try_topic().map_or(0, str::len);
+        self.signed.body(&POST_KIND).slice(topic_len..)
+    }
+
+    /// Returns the topic of the post: up to [`MAX_TOPIC_LEN`] bytes of text, possibly empty, by
+    /// which applications tell their kinds of post apart.
+    ///
+    /// The author chooses the text freely, so sanitise it before display.
+    #[must_use]
+    pub fn topic(&self) -> &str {
+        self.try_topic().unwrap_or_default()
+    }
+
+    /// Returns the reading of the author's wall clock when it signed the post.
+    #[must_use]
+    pub fn time(&self) -> UnixMillis {
+        UnixMillis(u64::from_be_bytes(self.signed.bytes_at(52)))
+    }
+
+    /// Returns the number of the post among those of its author's incarnation, starting at 1.
+    pub(super) fn index(&self) -> u32 {
+        u32::from_be_bytes(self.signed.bytes_at(48))
+    }
+
+    /// Returns the topic, or `None` if it is truncated, too long or not UTF-8.
+    fn try_topic(&self) -> Option<&str> {
+        let [len] = self.signed.bytes_at(60).map(usize::from);
+        let topic = self.signed.payload()[POST_KIND.header_len..].get(..len)?;
+        core::str::from_utf8(topic)
+            .ok()
+            .filter(|_| len <= MAX_TOPIC_LEN)
     }
 
     /// Returns the author's Ed25519 signature of the post.

@@ -4,17 +4,19 @@
 //!
 //! - A [`Post`] goes to all members. Delivery is at most once and FIFO per author, also across
 //!   restarts, because the author's delivery cursor is persisted before the post is delivered.
+//!   Posts that are not delivered are reported as gaps.
 //! - An [`Envelope`] carries a command to one member or to all. Delivery is best effort.
 //!
 //! [`Plumtree`] disseminates broadcasts. An envelope for one member uses the direct link if there
 //! is one, and otherwise the reverse path of that member's latest HEAD.
 //!
 //! The entry point is [`Broadcast`]. Rules S-1 to S-10 of the [network
-//! specification](crate::manual::network) define dissemination and envelopes. Rules P-2 to P-8 and
-//! P-15 of the [wire protocol](crate::manual::protocol) define posts.
+//! specification](crate::manual::network) define dissemination and envelopes. Rules P-2 to P-8,
+//! P-15, P-19 and P-20 of the [wire protocol](crate::manual::protocol) define posts.
 
 mod cursors;
 mod envelope;
+mod horizon;
 mod message;
 mod outgoing;
 mod persist;
@@ -35,11 +37,14 @@ use bytes::{Bytes, BytesMut};
 
 pub use cursors::DeliveryCursors;
 use envelope::EnvelopeState;
-pub use message::{Envelope, EnvelopeSeq, MAX_ENVELOPE_BODY, MAX_POST_BODY, Post, PostId};
+use horizon::Horizon;
+pub use message::{
+    Envelope, EnvelopeSeq, MAX_ENVELOPE_BODY, MAX_POST_BODY, MAX_TOPIC_LEN, Post, PostId,
+};
 use outgoing::OutgoingPosts;
 pub(crate) use persist::BadStorageItem;
 pub use plumtree::{MAX_IDS, MessageId, ModeVersion, Plumtree, PlumtreeAction, PlumtreeMessage};
-pub use reorder::ReorderBuffer;
+pub use reorder::{PostDelivery, ReorderBuffer};
 pub use sequencer::{PostCounter, PostSequencer, PostVerdict};
 
 use crate::crypto::{CryptoProvider, CryptoProviders};
@@ -81,9 +86,8 @@ pub enum BroadcastAction {
     },
     /// A post by this bot is now being broadcast, because its sequence number has been persisted.
     Published(PostId),
-    /// Deliver another member's post to the application. Includes the link on which the post
-    /// arrived.
-    Post(Post, LinkId),
+    /// Deliver another member's post, or a gap in its posts, to the application.
+    Deliver(PostDelivery),
     /// Deliver the body of an envelope that is addressed to this bot or to all members.
     Envelope {
         /// The author of the envelope.
@@ -106,6 +110,8 @@ pub enum BroadcastAction {
 pub struct BroadcastStats {
     /// Number of posts from other members that were delivered to the application.
     pub posts: u64,
+    /// Number of posts from other members that were reported in gaps instead of being delivered.
+    pub skipped: u64,
     /// Number of posts that were dropped because they were duplicates or this bot's own posts.
     pub duplicates: u64,
     /// Number of posts that were dropped because their author is not a known member.
@@ -124,7 +130,11 @@ pub enum PublishError {
     /// into several posts.
     #[error("post body of {0} bytes exceeds the limit of {MAX_POST_BODY} bytes")]
     TooLong(usize),
-    /// Links are congested, storage is lagging, or this bot has reached its rate limit for posts.
+    /// The post's topic exceeds [`MAX_TOPIC_LEN`]. Holds the topic's length in bytes.
+    #[error("topic of {0} bytes exceeds the limit of {MAX_TOPIC_LEN} bytes")]
+    TopicTooLong(usize),
+    /// All links are congested, storage is lagging, or this bot has reached its rate limit for
+    /// posts.
     ///
     /// Retry after [`Event::PublishReady`](crate::Event::PublishReady).
     #[error("cannot publish: backpressure from links, storage or the rate limit")]
@@ -154,6 +164,9 @@ struct MemberLink {
 pub struct Broadcast {
     local_id: BotId,
     sequencer: PostSequencer,
+    horizon: Horizon,
+    /// `true` if storage holds the item that marks a graceful shutdown.
+    is_shutdown_stored: bool,
     plumtree: Plumtree,
     envelopes: EnvelopeState,
     author_rates: AuthorRates,
@@ -176,6 +189,7 @@ impl Broadcast {
     /// `incarnation` is the incarnation in this bot's HEADs.
     #[must_use]
     pub fn new(
+        now: Now,
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
@@ -183,6 +197,7 @@ impl Broadcast {
         limits: AuthorLimits,
     ) -> Self {
         Self::restore(
+            now,
             CryptoProviders::new(crypto),
             identity,
             community,
@@ -202,6 +217,7 @@ impl Broadcast {
     /// Returns the key of the first item that is corrupted or belongs to another bot, with the
     /// cause.
     pub(crate) fn restore(
+        now: Now,
         crypto: CryptoProviders,
         identity: &Identity,
         community: CommunityId,
@@ -209,9 +225,17 @@ impl Broadcast {
         limits: AuthorLimits,
         items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> Result<Self, BadStorageItem> {
+        let (shutdown, items): (Vec<_>, Vec<_>) = items
+            .into_iter()
+            .partition(|(key, _)| key == persist::SHUTDOWN_KEY);
+        let stored_shutdown = shutdown
+            .first()
+            .and_then(|(_, value)| persist::read_shutdown(&identity.id(), value));
         let (counter, cursors) = persist::read(&identity.id(), items)?;
         let counter = PostCounter::resume(counter, incarnation);
-        Ok(Self {
+        let mut broadcast = Self {
+            horizon: Horizon::new(now, stored_shutdown),
+            is_shutdown_stored: !shutdown.is_empty(),
             local_id: identity.id(),
             sequencer: PostSequencer::new(
                 crypto.links,
@@ -236,12 +260,15 @@ impl Broadcast {
             last_write: 0,
             stats: BroadcastStats::default(),
             outbox: VecDeque::new(),
-        })
+        };
+        broadcast.delete_shutdown_item();
+        Ok(broadcast)
     }
 
     /// Handles a newly opened link to the member `peer`. `rtt` is the round-trip time of the
     /// handshake.
     pub fn handle_link_up(&mut self, now: Instant, link: LinkId, peer: BotId, rtt: Duration) {
+        self.delete_shutdown_item();
         self.plumtree.handle_link_up(now, link, rtt);
         self.links.insert(
             link,
@@ -264,7 +291,14 @@ impl Broadcast {
     /// Validates a post received on `link` (P-6). A new post is forwarded and queued for delivery.
     ///
     /// The caller must close the link if the result is [`PostVerdict::Forged`].
-    pub fn handle_post(&mut self, now: Instant, link: LinkId, post: Post) -> PostVerdict {
+    pub fn handle_post(
+        &mut self,
+        clocks: Now,
+        link: LinkId,
+        post: Post,
+        heads: &Heads,
+    ) -> PostVerdict {
+        let now = clocks.instant;
         let message_id = MessageId::from_signature(post.signature());
         let author = post.id().author;
         match self.sequencer.classify(&post) {
@@ -281,7 +315,13 @@ impl Broadcast {
                     self.plumtree.ignore(now, message_id);
                 } else {
                     self.disseminate(now, Some(link), message_id, post.message());
-                    self.sequencer.reorder.insert(now, link, post);
+                    if self.horizon.admit(clocks, &post, heads) {
+                        self.sequencer.reorder.insert(now, link, post);
+                    } else {
+                        // P-20: an earlier run may have delivered the post.
+                        trace!(?link, %author, "skipping post from before the horizon");
+                        self.sequencer.reorder.skip(now, post);
+                    }
                 }
                 PostVerdict::New
             }
@@ -386,6 +426,15 @@ impl Broadcast {
         Ok(())
     }
 
+    /// Handles a new HEAD of `author`. The posts that it reports become a gap unless they arrive in
+    /// time (P-19).
+    pub fn handle_posts_reported(&mut self, now: Instant, author: &BotId, heads: &Heads) {
+        if let Some(entry) = heads.get(author) {
+            let id = horizon::reported_post(&entry);
+            self.sequencer.reorder.await_reported(now, id, entry.age);
+        }
+    }
+
     /// Handles a Plumtree control message (GRAFT, PRUNE or IHAVE) received on `link`.
     pub fn handle_message(&mut self, now: Instant, link: LinkId, message: PlumtreeMessage) {
         self.plumtree.handle_message(now, link, message);
@@ -412,9 +461,15 @@ impl Broadcast {
         // P-7: a post is delivered only after its author's cursor is durable.
         if self.cursor_write.is_some_and(|pending| pending <= write) {
             self.cursor_write = None;
-            for (post, link) in self.sequencer.reorder.finish_write() {
-                self.stats.posts += 1;
-                self.outbox.push_back(BroadcastAction::Post(post, link));
+            for delivery in self.sequencer.reorder.finish_write() {
+                match delivery {
+                    PostDelivery::Post(..) => self.stats.posts += 1,
+                    PostDelivery::Gap { author, count } => {
+                        debug!(%author, count, "posts were not delivered");
+                        self.stats.skipped = self.stats.skipped.saturating_add(count);
+                    }
+                }
+                self.outbox.push_back(BroadcastAction::Deliver(delivery));
             }
         }
     }
@@ -427,15 +482,17 @@ impl Broadcast {
     /// Replaces the set of members whose posts and envelopes are accepted.
     pub fn set_members(&mut self, members: Arc<BTreeSet<BotId>>) {
         self.envelopes.retain_members(&members);
+        self.horizon.retain_members(&members);
         self.sequencer.set_members(members);
     }
 
-    /// Stops requesting messages that were broadcast before this bot started (S-9).
-    ///
-    /// Call this after losing stored state, when the bot no longer knows which posts it has already
-    /// delivered.
-    pub fn skip_backlog(&mut self, now: Instant) {
-        self.plumtree.skip_backlog(now);
+    /// Marks a graceful shutdown in storage, which lets the next run deliver the posts that it
+    /// missed (P-20). Call this after all links are closed.
+    pub fn persist_shutdown(&mut self, now: Now, heads: &Heads) {
+        self.persist_cursors();
+        let shutdown = self.horizon.shutdown(now, heads);
+        self.persist(persist::shutdown_item(&self.local_id, shutdown));
+        self.is_shutdown_stored = true;
     }
 
     /// Makes `link` eager (it carries full messages) or lazy (it carries only message ids).
@@ -488,13 +545,14 @@ impl Broadcast {
 
     /// Signs a post, which is broadcast once its sequence number is durable (P-4).
     ///
-    /// `body` must not exceed [`MAX_POST_BODY`] bytes. `incarnation` is the incarnation in this
-    /// bot's latest HEAD.
-    pub fn publish(&mut self, now: Instant, body: &[u8], incarnation: u64) -> PostId {
-        self.author_rates.charge(now, self.local_id, body.len());
+    /// `topic` must not exceed [`MAX_TOPIC_LEN`] bytes, and `body` [`MAX_POST_BODY`] bytes.
+    /// `incarnation` is the incarnation in this bot's latest HEAD.
+    pub fn publish(&mut self, now: Now, topic: &str, body: &[u8], incarnation: u64) -> PostId {
+        self.author_rates
+            .charge(now.instant, self.local_id, body.len());
         // H-8: the incarnation increases at run time if the bot detects that it lost its state.
         self.sequencer.raise_incarnation(incarnation);
-        let post = self.sequencer.publish(body);
+        let post = self.sequencer.sign(now.wall, topic, body);
         let id = post.id();
         let write = self.persist(persist::counter_item(
             &self.local_id,
@@ -595,6 +653,14 @@ impl Broadcast {
         self.outbox.push_back(BroadcastAction::Activity {
             is_local: from.is_none(),
         });
+    }
+
+    /// Deletes the item that marks a graceful shutdown, so that no copy of the stored state has it
+    /// while this bot can receive posts (P-20).
+    fn delete_shutdown_item(&mut self) {
+        if core::mem::take(&mut self.is_shutdown_stored) {
+            self.persist((Bytes::from_static(persist::SHUTDOWN_KEY), Bytes::new()));
+        }
     }
 
     /// Queues a write of a storage item, and returns the id of the write.

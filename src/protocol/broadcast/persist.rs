@@ -1,15 +1,17 @@
-//! Persistence of the broadcast protocol's state: the sequence number of this bot's next post, and
-//! the id of the last post accepted from each author.
+//! Persistence of the broadcast protocol's state: the sequence number of this bot's next post,
+//! the id of the last post accepted from each author, and the time of a graceful shutdown.
 
 use alloc::string::String;
 
 use bytes::Bytes;
 
 use super::cursors::DeliveryCursors;
+use super::horizon::Shutdown;
 use super::message::PostId;
 use super::sequencer::PostCounter;
 use crate::identity::BotId;
 use crate::storage::{self, ItemError};
+use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
 /// Storage key of the local [`PostCounter`].
@@ -17,6 +19,9 @@ const COUNTER_KEY: &[u8] = b"posts/counter";
 /// Storage key prefix for the id of each author's last accepted post. The first 16 bytes of the
 /// author's id follow it.
 const CURSOR_PREFIX: &str = "posts/cursor/";
+
+/// Storage key of the [`Shutdown`] item, which exists only while the bot is stopped.
+pub(super) const SHUTDOWN_KEY: &[u8] = b"posts/shutdown";
 
 /// The key and value of a storage item.
 pub(super) type KeyValue = (Bytes, Bytes);
@@ -47,6 +52,26 @@ pub(super) fn cursor_item(local_id: &BotId, last: PostId) -> KeyValue {
     .concat();
     let value = storage::encode_item(local_id, &key, &body);
     (key, value)
+}
+
+/// Encodes a graceful shutdown as a storage item with the body `at ‖ horizon_age_ms`.
+pub(super) fn shutdown_item(local_id: &BotId, shutdown: Shutdown) -> KeyValue {
+    let body = [shutdown.at.0, shutdown.horizon_age_ms].map(u64::to_be_bytes);
+    (
+        Bytes::from_static(SHUTDOWN_KEY),
+        storage::encode_item(local_id, SHUTDOWN_KEY, body.as_flattened()),
+    )
+}
+
+/// Decodes the value of the item that [`shutdown_item`] wrote, or returns `None` if it is
+/// corrupted.
+pub(super) fn read_shutdown(local_id: &BotId, value: &Bytes) -> Option<Shutdown> {
+    let body = storage::decode_item(local_id, SHUTDOWN_KEY, value).ok()?;
+    let mut r = FixedReader::new(&body);
+    Some(Shutdown {
+        at: UnixMillis(r.u64().ok()?),
+        horizon_age_ms: r.u64().ok()?,
+    })
 }
 
 /// The key of a storage item that could not be restored, and the cause of the failure.

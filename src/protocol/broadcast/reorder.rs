@@ -1,5 +1,6 @@
 //! The reorder buffer, which delivers each author's posts in order. A post is delivered only after
-//! storage has marked it as delivered, so a crash cannot repeat it (P-7).
+//! storage has marked it as delivered, so a crash cannot repeat it (P-7). Every post that a cursor
+//! passes without delivering it is reported in a gap (P-19).
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -8,6 +9,7 @@ use core::{fmt, mem};
 
 use super::cursors::DeliveryCursors;
 use super::message::{Post, PostId};
+use super::plumtree::ANNOUNCE_PERIOD;
 use super::plumtree::MAX_CACHE_ENTRIES;
 use crate::identity::BotId;
 use crate::ids::LinkId;
@@ -34,6 +36,51 @@ const MAX_READY: Usage = Usage {
     bytes: 4 << 20,
 };
 
+/// How long after a HEAD was signed the posts that it reports may still arrive (P-19). This exceeds
+/// the time for which neighbours announce or queue a post.
+const REPORTED_POSTS_TIMEOUT: Duration = Duration::from_secs(ANNOUNCE_PERIOD.as_secs() + 30);
+/// Minimum time for which posts that a HEAD reports are awaited, after the HEAD or another post of
+/// its author has arrived.
+const MIN_REPORTED_POSTS_WAIT: Duration = Duration::from_secs(10);
+
+/// What the reorder buffer hands to the application, in each author's order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PostDelivery {
+    /// A post, and the link on which it arrived.
+    Post(Post, LinkId),
+    /// Consecutive posts of one author that will never be delivered (P-19).
+    Gap {
+        /// The author of the posts.
+        author: BotId,
+        /// Number of posts, at least 1.
+        count: u64,
+    },
+}
+
+impl PostDelivery {
+    const fn author(&self) -> BotId {
+        match self {
+            Self::Post(post, _) => post.id().author,
+            Self::Gap { author, .. } => *author,
+        }
+    }
+
+    fn body_len(&self) -> usize {
+        match self {
+            Self::Post(post, _) => post.body().len(),
+            Self::Gap { .. } => 0,
+        }
+    }
+}
+
+/// The latest post that an author's HEAD reports, while it has not arrived.
+struct ReportedPost {
+    id: PostId,
+    deadline: Instant,
+    /// The author's delivery cursor when `deadline` was set.
+    cursor: Option<PostId>,
+}
+
 /// A number of posts and the total size of their bodies in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Usage {
@@ -42,14 +89,14 @@ struct Usage {
 }
 
 impl Usage {
-    fn add(&mut self, post: &Post) {
+    fn add(&mut self, body_len: usize) {
         self.posts += 1;
-        self.bytes += post.body().len();
+        self.bytes += body_len;
     }
 
-    fn remove(&mut self, post: &Post) {
+    fn remove(&mut self, body_len: usize) {
         self.posts -= 1;
-        self.bytes -= post.body().len();
+        self.bytes -= body_len;
     }
 
     const fn exceeds(&self, limit: &Self) -> bool {
@@ -57,10 +104,11 @@ impl Usage {
     }
 }
 
-/// A validated post, with the link and the time at which it arrived.
+/// A validated post, with the link on which and the time at which it arrived.
 struct ReceivedPost {
     post: Post,
-    from: LinkId,
+    /// `None` if the post must be skipped instead of delivered.
+    from: Option<LinkId>,
     received_at: Instant,
 }
 
@@ -82,9 +130,12 @@ pub struct ReorderBuffer {
     out_of_order: BTreeMap<PostId, ReceivedPost>,
     gaps: BTreeMap<BotId, AuthorGap>,
     out_of_order_usage: Usage,
-    /// Received posts that are in order, and will be delivered once a storage write has durably
+    reported: BTreeMap<BotId, ReportedPost>,
+    /// A time at or before the earliest deadline in `reported`, or `None` if that is empty.
+    reported_due_at: Option<Instant>,
+    /// Posts and gaps that are in order, and will be delivered once a storage write has durably
     /// marked them as delivered.
-    ready: VecDeque<ReceivedPost>,
+    ready: VecDeque<PostDelivery>,
     ready_usage: Usage,
     /// Number of posts at the front of `ready` that the in-flight storage write marks as delivered.
     in_flight: usize,
@@ -103,6 +154,8 @@ impl ReorderBuffer {
             out_of_order: BTreeMap::new(),
             gaps: BTreeMap::new(),
             out_of_order_usage: Usage::default(),
+            reported: BTreeMap::new(),
+            reported_due_at: None,
             ready: VecDeque::new(),
             ready_usage: Usage::default(),
             in_flight: 0,
@@ -123,13 +176,43 @@ impl ReorderBuffer {
     /// [`ReorderBuffer::finish_write`] yields the post once it is in order and durably marked as
     /// delivered.
     pub fn insert(&mut self, now: Instant, from: LinkId, post: Post) {
+        self.buffer(now, Some(from), post);
+    }
+
+    /// Buffers a [new](super::PostVerdict::New) post that may have been delivered in an earlier run
+    /// (P-20). It takes its place in its author's order, but is reported as a gap.
+    pub fn skip(&mut self, now: Instant, post: Post) {
+        self.buffer(now, None, post);
+    }
+
+    /// Notes that a HEAD of age `age` reports `id` as its author's latest post. If that post does
+    /// not arrive in time, the posts up to it are reported as a gap (P-19).
+    pub fn await_reported(&mut self, now: Instant, id: PostId, age: Duration) {
+        if self.distance(&id) == 0 {
+            return;
+        }
+        let wait = REPORTED_POSTS_TIMEOUT.saturating_sub(age);
+        let deadline = now + wait.max(MIN_REPORTED_POSTS_WAIT);
+        let cursor = self.cursors.get(&id.author);
+        self.reported.insert(
+            id.author,
+            ReportedPost {
+                id,
+                deadline,
+                cursor,
+            },
+        );
+        self.reported_due_at = Some(self.reported_due_at.map_or(deadline, |at| at.min(deadline)));
+    }
+
+    fn buffer(&mut self, now: Instant, from: Option<LinkId>, post: Post) {
         let (id, author) = (post.id(), post.id().author);
         let received = ReceivedPost {
             post,
             from,
             received_at: now,
         };
-        if !self.gaps.contains_key(&author) && self.is_next(&id) {
+        if !self.gaps.contains_key(&author) && self.missing_before(&received.post) == 0 {
             return self.mark_ready(received);
         }
         let fills_gap = self
@@ -143,8 +226,8 @@ impl ReorderBuffer {
         if fills_gap {
             gap.progress_at = now;
         }
-        gap.buffered.add(&received.post);
-        self.out_of_order_usage.add(&received.post);
+        gap.buffered.add(received.post.body().len());
+        self.out_of_order_usage.add(received.post.body().len());
         self.out_of_order.insert(id, received);
         self.release(now, author);
     }
@@ -158,15 +241,41 @@ impl ReorderBuffer {
                 self.release(now, author);
             }
         }
+        if self.reported_due_at.is_some_and(|at| at <= now) {
+            self.expire_reported(now);
+        }
     }
 
-    /// Returns when the next reorder timeout expires, or `None` if no post is waiting for a
-    /// predecessor.
+    /// Gives up on the posts that HEADs have reported and that are overdue.
+    fn expire_reported(&mut self, now: Instant) {
+        for (author, mut reported) in mem::take(&mut self.reported) {
+            let (count, cursor) = (self.distance(&reported.id), self.cursors.get(&author));
+            if count == 0 {
+                continue;
+            }
+            if reported.deadline <= now {
+                if cursor == reported.cursor && !self.gaps.contains_key(&author) {
+                    self.cursors.advance(reported.id);
+                    self.push_gap(author, count);
+                    continue;
+                }
+                // Posts of this author are still arriving.
+                reported.deadline = now + MIN_REPORTED_POSTS_WAIT;
+                reported.cursor = cursor;
+            }
+            self.reported.insert(author, reported);
+        }
+        let deadlines = self.reported.values().map(|reported| reported.deadline);
+        self.reported_due_at = deadlines.min();
+    }
+
+    /// Returns when the next reorder timeout expires, or `None` if no post is awaited.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
         self.gaps
             .iter()
             .filter_map(|(author, gap)| self.deadline(self.buffered_ids(author).next()?, gap))
+            .chain(self.reported_due_at)
             .min()
     }
 
@@ -181,28 +290,21 @@ impl ReorderBuffer {
             return Vec::new();
         }
         self.in_flight = self.ready.len();
-        let authors: BTreeSet<BotId> = self
-            .ready
-            .iter()
-            .map(|received| received.post.id().author)
-            .collect();
+        let authors: BTreeSet<BotId> = self.ready.iter().map(PostDelivery::author).collect();
         authors
             .iter()
             .filter_map(|author| self.cursors.get(author))
             .collect()
     }
 
-    /// Completes the write started by [`ReorderBuffer::begin_write`], and yields the posts to
-    /// deliver with their arrival links.
+    /// Completes the write started by [`ReorderBuffer::begin_write`], and yields the posts and gaps
+    /// to deliver.
     #[must_use = "these posts are yielded only once"]
-    pub fn finish_write(&mut self) -> impl Iterator<Item = (Post, LinkId)> {
+    pub fn finish_write(&mut self) -> impl Iterator<Item = PostDelivery> {
         let usage = &mut self.ready_usage;
-        self.ready.drain(..mem::take(&mut self.in_flight)).map(
-            |ReceivedPost { post, from, .. }| {
-                usage.remove(&post);
-                (post, from)
-            },
-        )
+        self.ready
+            .drain(..mem::take(&mut self.in_flight))
+            .inspect(|delivery| usage.remove(delivery.body_len()))
     }
 
     /// Returns `true` if so many posts are waiting for storage that the caller should stop reading
@@ -212,17 +314,26 @@ impl ReorderBuffer {
         self.ready_usage.exceeds(&MAX_READY)
     }
 
-    /// Returns `true` if the received post `id` can be delivered without waiting for an earlier
-    /// post of the same author.
-    ///
-    /// A post with sequence number 1 never waits, because an author starts again from 1 after
-    /// losing its stored state.
-    fn is_next(&self, id: &PostId) -> bool {
-        id.seq == 1
-            || self
-                .cursors
-                .get(&id.author)
-                .is_some_and(|last| id.seq == last.seq.saturating_add(1))
+    /// Returns by how many sequence numbers `id` is ahead of its author's delivery cursor, or 0 if
+    /// it is not ahead.
+    fn distance(&self, id: &PostId) -> u64 {
+        match self.cursors.get(&id.author) {
+            Some(last) if last >= *id => 0,
+            last => id.seq.saturating_sub(last.map_or(0, |last| last.seq)),
+        }
+    }
+
+    /// Returns the number of posts between the delivery cursor of its author and `post` (P-7).
+    fn missing_before(&self, post: &Post) -> u64 {
+        let id = post.id();
+        let by_seq = self.distance(&id).saturating_sub(1);
+        match self.cursors.get(&id.author) {
+            // An author that was restored from a backup repeats sequence numbers.
+            Some(last) if last.incarnation != id.incarnation => {
+                by_seq.max(post.index().saturating_sub(1).into())
+            }
+            _ => by_seq,
+        }
     }
 
     /// Iterates over the ids of the out-of-order posts of `author`, in ascending order.
@@ -254,7 +365,10 @@ impl ReorderBuffer {
             };
             let is_full = gap.buffered.exceeds(&MAX_BUFFERED_PER_AUTHOR)
                 || self.out_of_order_usage.exceeds(&MAX_BUFFERED_TOTAL);
-            let is_waiting = !self.is_next(&first)
+            let is_waiting = self
+                .out_of_order
+                .get(&first)
+                .is_some_and(|received| self.missing_before(&received.post) > 0)
                 && self
                     .deadline(&first, gap)
                     .is_some_and(|deadline| now < deadline);
@@ -264,9 +378,9 @@ impl ReorderBuffer {
             let Some(received) = self.out_of_order.remove(&first) else {
                 return;
             };
-            self.out_of_order_usage.remove(&received.post);
+            self.out_of_order_usage.remove(received.post.body().len());
             if let Some(gap) = self.gaps.get_mut(&author) {
-                gap.buffered.remove(&received.post);
+                gap.buffered.remove(received.post.body().len());
             }
             self.mark_ready(received);
         }
@@ -274,10 +388,33 @@ impl ReorderBuffer {
 
     /// Makes a post its author's last accepted post, and queues it for delivery after the next
     /// storage write.
-    fn mark_ready(&mut self, received: ReceivedPost) {
-        self.cursors.advance(received.post.id());
-        self.ready_usage.add(&received.post);
-        self.ready.push_back(received);
+    fn mark_ready(&mut self, ReceivedPost { post, from, .. }: ReceivedPost) {
+        let skipped = self.missing_before(&post) + u64::from(from.is_none());
+        self.cursors.advance(post.id());
+        if skipped > 0 {
+            self.push_gap(post.id().author, skipped);
+        }
+        if let Some(from) = from {
+            self.ready_usage.add(post.body().len());
+            self.ready.push_back(PostDelivery::Post(post, from));
+        }
+    }
+
+    /// Queues a gap for delivery after the next storage write, merged with a preceding one if
+    /// possible.
+    fn push_gap(&mut self, author: BotId, count: u64) {
+        if self.ready.len() > self.in_flight
+            && let Some(PostDelivery::Gap {
+                author: last_author,
+                count: total,
+            }) = self.ready.back_mut()
+            && *last_author == author
+        {
+            *total = total.saturating_add(count);
+            return;
+        }
+        self.ready_usage.add(0);
+        self.ready.push_back(PostDelivery::Gap { author, count });
     }
 }
 

@@ -11,6 +11,7 @@ use super::reorder::ReorderBuffer;
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::macros::redacted_debug;
+use crate::time::UnixMillis;
 
 /// The persistent state that keeps this bot from signing two posts with the same id (P-4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,18 +24,16 @@ pub struct PostCounter {
 }
 
 impl PostCounter {
-    /// Returns the counter with which this bot numbers its posts after starting at Unix time
-    /// `now_secs`. It continues from `last`, the counter stored by the previous run (P-3).
-    ///
-    /// The incarnation is at least `now_secs`, so post ids stay unique even if `last` is outdated
-    /// or missing.
+    /// Returns the counter with which this bot numbers its posts after starting with the
+    /// incarnation number `incarnation`. It continues from `last`, the counter stored by the
+    /// previous run (P-3).
     #[must_use]
-    pub fn resume(last: Option<Self>, now_secs: u64) -> Self {
+    pub fn resume(last: Option<Self>, incarnation: u64) -> Self {
         let (min_incarnation, next_seq) = last.map_or((0, 1), |last| {
             (last.incarnation.saturating_add(1), last.next_seq)
         });
         Self {
-            incarnation: min_incarnation.max(now_secs),
+            incarnation: min_incarnation.max(incarnation),
             next_seq,
         }
     }
@@ -62,6 +61,8 @@ pub struct PostSequencer {
     signer: Box<dyn Signer>,
     members: Arc<BTreeSet<BotId>>,
     pub(super) counter: PostCounter,
+    /// Number of posts that this bot has signed in its current incarnation.
+    pub(super) signed: u32,
     /// Received posts that are not delivered yet, because they await earlier posts of their author
     /// or the storage write that marks them as delivered.
     pub reorder: ReorderBuffer,
@@ -87,6 +88,7 @@ impl PostSequencer {
             signer,
             members,
             counter,
+            signed: 0,
             reorder: ReorderBuffer::new(cursors),
         }
     }
@@ -115,19 +117,34 @@ impl PostSequencer {
     /// Raises the incarnation (restart) number that this bot puts in its future posts to
     /// `incarnation`. A lower value has no effect.
     pub fn raise_incarnation(&mut self, incarnation: u64) {
-        self.counter.incarnation = self.counter.incarnation.max(incarnation);
+        if incarnation > self.counter.incarnation {
+            self.counter.incarnation = incarnation;
+            self.signed = 0;
+        }
     }
 
     /// Numbers and signs a post. The caller must persist [`PostSequencer::counter`] before sending
     /// it (P-4).
-    pub fn publish(&mut self, body: &[u8]) -> Post {
+    ///
+    /// `time` is the wall clock. `topic` must not exceed [`MAX_TOPIC_LEN`](super::MAX_TOPIC_LEN)
+    /// bytes.
+    pub fn sign(&mut self, time: UnixMillis, topic: &str, body: &[u8]) -> Post {
         let id = PostId {
             author: self.local_id,
             incarnation: self.counter.incarnation,
             seq: self.counter.next_seq,
         };
         self.counter.next_seq += 1;
-        Post::new(id, body, &self.community, &*self.signer)
+        self.signed = self.signed.saturating_add(1);
+        Post::new(
+            id,
+            self.signed,
+            time,
+            topic,
+            body,
+            &self.community,
+            &*self.signer,
+        )
     }
 
     /// Returns `true` if the post carries a valid signature of its author.

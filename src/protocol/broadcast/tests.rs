@@ -8,7 +8,43 @@ use bytes::Bytes;
 
 use super::*;
 use crate::crypto::RustCrypto;
+use crate::time::UnixMillis;
 use crate::wire::CborError;
+
+/// The wall clock in these tests.
+const TIME: UnixMillis = UnixMillis(1_800_000_000_000);
+
+const fn clocks(second: u64) -> Now {
+    Now {
+        instant: at(second),
+        wall: TIME,
+    }
+}
+
+fn post_of(delivery: PostDelivery) -> Option<Post> {
+    match delivery {
+        PostDelivery::Post(post, _) => Some(post),
+        PostDelivery::Gap { .. } => None,
+    }
+}
+
+/// Completes all pending storage writes, and returns the sequence number of each delivered post and
+/// the negated size of each gap.
+fn posts_and_gaps(sequencer: &mut PostSequencer) -> Vec<i128> {
+    let mut all = Vec::new();
+    while !sequencer.reorder.begin_write().is_empty() {
+        all.extend(
+            sequencer
+                .reorder
+                .finish_write()
+                .map(|delivery| match delivery {
+                    PostDelivery::Post(post, _) => i128::from(post.id().seq),
+                    PostDelivery::Gap { count, .. } => -i128::from(count),
+                }),
+        );
+    }
+    all
+}
 
 const LIMITS: AuthorLimits = AuthorLimits {
     messages: 10_000,
@@ -62,14 +98,17 @@ fn delivered(sequencer: &mut PostSequencer) -> Vec<Bytes> {
             sequencer
                 .reorder
                 .finish_write()
-                .map(|(post, _)| post.body()),
+                .filter_map(post_of)
+                .map(|post| post.body()),
         );
     }
     all
 }
 
 fn publish_many(sequencer: &mut PostSequencer, count: u8) -> Vec<Post> {
-    (1..=count).map(|n| sequencer.publish(&[n])).collect()
+    (1..=count)
+        .map(|n| sequencer.sign(TIME, "", &[n]))
+        .collect()
 }
 
 /// Runs all broadcast actions with instant storage, and returns the forwarded messages and the
@@ -85,7 +124,7 @@ fn drain(broadcast: &mut Broadcast, now: Instant) -> [Vec<Bytes>; 2] {
         match action {
             BroadcastAction::Persist { write, .. } => broadcast.handle_persisted(now, write),
             BroadcastAction::Plumtree(PlumtreeAction::Forward { bytes, .. }) => sent.push(bytes),
-            BroadcastAction::Post(post, _) => delivered.push(post.body()),
+            BroadcastAction::Deliver(PostDelivery::Post(post, _)) => delivered.push(post.body()),
             _ => {}
         }
     }
@@ -98,6 +137,7 @@ fn published_post_is_delivered_to_peer() {
     let members: Arc<BTreeSet<BotId>> = Arc::new(identities.iter().map(Identity::id).collect());
     let [mut ann, mut bob] = [0, 1].map(|own| {
         let mut broadcast = Broadcast::new(
+            clocks(0),
             Arc::new(RustCrypto),
             &identities[own],
             CommunityId::from_name("test"),
@@ -113,12 +153,26 @@ fn published_post_is_delivered_to_peer() {
         );
         broadcast
     });
-    ann.publish(at(1), b"hello", 1);
+    ann.publish(clocks(1), "", b"hello", 1);
     let [sent, _] = drain(&mut ann, at(1));
     assert_eq!(sent.len(), 1);
+    let community = CommunityId::from_name("test");
+    let heads = Heads::new(
+        Arc::new(RustCrypto),
+        &identities[1],
+        community,
+        [0; 32],
+        clocks(0),
+        None,
+    );
     for bytes in &sent {
         assert_eq!(
-            bob.handle_post(at(1), LinkId(1), Post::decode(bytes).expect("valid post")),
+            bob.handle_post(
+                clocks(1),
+                LinkId(1),
+                Post::decode(bytes).expect("valid post"),
+                &heads
+            ),
             PostVerdict::New
         );
     }
@@ -133,6 +187,7 @@ fn flushing_own_posts_sends_each_in_full_once_to_lazy_plumtree_peer() {
     let [own, other] = [1, 2].map(|seed| Identity::from_seed([seed; 32]));
     let (mut broadcast, link) = (
         Broadcast::new(
+            clocks(0),
             Arc::new(RustCrypto),
             &own,
             CommunityId::from_name("test"),
@@ -150,7 +205,7 @@ fn flushing_own_posts_sends_each_in_full_once_to_lazy_plumtree_peer() {
             duplicate: None,
         },
     );
-    broadcast.publish(at(1), b"bye", 1);
+    broadcast.publish(clocks(1), "", b"bye", 1);
     let forwarded = [(); 3].map(|()| {
         let [forwarded, _] = drain(&mut broadcast, at(1));
         broadcast.flush_own_posts();
@@ -162,7 +217,7 @@ fn flushing_own_posts_sends_each_in_full_once_to_lazy_plumtree_peer() {
 #[test]
 fn post_is_accepted_only_once() {
     let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
-    let post = ann.publish(b"hello");
+    let post = ann.sign(TIME, "", b"hello");
     assert_eq!(Post::decode(post.message()), Ok(post.clone()));
     receive(&mut bob, 0, &post);
     assert_eq!(
@@ -179,10 +234,10 @@ fn non_member_or_altered_post_is_not_accepted() {
         sequencer(3, &[1, 2]),
     );
     assert_eq!(
-        bob.classify(&eve.publish(b"let me in")),
+        bob.classify(&eve.sign(TIME, "", b"let me in")),
         PostVerdict::NonMember
     );
-    let good = ann.publish(b"hello").message().clone();
+    let good = ann.sign(TIME, "", b"hello").message().clone();
     for byte in 0..good.len() {
         let mut changed = good.to_vec();
         changed[byte] ^= 1;
@@ -198,7 +253,7 @@ fn non_member_or_altered_post_is_not_accepted() {
 #[test]
 fn forged_post_does_not_mark_valid_post_as_seen() {
     let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
-    let valid = ann.publish(b"hello");
+    let valid = ann.sign(TIME, "", b"hello");
     let mut forged = valid.message().to_vec();
     *forged.last_mut().expect("non-empty message") ^= 1;
     assert_eq!(
@@ -213,7 +268,7 @@ fn post_from_other_community_fails_verification() {
     let mut ann = sequencer(1, &[1, 2]);
     ann.community = CommunityId::from_name("elsewhere");
     assert_eq!(
-        sequencer(2, &[1, 2]).classify(&ann.publish(b"hello")),
+        sequencer(2, &[1, 2]).classify(&ann.sign(TIME, "", b"hello")),
         PostVerdict::Forged
     );
 }
@@ -225,7 +280,7 @@ fn flooding_terminates_in_cycle_of_three_bots() {
         sequencer(2, &[1, 2, 3]),
         sequencer(3, &[1, 2, 3]),
     ];
-    let post = sequencers[0].publish(b"round");
+    let post = sequencers[0].sign(TIME, "", b"round");
     let (mut accepted, mut sent) = ([1, 0, 0], 0);
     let mut in_flight: Vec<_> = [1, 2].map(|to| (0, to)).into();
     while let Some((from, to)) = in_flight.pop() {
@@ -254,13 +309,13 @@ fn post_is_delivered_only_after_being_durably_marked_as_delivered() {
     assert_eq!(bob.reorder.begin_write(), []);
     assert_eq!(
         bob.reorder.finish_write().collect::<Vec<_>>(),
-        [(posts[0].clone(), LinkId(7))]
+        [PostDelivery::Post(posts[0].clone(), LinkId(7))]
     );
     assert_eq!(bob.reorder.begin_write(), [posts[99].id()]);
     assert_eq!(
         bob.reorder
             .finish_write()
-            .map(|(post, _)| post)
+            .filter_map(post_of)
             .collect::<Vec<_>>(),
         posts[1..]
     );
@@ -310,14 +365,68 @@ fn out_of_order_post_is_buffered_until_reorder_timeout() {
 }
 
 #[test]
+fn missing_and_skipped_posts_are_reported_as_gaps_in_order() {
+    let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
+    let posts = publish_many(&mut ann, 9);
+    bob.reorder.skip(at(0), posts[1].clone());
+    for index in [2, 3, 8] {
+        receive(&mut bob, 0, &posts[index]);
+    }
+    bob.reorder.handle_timeout(at(3));
+    assert_eq!(posts_and_gaps(&mut bob), [-2, 3, 4, -4, 9]);
+}
+
+#[test]
+fn gap_is_reported_although_restored_author_repeats_sequence_numbers() {
+    let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
+    for post in publish_many(&mut ann, 3) {
+        receive(&mut bob, 0, &post);
+    }
+    ann.counter.next_seq = 2;
+    ann.raise_incarnation(9);
+    receive(&mut bob, 0, &publish_many(&mut ann, 3)[2]);
+    bob.reorder.handle_timeout(at(3));
+    assert_eq!(posts_and_gaps(&mut bob), [1, 2, 3, -2, 4]);
+}
+
+#[test]
+fn posts_reported_by_head_become_gap_once_they_stop_arriving() {
+    let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
+    let posts = publish_many(&mut ann, 6);
+    bob.reorder
+        .await_reported(at(0), posts[4].id(), Duration::from_secs(100));
+    assert_eq!(bob.reorder.wake_at(), Some(at(50)));
+    receive(&mut bob, 49, &posts[0]);
+    bob.reorder.handle_timeout(at(50));
+    assert_eq!(posts_and_gaps(&mut bob), [1]);
+    bob.reorder.handle_timeout(at(60));
+    assert_eq!(bob.classify(&posts[4]), PostVerdict::Duplicate);
+    receive(&mut bob, 60, &posts[5]);
+    assert_eq!(posts_and_gaps(&mut bob), [-4, 6]);
+    assert_eq!(bob.reorder.wake_at(), None);
+}
+
+#[test]
+fn gap_sizes_saturate_for_extreme_sequence_numbers() {
+    let (mut eve, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
+    for (incarnation, next_seq) in [(2, u64::MAX - 1), (3, 1), (4, u64::MAX - 1)] {
+        eve.raise_incarnation(incarnation);
+        eve.counter.next_seq = next_seq;
+        bob.reorder.skip(at(0), eve.sign(TIME, "", b""));
+    }
+    bob.reorder.handle_timeout(at(3));
+    assert_eq!(posts_and_gaps(&mut bob), [-i128::from(u64::MAX)]);
+}
+
+#[test]
 fn sequence_gap_delays_only_posts_of_same_author() {
     let (mut eve, mut bob) = (sequencer(1, &[1, 2, 3]), sequencer(2, &[1, 2, 3]));
     for n in 1..=200 {
         eve.counter.next_seq = 2 * n;
-        receive(&mut bob, 0, &eve.publish(&[0; MAX_POST_BODY]));
+        receive(&mut bob, 0, &eve.sign(TIME, "", &[0; MAX_POST_BODY]));
     }
     assert_eq!(delivered(&mut bob).len(), 200 - 130);
-    receive(&mut bob, 0, &sequencer(3, &[]).publish(b"hello"));
+    receive(&mut bob, 0, &sequencer(3, &[]).sign(TIME, "", b"hello"));
     assert_eq!(delivered(&mut bob), [&b"hello"[..]]);
 }
 
@@ -326,7 +435,7 @@ fn post_reorder_buffer_signals_backpressure_when_storage_lags() {
     let (mut ann, mut bob) = (sequencer(1, &[1, 2]), sequencer(2, &[1, 2]));
     let mut accepted = 0;
     while !bob.reorder.is_full() {
-        receive(&mut bob, 0, &ann.publish(&[0; MAX_POST_BODY]));
+        receive(&mut bob, 0, &ann.sign(TIME, "", &[0; MAX_POST_BODY]));
         accepted += 1;
     }
     assert_eq!(
@@ -359,12 +468,11 @@ fn post_ids_stay_unique_after_restart_or_rollback() {
     // Restart from a backup taken after two posts, then without any state. Both produce new ids.
     for (last, second) in [(Some(counter(1, 3)), 700), (None, 800)] {
         ann.counter = PostCounter::resume(last, second);
+        ann.signed = 0;
         for post in publish_many(&mut ann, 3) {
             receive(&mut bob, 0, &post);
         }
     }
-    // The posts after the rollback wait for a predecessor that never existed.
-    bob.reorder.handle_timeout(at(3));
     assert_eq!(delivered(&mut bob).len(), 5 + 3 + 3);
     for post in old {
         assert_eq!(bob.classify(&post), PostVerdict::Duplicate);
@@ -405,7 +513,10 @@ fn post_deduplication_distinguishes_authors_with_common_id_prefix() {
 
 #[test]
 fn post_decode_rejects_malformed_input() {
-    let good = sequencer(1, &[1]).publish(&[7; 300]).message().clone();
+    let good = sequencer(1, &[1])
+        .sign(TIME, "", &[7; 300])
+        .message()
+        .clone();
     assert!(Post::decode(&good).is_ok());
     for len in 0..good.len() {
         assert!(
@@ -429,10 +540,10 @@ fn post_decode_rejects_malformed_input() {
 
 #[test]
 fn largest_post_fits_in_one_link_layer_record() {
-    let post = sequencer(1, &[1]).publish(&[0; MAX_POST_BODY]);
+    let post = sequencer(1, &[1]).sign(TIME, &"t".repeat(MAX_TOPIC_LEN), &[0; MAX_POST_BODY]);
     assert!(post.message().len() < crate::wire::MAX_PLAINTEXT);
     assert_eq!(Post::decode(post.message()), Ok(post));
-    let post = sequencer(1, &[1]).publish(&[0; MAX_POST_BODY + 1]);
+    let post = sequencer(1, &[1]).sign(TIME, "", &[0; MAX_POST_BODY + 1]);
     assert_eq!(Post::decode(post.message()), Err(CborError::OutOfRange));
 }
 
@@ -444,17 +555,22 @@ fn post_vectors() -> serde_json::Value {
 
     let community = CommunityId::from_name("test");
     let mut good = Vec::new();
-    for (name, body) in [
-        ("text", &b"hello"[..]),
-        ("empty body", b""),
-        ("300-byte body", &[0xff; 300]),
+    for (name, topic, body) in [
+        ("text", "chat", &b"hello"[..]),
+        ("empty topic and body", "", b""),
+        (
+            "64-byte topic and 300-byte body",
+            &"é".repeat(32),
+            &[0xff; 300],
+        ),
     ] {
         let mut ann = sequencer(1, &[1, 2]);
         ann.counter = PostCounter {
             incarnation: 0x0102_0304_0506_0708,
             next_seq: 300,
         };
-        let post = ann.publish(body);
+        let post = ann.sign(TIME, topic, body);
+        assert_eq!((post.topic(), &post.body()[..]), (topic, body));
         let signed = post.signed_bytes(&community);
         good.push(json!({
             "name": name,
@@ -462,13 +578,16 @@ fn post_vectors() -> serde_json::Value {
             "community": hex(community.as_bytes()),
             "incarnation": 0x0102_0304_0506_0708_u64,
             "seq": 300,
+            "index": 1,
+            "time": TIME.0,
+            "topic": topic,
             "body": hex(body),
             "signed": hex(&signed),
             "signature": hex(post.signature()),
             "message": hex(post.message()),
         }));
     }
-    let good_post = sequencer(1, &[1]).publish(b"hello");
+    let good_post = sequencer(1, &[1]).sign(TIME, "chat", &[b'x'; 70]);
     let edit = |name: &str, reason: &str, change: &dyn Fn(&mut Vec<u8>)| {
         let mut bytes = good_post.message().to_vec();
         change(&mut bytes);
@@ -488,12 +607,20 @@ fn post_vectors() -> serde_json::Value {
         }),
         edit("trailing byte", "bad message", &|b| b.push(0)),
         edit("truncated", "bad message", &|b| b.truncate(b.len() - 1)),
-        edit("post of 47 bytes", "bad message", &|b| {
-            b[3] = 47;
-            b.drain(4..4 + 6);
+        edit("post of 60 bytes", "bad message", &|b| {
+            b[3] = 60;
+            b.drain(4 + 60..4 + 135);
         }),
-        edit("signature altered", "bad signature", &|b| b[70] ^= 1),
-        edit("body altered", "bad signature", &|b| b[4 + 48] ^= 1),
+        edit("topic of 65 bytes", "bad message", &|b| b[4 + 60] = 65),
+        edit("topic beyond the end of the post", "bad message", &|b| {
+            b[3] = 63;
+            b.drain(4 + 63..4 + 135);
+        }),
+        edit("topic is not UTF-8", "bad message", &|b| b[4 + 61] = 0xff),
+        edit("topic altered", "bad signature", &|b| b[4 + 61] ^= 1),
+        edit("time altered", "bad signature", &|b| b[4 + 59] ^= 1),
+        edit("signature altered", "bad signature", &|b| b[150] ^= 1),
+        edit("body altered", "bad signature", &|b| b[4 + 65] ^= 1),
         edit("seq 0", "dropped", &|b| b[4 + 47] = 0),
         edit("non-member author", "dropped", &|b| b[4] ^= 1),
     ];

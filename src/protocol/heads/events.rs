@@ -19,6 +19,11 @@ pub enum HeadAction {
     /// The HEAD table of the peer on this link differs from the local one, and anti-entropy is
     /// about to reconcile them.
     DigestMismatch(LinkId),
+    /// A new HEAD of another member reports a different latest post than its previous HEAD (P-19).
+    PostsReported {
+        /// The member that signed the HEAD.
+        author: BotId,
+    },
     /// Store `value` under `key`, replacing any previous value, then call
     /// [`Heads::handle_persisted`](super::Heads::handle_persisted).
     Persist {
@@ -79,7 +84,7 @@ pub enum HeadEvent {
     /// This bot's stored state was restored from an older copy or was lost (H-8, H-13).
     ///
     /// A neighbour holds a HEAD that this bot signed but that its stored state does not account
-    /// for. The bot therefore does not know which posts it has already delivered.
+    /// for. Writes that no other member had received are lost.
     RollbackDetected {
         /// The status report (HEAD) from an earlier run of this bot that revealed the rollback of
         /// its stored state.

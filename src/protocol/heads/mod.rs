@@ -106,15 +106,16 @@ impl Heads {
         stored: Option<&Bytes>,
     ) -> Self {
         let id = identity.id();
+        let mut random = Random::derive(&seed, "heads");
         let mut heads = Self {
             local_id: id,
             community,
             signer: identity.signer(&*crypto),
             crypto,
-            random: Random::derive(&seed, "heads"),
             now,
             table: HeadTable::default(),
-            local: LocalHead::new(&id, now, stored),
+            local: LocalHead::new(&id, now, stored, &mut random),
+            random,
             clock: ClockCheck::default(),
             info_cache: InfoCache::default(),
             proofs: BTreeMap::new(),
@@ -259,6 +260,20 @@ impl Heads {
         } else {
             self.local.update(|state| state.free_slots = free);
         }
+        self.run_due_tasks();
+    }
+
+    /// Sets the sequence number of this bot's latest post, which its next HEAD reports (P-19). This
+    /// does not trigger a HEAD.
+    pub(crate) const fn set_last_post(&mut self, seq: u64) {
+        self.local.state.last_post = seq;
+    }
+
+    /// Publishes a HEAD if the previous one does not report this bot's latest post, and the rate
+    /// limit allows it. Call this before shutdown (H-3.1).
+    pub(crate) fn report_last_post(&mut self, now: Now) {
+        self.advance_time(now);
+        self.local.is_changed |= self.local.state.last_post != self.local.published.last_post;
         self.run_due_tasks();
     }
 

@@ -11,10 +11,11 @@ use super::events::{ForgedHead, HeadAction};
 use super::state::{Head, HeadState, HeadVersion, RawHead};
 use super::table::TableEntry;
 use super::{Freshness, HeadEvent, Heads};
+use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::macros::{debug, warn};
 use crate::storage;
-use crate::time::{Instant, Now};
+use crate::time::{Instant, Now, UnixMillis};
 
 /// Interval at which an unchanged HEAD is published again, before ± 10 % of jitter (H-3.2).
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
@@ -27,8 +28,7 @@ const AGE_ERROR_SECS: u64 = 3;
 /// How long this bot keeps checking whether its stored state was rolled back, counted from the
 /// first message that it receives from a neighbour (H-13.2).
 ///
-/// By then neighbours have reported this bot's previous HEAD, and no longer announce broadcasts
-/// from before its start.
+/// By then neighbours have reported this bot's previous HEAD.
 const ROLLBACK_DETECTION_PERIOD: Duration = Duration::from_secs(130);
 /// Maximum number of tracked ranges of status report versions that this bot believes it never
 /// signed, for detecting a storage rollback. Each restart without a connection adds a range.
@@ -36,6 +36,17 @@ const MAX_UNKNOWN_RANGES: usize = 4;
 /// Length in bytes of a stored [`HeadVersion`]: 8 for the incarnation and 4 for the sequence
 /// number.
 const VERSION_LEN: usize = 12;
+
+/// Number of random low bits in an incarnation number (H-2.1).
+const RANDOM_BITS: u32 = 22;
+
+/// Returns a new incarnation number that exceeds `previous`, even if the clock went back (H-2.1).
+///
+/// The random bits keep two starts from the same stored state and clock reading apart.
+fn next_incarnation(wall: UnixMillis, previous: u64, random: &mut Random) -> u64 {
+    let millis = wall.0.max((previous >> RANDOM_BITS) + 1);
+    millis.saturating_mul(1 << RANDOM_BITS) | random.below(1 << RANDOM_BITS)
+}
 
 /// The state of this bot's own status report (HEAD): its contents, version and publication
 /// schedule, and the check for a rollback of the stored state.
@@ -48,6 +59,11 @@ pub(super) struct LocalHead {
     /// number (H-2.2).
     pub(super) is_durable: bool,
     started_at: Instant,
+    /// The last version that this bot signed according to its stored state, or `None` if there is
+    /// none or a neighbour has shown a later one.
+    previous: Option<HeadVersion>,
+    /// `true` once a neighbour has shown a HEAD of the run that wrote the stored state.
+    is_previous_run_confirmed: bool,
     /// Ranges of status report (HEAD) versions that this bot never signed, according to its stored
     /// state. Receiving an own report with such a version proves a storage rollback.
     ///
@@ -77,8 +93,7 @@ impl LocalHead {
     ///
     /// The item holds the last signed version, then the start and end of each range of versions
     /// that the bot never signed, then one extra byte if a storage rollback was detected.
-    pub(super) fn new(id: &BotId, now: Now, stored: Option<&Bytes>) -> Self {
-        let now_secs = now.wall.0 / 1000;
+    pub(super) fn new(id: &BotId, now: Now, stored: Option<&Bytes>, random: &mut Random) -> Self {
         let body =
             stored.and_then(|value| storage::decode_item(id, Heads::STORAGE_KEY, value).ok());
         let rollback_detected = body
@@ -103,10 +118,8 @@ impl LocalHead {
         }
         // Keep the oldest ranges, because a rollback precedes the restarts that follow it.
         unknown_ranges.truncate(MAX_UNKNOWN_RANGES - 1);
-        // H-2.1: the incarnation increases even if the clock went back.
-        let incarnation = previous.map_or(now_secs, |previous| {
-            now_secs.max(previous.incarnation.saturating_add(1))
-        });
+        let last_incarnation = previous.map_or(0, |previous| previous.incarnation);
+        let incarnation = next_incarnation(now.wall, last_incarnation, random);
         // H-13: skip the next version, because that HEAD may have been sent before it was
         // persisted.
         let next = previous.map(|previous| HeadVersion {
@@ -124,6 +137,8 @@ impl LocalHead {
             version,
             is_durable: false,
             started_at: now.instant,
+            previous,
+            is_previous_run_confirmed: false,
             unknown_ranges,
             detection_ends_at: None,
             rollback_detected,
@@ -131,6 +146,22 @@ impl LocalHead {
             publish_at: now.instant,
             rate_limited_until: now.instant,
             reported_duplicate: 0,
+        }
+    }
+
+    /// Compares the stored state with the version of one of this bot's own HEADs that a neighbour
+    /// holds (H-13.3).
+    pub(super) fn check_continuity(&mut self, version: HeadVersion) {
+        let Some(previous) = self.previous else {
+            return;
+        };
+        // The HEAD after the persisted one may have been sent before its write was durable.
+        if version.incarnation == previous.incarnation
+            && version.seq <= previous.seq.saturating_add(1)
+        {
+            self.is_previous_run_confirmed = true;
+        } else if version > previous && version.incarnation != self.version.incarnation {
+            self.previous = None;
         }
     }
 
@@ -261,12 +292,10 @@ impl Heads {
         }
     }
 
-    /// Returns `true` if a neighbour revealed in the last few minutes that this bot's stored state
-    /// was rolled back or lost (H-13).
-    #[must_use]
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) const fn is_rollback_detected(&self) -> bool {
-        self.local.rollback_detected
+    /// Returns `true` if a neighbour holds a HEAD of the run that wrote this bot's stored state,
+    /// and none has shown a HEAD of a later run (H-13.3).
+    pub(crate) const fn is_previous_run_confirmed(&self) -> bool {
+        self.local.previous.is_some() && self.local.is_previous_run_confirmed
     }
 
     /// Checks whether a received status report (HEAD) signed by this bot has a version that the bot
@@ -300,7 +329,7 @@ impl Heads {
     /// (HEADs) supersede any signed under that number.
     fn start_incarnation_after(&mut self, incarnation: u64) {
         self.local.version = HeadVersion {
-            incarnation: incarnation.saturating_add(1),
+            incarnation: next_incarnation(self.now.wall, incarnation, &mut self.random),
             seq: 0,
         };
         self.local.is_changed = true;

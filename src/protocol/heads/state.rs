@@ -11,7 +11,7 @@ use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
 /// Length of an encoded HEAD in bytes, including its signature.
-pub const HEAD_LEN: usize = 138;
+pub const HEAD_LEN: usize = 146;
 /// Length in bytes of the prefix of the author's id in an encoded status report (HEAD). Generating
 /// a key with another member's 96-bit prefix is infeasible.
 pub(super) const PREFIX_LEN: usize = 12;
@@ -26,8 +26,8 @@ const DOMAIN: &[u8] = b"interbot head 1\0";
 /// `incarnation`, then by `seq` (H-1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HeadVersion {
-    /// The incarnation number of the status report's author: the Unix time in seconds at which the
-    /// author started, or its previous incarnation plus one if that is greater (H-2).
+    /// The number that identifies the author's current run, and increases with each restart (H-2).
+    /// The upper 42 bits are normally the start time in Unix milliseconds, and the rest is random.
     pub incarnation: u64,
     /// Sequence number of the status report (HEAD) since its author's last restart, starting at 1.
     pub seq: u32,
@@ -80,6 +80,9 @@ pub struct HeadState {
     pub is_synchronised: bool,
     /// Number of additional connections that the reporting member is willing to accept.
     pub free_slots: u8,
+    /// Sequence number of the member's latest post, or 0 if it has published none. Other members
+    /// detect from it that they have missed posts.
+    pub last_post: u64,
 }
 
 /// A member's signed, versioned status report, which gossip spreads to all members.
@@ -116,6 +119,7 @@ impl Head {
             flags |= SYNCHRONISED_FLAG;
         }
         body.extend_from_slice(&[flags, state.free_slots]);
+        body.extend_from_slice(&state.last_post.to_be_bytes());
         let signature = signer.sign(&signed_bytes(community, &author, &body));
         body.extend_from_slice(&signature);
         Self {
@@ -197,6 +201,7 @@ impl Head {
             capabilities,
             is_synchronised,
             free_slots,
+            last_post: r.u64()?,
         };
         r.end()?;
         Ok((state, time))

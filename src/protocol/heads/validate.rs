@@ -84,6 +84,7 @@ impl Heads {
             };
             let version = relayed.head.version();
             if self.table.member(index) == Some(self.local_id) {
+                self.local.check_continuity(version);
                 self.check_for_rollback(&relayed.head)?;
                 if version < self.local.version {
                     trace!(?from, "dropping superseded own HEAD");
@@ -236,6 +237,10 @@ impl Heads {
         });
         if has_appeared && member != self.local_id && entry.freshness() != Freshness::Silent {
             self.notify(HeadEvent::Appeared { member, age, hops });
+        }
+        if member != self.local_id && old.map_or(0, |old| old.last_post) != state.last_post {
+            self.outbox
+                .push_back(HeadAction::PostsReported { author: member });
         }
         if old.is_none_or(|old| old.info_hash != state.info_hash) {
             if old.is_some_and(|old| old.info_hash != BotInfoHash::NONE) {

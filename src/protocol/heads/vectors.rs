@@ -63,6 +63,7 @@ fn states() -> [(&'static str, HeadState); 3] {
         capabilities: 2,
         is_synchronised: true,
         free_slots: 255,
+        last_post: 300,
     };
     [
         (
@@ -105,6 +106,7 @@ fn heads() -> Vec<Value> {
             "capabilities": state.capabilities,
             "synchronised": state.is_synchronised,
             "free_slots": state.free_slots,
+            "last_post": state.last_post,
             "head": hex(head.as_bytes()),
         })
     };
@@ -235,26 +237,26 @@ fn rejected() -> Vec<Value> {
         (
             "HEADS with a truncated HEAD",
             array(4, 51, &|w| {
-                w.uint(0).uint(0).bytes(&zeros(137));
+                w.uint(0).uint(0).bytes(&zeros(145));
             }),
         ),
         (
             "HEADS with 256 hops",
             array(4, 51, &|w| {
-                w.uint(256).uint(0).bytes(&zeros(138));
+                w.uint(256).uint(0).bytes(&zeros(146));
             }),
         ),
         (
             "HEADS with an age of 2^32",
             array(4, 51, &|w| {
-                w.uint(0).uint(1 << 32).bytes(&zeros(138));
+                w.uint(0).uint(1 << 32).bytes(&zeros(146));
             }),
         ),
         (
             "HEADS with 65 entries",
             array(196, 51, &|w| {
                 for _ in 0..65 {
-                    w.uint(0).uint(0).bytes(&zeros(138));
+                    w.uint(0).uint(0).bytes(&zeros(146));
                 }
             }),
         ),

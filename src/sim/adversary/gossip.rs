@@ -293,7 +293,9 @@ impl GossipAdversary {
                     }
                 }
                 HeadAction::Persist { write, .. } => self.heads.handle_persisted(clocks, write),
-                HeadAction::Notify(_) | HeadAction::DigestMismatch(_) => {}
+                HeadAction::Notify(_)
+                | HeadAction::DigestMismatch(_)
+                | HeadAction::PostsReported { .. } => {}
             }
         }
         messages

@@ -26,7 +26,7 @@ use crate::protocol::link::{
     ChallengeCache, ChannelBinding, CloseCode, CloseReason, HandshakeConfig, Link, LinkKind,
     LinkStep, PeerParams,
 };
-use crate::time::Instant;
+use crate::time::{Instant, UnixMillis};
 
 /// The behaviour of a Byzantine member.
 ///
@@ -244,7 +244,8 @@ impl Adversary {
     /// Signs the simulated adversary's next post. If `twin` is `true`, the post is numbered by a
     /// duplicate sequence counter, so that a test can create two different posts with the same id.
     pub fn sign(&mut self, body: &[u8], twin: bool) -> Post {
-        self.sequencers[usize::from(twin)].publish(body)
+        // A date far in the future passes the horizon of every receiver.
+        self.sequencers[usize::from(twin)].sign(UnixMillis(u64::MAX), "", body)
     }
 
     /// Sends `post` on `link`. Returns `false` if the link is not open.

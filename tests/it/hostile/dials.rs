@@ -134,7 +134,8 @@ fn unauthenticated_retry_after_is_capped_at_one_minute() {
 
 #[test]
 fn redial_backoff_doubles_and_resets_after_stable_link() {
-    let mut node = node();
+    let mut node =
+        node_with(|config| config.limits.isolated_redial_interval = Duration::from_secs(600));
     node.dial(T0, id(2), "somewhere")
         .expect("the bot is a member");
     let mut now = T0;

@@ -39,11 +39,10 @@ fn post_flood_pauses_reading_and_closes_link_if_host_keeps_reading() {
     let mut sequencer = author(2, 1);
     let mut flood = |node: &mut Node, scripted: &mut ScriptedPeer, now, count| {
         for _ in 0..count {
-            assert!(
-                scripted
-                    .link
-                    .send(now, &encoded(&sequencer.publish(b"again")))
-            );
+            assert!(scripted.link.send(
+                now,
+                &encoded(&sequencer.sign(crate::POST_TIME, "", b"again"))
+            ));
         }
         exchange(node, scripted, now).0
     };
@@ -72,11 +71,10 @@ fn rate_limiting_one_author_does_not_affect_other_authors() {
     let (mut sender, mut calm) = (author(2, 1), author(3, 1));
     let mut send_posts = |node: &mut Node, now, sequencer: &mut PostSequencer, count: usize| {
         for _ in 0..count {
-            assert!(
-                scripted
-                    .link
-                    .send(now, &encoded(&sequencer.publish(b"again")))
-            );
+            assert!(scripted.link.send(
+                now,
+                &encoded(&sequencer.sign(crate::POST_TIME, "", b"again"))
+            ));
         }
         exchange(node, &mut scripted, now).0.events.len()
     };
@@ -88,7 +86,7 @@ fn rate_limiting_one_author_does_not_affect_other_authors() {
     node.handle_timeout(at(13_000));
     assert!(matches!(
         drain(&mut node, at(13_000)).events[..],
-        [Event::Post { .. }]
+        [Event::PostGap { count: 3, .. }, Event::Post { .. }]
     ));
 }
 
@@ -133,7 +131,7 @@ fn forged_signature_bans_peer_for_ten_then_twenty_minutes() {
         let (mut scripted, _, steps) = connect_at(&mut node, 2, link_seed, now);
         let is_linked = has_opened(&steps);
         // Corrupt the signature.
-        let mut post = encoded(&author(3, 1).publish(b"forged"));
+        let mut post = encoded(&author(3, 1).sign(crate::POST_TIME, "", b"forged"));
         *post.last_mut().expect("the post ends with a signature") ^= 1;
         if is_linked {
             assert!(scripted.link.send(now, &post));
@@ -176,7 +174,9 @@ fn posts_from_author_with_many_restarts_are_delivered_once() {
     let mut node = node();
     let mut scripted = connect_at(&mut node, 2, 102, T0).0;
     let posts: Vec<Vec<u8>> = (1..10)
-        .map(|incarnation| encoded(&author_in_incarnation(incarnation, 3, 1).publish(b"new")))
+        .map(|incarnation| {
+            encoded(&author_in_incarnation(incarnation, 3, 1).sign(crate::POST_TIME, "", b"new"))
+        })
         .collect();
     for post in posts.iter().chain(&posts) {
         assert!(scripted.link.send(T0, post));
@@ -199,11 +199,10 @@ fn link_does_not_time_out_while_reading_is_paused() {
     let mut node = node_with(|config| config.limits.link_message_rate = Rate::new(1, 10));
     let (mut scripted, mut sequencer) = (connect(&mut node, 2), author(2, 1));
     for _ in 0..50 {
-        assert!(
-            scripted
-                .link
-                .send(T0, &encoded(&sequencer.publish(b"again")))
-        );
+        assert!(scripted.link.send(
+            T0,
+            &encoded(&sequencer.sign(crate::POST_TIME, "", b"again"))
+        ));
     }
     assert_eq!(
         exchange(&mut node, &mut scripted, T0).0.paused,
@@ -234,11 +233,10 @@ fn link_to_peer_that_does_not_read_is_closed_when_send_queue_overflows() {
     let mut sequencer = author(3, 1);
     let (mut events, mut stalled) = (0, None);
     for n in 0..200u64 {
-        assert!(
-            sender
-                .link
-                .send(T0, &encoded(&sequencer.publish(&[7; 10_000])))
-        );
+        assert!(sender.link.send(
+            T0,
+            &encoded(&sequencer.sign(crate::POST_TIME, "", &[7; 10_000]))
+        ));
         let bytes = sender.link.take_output();
         node.handle_bytes(T0, sender.id, &bytes)
             .expect("the output queue has room");
@@ -271,11 +269,10 @@ fn slowly_reading_peer_stays_connected_while_it_makes_progress() {
     let mut sequencer = author(3, 1);
     let mut unwritten = 0;
     for _ in 0..20 {
-        assert!(
-            sender
-                .link
-                .send(T0, &encoded(&sequencer.publish(&[7; 10_000])))
-        );
+        assert!(sender.link.send(
+            T0,
+            &encoded(&sequencer.sign(crate::POST_TIME, "", &[7; 10_000]))
+        ));
         let bytes = sender.link.take_output();
         node.handle_bytes(T0, sender.id, &bytes)
             .expect("the output queue has room");

@@ -231,11 +231,10 @@ fn clock_going_backwards_is_clamped() {
         collect_outputs(&mut node);
         node.handle_timeout(earlier);
         collect_outputs(&mut node);
-        assert!(
-            member
-                .link
-                .send(at(10_000), &encoded(&author(2, 1).publish(b"hello")))
-        );
+        assert!(member.link.send(
+            at(10_000),
+            &encoded(&author(2, 1).sign(crate::POST_TIME, "", b"hello"))
+        ));
         node.handle_bytes(earlier, member.id, &member.link.take_output())
             .expect("the output queue has room");
         collect_outputs(&mut node);

@@ -24,11 +24,10 @@ fn flood_of_half_open_connections_is_capped_and_spares_established_links() {
         closed += drained.closed.len();
     }
     assert_eq!((closed, node.links().count()), (10_000 - 256, 257));
-    assert!(
-        member
-            .link
-            .send(at(1_000), &encoded(&author(2, 1).publish(b"still here")))
-    );
+    assert!(member.link.send(
+        at(1_000),
+        &encoded(&author(2, 1).sign(crate::POST_TIME, "", b"still here"))
+    ));
     let (drained, _) = exchange(&mut node, &mut member, at(1_000));
     assert!(
         matches!(&drained.events[..], [Event::Post { .. }]),
@@ -298,7 +297,7 @@ fn inbound_link_over_limit_is_refused_as_full() {
 
 #[test]
 fn invalid_message_closes_only_its_own_link() {
-    let good = encoded(&author(2, 1).publish(b"x"));
+    let good = encoded(&author(2, 1).sign(crate::POST_TIME, "", b"x"));
     let mut forged = good.clone();
     *forged.last_mut().expect("the post is not empty") ^= 1;
     for (message, error) in [
@@ -307,7 +306,7 @@ fn invalid_message_closes_only_its_own_link() {
         (b"\x81\x18\x01", PeerError::BadMessage),
         (&[&good[..], &[0]].concat(), PeerError::BadMessage),
         (
-            &encoded(&author(2, 1).publish(b"x"))[..20],
+            &encoded(&author(2, 1).sign(crate::POST_TIME, "", b"x"))[..20],
             PeerError::BadMessage,
         ),
         (&forged, PeerError::BadSignature),
@@ -317,7 +316,10 @@ fn invalid_message_closes_only_its_own_link() {
         assert!(bad.link.send(T0, message));
         let (drained, _) = exchange(&mut node, &mut bad, T0);
         assert_eq!(drained.reasons(), [error.into()]);
-        assert!(good.link.send(T0, &encoded(&author(3, 1).publish(b"fine"))));
+        assert!(good.link.send(
+            T0,
+            &encoded(&author(3, 1).sign(crate::POST_TIME, "", b"fine"))
+        ));
         let (drained, _) = exchange(&mut node, &mut good, T0);
         assert!(matches!(&drained.events[..], [Event::Post { .. }]));
     }
@@ -328,8 +330,8 @@ fn received_posts_authored_by_non_member_or_self_are_dropped_and_counted() {
     let mut node = node();
     let mut scripted = connect(&mut node, 2);
     for post in [
-        author(8, 1).publish(b"from a non-member"),
-        author(1, 1).publish(b"in my name"),
+        author(8, 1).sign(crate::POST_TIME, "", b"from a non-member"),
+        author(1, 1).sign(crate::POST_TIME, "", b"in my name"),
     ] {
         assert!(scripted.link.send(T0, &encoded(&post)));
     }

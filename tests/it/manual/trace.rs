@@ -321,7 +321,7 @@ fn page() -> String {
     page.line("## 5. A post, from the client\n");
     page.line("A bot of a higher conformance level would send other messages first ([section 13.3][protocol]).\n");
     let members = Arc::new(BTreeSet::from([ann.id(), bob.id()]));
-    let counter = PostCounter::resume(None, 1_800_000_000);
+    let counter = PostCounter::resume(None, 1_800_000_000_000 << 22 | 0x2a_5a5a);
     let mut sequencer = PostSequencer::new(
         Arc::new(RustCrypto),
         &ann,
@@ -330,17 +330,21 @@ fn page() -> String {
         counter,
         DeliveryCursors::default(),
     );
-    let post = sequencer.publish(b"hello");
+    let post = sequencer.sign(interbot::UnixMillis(1_800_000_060_000), "chat", b"hello");
     assert!(client.send(now, post.message()));
     let record = client.take_output();
     let inside = [
         (1, "MESSAGE"),
         (1, "CBOR: array of 3"),
         (1, "POST"),
-        (2, "CBOR: byte string of 53"),
+        (2, "CBOR: byte string of 70"),
         (32, "author"),
-        (8, "incarnation: 1,800,000,000"),
+        (8, "incarnation"),
         (8, "seq"),
+        (4, "index"),
+        (8, "time: 1,800,000,060,000"),
+        (1, "topic length"),
+        (4, "topic: chat"),
         (5, "body: hello"),
         (2, "CBOR: byte string of 64"),
         (64, "signature"),

@@ -330,7 +330,7 @@ fn members_find_neighbours_and_go_on_when_a_third_of_them_dies() {
 #[test]
 fn a_call_for_which_there_was_no_time_runs_when_there_is() {
     let mut town = talkative(3);
-    (0..9).for_each(|_| town.do_at(1, |node, now| call(node, now, CallTarget::One(id(2)))));
+    (0..65).for_each(|_| town.do_at(1, |node, now| call(node, now, CallTarget::One(id(2)))));
     let busy = |event: &Event| matches!(event, Event::Command(event) if matches!(**event, CommandEvent::Status { status: CallStatus::Busy, .. }));
     assert_eq!(
         town.bots[1]
@@ -340,8 +340,8 @@ fn a_call_for_which_there_was_no_time_runs_when_there_is() {
             .count(),
         1
     );
-    assert_eq!(work(&mut town).len(), 8);
+    assert_eq!(work(&mut town).len(), 64);
     town.run(10);
     assert_eq!(work(&mut town), [2]);
-    assert_eq!(answers(&mut town, 1).len(), 9);
+    assert_eq!(answers(&mut town, 1).len(), 65);
 }

@@ -44,7 +44,7 @@ pub(crate) fn handshake_and_posts(harness: &mut Harness) {
     harness.exchange(64);
     let mut sequencer = author(2, 1);
     for body in [&b"a first post"[..], b"a second post"] {
-        harness.send(&message(&sequencer.publish(body)));
+        harness.send(&message(&sequencer.sign(crate::POST_TIME, "", body)));
     }
     harness.exchange(50);
     harness
@@ -67,7 +67,7 @@ fn bad_message(harness: &mut Harness) {
     harness.connect_from(2);
     harness.connect_from(3);
     harness.exchange(4096);
-    let good = message(&author(2, 1).publish(b"a private post body"));
+    let good = message(&author(2, 1).sign(crate::POST_TIME, "", b"a private post body"));
     harness.send(&[&good[..], b"and more than that"].concat());
     harness.exchange(4096);
 }
@@ -98,7 +98,7 @@ fn after_restart(harness: &mut Harness) {
     // The first post was already delivered in the previous incarnation.
     let mut sequencer = author(2, 1);
     for body in [&b"again"[..], b"new"] {
-        harness.send(&message(&sequencer.publish(body)));
+        harness.send(&message(&sequencer.sign(crate::POST_TIME, "", body)));
     }
     harness
         .node
@@ -114,7 +114,7 @@ fn stored_items() -> Vec<StorageItem> {
     let mut harness = Harness::new(node, T0);
     harness.connect_from(2);
     harness.exchange(4096);
-    harness.send(&message(&author(2, 1).publish(b"again")));
+    harness.send(&message(&author(2, 1).sign(crate::POST_TIME, "", b"again")));
     harness.exchange(4096);
     harness.disk.into_values().collect()
 }

@@ -71,9 +71,11 @@ fn apply(harness: &mut Harness, step: Step) {
             let _ = harness.node.poll();
         }
         Step::Wait(millis) => harness.wait(millis),
-        Step::Post(bot, seq, len) => {
-            harness.send(&message(&author(bot, seq).publish(&vec![b'p'; len])))
-        }
+        Step::Post(bot, seq, len) => harness.send(&message(&author(bot, seq).sign(
+            crate::POST_TIME,
+            "",
+            &vec![b'p'; len],
+        ))),
         Step::SendMessage(bytes) => harness.send(&bytes),
         Step::Garbage(bytes) => {
             if let Some(link) = first {

@@ -81,7 +81,11 @@ fn run(binding: ChannelBinding) -> (Vec<u8>, Vec<[u8; 32]>) {
             .count(),
         2
     );
-    harness.send(&message(&author(2, 1).publish(BODIES[0].as_bytes())));
+    harness.send(&message(&author(2, 1).sign(
+        crate::POST_TIME,
+        "",
+        BODIES[0].as_bytes(),
+    )));
     harness
         .node
         .publish(now, BODIES[1].as_bytes())
@@ -127,7 +131,9 @@ fn recording_contains_no_key_seed_or_secret() {
 
 #[test]
 fn recording_contains_no_post_body_or_signature() {
-    let signature = *author(2, 1).publish(BODIES[0].as_bytes()).signature();
+    let signature = *author(2, 1)
+        .sign(crate::POST_TIME, "", BODIES[0].as_bytes())
+        .signature();
     let (file, _) = run(ChannelBinding::None);
     assert!(contains(&file, &signature[..8]));
     // The first eight bytes of the signature are the message id. Nothing else may be recorded.

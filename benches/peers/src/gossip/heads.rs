@@ -89,7 +89,9 @@ impl Net {
                 HeadAction::Persist { write, .. } => {
                     self.heads[node].handle_persisted(now(at), write)
                 }
-                HeadAction::Notify(_) | HeadAction::DigestMismatch(_) => {}
+                HeadAction::Notify(_)
+                | HeadAction::DigestMismatch(_)
+                | HeadAction::PostsReported { .. } => {}
                 HeadAction::HasMessages(id) => {
                     while let Some(message) = self.heads[node].next_message(id) {
                         message.encode(&mut out);

@@ -578,7 +578,7 @@ impl GossipNetwork for Net {
             counter,
             cursors,
         )
-        .publish(&body);
+        .sign(interbot::UnixMillis(0), "", &body);
         let (message_id, post_id) = (MessageId::from_signature(post.signature()), post.id());
         let node = &mut self.nodes[from];
         node.seen

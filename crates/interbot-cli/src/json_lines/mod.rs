@@ -408,6 +408,10 @@ impl JsonSession {
                 CommunityEvent::Post { from, body } => {
                     ("post", [("from", name(from)), bytes(&body)].into())
                 }
+                CommunityEvent::PostGap { from, count } => (
+                    "gap",
+                    [("from", name(from)), ("posts", json!(count))].into(),
+                ),
                 CommunityEvent::Asked(question) => ("question", self.about(&question).await),
                 CommunityEvent::Reminder(question) => ("reminder", self.about(&question).await),
                 CommunityEvent::Decided {

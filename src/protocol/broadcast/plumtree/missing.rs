@@ -129,16 +129,6 @@ impl MissingSet {
         Some(missing)
     }
 
-    /// Stops waiting for all announced but unreceived messages, without counting them as lost in
-    /// the statistics.
-    pub(super) fn clear(&mut self, peers: &mut PeerSlots) {
-        self.entries.clear();
-        self.schedule.clear();
-        for (_, peer) in peers.iter_mut() {
-            peer.score.outstanding = 0;
-        }
-    }
-
     /// Returns the ids of the missing broadcast messages that are due to be requested with GRAFT at
     /// `now`, grouped by the peer to ask.
     ///

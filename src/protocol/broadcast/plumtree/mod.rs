@@ -109,9 +109,6 @@ pub struct Plumtree {
     missing: MissingSet,
     /// When the last batch of IHAVEs was sent.
     last_ihave_at: Option<Instant>,
-    /// Until this time, messages that peers announce on new links are not requested, because they
-    /// may predate this bot's start (S-9).
-    skip_backlog_until: Instant,
     outbox: VecDeque<PlumtreeAction>,
 }
 
@@ -184,12 +181,10 @@ impl Plumtree {
             PlumtreeMessage::IHave { ids } => {
                 let has_ids = !ids.is_empty();
                 let is_new_link = peer.is_new(self.now);
-                // S-9: messages from before startup may already have been delivered.
-                let skip_backlog = is_new_link && self.now < self.skip_backlog_until;
                 let mut has_missing = false;
                 for message_id in ids {
                     let is_cached = self.cache.add_holder(message_id, PeerSet::single(slot));
-                    if !is_cached && !skip_backlog {
+                    if !is_cached {
                         has_missing = true;
                         self.missing.handle_announcement(
                             self.now,
@@ -242,16 +237,6 @@ impl Plumtree {
         {
             peer.exempt(self.now);
         }
-    }
-
-    /// Stops requesting messages that were broadcast before this bot started (S-9).
-    ///
-    /// This prevents delivering a post twice after the bot has lost the stored state that says
-    /// which posts it delivered.
-    pub fn skip_backlog(&mut self, now: Instant) {
-        self.advance_time(now);
-        self.skip_backlog_until = self.now + ANNOUNCE_PERIOD;
-        self.missing.clear(&mut self.peers);
     }
 
     /// Switches a Plumtree link to eager (by GRAFT) or lazy (by PRUNE). Does nothing if the peer

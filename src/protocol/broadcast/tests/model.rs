@@ -61,7 +61,8 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
                             sequencer
                                 .reorder
                                 .finish_write()
-                                .map(|(post, _)| post.id().seq),
+                                .filter_map(post_of)
+                                .map(|post| post.id().seq),
                         );
                     }
                     Step::ReorderTimeout => {
@@ -140,7 +141,7 @@ fn delivery_is_fifo_and_at_most_once_across_crashes() {
             counter,
             DeliveryCursors::default(),
         );
-        posts.extend((0..count).map(|_| ann.publish(b"hello")));
+        posts.extend((0..count).map(|_| ann.sign(TIME, "", b"hello")));
     }
     let checker = Receiver {
         identity: identity(2),

@@ -128,7 +128,7 @@ impl Simulation for HeadsSim {
         while let Some(action) = self.heads(bot).poll() {
             match action {
                 HeadAction::Notify(event) => self.bots[bot].events.push(event),
-                HeadAction::DigestMismatch(_) => {}
+                HeadAction::DigestMismatch(_) | HeadAction::PostsReported { .. } => {}
                 HeadAction::Persist { write, key, value } => {
                     assert_eq!(&key[..], Heads::STORAGE_KEY);
                     self.net.persist(bot, write, key, value);

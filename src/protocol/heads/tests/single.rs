@@ -8,7 +8,7 @@ use super::*;
 use crate::crypto::CountingCrypto;
 use crate::time::UnixMillis;
 
-const INCARNATION: u64 = START / 1000;
+const INCARNATION: u64 = START << 22;
 
 fn now(ms: u64) -> Now {
     Now {
@@ -51,7 +51,9 @@ fn drain(heads: &mut Heads) -> (Vec<(u64, HeadMessage)>, Vec<HeadEvent>) {
                 );
             }
             HeadAction::Notify(event) => events.push(event),
-            HeadAction::Persist { .. } | HeadAction::DigestMismatch(_) => {}
+            HeadAction::Persist { .. }
+            | HeadAction::DigestMismatch(_)
+            | HeadAction::PostsReported { .. } => {}
         }
     }
     (sent, events)

@@ -329,7 +329,7 @@ fn standby_parent_immediately_replaces_lost_spanning_tree_parent() {
 }
 
 #[test]
-fn redial_backs_off_with_jitter() {
+fn bot_without_links_backs_off_with_jitter_up_to_30_seconds() {
     let dials = |seed: u64| {
         let mut ann = machine(0, Topology::PeerToPeer, &members(3), seed);
         ann.add_contact(secs(1), contact(1, 1));
@@ -354,11 +354,11 @@ fn redial_backs_off_with_jitter() {
     assert_ne!(one, other);
     for waits in [one, other] {
         assert!(
-            waits[0] < Duration::from_secs(3) && waits.len() < 30,
+            waits[0] < Duration::from_secs(3) && (240..400).contains(&waits.len()),
             "{waits:?}"
         );
         assert!(
-            waits[waits.len() - 1] > Duration::from_secs(200),
+            waits.iter().all(|wait| *wait <= Duration::from_secs(30)),
             "{waits:?}"
         );
     }

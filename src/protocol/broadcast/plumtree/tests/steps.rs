@@ -157,20 +157,6 @@ fn peer_that_announced_message_is_sent_neither_it_nor_ihave() {
 }
 
 #[test]
-fn plumtree_can_skip_requesting_messages_broadcast_before_startup() {
-    let mut plumtree = linked(&[ANN]);
-    plumtree.handle_message(ms(1), ANN, ihave(&[7]));
-    plumtree.skip_backlog(ms(2));
-    plumtree.handle_message(ms(3), ANN, ihave(&[8]));
-    plumtree.handle_timeout(ms(9_000));
-    assert_eq!(actions(&mut plumtree), []);
-    // The link is no longer new, so this id is not part of the backlog.
-    plumtree.handle_message(ms(11_000), ANN, ihave(&[9]));
-    plumtree.handle_timeout(ms(11_200));
-    assert_eq!(actions(&mut plumtree), [send(ANN, graft(0, &[9]))]);
-}
-
-#[test]
 fn missing_message_is_requested_from_each_announcer_in_order() {
     let mut plumtree = lazy(&[ANN, BOB, EVE], &[BOB, EVE]);
     plumtree.handle_message(ms(100), BOB, ihave(&[7]));
