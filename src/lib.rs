@@ -248,7 +248,7 @@ pub use {
         CallRequest, CallStatus, CallTarget, CommandEvent, CommandName, CommandScope,
         HandlerResult, Principal,
     },
-    data::{DataEvent, MergePolicy, Namespaces, Quota, StoreEvent, SyncState},
+    data::{DataEvent, MergeKind, Namespace, Quota, StoreEvent, SyncState},
     heads::{BotInfo, HeadEvent},
     link::{ChannelBinding, CloseCode, CloseReason},
     membership::{Ask, Genesis, Invitation, JoinState, LedgerEvent, Vote},
@@ -271,19 +271,21 @@ pub mod commands {
 
 /// Shared data: a signed key-value store that is replicated to all members.
 ///
-/// Declare [`Namespaces`] with [`Config::with_namespaces`], write with [`Node::put`] and
-/// [`Node::delete`], and read through [`Node::data`]. Each namespace resolves concurrent writes
-/// with a [`MergePolicy`]. The [specification](manual::data) defines the protocol.
+/// Enable it with [`Config::with_data`], write with [`Node::put`], [`Node::delete`] and
+/// [`Node::increment`], and read through [`Node::data`]. Each key belongs to a [`Namespace`], whose
+/// [`MergeKind`] resolves concurrent writes. The [specification](manual::data) defines the
+/// protocol.
 pub mod data {
     pub use crate::protocol::data::replica::{
         DataEvent, DataStatus, MergeReport, ReplicaDivergence, SyncState,
     };
     pub use crate::protocol::data::store::{
-        EntryStore, Provenance, ResolvedValue, StoreEvent, ValueSource, WriteError,
+        Change, ChangeCause, CounterChange, EntryStore, Provenance, ResolvedValue, ScanCursor,
+        ScanItem, StoreEvent, ValueSource, WriteError,
     };
     pub use crate::protocol::data::{
-        LocalPolicy, MAX_KEY_LEN, MAX_VALUE_LEN, MergePolicy, NamespaceError, Namespaces, Quota,
-        SignedEntry, Value, ValueHash,
+        InvalidNamespace, MAX_KEY_LEN, MAX_VALUE_LEN, MergeKind, Namespace, Quota, SignedEntry,
+        Value, ValueHash,
     };
 }
 

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use interbot::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer};
 use interbot::protocol::data::store::{EntryStore, MergeOutcome, StoreAction};
-use interbot::protocol::data::{Members, MergePolicy, Quota, SignedEntry, Value};
-use interbot::{BotId, CommunityId, Identity, Namespaces, UnixMillis};
+use interbot::protocol::data::{DataPolicy, MergeKind, Quota, SignedEntry, Value};
+use interbot::{BotId, CommunityId, Identity, Namespace, UnixMillis};
 use libfuzzer_sys::fuzz_target;
 use zeroize::Zeroizing;
 
@@ -54,7 +54,8 @@ fn reference_encoding(entry: &SignedEntry) -> Vec<u8> {
     out.extend(entry.version().0.to_be_bytes());
     out.extend(entry.since().0.to_be_bytes());
     out.extend(entry.expiry().map_or(0, |end| end.0).to_be_bytes());
-    for name in [entry.namespace(), entry.key()] {
+    out.push(entry.namespace().kind() as u8);
+    for name in [entry.namespace().name(), entry.key()] {
         out.push(name.len() as u8);
         out.extend(name.as_bytes());
     }
@@ -97,32 +98,38 @@ fn decode_many(mut bytes: &[u8]) -> Vec<SignedEntry> {
     entries
 }
 
-/// Declares one key-value namespace for each merge policy, with a quota that short fuzz inputs can
-/// exceed.
-fn namespaces() -> Namespaces {
-    let quota = Quota::new(2, 100, 10);
-    let declared = Namespaces::default().declare("notes", MergePolicy::PerAuthor, quota);
-    let declared = declared
-        .and_then(|declared| declared.declare("topics", MergePolicy::LastWriterWins, quota));
-    declared
-        .and_then(|declared| declared.declare("bans", MergePolicy::Threshold(2), quota))
-        .expect("valid namespace names")
+/// Checks that a scan of `namespace` agrees with reads of single keys.
+fn check_views(store: &EntryStore, namespace: Namespace, key: &str) {
+    if namespace.kind() == MergeKind::Counter {
+        let scanned = store
+            .scan_counters(namespace, key, None)
+            .find(|(other, _)| *other == key);
+        assert_eq!(
+            scanned.map_or(0, |(_, total)| total),
+            store.counter(namespace, key)
+        );
+    } else if namespace.kind() == MergeKind::LastWriterWins {
+        let scanned = store
+            .scan(NOW, namespace, key, None)
+            .find(|item| item.key == key);
+        assert_eq!(
+            scanned.map(|item| item.value),
+            store
+                .get(NOW, namespace, None, key)
+                .map(|resolved| resolved.value)
+        );
+    }
 }
 
 /// Merges `entries` into an empty key-value store, and returns the store and the key-value pairs
 /// that it wrote to storage.
 fn merge_all<'a>(
-    members: &Members,
+    policy: &DataPolicy,
     entries: impl Iterator<Item = &'a SignedEntry>,
 ) -> (EntryStore, Vec<(Bytes, Bytes)>) {
     let (identity, community) = (Identity::from_seed([1; 32]), CommunityId::from_name("fuzz"));
-    let mut store = EntryStore::new(
-        Arc::new(AcceptAllCrypto),
-        &identity,
-        community,
-        namespaces(),
-    );
-    store.set_members(members.clone());
+    let mut store = EntryStore::new(Arc::new(AcceptAllCrypto), &identity, community);
+    store.set_policy(NOW, policy.clone());
     let (mut items, mut inserted) = (Vec::new(), 0);
     for entry in entries {
         match store.merge(NOW, entry) {
@@ -131,7 +138,7 @@ fn merge_all<'a>(
             | MergeOutcome::Duplicate
             | MergeOutcome::Superseded
             | MergeOutcome::Deferred
-            | MergeOutcome::Rejected
+            | MergeOutcome::Rejected(_)
             | MergeOutcome::InvalidSignature => {}
         }
         assert!(store.len() <= inserted);
@@ -141,12 +148,7 @@ fn merge_all<'a>(
                 items.push((key, value));
             }
         }
-        for (_, key, _) in ["notes", "topics", "bans"]
-            .iter()
-            .flat_map(|name| store.list(NOW, name))
-        {
-            assert!(!key.is_empty());
-        }
+        check_views(&store, entry.namespace(), entry.key());
     }
     (store, items)
 }
@@ -159,26 +161,32 @@ fuzz_target!(|data: &[u8]| {
         decode_one(bytes);
         return;
     }
-    let entries = decode_many(bytes);
+    let mut entries = decode_many(bytes);
+    entries.truncate(24);
     // The author of the last entry is a former member. All other authors are current members.
     let authors: Vec<BotId> = entries.iter().map(SignedEntry::author).collect();
     let Some(last) = authors.last() else { return };
     let current = authors.iter().filter(|author| *author != last).copied();
-    let members = Members::new(current).with_former(*last, UnixMillis(NOW.0 / 2));
-    let (mut store, items) = merge_all(&members, entries.iter());
-    let (mut reversed, _) = merge_all(&members, entries.iter().rev());
+    // Short inputs can exceed this quota.
+    let mut policy = DataPolicy::fixed(
+        current.chain([Identity::from_seed([1; 32]).id()]),
+        Quota::new(2, 1_000),
+    );
+    policy
+        .former_members
+        .insert(*last, Some(UnixMillis(NOW.0 / 2)));
+    // Markers and evictions make room for entries that were rejected earlier, so each store
+    // receives every entry once for each entry, as repeated sync sessions would deliver them.
+    let deliveries = entries.len() * (entries.len() + 1);
+    let (mut store, items) = merge_all(&policy, entries.iter().cycle().take(deliveries));
+    let (mut reversed, _) = merge_all(&policy, entries.iter().rev().cycle().take(deliveries));
     assert_eq!(
         store.root(),
         reversed.root(),
         "root depends on the merge order"
     );
     let (identity, community) = (Identity::from_seed([1; 32]), CommunityId::from_name("fuzz"));
-    let (mut restored, corrupted) = EntryStore::restore(
-        Arc::new(AcceptAllCrypto),
-        &identity,
-        community,
-        namespaces(),
-        items,
-    );
+    let (mut restored, corrupted) =
+        EntryStore::restore(Arc::new(AcceptAllCrypto), &identity, community, NOW, items);
     assert_eq!((restored.root(), corrupted), (store.root(), Vec::new()));
 });

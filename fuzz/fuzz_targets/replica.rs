@@ -17,11 +17,11 @@ use interbot::crypto::CryptoProvider;
 use interbot::protocol::data::replica::{DataMessageError, SyncState};
 use interbot::protocol::data::store::EntryStore;
 use interbot::protocol::data::{
-    DataAction, DataMessage, EntryVersion, Members, MergePolicy, Quota, Replica, SignedEntry,
-    TreeEntry, TreeKeyHasher, Value, sync,
+    DataAction, DataMessage, DataPolicy, EntryVersion, Quota, Replica, SignedEntry, TreeEntry,
+    TreeKeyHasher, Value, sync,
 };
 use interbot::wire::CborWriter;
-use interbot::{BotId, Instant, LinkId, Namespaces, Now, UnixMillis};
+use interbot::{BotId, Instant, LinkId, Namespace, Now, UnixMillis};
 use interbot_fuzz::crypto::HashCrypto;
 use interbot_fuzz::keys::{HIGH_MEMBER, LOW_MEMBER, NODE, NON_MEMBER, community, id, identity};
 use interbot_fuzz::sync::response_to;
@@ -217,15 +217,13 @@ fn blob_fragment(hash: &[u8], offset: u64, bytes: &[u8]) -> Vec<u8> {
     out.to_vec()
 }
 
-fn namespaces() -> Namespaces {
-    let quota = Quota::new(20, 1 << 20, 1_000);
-    Namespaces::default()
-        .declare("notes", MergePolicy::PerAuthor, quota)
-        .expect("valid namespace name")
-}
+const NOTES: Namespace = Namespace::per_author("notes");
 
-fn members() -> Members {
-    Members::new([LOW_MEMBER, NODE, HIGH_MEMBER].map(id))
+fn policy() -> DataPolicy {
+    DataPolicy::fixed(
+        [LOW_MEMBER, NODE, HIGH_MEMBER].map(id),
+        Quota::new(20, 1 << 20),
+    )
 }
 
 /// A replica of the key-value store, with in-memory storage whose operations complete immediately.
@@ -240,12 +238,11 @@ impl Bot {
             Arc::new(HashCrypto),
             identity(key_index),
             community(),
-            namespaces(),
             [key_index as u8; 32],
             now,
             [],
         );
-        replica.set_members(now, members());
+        replica.set_policy(now, policy());
         Self {
             replica,
             disk: BTreeMap::new(),
@@ -283,7 +280,7 @@ impl Bot {
         // The write fails if the quota is exhausted.
         let _ = self.replica.put(
             now,
-            "notes",
+            NOTES,
             &key,
             vec![value; 16 * usize::from(value)].into(),
             None,
@@ -574,7 +571,7 @@ fn entries(bot: &mut Bot) -> Vec<TreeEntry> {
             .map(|key| format!("{key}"))
             .chain((b'a'..=b'z').map(|key| char::from(key).to_string()));
         for key in keys {
-            let tree_key = hasher.tree_key("notes", &author, &key);
+            let tree_key = hasher.tree_key(NOTES, &author, &key);
             all.extend(
                 bot.replica
                     .store()
@@ -592,13 +589,9 @@ fuzz_target!(|steps: Vec<Step>| {
         instant: Instant::from_millis(1),
         wall: UnixMillis(START_WALL_MS),
     };
-    let mut adversary_store = EntryStore::new(
-        Arc::new(HashCrypto),
-        identity(HIGH_MEMBER),
-        community(),
-        namespaces(),
-    );
-    adversary_store.set_members(members());
+    let mut adversary_store =
+        EntryStore::new(Arc::new(HashCrypto), identity(HIGH_MEMBER), community());
+    adversary_store.set_policy(policy());
     let bot = Bot::new(NODE, now);
     let mut harness = Harness {
         bot,

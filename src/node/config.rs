@@ -11,7 +11,7 @@ use super::monitor::Monitor;
 use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, CommunityId};
 use crate::protocol::commands::CommandLimits;
-use crate::protocol::data::Namespaces;
+use crate::protocol::data::Quota;
 use crate::protocol::heads::{BotInfo, BotInfoError};
 use crate::protocol::join::{Invitation, Origin};
 use crate::protocol::ledger::{Genesis, Journal};
@@ -31,7 +31,7 @@ use crate::time::UnixMillis;
 /// | Voted, as an applicant | [`Config::from_invitation`] | [`Config::from_storage`] |
 ///
 /// Links, broadcast, HEAD gossip and commands are always enabled. Shared data and the overlay are
-/// enabled by [`with_namespaces`](Self::with_namespaces) and [`with_overlay`](Self::with_overlay).
+/// enabled by [`with_data`](Self::with_data) and [`with_overlay`](Self::with_overlay).
 /// All other settings are public fields.
 ///
 /// # Serialisation
@@ -45,20 +45,15 @@ use crate::time::UnixMillis;
 /// # Examples
 ///
 /// ```
-/// use interbot::{
-///     CommunityId, Config, Identity, MergePolicy, Namespaces, OverlayConfig, Quota, UnixMillis,
-/// };
+/// use interbot::{CommunityId, Config, Identity, OverlayConfig, Quota, UnixMillis};
 ///
 /// let members = [1, 2, 3].map(|seed| Identity::from_seed([seed; 32]).id());
 /// let wall_clock = UnixMillis(1_700_000_000_000);
-/// let policy = MergePolicy::LastWriterWins;
-/// let namespaces = Namespaces::default().declare("facts", policy, Quota::default())?;
 ///
 /// let mut config = Config::new(CommunityId::from_name("example"), members, wall_clock)
-///     .with_namespaces(namespaces)
+///     .with_data(Quota::default())
 ///     .with_overlay(OverlayConfig::default());
 /// config.limits.max_inbound_links = 64;
-/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -78,9 +73,9 @@ pub struct Config {
     pub wall_clock: UnixMillis,
     /// How the membership ledger is bootstrapped, or `None` if the member list is fixed.
     pub ledger: Option<Origin>,
-    /// The namespaces of the community's replicated key-value store, or `None` if this bot does not
-    /// replicate it. All bots must configure identical namespaces.
-    pub namespaces: Option<Namespaces>,
+    /// The per-member quota of the replicated key-value store, or `None` if this bot does not
+    /// replicate the store. See [`with_data`](Self::with_data).
+    pub data: Option<Quota>,
     /// The software version, addresses and features that this bot advertises to all members.
     ///
     /// Info that exceeds the size limits is silently not advertised. [`Config::with_info`] checks
@@ -134,7 +129,7 @@ impl Config {
             members: Arc::new(members.into_iter().collect()),
             wall_clock,
             ledger: None,
-            namespaces: None,
+            data: None,
             info: BotInfo::default(),
             overlay: None,
             crypto: default_crypto(),
@@ -199,11 +194,15 @@ impl Config {
         Self::with_ledger(Origin::Records { community }, wall_clock)
     }
 
-    /// Enables the replicated key-value store with the given namespaces. All bots of the community
-    /// must configure identical namespaces.
+    /// Enables the replicated key-value store.
+    ///
+    /// With a fixed member list, `quota` limits what each member may store. All bots should use the
+    /// same, and [`DataEvent::QuotaMismatch`](crate::DataEvent::QuotaMismatch) reports a neighbour
+    /// that does not. With voted membership, the community's rules set the quota, and `quota` is
+    /// ignored.
     #[must_use]
-    pub fn with_namespaces(mut self, namespaces: Namespaces) -> Self {
-        self.namespaces = Some(namespaces);
+    pub fn with_data(mut self, quota: Quota) -> Self {
+        self.data = Some(quota);
         self
     }
 
@@ -247,7 +246,7 @@ struct UncheckedConfig {
     members: Arc<BTreeSet<BotId>>,
     wall_clock: UnixMillis,
     ledger: Option<Origin>,
-    namespaces: Option<Namespaces>,
+    data: Option<Quota>,
     info: BotInfo,
     overlay: Option<OverlayConfig>,
     prefer_aes: bool,
@@ -273,7 +272,7 @@ impl TryFrom<UncheckedConfig> for Config {
             members: fields.members,
             wall_clock: fields.wall_clock,
             ledger: fields.ledger,
-            namespaces: fields.namespaces,
+            data: fields.data,
             info: fields.info,
             overlay: fields.overlay,
             crypto: default_crypto(),

@@ -18,7 +18,7 @@ use crate::protocol::broadcast::{BroadcastStats, Post, PostId};
 use crate::protocol::commands::{
     CallRequest, CommandEvent, CommandName, CommandScope, HandlerResult, InvocationId, Principal,
 };
-use crate::protocol::data::{DataEvent, LocalPolicy, ValueHash};
+use crate::protocol::data::{DataEvent, Namespace, ValueHash};
 use crate::protocol::heads::{BotInfo, HeadEvent};
 use crate::protocol::join::JoinState;
 use crate::protocol::ledger::{Ask, LedgerEvent, StatementId, Vote};
@@ -88,19 +88,19 @@ pub enum Input {
     SetMembers(BTreeSet<BotId>),
     /// A call of [`Node::put`], which writes to the replicated store. The arguments are namespace,
     /// key, value and expiry time.
-    Put(String, String, Bytes, Option<UnixMillis>),
+    Put(Namespace, String, Bytes, Option<UnixMillis>),
     /// A call of [`Node::delete`], which deletes a key from the replicated store. The arguments are
     /// namespace and key.
-    Delete(String, String),
-    /// A call of [`Node::set_local_policy`], which sets whether this bot applies, only reports or
-    /// ignores updates to a namespace of the replicated store.
-    SetLocalPolicy(String, LocalPolicy),
+    Delete(Namespace, String),
+    /// A call of [`Node::increment`], which adds to a replicated counter. The arguments are
+    /// namespace, key and amount.
+    Increment(Namespace, String, i64),
     /// A call of [`Node::set_override`], which overrides a replicated value on this bot only. The
     /// arguments are namespace, author, key and value.
-    SetOverride(String, Option<BotId>, String, Option<Bytes>),
+    SetOverride(Namespace, Option<BotId>, String, Option<Bytes>),
     /// A call of [`Node::clear_override`], which removes a local override of a replicated value.
     /// The arguments are namespace, author and key.
-    ClearOverride(String, Option<BotId>, String),
+    ClearOverride(Namespace, Option<BotId>, String),
     /// A call of [`Node::synchronise`], which checks whether the replica is missing any shared
     /// data.
     Synchronise,
@@ -185,17 +185,17 @@ impl Node {
             Input::Vote(proposal, vote) => self.vote(now, proposal, vote)?,
             Input::SetMembers(members) => self.set_members(now, members),
             Input::Put(namespace, key, value, expiry) => {
-                self.put(now, &namespace, &key, value, expiry)?
+                self.put(now, namespace, &key, value, expiry)?
             }
-            Input::Delete(namespace, key) => self.delete(now, &namespace, &key)?,
-            Input::SetLocalPolicy(namespace, policy) => {
-                self.set_local_policy(now, &namespace, policy)
+            Input::Delete(namespace, key) => self.delete(now, namespace, &key)?,
+            Input::Increment(namespace, key, amount) => {
+                self.increment(now, namespace, &key, amount)?
             }
             Input::SetOverride(namespace, author, key, value) => {
-                self.set_override(now, &namespace, author, &key, value)?;
+                self.set_override(now, namespace, author, &key, value)?;
             }
             Input::ClearOverride(namespace, author, key) => {
-                self.clear_override(now, &namespace, author, &key)
+                self.clear_override(now, namespace, author, &key)
             }
             Input::Synchronise => self.synchronise(now),
             Input::LoadBlob(value) => self.load_blob(now, value),

@@ -113,7 +113,7 @@ use crate::util::token_bucket::TokenBucket;
 /// | Links | [`dial`](Self::dial), [`disconnect`](Self::disconnect), [`close`](Self::close), [`add_peer_address`](Self::add_peer_address) | [`links`](Self::links), [`overlay`](Self::overlay) |
 /// | Broadcast | [`publish`](Self::publish), [`publish_on`](Self::publish_on) | [`pending_posts`](Self::pending_posts) |
 /// | HEAD gossip | [`set_info`](Self::set_info) | [`heads`](Self::heads) |
-/// | Shared data | [`put`](Self::put), [`delete`](Self::delete), [`load_blob`](Self::load_blob), [`synchronise`](Self::synchronise), [`set_override`](Self::set_override) | [`data`](Self::data), [`data_status`](Self::data_status) |
+/// | Shared data | [`put`](Self::put), [`delete`](Self::delete), [`increment`](Self::increment), [`load_blob`](Self::load_blob), [`synchronise`](Self::synchronise), [`set_override`](Self::set_override) | [`data`](Self::data), [`data_status`](Self::data_status) |
 /// | Commands | [`register_command`](Self::register_command), [`grant`](Self::grant), [`call`](Self::call), [`respond`](Self::respond) | |
 /// | Membership | [`invite`](Self::invite), [`sponsor`](Self::sponsor), [`propose`](Self::propose), [`vote`](Self::vote), [`set_members`](Self::set_members) | [`ledger`](Self::ledger), [`health`](Self::health), [`join_state`](Self::join_state) |
 ///

@@ -14,14 +14,34 @@ use super::machines::Machines;
 use crate::identity::BotId;
 use crate::protocol::OpenLink;
 use crate::protocol::commands::CommandName;
-use crate::protocol::data::Members;
 use crate::protocol::data::replica::SyncState;
+use crate::protocol::data::{DataPolicy, Quota};
 use crate::protocol::heads::{BotInfo, CommandInfo, Epoch, Freshness, HeadEntry};
-use crate::protocol::ledger::{Application, Ask, GovernanceError, Place, Presence, StatementId};
+use crate::protocol::ledger::{
+    Application, Ask, GovernanceError, Ledger, Place, Presence, StatementId,
+};
 use crate::protocol::link::{CloseCode, PeerParams};
 use crate::protocol::link_table::LinkEntry;
 use crate::protocol::overlay::{Contact, MAX_ADDRESS_LEN};
 use crate::time::{Instant, Now};
+
+/// Returns the membership and the quota that the ledger's latest block sets for the shared data.
+fn data_policy(ledger: &mut Ledger) -> DataPolicy {
+    let former_members = ledger
+        .former_members()
+        .map(|(member, _)| (member, None))
+        .collect();
+    let state = ledger.state();
+    DataPolicy {
+        quota: Quota::default(),
+        members: state.members().map(|(member, _)| *member).collect(),
+        voters: state.voters().iter().copied().collect(),
+        former_members,
+        voting_period: Some(core::time::Duration::from_millis(
+            state.rules().vote_window_ms,
+        )),
+    }
+}
 
 impl Node {
     /// Returns `true` if membership is decided by a ledger, even if this bot is still joining and
@@ -39,7 +59,8 @@ impl Node {
         let mut epoch = self.adopt_ledger_state().unwrap_or_default();
         self.disconnect_non_members(now);
         let mut members = (*self.members).clone();
-        if !self.has_ledger() {
+        let is_fixed = !self.has_ledger();
+        if is_fixed {
             // A fixed list may omit this bot, but all members must compute the same epoch.
             members.insert(self.id());
             epoch = Epoch::of_list(&members);
@@ -54,18 +75,15 @@ impl Node {
             ..
         } = &mut self.machines;
         if let Some(data) = data {
-            let authors = match ledger {
-                Some(ledger) => {
-                    let mut authors = Members::new(ledger.state().members().map(|(key, _)| *key));
-                    // The entries of a former member remain valid up to its removal.
-                    for (member, until) in ledger.former_members() {
-                        authors = authors.with_former(member, until);
-                    }
-                    authors
+            match ledger {
+                Some(ledger) => data.set_policy(clocks, data_policy(ledger)),
+                None if is_fixed => {
+                    let quota = data.policy().quota;
+                    data.set_policy(clocks, DataPolicy::fixed(members.iter().copied(), quota));
                 }
-                None => Members::new(members.iter().copied()),
-            };
-            data.set_members(clocks, authors);
+                // An applicant keeps its stored entries until it has fetched the ledger.
+                None => {}
+            }
         }
         broadcast.set_members(self.members.clone());
         commands.set_members(clocks, members.iter().copied());

@@ -62,7 +62,7 @@ impl RecordedStart {
             item.value = Applicant::without_token(&item.key, &item.value);
         }
         let mut config = config.clone();
-        if config.ledger.is_none() && config.namespaces.is_none() {
+        if config.ledger.is_none() && config.data.is_none() {
             // The id then affects only handshakes and signatures, whose checks are replayed from
             // the recording.
             config.community = CommunityId::from_bytes([0; 32]);

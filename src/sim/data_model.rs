@@ -16,9 +16,7 @@ use super::invariants::{Invariant, Violation};
 use super::network::{BotRef, Network};
 use crate::node::Event;
 use crate::protocol::data::store::WriteError;
-use crate::protocol::data::{
-    DataEvent, EntryVersion, MergePolicy, Namespaces, Quota, Value, ValueHash,
-};
+use crate::protocol::data::{DataEvent, EntryVersion, Namespace, Value, ValueHash};
 use crate::time::UnixMillis;
 
 /// The time that the simulator's final data check allows a bot to load a large value (blob) from
@@ -37,11 +35,11 @@ pub enum DataKey {
 }
 
 impl DataKey {
-    const fn namespace(self) -> &'static str {
+    const fn namespace(self) -> Namespace {
         if matches!(self, Self::PerAuthor(_)) {
-            "own"
+            Namespace::per_author("own")
         } else {
-            "all"
+            Namespace::map("all")
         }
     }
 
@@ -49,12 +47,6 @@ impl DataKey {
         let (Self::PerAuthor(number) | Self::Shared(number)) = self;
         format!("key {number}")
     }
-}
-
-pub(super) fn namespaces() -> Namespaces {
-    let own = Namespaces::default().declare("own", MergePolicy::PerAuthor, Quota::default());
-    own.and_then(|own| own.declare("all", MergePolicy::LastWriterWins, Quota::default()))
-        .expect("namespace names are valid and distinct")
 }
 
 /// Identifies one value of the replicated store in the simulator's reference model: the author's

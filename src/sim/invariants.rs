@@ -63,7 +63,7 @@ pub enum Invariant {
     /// run. Requires [`writes`](super::Scenario::writes).
     NoResurrection,
     /// All honest bots have the same Merkle root at the end. Requires
-    /// [`writes`](super::Scenario::writes) or [`namespaces`](super::Scenario::namespaces).
+    /// [`writes`](super::Scenario::writes) or [`data`](super::Scenario::data).
     DataConverges,
     /// Membership changes only as voted: every removal was requested by the simulated bot owners
     /// and can be proved from the ledger, no honest bot signs conflicting statements, and every

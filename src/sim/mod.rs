@@ -49,7 +49,9 @@
 //! ```
 //! use interbot::data::Value;
 //! use interbot::sim::{App, ChatWorkload, Network, Scenario};
-//! use interbot::{Instant, MergePolicy, Namespaces, Node, Quota, UnixMillis};
+//! use interbot::{Instant, Namespace, Node, Quota, UnixMillis};
+//!
+//! const FACTS: Namespace = Namespace::map("facts");
 //!
 //! /// Stores a fact on `learn tea = hot`, and replies with it on `what tea`.
 //! #[derive(Default)]
@@ -64,7 +66,7 @@
 //!             return lookup(node, key);
 //!         }
 //!         let (key, fact) = text.strip_prefix("learn ")?.split_once(" = ")?;
-//!         if let Err(error) = node.put(now, "facts", key, fact.to_owned(), None) {
+//!         if let Err(error) = node.put(now, FACTS, key, fact.to_owned(), None) {
 //!             return Some(error.to_string());
 //!         }
 //!         // Do not confirm yet: a crash could still lose the write.
@@ -83,7 +85,7 @@
 //!
 //! fn lookup(node: &Node, key: &str) -> Option<String> {
 //!     // The time only matters for entries that expire, and these facts do not.
-//!     let entry = node.data()?.get(UnixMillis(0), "facts", None, key)?;
+//!     let entry = node.data()?.get(UnixMillis(0), FACTS, None, key)?;
 //!     let Value::Inline(fact) = entry.value else {
 //!         return None;
 //!     };
@@ -108,11 +110,10 @@
 //!     Ok(())
 //! }
 //!
-//! let policy = MergePolicy::LastWriterWins;
 //! let messages = (0..20).map(|n| format!("learn key{n} = {n}"));
 //!
 //! let mut scenario = Scenario::new(5);
-//! scenario.namespaces = Some(Namespaces::default().declare("facts", policy, Quota::default())?);
+//! scenario.data = Some(Quota::default());
 //! scenario.chat = Some(ChatWorkload::new(20, messages));
 //! scenario.faults.crashes = 10;
 //! scenario.faults.partitions = 3;

@@ -11,7 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 
-use super::data_model::{DataKey, DataModel, namespaces};
+use super::data_model::{DataKey, DataModel};
 use super::host::{FaultPoint, RestartOutcome};
 use super::invariants::{Invariant, PublishHistory, Violation, check_invariants};
 use super::network::{BotRef, Network, SIM_LABEL};
@@ -195,11 +195,8 @@ impl<'a> Runner<'a> {
                 burst: 2 * per_second,
             };
         }
-        if scenario.writes.is_some() {
-            config = config.with_namespaces(namespaces());
-        }
-        if let Some(data) = &scenario.namespaces {
-            config = config.with_namespaces(data.clone());
+        if scenario.writes.is_some() || scenario.data.is_some() {
+            config = config.with_data(scenario.data.unwrap_or_default());
         }
         let crypto: &dyn CryptoProvider = if scenario.real_crypto {
             &RustCrypto
@@ -681,7 +678,7 @@ impl<'a> Runner<'a> {
         if self.scenario.writes.is_some() {
             self.data_model.check_final_state(&mut self.net);
         }
-        if self.scenario.writes.is_some() || self.scenario.namespaces.is_some() {
+        if self.scenario.writes.is_some() || self.scenario.data.is_some() {
             self.data_model.compare_roots(&mut self.net);
         }
     }

@@ -14,7 +14,7 @@ use super::random_index;
 use super::schedule::{ActivityWindows, Faults, Schedule, ScheduleStep, StepTimes};
 use super::voting_model::VotingConfig;
 use crate::crypto::Random;
-use crate::protocol::data::Namespaces;
+use crate::protocol::data::Quota;
 use crate::protocol::overlay::Topology;
 
 /// How the bots of a [`Scenario`] are connected.
@@ -198,12 +198,13 @@ pub struct Scenario {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link_message_rate: Option<u32>,
     /// A workload of random puts and deletes in two built-in namespaces of the replicated store.
-    /// Cannot be combined with `namespaces`.
+
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes: Option<WriteWorkload>,
-    /// The namespaces that all bots replicate, for use by an [`App`](super::App).
+    /// Enables the replicated store with this quota, for use by an [`App`](super::App). With
+    /// `writes`, the store is always enabled, and the quota defaults to [`Quota::default`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub namespaces: Option<Namespaces>,
+    pub data: Option<Quota>,
     /// The workload of chat messages that simulated users send to random bots. Ignored if the bots
     /// have no [`App`](super::App).
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -260,7 +261,7 @@ impl Scenario {
             posts: Some(PostWorkload::new(20, 100)),
             link_message_rate: None,
             writes: None,
-            namespaces: None,
+            data: None,
             chat: None,
             voting: None,
             activity_windows: None,

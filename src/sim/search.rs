@@ -145,25 +145,25 @@ mod tests {
 
     use super::*;
     use crate::node::Node;
-    use crate::protocol::data::{MergePolicy, Namespaces, Quota};
+    use crate::protocol::data::{Namespace, Quota};
     use crate::sim::ChatWorkload;
     use crate::time::{Instant, UnixMillis};
+
+    const FACTS: Namespace = Namespace::map("facts");
 
     /// A deliberately buggy test application that acknowledges a write before it is durable.
     struct EarlyAckApp;
 
     impl App for EarlyAckApp {
         fn handle_text(&mut self, node: &mut Node, now: Instant, key: &str) -> Option<String> {
-            node.put(now, "facts", key, "value", None).ok()?;
+            node.put(now, FACTS, key, "value", None).ok()?;
             Some(key.into())
         }
     }
 
     fn chat_scenario() -> Scenario {
         let mut scenario = Scenario::new(4);
-        let facts =
-            Namespaces::default().declare("facts", MergePolicy::LastWriterWins, Quota::default());
-        scenario.namespaces = Some(facts.expect("valid namespace"));
+        scenario.data = Some(Quota::default());
         scenario.chat = Some(ChatWorkload::new(20, (0..20).map(|n| format!("key{n}"))));
         scenario.faults.crashes = 10;
         scenario.faults.partitions = 2;
@@ -185,7 +185,7 @@ mod tests {
                     .collect();
                 let knows = |bot, key: &str| {
                     let data = net.node(bot).data();
-                    data.is_some_and(|data| data.get(UnixMillis(0), "facts", None, key).is_some())
+                    data.is_some_and(|data| data.get(UnixMillis(0), FACTS, None, key).is_some())
                 };
                 let lost = acknowledged
                     .iter()

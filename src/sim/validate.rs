@@ -87,9 +87,6 @@ impl Scenario {
             check_range("writes.count", writes.count, 0..=1_000_000)?;
             check_range("writes.keys", writes.keys, 1..=1_000)?;
             check_range("writes.bytes", writes.bytes, 0..=MAX_VALUE_LEN)?;
-            if self.namespaces.is_some() {
-                return invalid("namespaces", "present", "cannot be combined with `writes`");
-            }
         }
         if let Some(chat) = &self.chat {
             check_range("chat.count", chat.count, 0..=1_000_000)?;
@@ -114,8 +111,8 @@ impl Scenario {
                     (self.writes.is_some(), "requires `writes`")
                 }
                 Invariant::DataConverges => (
-                    self.writes.is_some() || self.namespaces.is_some(),
-                    "requires `namespaces` or `writes`",
+                    self.writes.is_some() || self.data.is_some(),
+                    "requires `data` or `writes`",
                 ),
                 Invariant::MembershipIsVoted | Invariant::LedgerProgress => {
                     (self.voting.is_some(), "requires `voting`")

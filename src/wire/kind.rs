@@ -54,7 +54,7 @@ table! {
     /// sync.
     Data data {
         STATUS = 41 ENTRY = 42 ROOT_QUERY = 43 ROOT_REPORT = 44
-        SYNC_REQUEST = 45 SYNC_RESPONSE = 46 BLOB_REQUEST = 47 BLOBS = 48
+        SYNC_REQUEST = 45 SYNC_RESPONSE = 46 BLOB_REQUEST = 47 BLOBS = 48 QUOTA = 49
     }
     /// Gossip of HEADs (the members' signed status reports), including anti-entropy and bot info.
     Head head {

@@ -9,15 +9,15 @@ use interbot::node::PublishError;
 use interbot::protocol::commands::{
     CallStatus, CallTarget, CommandScope, HandlerResult, Invocation, Principal,
 };
-use interbot::protocol::data::{MergePolicy, Quota};
+
 use interbot::protocol::heads::{Freshness, HeadVersion};
 use interbot::protocol::link::{PeerError, Side};
 use interbot::protocol::overlay::Topology;
 use interbot::sim::{Attack, BotRef, InsecureCrypto, Latency, Network, PathConfig};
 use interbot::{
     Action, BotId, BotInfo, CallRequest, CloseCode, CloseReason, CommandEvent, CommandName,
-    CommunityId, Config, Event, Identity, Instant, Namespaces, Node, Output, OverlayConfig, Post,
-    UnixMillis,
+    CommunityId, Config, Event, Identity, Instant, Namespace, Node, Output, OverlayConfig, Post,
+    Quota, UnixMillis,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -1177,24 +1177,31 @@ fn bulk_import_into_key_value_store_replicates_within_an_hour() {
     net.set_crypto(InsecureCrypto);
     net.enable_fast_mode();
     let ids = (0..2).map(|index| Network::identity_of(index).id());
-    let facts = Namespaces::default()
-        .declare("facts", MergePolicy::LastWriterWins, Quota::default())
-        .expect("the name is valid");
     let config = Config::new(CommunityId::from_name("test"), ids, Network::START_TIME)
-        .with_namespaces(facts);
+        .with_data(Quota::default());
     let bots = [net.add_bot(config.clone()), net.add_bot(config)];
     net.dial(bots[1], bots[0]);
     for index in 0..5_000 {
         let text = format!("{index}: {}", "text ".repeat(40));
         net.with_node(bots[0], |node, now| {
-            node.put(now, "facts", &format!("fact{index}"), text, None)
+            node.put(
+                now,
+                Namespace::map("facts"),
+                &format!("fact{index}"),
+                text,
+                None,
+            )
         })
         .expect("no limit is reached");
         net.run_for(SECOND / 5);
     }
     net.run_for(60 * SECOND);
     let data = net.node(bots[1]).data().expect("shared data is enabled");
-    assert_eq!(data.list(UnixMillis(0), "facts").count(), 5_000);
+    assert_eq!(
+        data.scan(UnixMillis(0), Namespace::map("facts"), "", None)
+            .count(),
+        5_000
+    );
 }
 
 #[test]
@@ -1267,16 +1274,12 @@ fn posts_published_while_isolated_are_all_delivered_after_reconnecting() {
 fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
     const START: u64 = 1_800_000_000_000;
     let identity = Identity::from_seed([1; 32]);
-    let quota = Quota::new(3_000, 1 << 20, 6_000);
-    let namespaces = Namespaces::default()
-        .declare("own", MergePolicy::PerAuthor, quota)
-        .expect("the name is valid");
     let mut config = Config::new(
         CommunityId::from_name("test"),
         [identity.id()],
         UnixMillis(START),
     )
-    .with_namespaces(namespaces);
+    .with_data(Quota::default());
     config.limits.max_queued_outputs = 1_000;
     let mut node = Node::new(config, &identity, [9; 32], Instant::ZERO);
     // Polls all queued actions before executing them. Returns their number and the number of
@@ -1297,18 +1300,28 @@ fn garbage_collecting_many_store_entries_fills_at_most_half_of_output_queue() {
         (count, deleted)
     };
     for key in 0..3_000 {
-        node.put(Instant::ZERO, "own", &key.to_string(), "x", None)
-            .expect("no limit is reached");
-        node.delete(Instant::ZERO, "own", &key.to_string())
-            .expect("the key exists");
+        node.put(
+            Instant::ZERO,
+            Namespace::per_author("own"),
+            &key.to_string(),
+            "x",
+            None,
+        )
+        .expect("no limit is reached");
+        node.delete(
+            Instant::ZERO,
+            Namespace::per_author("own"),
+            &key.to_string(),
+        )
+        .expect("the key exists");
         while drain(&mut node, Instant::ZERO).0 > 0 {}
     }
     assert_eq!(node.data().expect("shared data is enabled").len(), 3_000);
-    node.set_wall_clock(Instant::ZERO, UnixMillis(START + 3 * 24 * 3_600 * 1000));
+    node.set_wall_clock(Instant::ZERO, UnixMillis(START + 31 * 24 * 3_600 * 1000));
     assert_eq!(
         node.data().expect("shared data is enabled").len(),
         1,
-        "only the GC floor remains"
+        "only the GC marker remains"
     );
     let (mut now, mut deleted) = (Instant::ZERO, 0);
     while deleted < 3_000 {

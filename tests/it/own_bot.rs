@@ -2,7 +2,9 @@
 
 use interbot::data::Value;
 use interbot::sim::{App, ChatWorkload, Network, Scenario};
-use interbot::{Instant, MergePolicy, Namespaces, Node, Quota, UnixMillis};
+use interbot::{Instant, Namespace, Node, Quota, UnixMillis};
+
+const FACTS: Namespace = Namespace::map("facts");
 
 /// An example chat bot that stores a fact when it receives `learn tea = hot`, and replies with that
 /// fact to `what tea`.
@@ -18,7 +20,7 @@ impl App for Factoids {
             return lookup(node, key);
         }
         let (key, fact) = text.strip_prefix("learn ")?.split_once(" = ")?;
-        if let Err(error) = node.put(now, "facts", key, fact.to_owned(), None) {
+        if let Err(error) = node.put(now, FACTS, key, fact.to_owned(), None) {
             return Some(error.to_string());
         }
         // Do not confirm yet: a crash could still lose the write.
@@ -37,7 +39,7 @@ impl App for Factoids {
 
 fn lookup(node: &Node, key: &str) -> Option<String> {
     // The time only matters for entries that expire, and these facts do not.
-    let entry = node.data()?.get(UnixMillis(0), "facts", None, key)?;
+    let entry = node.data()?.get(UnixMillis(0), FACTS, None, key)?;
     let Value::Inline(fact) = entry.value else {
         return None;
     };
@@ -64,11 +66,10 @@ fn confirmed_facts_reach_all_bots(net: &mut Network) -> Result<(), String> {
 
 #[test]
 fn confirmed_facts_survive_crashes_and_partitions() -> Result<(), Box<dyn std::error::Error>> {
-    let policy = MergePolicy::LastWriterWins;
     let messages = (0..20).map(|n| format!("learn key{n} = {n}"));
 
     let mut scenario = Scenario::new(5);
-    scenario.namespaces = Some(Namespaces::default().declare("facts", policy, Quota::default())?);
+    scenario.data = Some(Quota::default());
     scenario.chat = Some(ChatWorkload::new(20, messages));
     scenario.faults.crashes = 10;
     scenario.faults.partitions = 3;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use interbot::node::RestoreError;
-use interbot::protocol::data::{MergePolicy, Quota};
+
 use interbot::protocol::link::{PeerError, Side};
 use interbot::sim::{
     AdversarySpec, Attack, BotRef, FaultPoint, InsecureCrypto, Invariant, Latency, Network,
@@ -16,8 +16,8 @@ use interbot::sim::{
     SimTopology, TimedStep, VotingConfig,
 };
 use interbot::{
-    BotId, CloseCode, CloseReason, CommunityId, Config, Event, HeadEvent, Instant, Namespaces,
-    UnixMillis,
+    BotId, CloseCode, CloseReason, CommunityId, Config, Event, HeadEvent, Instant, Namespace,
+    Quota, UnixMillis,
 };
 use proptest::prelude::*;
 
@@ -112,10 +112,7 @@ fn torn_disk_write_is_detected_and_resets_post_sequence_numbers() {
 /// Builds two linked bots that replicate the last-writer-wins namespace `facts`.
 fn replicating_pair(seed: u64) -> (Network, Vec<BotRef>) {
     let mut net = Network::new(seed);
-    let facts = Namespaces::default()
-        .declare("facts", MergePolicy::LastWriterWins, Quota::default())
-        .expect("valid namespace");
-    let config = config(2).with_namespaces(facts);
+    let config = config(2).with_data(Quota::default());
     let bots = vec![net.add_bot(config.clone()), net.add_bot(config)];
     net.dial(bots[1], bots[0]);
     net.run_for(5 * SECOND);
@@ -123,15 +120,17 @@ fn replicating_pair(seed: u64) -> (Network, Vec<BotRef>) {
 }
 
 fn put(net: &mut Network, bot: BotRef, key: &str) {
-    net.with_node(bot, |node, now| node.put(now, "facts", key, "text", None))
-        .expect("put succeeds");
+    net.with_node(bot, |node, now| {
+        node.put(now, Namespace::map("facts"), key, "text", None)
+    })
+    .expect("put succeeds");
 }
 
 fn entries(net: &Network, bot: BotRef) -> usize {
     net.node(bot)
         .data()
         .expect("replication is enabled")
-        .list(UnixMillis(0), "facts")
+        .scan(UnixMillis(0), Namespace::map("facts"), "", None)
         .count()
 }
 

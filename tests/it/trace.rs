@@ -6,13 +6,13 @@ use std::sync::{Arc, LazyLock, Mutex};
 
 use bytes::Bytes;
 use interbot::protocol::commands::{CallTarget, CommandScope, HandlerResult, Principal};
-use interbot::protocol::data::{MergePolicy, Quota};
+
 use interbot::protocol::ledger::{Ask, Vote};
 use interbot::trace::{self, TraceEvent, TraceKind, Tracer, UnixMillis};
 use interbot::util::token_bucket::Rate;
 use interbot::{
     Action, CallRequest, ChannelBinding, CommandEvent, CommandName, CommunityId, Config, Event,
-    Identity, Instant, LinkId, Namespaces, Node, Output, StorageItem,
+    Identity, Instant, LinkId, Namespace, Node, Output, Quota, StorageItem,
 };
 
 use crate::membership::{VotingNetwork, rules};
@@ -289,10 +289,7 @@ fn membership() -> Vec<TraceEvent> {
 /// stores, and one then writes a value.
 fn data_sync() -> Vec<TraceEvent> {
     let (config, identities) = config();
-    let namespaces = Namespaces::default()
-        .declare("notes", MergePolicy::PerAuthor, Quota::default())
-        .expect("the name is valid");
-    let config = config.with_namespaces(namespaces);
+    let config = config.with_data(Quota::default());
     let mut pair = Pair::new(&config, &identities);
     let (at, bob) = (Instant::from_millis, pair.nodes[1].id());
     pair.nodes[0]
@@ -305,7 +302,7 @@ fn data_sync() -> Vec<TraceEvent> {
         }
         if step == 400 {
             pair.nodes[0]
-                .put(now, "notes", "secret", SECRET, None)
+                .put(now, Namespace::per_author("notes"), "secret", SECRET, None)
                 .expect("the bot is a member");
         }
         pair.round(10 * step);

@@ -1,11 +1,13 @@
 //! What the bots share, and what an owner may type about it.
 
 use interbot::protocol::data::replica::SyncState;
-use interbot::protocol::data::store::{ResolvedValue, StoreEvent, ValueSource};
-use interbot::protocol::data::{MergePolicy, SignedEntry, Value as Said, ValueHash};
+use interbot::protocol::data::store::{
+    Change, ChangeCause, ResolvedValue, StoreEvent, ValueSource,
+};
+use interbot::protocol::data::{Namespace, SignedEntry, Value as Said, ValueHash};
 use interbot::{BotId, DataEvent, Instant, Node};
-pub(crate) use interbot_host::usual_namespaces as namespaces;
-use interbot_host::{Hint, wall_clock};
+
+use interbot_host::{BANS, Hint, list_values, read_value, wall_clock};
 use serde_json::{Value, json};
 
 use crate::run::{Fields, TerminalApp, name, say};
@@ -22,30 +24,17 @@ pub(crate) const HELP: [&str; 7] = [
     "data: how much there is, and whether this bot has everything",
 ];
 
-/// Whose word holds in a namespace.
-pub(crate) fn rule(namespace: &str) -> Result<MergePolicy, String> {
-    let all = namespaces();
-    let found = all
-        .iter()
-        .find(|(known, ..)| *known == namespace)
-        .map(|(_, rule, _)| rule);
-    let names = || {
-        all.iter()
-            .map(|(known, ..)| known)
-            .collect::<Vec<_>>()
-            .join(", ")
-    };
-    found.ok_or_else(|| {
-        format!(
-            "there is no namespace `{namespace}`; there are: {}",
-            names()
-        )
-    })
+/// The name of the namespace in which each bot has its own keys.
+pub(crate) const OWN: &str = "own";
+
+/// Returns the namespace that `name` stands for, or a message for the owner if it is invalid.
+pub(crate) fn namespace(name: &str) -> Result<Namespace, String> {
+    interbot_host::namespace(name).map_err(|error| error.to_string())
 }
 
 /// Where something stands.
 struct KeyPlace<'a> {
-    namespace: &'a str,
+    namespace: Namespace,
     key: &'a str,
     /// Whose key it is, where each bot has its own.
     owner: Option<BotId>,
@@ -54,8 +43,9 @@ struct KeyPlace<'a> {
 impl<'a> KeyPlace<'a> {
     fn read(node: &Node, text: &'a str) -> Result<Self, String> {
         let wrong = || format!("`{text}` is no place: write own/KEY, all/KEY or bans/KEY");
-        let (namespace, key) = text.split_once('/').ok_or_else(wrong)?;
-        if rule(namespace).map_err(|_| wrong())? != MergePolicy::PerAuthor {
+        let (name, key) = text.split_once('/').ok_or_else(wrong)?;
+        let namespace = namespace(name).map_err(|_| wrong())?;
+        if name != OWN {
             return Ok(Self {
                 namespace,
                 key,
@@ -101,7 +91,7 @@ fn find_author(node: &Node, text: &str) -> Result<BotId, String> {
     let listed = node
         .data()
         .into_iter()
-        .flat_map(|data| data.list(wall_clock(), "own"));
+        .flat_map(|data| list_values(data, wall_clock(), Namespace::per_author(OWN)));
     let mut found: Vec<BotId> = listed
         .filter_map(|(owner, ..)| owner)
         .filter(|owner| owner.to_string().starts_with(text))
@@ -174,7 +164,7 @@ fn delete(app: &mut TerminalApp, node: &mut Node, now: Instant, place: &str) -> 
 fn get(app: &mut TerminalApp, node: &mut Node, now: Instant, place: &str) -> Result<(), String> {
     let at = KeyPlace::read(node, place)?;
     let data = node.data().ok_or("this bot shares no data")?;
-    let found = data.get(wall_clock(), at.namespace, at.owner.as_ref(), at.key);
+    let found = read_value(data, wall_clock(), at.namespace, at.owner.as_ref(), at.key);
     let Some(reading) = found else {
         return Err(format!(
             "there is nothing at {place}; `why {place}` says more"
@@ -195,21 +185,15 @@ fn get(app: &mut TerminalApp, node: &mut Node, now: Instant, place: &str) -> Res
 
 fn list(node: &Node, only: &str) -> Result<(), String> {
     let data = node.data().ok_or("this bot shares no data")?;
-    let declared = namespaces();
-    let wanted: Vec<&str> = declared
-        .iter()
-        .map(|(known, ..)| known)
-        .filter(|known| only.is_empty() || only == *known)
-        .collect();
-    if wanted.is_empty() {
-        return Err(format!(
-            "there is no `{only}`: write `list own`, `list all`, `list bans` or `list`"
-        ));
-    }
+    let wanted = if only.is_empty() {
+        vec!["all", BANS, OWN]
+    } else {
+        vec![only]
+    };
     let mut count = 0;
-    for namespace in wanted {
-        for (owner, key, reading) in data.list(wall_clock(), namespace) {
-            let place = place(namespace, key, owner.as_ref());
+    for name in wanted {
+        for (owner, key, reading) in list_values(data, wall_clock(), namespace(name)?) {
+            let place = place(name, key, owner.as_ref());
             say(
                 "value",
                 &[&[("place", json!(place))][..], &about(&reading)].concat(),
@@ -227,14 +211,13 @@ fn why(node: &Node, place: &str) -> Result<(), String> {
     let Some(why) = data.provenance(wall_clock(), at.namespace, at.owner.as_ref(), at.key) else {
         return Err(format!("nobody said anything about {place}"));
     };
-    let rule = match why.merge_policy {
-        MergePolicy::PerAuthor => "each bot writes its own".to_string(),
-        MergePolicy::LastWriterWins => "the newest word holds".to_string(),
-        MergePolicy::Threshold(least) => format!("a value holds once {least} members say it"),
+    let effective = read_value(data, wall_clock(), at.namespace, at.owner.as_ref(), at.key);
+    let (rule, is_deleted) = match at.namespace.name() {
+        OWN => ("each bot writes its own", false),
+        BANS => ("a value holds once 2 voters say it", false),
+        _ => ("the newest word holds", effective.is_none()),
     };
-    let is_deleted = why.effective.is_none() && why.merge_policy == MergePolicy::LastWriterWins;
-    let holds = why
-        .effective
+    let holds = effective
         .as_ref()
         .map_or(Value::Null, |reading| text(&reading.value));
     say(
@@ -271,7 +254,7 @@ pub(crate) fn status(node: &mut Node) -> Result<Fields, String> {
     fields.push(("root", json!(words::hex(&status.root.0[..8]))));
     fields.push(("missing_values", json!(status.missing_blobs)));
     // They had nothing to show that this bot could take: a wrong clock, other members or
-    // namespaces, or a lie.
+    // another quota, or a lie.
     fields.push(("others_differ", json!(status.mismatches)));
     Ok(fields)
 }
@@ -279,7 +262,16 @@ pub(crate) fn status(node: &mut Node) -> Result<Fields, String> {
 /// Tells what happened to the data.
 pub(crate) fn tell(app: &mut TerminalApp, event: &DataEvent) {
     match event {
-        DataEvent::Store(StoreEvent::Changed(header)) => say("changed", &word(header)),
+        DataEvent::Store(StoreEvent::Changed(change)) => match change.cause {
+            ChangeCause::LocalWrite | ChangeCause::Override => {}
+            _ => say("changed", &change_fields(change)),
+        },
+        DataEvent::Store(StoreEvent::VotersChanged) => {}
+        DataEvent::QuotaMismatch { peer, .. } => {
+            let says =
+                "its data quota differs from this bot's: configure the same quota on all bots";
+            say("data_note", &[("peer", name(*peer)), ("says", json!(says))]);
+        }
         DataEvent::Store(event) => say("data_note", &note(event)),
         DataEvent::State(to) => say("data_state", &state(to)),
         DataEvent::Progress { done, expected } => {
@@ -325,13 +317,26 @@ fn place(namespace: &str, key: &str, owner: Option<&BotId>) -> String {
     }
 }
 
+/// Returns the output fields that describe the new value of a key.
+fn change_fields(change: &Change) -> Fields {
+    let namespace = change.namespace.name();
+    let owner = (namespace == OWN).then_some(&change.author);
+    [
+        ("place", json!(place(namespace, &change.key, owner))),
+        ("by", name(change.author)),
+        ("written", json!(words::utc(change.written_at))),
+        ("value", change.value.as_ref().map_or(Value::Null, text)),
+    ]
+    .into()
+}
+
 /// What somebody signed.
 fn word(header: &SignedEntry) -> Fields {
     let author = header.author();
-    let owner = (header.namespace() == "own").then_some(&author);
+    let owner = (header.namespace().name() == OWN).then_some(&author);
     let mut fields: Fields = [(
         "place",
-        json!(place(header.namespace(), header.key(), owner)),
+        json!(place(header.namespace().name(), header.key(), owner)),
     )]
     .into();
     fields.push(("by", name(author)));
@@ -350,7 +355,7 @@ fn about(reading: &ResolvedValue) -> Fields {
             ]
             .into();
         }
-        ValueSource::Members(count) => json!(format!("{count} members")),
+        ValueSource::Voters(count) => json!(format!("{count} voters")),
         ValueSource::LocalOverride => json!("this bot's owner"),
         _ => Value::Null,
     };
@@ -372,14 +377,14 @@ fn bytes(value: &[u8]) -> Value {
 fn note(event: &StoreEvent) -> Fields {
     let (header, says) = match event {
         StoreEvent::Released(header) => (header, "its time has come: it holds now".to_string()),
-        StoreEvent::Expired(header) => (header, "its time is over".to_string()),
+
         StoreEvent::Deferred(header) => (
             header,
             "it is of a time to come, and waits: some clock is wrong".to_string(),
         ),
         StoreEvent::Purged { author, entries } => {
             let says = format!(
-                "what {} wrote after it had left does not count: {entries} entries",
+                "{entries} entries of {} no longer count, because of its removal or a lower quota",
                 author.short()
             );
             return [("says", json!(says))].into();

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use interbot::MergePolicy;
 use interbot::protocol::data::{
     MAX_INLINE_LEN, MAX_KEY_LEN, MAX_VALUE_LEN, Value as Said, is_valid_key,
 };
-use interbot_host::{Community, CommunityError, Hint, USUAL_QUOTA, wall_clock};
+use interbot::{MergeKind, Namespace, Quota};
+use interbot_host::{Community, CommunityError, Hint, wall_clock};
 use serde_json::Value;
 
 use crate::{CliError, data};
@@ -40,7 +40,7 @@ pub(crate) struct ImportArgs {
     /// Where to take links meanwhile, as with `run`; without it the bot only dials others.
     #[arg(long, value_name = "ADDR")]
     listen: Option<String>,
-    /// Where they go: a namespace that all bots of the community share.
+    /// Where they go: the name of a namespace.
     #[arg(long, default_value = "all")]
     namespace: String,
 }
@@ -48,18 +48,18 @@ pub(crate) struct ImportArgs {
 /// Writes what is not there yet.
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
-    let rule = data::rule(&args.namespace).map_err(CliError::Input)?;
+    let namespace = data::namespace(&args.namespace).map_err(CliError::Input)?;
     crate::files::check_begun(&args.folder)?;
     // All of it, so that a mistake in the middle is found before anything is written.
     let entries = read(&args.file)?;
-    let (count, most) = (entries.len(), USUAL_QUOTA.entries);
+    let (count, most) = (entries.len(), Quota::default().max_entries);
     if count > most as usize {
         let what = format!(
             "{count} entries are more than the {most} keys that each bot may have: import a part with each of several bots"
         );
         return Err(CliError::Input(format!("{what}; nothing was written")));
     }
-    let mut builder = Community::open(args.folder).share_usual().stop_on_signals();
+    let mut builder = Community::open(args.folder).stop_on_signals();
     if let Some(listen) = args.listen {
         builder = builder.listen(listen);
     }
@@ -68,7 +68,7 @@ pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
         Instant::now(),
         entries.values().any(|value| value.len() > MAX_INLINE_LEN),
     );
-    let written = write(&village, &args.namespace, rule, entries).await;
+    let written = write(&village, namespace, entries).await;
     let is_shared = matches!(
         tokio::time::timeout(SHARE, village.synchronised()).await,
         Ok(Ok(()))
@@ -168,24 +168,23 @@ fn parse(text: &str) -> Result<Entries, String> {
 /// How many entries were written, and how many were there already.
 async fn write(
     village: &Community,
-    namespace: &str,
-    rule: MergePolicy,
+    namespace: Namespace,
     entries: Entries,
 ) -> Result<(usize, usize), String> {
     let (all, mut new, mut said) = (entries.len(), 0, Instant::now());
     let mut entries = entries.into_iter();
     let mut done = 0;
     // Elsewhere it is what this bot says that counts.
-    let owner = (rule != MergePolicy::LastWriterWins).then(|| village.id());
+    let owner = (namespace.kind() != MergeKind::LastWriterWins).then(|| village.id());
     while done < all {
         let batch: Vec<_> = entries.by_ref().take(BATCH).collect();
         done += batch.len();
-        let name = namespace.to_string();
+
         let missing = village.with(move |node, _| {
             let is_there = |(key, value): &(String, Vec<u8>)| {
                 let found = node
                     .data()
-                    .and_then(|data| data.get(wall_clock(), &name, owner.as_ref(), key));
+                    .and_then(|data| data.get(wall_clock(), namespace, owner.as_ref(), key));
                 found.is_some_and(|reading| Some(reading.value) == Said::from_bytes(value))
             };
             batch
@@ -194,20 +193,19 @@ async fn write(
                 .collect::<Vec<_>>()
         });
         let missing = missing.await.map_err(|error| error.to_string())?;
-        let written =
-            village
-                .put_many(namespace, missing, |_| {})
-                .await
-                .map_err(|error| match error {
-                    CommunityError::PutMany { kept, key, why } => {
-                        format!(
-                            "`{key}` is not taken: {}; {} new entries are kept",
-                            why.with_hint(),
-                            new + kept
-                        )
-                    }
-                    error => error.to_string(),
-                });
+        let written = village
+            .put_many(namespace.name(), missing, |_| {})
+            .await
+            .map_err(|error| match error {
+                CommunityError::PutMany { kept, key, why } => {
+                    format!(
+                        "`{key}` is not taken: {}; {} new entries are kept",
+                        why.with_hint(),
+                        new + kept
+                    )
+                }
+                error => error.to_string(),
+            });
         new += written?;
         if said.elapsed() >= PACE {
             said = Instant::now();

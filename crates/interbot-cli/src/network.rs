@@ -105,7 +105,12 @@ pub(crate) fn members(node: &Node) -> (Vec<(BotId, Fields)>, usize) {
 pub(crate) fn name_of(node: &Node, member: &BotId) -> Option<String> {
     match node
         .data()?
-        .get(wall_clock(), "own", Some(member), "name")?
+        .get(
+            wall_clock(),
+            interbot::Namespace::per_author("own"),
+            Some(member),
+            "name",
+        )?
         .value
     {
         Said::Inline(name) => Some(words::visible(&String::from_utf8_lossy(&name))),

@@ -154,9 +154,7 @@ pub(crate) fn join(args: JoinArgs) -> Result<(), CliError> {
 
 /// The bot on the library's ready host, which finds its neighbours by itself.
 fn community(bot: &BotArgs, listens: &ListenArgs) -> CommunityBuilder {
-    let mut builder = Community::open(bot.own_folder())
-        .share_usual()
-        .stop_on_signals();
+    let mut builder = Community::open(bot.own_folder()).stop_on_signals();
     if let Some(listen) = listens.listen {
         builder = builder.listen(listen.to_string());
     }
@@ -478,7 +476,7 @@ fn configure(
         }
     };
     let config = config
-        .with_namespaces(data::namespaces())
+        .with_data(interbot::Quota::default())
         .with_info(&network::card(None));
     Ok((config.expect("a short card"), records))
 }

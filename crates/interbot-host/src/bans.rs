@@ -1,8 +1,7 @@
 //! Bans that members share.
 //!
 //! In the namespace [`BANS`] the key is the mask, and all who want the ban say the same value: so
-//! it holds once as many members say it as the namespace's
-//! [`MergePolicy`](interbot::protocol::data::MergePolicy) asks for, whatever their reasons. Each
+//! it holds once two voters say it, whatever their reasons. Each
 //! member's reason stands beside it, under a key of its own.
 
 use std::collections::BTreeSet;
@@ -16,12 +15,17 @@ use super::community::{Community, CommunityError};
 use super::events::CommunityEvent;
 use super::requests::OpenRequests;
 use interbot::BotId;
+use interbot::Namespace;
 use interbot::UnixMillis;
+use interbot::data::SignedEntry;
 use interbot::node::Node;
-use interbot::protocol::data::MergePolicy;
 
 /// The namespace with the bans of a community.
 pub const BANS: &str = "bans";
+/// The id of the namespace [`BANS`].
+pub(super) const BAN_LIST: Namespace = Namespace::per_author(BANS);
+/// Number of voters that must ask for a ban before it takes effect.
+pub(super) const BAN_THRESHOLD: u32 = 2;
 /// How long a ban is to last where its owner says nothing.
 pub const BAN_DAYS: u32 = 90;
 /// What members agree on.
@@ -202,18 +206,19 @@ impl BanWatch {
         is_news: bool,
     ) -> Option<CommunityEvent> {
         let mask = canonical(key)?;
-        let holds =
-            node.data()?.get(at, BANS, None, key).is_some() && self.spared_by(&mask).is_none();
+        let holds = node
+            .data()?
+            .endorsed(at, BAN_LIST, key, BAN_THRESHOLD)
+            .is_some()
+            && self.spared_by(&mask).is_none();
         if holds {
             self.told
                 .insert(mask.clone())
                 .then_some(CommunityEvent::Banned { mask, is_news })
         } else {
             // Where it holds for all others, it is not over.
-            let holds_there = node
-                .data()?
-                .provenance(at, BANS, None, key)
-                .is_some_and(|why| why.replicated.is_some());
+            let holds_there = count_endorsements(node.data()?.endorsements(at, BAN_LIST, key))
+                >= BAN_THRESHOLD as usize;
             self.told.remove(&mask).then_some(CommunityEvent::BanOver {
                 mask,
                 is_news: is_news && !holds_there,
@@ -228,8 +233,8 @@ impl BanWatch {
         };
         let mut keys: BTreeSet<String> = self.told.iter().map(ToString::to_string).collect();
         keys.extend(
-            data.list(wall_clock(), BANS)
-                .map(|(_, key, _)| key.to_owned()),
+            data.scan_endorsed(wall_clock(), BAN_LIST, "", None, BAN_THRESHOLD)
+                .map(|(key, _)| key.to_owned()),
         );
         let changes = keys
             .iter()
@@ -294,10 +299,10 @@ impl Community {
             if let Some(owner) = requests.bans.spared_by(&wanted).cloned() {
                 return Err(BanError::Owner(wanted, owner).into());
             }
-            node.put(now, BANS, &wanted.reason_key(), reason, Some(end))?;
-            node.put(now, BANS, &wanted.0, BANNED, Some(end))?;
+            node.put(now, BAN_LIST, &wanted.reason_key(), reason, Some(end))?;
+            node.put(now, BAN_LIST, &wanted.0, BANNED, Some(end))?;
             // What was taken back before is wanted again.
-            node.clear_override(now, BANS, None, &wanted.0);
+            node.clear_override(now, BAN_LIST, None, &wanted.0);
             Ok::<_, CommunityError>(())
         };
         self.0.orders.ask_and_write(say).await?;
@@ -314,11 +319,11 @@ impl Community {
             let ban = read(node, &requests.bans, unwanted.clone())
                 .ok_or(BanError::NotBanned(unwanted))?;
             if ban.said_by.iter().any(|voice| voice.bot != node.id()) {
-                node.set_override(now, BANS, None, &ban.mask.0, None)?;
+                node.set_override(now, BAN_LIST, None, &ban.mask.0, None)?;
             }
             if ban.said_by.iter().any(|voice| voice.bot == node.id()) {
-                node.delete(now, BANS, &ban.mask.0)?;
-                node.delete(now, BANS, &ban.mask.reason_key())?;
+                node.delete(now, BAN_LIST, &ban.mask.0)?;
+                node.delete(now, BAN_LIST, &ban.mask.reason_key())?;
             }
             Ok::<_, CommunityError>(())
         };
@@ -344,13 +349,13 @@ impl Community {
 
     async fn bans_under(&self, only: Option<HostMask>) -> Result<Vec<SharedBan>, CommunityError> {
         let found = self.0.orders.ask(move |node, _, requests, reply| {
-            let masks: Vec<HostMask> = match only {
-                Some(mask) => vec![mask],
+            let masks: BTreeSet<HostMask> = match only {
+                Some(mask) => [mask].into(),
                 None => node
                     .data()
                     .into_iter()
-                    .flat_map(|data| data.keys(BANS))
-                    .filter_map(canonical)
+                    .flat_map(|data| data.scan(wall_clock(), BAN_LIST, "", None))
+                    .filter_map(|item| canonical(item.key))
                     .collect(),
             };
             let found: Vec<SharedBan> = masks
@@ -390,10 +395,22 @@ impl Community {
     }
 }
 
+/// Returns the greatest number of these entries that have the same value.
+fn count_endorsements<'a>(entries: impl Iterator<Item = &'a SignedEntry>) -> usize {
+    let mut values: Vec<_> = entries.map(SignedEntry::value).collect();
+    values.sort_unstable();
+    values
+        .chunk_by(|a, b| a == b)
+        .map(<[_]>::len)
+        .max()
+        .unwrap_or(0)
+}
+
 /// A ban with all who say it now, without their reasons.
 fn read(node: &Node, watch: &BanWatch, mask: HostMask) -> Option<SharedBan> {
     let (now, members) = (wall_clock(), node.heads().members());
-    let why = node.data()?.provenance(now, BANS, None, &mask.0)?;
+    let data = node.data()?;
+    let why = data.provenance(now, BAN_LIST, None, &mask.0)?;
     let said = why.entries.iter().filter(|header| {
         let is_over = header.value().is_none() || header.expiry().is_some_and(|end| end <= now);
         !is_over && members.contains(&header.author())
@@ -405,17 +422,17 @@ fn read(node: &Node, watch: &BanWatch, mask: HostMask) -> Option<SharedBan> {
         .map(|header| header.expiry().unwrap_or(UnixMillis(u64::MAX)))
         .collect();
     ends.sort_unstable_by(|a, b| b.cmp(a));
-    let least = if let MergePolicy::Threshold(least) = why.merge_policy {
-        least as usize
-    } else {
-        1
-    };
-    let holds = why.replicated.is_some();
+    let least = BAN_THRESHOLD as usize;
+    let endorsements = count_endorsements(data.endorsements(now, BAN_LIST, &mask.0));
+    let holds = endorsements >= least;
+    let is_overridden = data
+        .endorsed(now, BAN_LIST, &mask.0, BAN_THRESHOLD)
+        .is_none();
     Some(SharedBan {
         // With fewer than that it does not hold any more.
         until: *ends.get(least.saturating_sub(1)).or(ends.last())?,
-        lacks: least.saturating_sub(said.len()),
-        ignored_here: holds && (why.effective.is_none() || watch.spared_by(&mask).is_some()),
+        lacks: least.saturating_sub(endorsements),
+        ignored_here: holds && (is_overridden || watch.spared_by(&mask).is_some()),
         said_by: said
             .iter()
             .map(|header| BanVoice {

@@ -10,7 +10,7 @@
 //! use interbot_host::blocking::Community;
 //!
 //! # let folder = std::env::temp_dir().join(format!("interbot-doc-{}", std::process::id()));
-//! let village = Community::open(&folder).share("facts").found().start_blocking()?;
+//! let village = Community::open(&folder).found().start_blocking()?;
 //! village.put("facts", "tea", "hot")?;
 //! assert_eq!(village.text("facts", "tea")?.as_deref(), Some("hot"));
 //!

@@ -12,7 +12,6 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use zeroize::Zeroizing;
 
-use super::bans::BANS;
 use super::clock::{HostClock, wall_clock};
 use super::community::Community;
 use super::driver::Host;
@@ -27,7 +26,7 @@ use super::tls::Tls;
 use super::{blocking, has_aes, random_seed};
 use interbot::crypto::RustCrypto;
 use interbot::node::{Config, Node, RestoreError, StorageItem};
-use interbot::protocol::data::{MergePolicy, NamespaceError, Namespaces, Quota};
+use interbot::protocol::data::Quota;
 use interbot::protocol::heads::{BotInfo, BotInfoError};
 use interbot::protocol::join::{Invitation, InvitationError, InvitationExpired};
 use interbot::protocol::ledger::{Founding, Genesis, Journal, Preset, Rules, RulesError};
@@ -104,9 +103,6 @@ pub enum StartError {
     /// The rules cannot be.
     #[error(transparent)]
     Rules(#[from] RulesError),
-    /// A namespace cannot be.
-    #[error(transparent)]
-    Namespace(#[from] NamespaceError),
     /// The address does not fit this bot's card.
     #[error(transparent)]
     Card(#[from] BotInfoError),
@@ -144,31 +140,13 @@ enum Home {
 
 type Configure = Box<dyn FnOnce(Config) -> Config + Send>;
 
-/// What each bot may write in one of the usual namespaces: lists that somebody pastes fit, and a
-/// hundred such bots are no burden to a disk.
-pub const USUAL_QUOTA: Quota = Quota::new(10_000, 16 * 1024 * 1024, 100_000);
-
-/// The namespaces of communities whose bots have nothing special: `all`, where the newest word
-/// holds, `own`, where each bot has keys of its own, and [`bans`](BANS), where a value holds once
-/// two members say it.
-///
-/// # Panics
-/// Never: the names are good.
-#[must_use]
-pub fn usual_namespaces() -> Namespaces {
-    let all = Namespaces::default().declare("own", MergePolicy::PerAuthor, USUAL_QUOTA);
-    let all = all.and_then(|all| all.declare("all", MergePolicy::LastWriterWins, USUAL_QUOTA));
-    all.and_then(|all| all.declare(BANS, MergePolicy::Threshold(2), USUAL_QUOTA))
-        .expect("three good names")
-}
-
 /// A bot that is about to start; made by [`Community::open`].
 #[must_use = "nothing happens before it is started"]
 pub struct CommunityBuilder {
     home: Home,
     listen: Option<String>,
     address: Option<String>,
-    shared: Vec<(String, MergePolicy, Quota)>,
+
     beginning: FirstRun,
     known: Vec<(BotId, String)>,
     relocation: Option<Relocation>,
@@ -202,7 +180,7 @@ impl CommunityBuilder {
             home,
             listen: None,
             address: None,
-            shared: Vec::new(),
+
             beginning: FirstRun::Nothing,
             known: Vec::new(),
             relocation: None,
@@ -225,36 +203,6 @@ impl CommunityBuilder {
     pub fn address(mut self, address: impl Into<String>) -> Self {
         self.address = Some(address.into());
         self
-    }
-
-    /// Shares a namespace in which all write and the newest word holds. All bots of a community
-    /// share the same namespaces.
-    pub fn share(self, namespace: impl Into<String>) -> Self {
-        self.share_by(namespace, MergePolicy::LastWriterWins, Quota::default())
-    }
-
-    /// The same with another rule on whose word holds, and on how much a member may write: a
-    /// [`Quota`] with more `entries` is for a large import. All bots of a community declare the
-    /// same.
-    pub fn share_by(
-        mut self,
-        namespace: impl Into<String>,
-        rule: MergePolicy,
-        quota: Quota,
-    ) -> Self {
-        self.shared.push((namespace.into(), rule, quota));
-        self
-    }
-
-    /// Shares the [namespaces that the program `interbot` has](usual_namespaces), too: bots in all
-    /// languages fit into one community then, and [`ChatCommands`](super::ChatCommands) find what
-    /// they need.
-    pub fn share_usual(self) -> Self {
-        usual_namespaces()
-            .iter()
-            .fold(self, |builder, (name, rule, quota)| {
-                builder.share_by(name, rule, quota)
-            })
     }
 
     /// Founds a community unless the folder knows one.
@@ -415,15 +363,7 @@ impl CommunityBuilder {
             .clone()
             .or_else(|| Some(own_address(listens_at?)?.to_string()));
         let (mut config, invitation) = self.begin(&notes, kept.is_empty(), &identity)?;
-        for (name, rule, quota) in &self.shared {
-            config.namespaces = Some(
-                config
-                    .namespaces
-                    .take()
-                    .unwrap_or_default()
-                    .declare(name, *rule, *quota)?,
-            );
-        }
+        config = config.with_data(Quota::default());
         if listener.is_none() {
             config.capabilities = Capabilities::CLIENT_ONLY;
         }

@@ -31,9 +31,9 @@ use interbot::protocol::commands::{
     CallError, CallRequest, CallStatus, CallTarget, CommandName, CommandScope, HandlerResult,
     InvalidCommandName, Principal, ShortText,
 };
-use interbot::protocol::data::Value;
 use interbot::protocol::data::replica::SyncState;
 use interbot::protocol::data::store::WriteError;
+use interbot::protocol::data::{InvalidNamespace, Value};
 use interbot::protocol::heads::BotInfoError;
 use interbot::protocol::join::{Invitation, InviteWishError, JoinState};
 use interbot::protocol::ledger::{Ask, Explanation, Ledger, StatementId, Vote, WishError};
@@ -83,6 +83,9 @@ pub enum CommunityError {
     /// A value is not taken.
     #[error("{}", .0.with_hint())]
     Put(#[from] WriteError),
+    /// The name of a namespace is invalid.
+    #[error(transparent)]
+    Namespace(#[from] InvalidNamespace),
     /// One of many values is not taken; those before it are kept.
     #[error("`{key}` is not taken: {}; the {kept} entries before it are kept", .why.with_hint())]
     PutMany {
@@ -463,10 +466,10 @@ impl Community {
         key: &str,
         value: impl Into<Bytes>,
     ) -> Result<(), CommunityError> {
-        let (namespace, key, value) = (namespace.to_owned(), key.to_owned(), value.into());
+        let (namespace, key, value) = (super::namespace(namespace)?, key.to_owned(), value.into());
         self.0
             .orders
-            .ask_and_write(move |node, now, _| node.put(now, &namespace, &key, value, None))
+            .ask_and_write(move |node, now, _| node.put(now, namespace, &key, value, None))
             .await
     }
 
@@ -507,10 +510,10 @@ impl Community {
     /// # Errors
     /// [`CommunityError::Put`].
     pub async fn delete(&self, namespace: &str, key: &str) -> Result<(), CommunityError> {
-        let (namespace, key) = (namespace.to_owned(), key.to_owned());
+        let (namespace, key) = (super::namespace(namespace)?, key.to_owned());
         self.0
             .orders
-            .ask_and_write(move |node, now, _| node.delete(now, &namespace, &key))
+            .ask_and_write(move |node, now, _| node.delete(now, namespace, &key))
             .await
     }
 
@@ -543,7 +546,7 @@ impl Community {
     }
 
     /// The same where each member has keys of its own
-    /// ([`MergePolicy::PerAuthor`](interbot::protocol::data::MergePolicy::PerAuthor)).
+    /// (see [`namespace`](super::namespace)).
     ///
     /// # Errors
     /// [`CommunityError::NoValue`].
@@ -562,12 +565,12 @@ impl Community {
         namespace: &str,
         key: &str,
     ) -> Result<Option<Bytes>, CommunityError> {
-        let (namespace, key) = (namespace.to_owned(), key.to_owned());
+        let (namespace, key) = (super::namespace(namespace)?, key.to_owned());
         let found = self.0.orders.ask(move |node, now, requests, reply| {
             let (fetched, value) = oneshot::channel();
-            let found = node
-                .data()
-                .and_then(|data| data.get(wall_clock(), &namespace, owner.as_ref(), &key));
+            let found = node.data().and_then(|data| {
+                super::read_value(data, wall_clock(), namespace, owner.as_ref(), &key)
+            });
             let is_there = match found.map(|reading| reading.value) {
                 None => false,
                 Some(Value::Inline(value)) => fetched.send(Some(value)).is_ok(),

@@ -25,16 +25,14 @@ pub trait Hint: Display {
 impl Hint for WriteError {
     fn hint(&self) -> Option<&'static str> {
         Some(match self {
-            Self::UnknownNamespace => "declare it on every bot",
             Self::ValueTooLarge => "split it across several keys",
             Self::ClockBehind => "check this computer's clock",
             Self::EntryQuotaExceeded(_) | Self::ByteQuotaExceeded(_) => {
-                "delete some keys, or raise the quota on every bot"
+                "delete some keys, or raise the community's quota"
             }
-            Self::TombstoneQuotaExceeded(_) => {
-                "deleted keys count for a few days, so wait, or raise the quota on every bot"
+            Self::GarbageLimitExceeded => {
+                "try again once all members have been online, or raise the community's quota"
             }
-            Self::WriteRateExceeded(_) => "try again later, or raise the quota on every bot",
             _ => return None,
         })
     }

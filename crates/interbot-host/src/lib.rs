@@ -13,7 +13,6 @@
 //! let invitation = std::env::args().nth(1);
 //! let bot = Community::open("state")
 //!     .listen("0.0.0.0:7700")
-//!     .share_usual()
 //!     .found_or_join(invitation)
 //!     .start()
 //!     .await?;
@@ -67,6 +66,7 @@ mod format;
 mod hint;
 mod listener;
 mod merge;
+mod namespaces;
 mod orders;
 mod question;
 mod record_file;
@@ -82,7 +82,7 @@ mod writer;
 
 pub use address::{AddressError, check_address};
 pub use bans::{BAN_DAYS, BANS, BanError, BanVoice, HostMask, SharedBan};
-pub use builder::{CommunityBuilder, StartError, USUAL_QUOTA, usual_namespaces};
+pub use builder::{CommunityBuilder, StartError};
 pub use chat::{ChatCommands, ChatLine, ChatReply, question_number};
 pub use clock::{HostClock, wall_clock};
 pub use community::{Community, CommunityError, HandlerError};
@@ -92,6 +92,7 @@ pub use events::{CommunityEvent, Removal};
 pub use format::{format_duration, format_duration_briefly, format_time};
 pub use hint::Hint;
 pub use merge::Merge;
+pub use namespaces::{list_values, namespace, read_value};
 pub use question::PendingQuestion;
 pub use record_file::{RecordFile, RecordFileError, create_private};
 pub use relocation::{Relocation, RelocationError};
@@ -102,7 +103,7 @@ pub use tls::{ByteStream, Tls};
 pub use writer::ValueWriter;
 
 // What a program says to its community, and shares.
-pub use interbot::protocol::data::{LocalPolicy, MergePolicy, Quota};
+pub use interbot::protocol::data::Quota;
 pub use interbot::protocol::ledger::{Ask, Preset, Vote};
 
 /// Has the node tell `tracing` all that it does, if anybody has subscribed by now. A [`Community`]

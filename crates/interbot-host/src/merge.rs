@@ -12,7 +12,7 @@ use super::clock::wall_clock;
 use interbot::BotId;
 use interbot::UnixMillis;
 use interbot::node::Node;
-use interbot::protocol::data::SignedEntry;
+use interbot::protocol::data::store::Change;
 use interbot::protocol::ledger::Presence;
 
 /// Between bots that reach each other nothing takes as long, also on slow machines.
@@ -57,16 +57,15 @@ impl LateNews {
     }
 
     /// Looks at what another member wrote, and says whether it comes late.
-    pub(super) fn look(&mut self, node: &Node, header: &SignedEntry) -> bool {
-        let author = header.author();
+    pub(super) fn look(&mut self, node: &Node, change: &Change) -> bool {
+        let author = change.author;
         let ahead = if let Presence::There { ahead_secs } = node.presence(&author) {
             ahead_secs
         } else {
             0
         };
-        let written = header
-            .version()
-            .time()
+        let written = change
+            .written_at
             .0
             .saturating_add_signed(ahead.saturating_mul(-1_000));
         let (age, is_old) = (
@@ -75,12 +74,12 @@ impl LateNews {
         );
         if !is_old
             && age >= LATE
-            && header.value().is_some()
-            && [FACTS, BANS].contains(&header.namespace())
+            && change.value.is_some()
+            && [FACTS, BANS].contains(&change.namespace.name())
         {
             self.merge.from.insert(author);
             self.merge.age = self.merge.age.max(age);
-            self.merge.facts += usize::from(header.namespace() == FACTS);
+            self.merge.facts += usize::from(change.namespace.name() == FACTS);
             self.last = Some(Instant::now());
         }
         is_old || age >= LATE

@@ -124,12 +124,12 @@ impl Community {
         let mut values = self.luggage().clone();
         // Who comes back has its records.
         for namespace in namespaces.iter().filter(|_| here != there) {
-            let name = (*namespace).to_owned();
+            let name = super::namespace(namespace)?;
             let keys = self.with(move |node, _| {
                 let said = node
                     .data()
                     .into_iter()
-                    .flat_map(|data| data.list(wall_clock(), &name));
+                    .flat_map(|data| super::list_values(data, wall_clock(), name));
                 let own = said.filter(
                     |(_, _, reading)| matches!(reading.source, ValueSource::Member(who, _) if who == node.id()),
                 );

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::bans::{BANS, BanWatch};
+use super::bans::{BAN_LIST, BanWatch};
 use super::clock::wall_clock;
 use super::community::CommunityError;
 use super::driver::{Durability, Then};
@@ -24,7 +24,7 @@ use interbot::protocol::commands::{
     CallError, CallId, CallRequest, CallStatus, CallTarget, CommandEvent, CommandName,
     HandlerResult, Invocation, InvocationId, MAX_CALLS, MAX_PAYLOAD, ShortText,
 };
-use interbot::protocol::data::store::StoreEvent;
+use interbot::protocol::data::store::{ChangeCause, StoreEvent};
 use interbot::protocol::data::{DataEvent, ValueHash};
 use interbot::protocol::heads::HeadEvent;
 use interbot::protocol::join::JoinState;
@@ -429,34 +429,36 @@ impl OpenRequests {
 
     fn on_data(&mut self, node: &Node, event: DataEvent) {
         match event {
-            DataEvent::Store(event) => {
+            DataEvent::Store(StoreEvent::Changed(change)) => {
                 let is_late =
-                    matches!(&event, StoreEvent::Changed(header) if self.late.look(node, header));
-                match &event {
-                    StoreEvent::Changed(header)
-                    | StoreEvent::Released(header)
-                    | StoreEvent::Expired(header)
-                        if header.namespace() == BANS =>
-                    {
-                        // The node's clock may be a little ahead.
-                        let at = header
-                            .expiry()
-                            .filter(|_| matches!(event, StoreEvent::Expired(_)));
-                        self.look_at_ban(
-                            node,
-                            at.unwrap_or_default().max(wall_clock()),
-                            header.key(),
-                            !is_late,
-                        );
-                    }
-                    StoreEvent::Purged { .. } => self.look_at_bans(node),
-                    _ => {}
+                    change.cause == ChangeCause::RemoteWrite && self.late.look(node, &change);
+                if change.namespace == BAN_LIST {
+                    // The node's clock may be a little ahead, so read as of the expiry.
+                    let entry = node.data().and_then(|data| {
+                        data.provenance(wall_clock(), BAN_LIST, Some(&change.author), &change.key)
+                    });
+                    let expiry = entry
+                        .and_then(|entry| entry.entries.first()?.expiry())
+                        .filter(|_| change.cause == ChangeCause::Expiry);
+                    self.look_at_ban(
+                        node,
+                        expiry.unwrap_or_default().max(wall_clock()),
+                        &change.key,
+                        !is_late,
+                    );
                 }
-                if let StoreEvent::Changed(header) = event {
-                    let (namespace, key) =
-                        (header.namespace().to_string(), header.key().to_string());
+                if matches!(change.cause, ChangeCause::RemoteWrite | ChangeCause::Policy) {
+                    let (namespace, key) = (change.namespace.name().to_owned(), change.key);
                     self.events.push(CommunityEvent::Changed { namespace, key });
                 }
+            }
+            DataEvent::Store(StoreEvent::VotersChanged) => self.look_at_bans(node),
+            DataEvent::QuotaMismatch { peer, .. } => {
+                let text = format!(
+                    "{} has a different data quota than this bot. Configure the same quota on all bots, or their data may differ.",
+                    peer.short()
+                );
+                self.events.push(CommunityEvent::Warning(text));
             }
             DataEvent::Blob { hash, value } => {
                 for (_, reply) in self.values.extract_if(.., |(wanted, _)| *wanted == hash) {

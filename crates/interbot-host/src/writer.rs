@@ -90,13 +90,16 @@ impl ValueWriter {
     }
 
     async fn write(&mut self) -> Result<(), CommunityError> {
-        let (batch, namespace) = (core::mem::take(&mut self.batch), self.namespace.clone());
+        let (batch, namespace) = (
+            core::mem::take(&mut self.batch),
+            super::namespace(&self.namespace)?,
+        );
         self.bytes = 0;
         let (written, is_written) = oneshot::channel();
         let put = self.orders.ask(move |node, now, requests, reply| {
             let mut count = 0;
             let refused = batch.into_iter().find_map(|(key, value)| {
-                let why = node.put(now, &namespace, &key, value, None).err();
+                let why = node.put(now, namespace, &key, value, None).err();
                 count += usize::from(why.is_none());
                 Some((key, why?))
             });

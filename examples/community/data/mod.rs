@@ -19,8 +19,8 @@ use interbot::protocol::data::replica::DataStatus;
 use interbot::protocol::data::{DataMessage, Root, Value};
 use interbot::protocol::link::{HandshakeConfig, PeerParams};
 use interbot::{
-    BotId, CloseReason, CommunityId, Config, DataEvent, Event, Instant, MergePolicy, Namespaces,
-    Node, Quota, StoreEvent, SyncState,
+    BotId, CloseReason, CommunityId, Config, DataEvent, Event, Instant, Namespace, Node, Quota,
+    StoreEvent, SyncState,
 };
 use interbot_host::{self as host, Tls};
 
@@ -43,7 +43,7 @@ const MISSED_WRITES: u32 = 10;
 const PARTITION_WRITES: u32 = 300;
 
 const COMMUNITY_NAME: &str = "example data";
-const NAMESPACE: &str = "things";
+const NAMESPACE: Namespace = Namespace::map("things");
 
 /// Runs the data sync demo with a key-value store of `entries` entries.
 ///
@@ -327,16 +327,13 @@ impl Scenario {
 
     /// Starts or restarts a demo bot, and has it connect to the bot `parent`, if one is given.
     fn start(&mut self, bot: Character, parent: Option<Character>) -> Result {
-        let quota = Quota::new(2_000_000, 1 << 30, u32::MAX);
-        let namespaces =
-            Namespaces::default().declare(NAMESPACE, MergePolicy::LastWriterWins, quota)?;
         let members: Vec<BotId> = Character::ALL.map(|bot| self.harness.id(bot)).into();
         let config = Config::new(
             CommunityId::from_name(COMMUNITY_NAME),
             members,
             host::wall_clock(),
         )
-        .with_namespaces(namespaces);
+        .with_data(Quota::new(2_000_000, 1 << 30));
         let dial = parent.map(|parent| {
             (
                 self.harness.id(parent),
@@ -490,10 +487,10 @@ impl Scenario {
             let probe = async || {
                 Ok(self.harness.last_event(*bot, |event| match event {
                     Event::Data(event) => match &**event {
-                        DataEvent::Store(StoreEvent::Changed(entry))
-                            if entry.key() == key(index) =>
+                        DataEvent::Store(StoreEvent::Changed(change))
+                            if change.key == key(index) =>
                         {
-                            matches!(entry.value(), Some(Value::Inline(value)) if value == text)
+                            matches!(&change.value, Some(Value::Inline(value)) if value == text)
                                 .then_some(())
                         }
                         _ => None,

@@ -22,7 +22,6 @@ async fn main() -> Outcome<()> {
     let (invitation, started) = (std::env::args().nth(1), Instant::now());
     let village = Community::open("state")
         .listen(listen)
-        .share_usual()
         .found_or_join(invitation)
         .start()
         .await?;

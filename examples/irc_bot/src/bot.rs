@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use interbot_host::{
-    BANS, ChatCommands, ChatLine, Community, CommunityBuilder, CommunityError, CommunityEvent,
-    HostMask, LocalPolicy, Relocation, SpeakingTurn,
+    ChatCommands, ChatLine, Community, CommunityBuilder, CommunityError, CommunityEvent, HostMask,
+    Relocation, SpeakingTurn,
 };
 use irc::client::prelude::{ChannelExt, ChannelMode, Command, Message, Mode as IrcMode, Response};
 use tokio::sync::mpsc;
@@ -55,7 +55,6 @@ struct Bot {
 fn builder(settings: &Settings) -> CommunityBuilder {
     let builder = Community::open(&settings.folder)
         .listen(&settings.listen)
-        .share_usual()
         .found()
         .stop_on_signals();
     settings
@@ -132,11 +131,6 @@ impl Bot {
                 error => Err(error),
             })?;
         self.village.set_owners(self.owners.clone()).await?;
-        if self.settings.bans == BanMode::Ignore {
-            self.village
-                .with(|node, now| node.set_local_policy(now, BANS, LocalPolicy::Ignore))
-                .await?;
-        }
         for channel in &self.channels {
             self.village.on_duty(&duty(channel)).await?;
         }
@@ -171,6 +165,8 @@ impl Bot {
         }
         match event {
             // All members know it, so that one of them says it in a channel.
+            CommunityEvent::Banned { .. } | CommunityEvent::BanOver { .. }
+                if self.settings.bans == BanMode::Ignore => {}
             CommunityEvent::Banned { .. }
             | CommunityEvent::BanOver { .. }
             | CommunityEvent::Merged(_) => {

@@ -9,25 +9,20 @@ use crate::node::start::StartContext;
 use crate::node::{Config, Input, Node};
 use crate::protocol::data::replica::DataStatus;
 use crate::protocol::data::store::WriteError;
-use crate::protocol::data::{EntryStore, LocalPolicy, Replica, ValueHash};
+use crate::protocol::data::{DataPolicy, EntryStore, Namespace, Replica, ValueHash};
 use crate::time::{Instant, Now, UnixMillis};
 
 /// Creates the local replica of the shared key-value data and restores it from storage. Returns
 /// `None` if shared data is disabled.
 pub(super) fn init(config: &mut Config, start: &mut StartContext<'_>) -> Option<Box<Replica>> {
-    let (namespaces, community) = (config.namespaces.take()?, config.community);
+    let (quota, community) = (config.data?, config.community);
     let (seed, items) = (start.seed("data"), start.stored.take(b"data/"));
     let crypto = start.crypto.other.clone();
-    let (data, corrupted) = Replica::restore(
-        crypto,
-        start.identity,
-        community,
-        namespaces,
-        seed,
-        start.now,
-        items,
-    );
+    let (mut data, corrupted) =
+        Replica::restore(crypto, start.identity, community, seed, start.now, items);
     start.corrupted_keys.extend(corrupted);
+    // The members follow in `Node::propagate_members`.
+    data.set_policy(start.now, DataPolicy::fixed([], quota));
     Some(Box::new(data))
 }
 
@@ -35,74 +30,106 @@ impl Node {
     /// Writes `value` under `key` in a namespace of the replicated key-value store.
     ///
     /// The key is 1 to 128 bytes of text, and the value at most 65,024 bytes. The namespace's
-    /// [`MergePolicy`](crate::MergePolicy) decides how the write combines with those of other
+    /// [`MergeKind`](crate::MergeKind) decides how the write combines with those of other
     /// members. If `expiry` is set, the entry disappears at that wall clock time.
     ///
     /// The write is visible in [`Node::data`] immediately, and is replicated once it is durable.
     ///
     /// # Errors
     ///
-    /// Returns an error if the namespace is not declared, the key or value is invalid, this bot is
+    /// Returns an error if the namespace holds counters, the key or value is invalid, this bot is
     /// not a member, or a quota would be exceeded. [`WriteError`] lists all cases.
     ///
     /// # Examples
     ///
     /// ```
     /// # use interbot::{CommunityId, Config, Identity, Instant, Node, UnixMillis};
-    /// use interbot::{MergePolicy, Namespaces, Quota};
+    /// use interbot::{Namespace, Quota};
     /// # let identity = Identity::from_seed([1; 32]);
     /// # let (now, wall_clock) = (Instant::ZERO, UnixMillis(1_700_000_000_000));
     /// # let config = Config::new(CommunityId::from_name("example"), [identity.id()], wall_clock);
     ///
-    /// let policy = MergePolicy::LastWriterWins;
-    /// let namespaces = Namespaces::default().declare("facts", policy, Quota::default())?;
-    /// let mut node = Node::new(config.with_namespaces(namespaces), &identity, [2; 32], now);
+    /// const FACTS: Namespace = Namespace::map("facts");
+    /// let mut node = Node::new(config.with_data(Quota::default()), &identity, [2; 32], now);
     ///
-    /// node.put(now, "facts", "motd", "Welcome!", None)?;
+    /// node.put(now, FACTS, "motd", "Welcome!", None)?;
     /// let data = node.data().expect("shared data is enabled");
-    /// assert!(data.get(wall_clock, "facts", None, "motd").is_some());
+    /// assert!(data.get(wall_clock, FACTS, None, "motd").is_some());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn put(
         &mut self,
         now: Instant,
-        namespace: &str,
+        namespace: Namespace,
         key: &str,
         value: impl Into<Bytes>,
         expiry: Option<UnixMillis>,
     ) -> Result<(), WriteError> {
         let value = value.into();
         let now = self.begin_input(now, |_| {
-            Input::Put(namespace.into(), key.into(), value.clone(), expiry)
+            Input::Put(namespace, key.into(), value.clone(), expiry)
         });
         let result = self.with_replica(now, |replica, now| {
             replica.put(now, namespace, key, value, expiry)
         });
-        self.finish_input(now, result.unwrap_or(Err(WriteError::UnknownNamespace)))
+        self.finish_input(now, result.unwrap_or(Err(WriteError::Disabled)))
     }
 
     /// Deletes `key` from a namespace of the shared data, by replicating a tombstone.
     ///
+    /// The deleted value stays in the [history](EntryStore::history) for 30 days.
+    ///
     /// # Errors
     ///
-    /// Returns an error if the namespace is not declared, there is no value under the key, or this
+    /// Returns an error if the namespace holds counters, there is no value under the key, or this
     /// bot may not write. [`WriteError`] lists all cases.
-    pub fn delete(&mut self, now: Instant, namespace: &str, key: &str) -> Result<(), WriteError> {
-        let now = self.begin_input(now, |_| Input::Delete(namespace.into(), key.into()));
+    pub fn delete(
+        &mut self,
+        now: Instant,
+        namespace: Namespace,
+        key: &str,
+    ) -> Result<(), WriteError> {
+        let now = self.begin_input(now, |_| Input::Delete(namespace, key.into()));
         let result = self.with_replica(now, |replica, now| replica.delete(now, namespace, key));
-        self.finish_input(now, result.unwrap_or(Err(WriteError::UnknownNamespace)))
+        self.finish_input(now, result.unwrap_or(Err(WriteError::Disabled)))
     }
 
-    /// Sets how this bot treats updates to one namespace of the replicated store: it applies them,
-    /// only reports them, or ignores them.
+    /// Adds `amount`, which may be negative, to the counter `key`. Counters start at 0.
     ///
-    /// The policy is local: it is neither replicated nor persisted.
-    pub fn set_local_policy(&mut self, now: Instant, namespace: &str, policy: LocalPolicy) {
-        let now = self.begin_input(now, |_| Input::SetLocalPolicy(namespace.into(), policy));
-        self.with_replica(now, |replica, now| {
-            replica.set_local_policy(now, namespace, policy)
+    /// Concurrent increments by different members all count. An increment that has reached another
+    /// member is kept even if this bot is later restored from an older backup.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if `namespace` does not hold counters, the total would overflow, the key is
+    /// invalid, or this bot may not write. [`WriteError`] lists all cases.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use interbot::{CommunityId, Config, Identity, Instant, Namespace, Node, Quota, UnixMillis};
+    /// # let identity = Identity::from_seed([1; 32]);
+    /// # let (now, wall_clock) = (Instant::ZERO, UnixMillis(1_700_000_000_000));
+    /// # let config = Config::new(CommunityId::from_name("example"), [identity.id()], wall_clock);
+    /// # let mut node = Node::new(config.with_data(Quota::default()), &identity, [2; 32], now);
+    /// const KARMA: Namespace = Namespace::counter("karma");
+    /// node.increment(now, KARMA, "alice", 3)?;
+    /// node.increment(now, KARMA, "alice", -1)?;
+    /// assert_eq!(node.data().map(|data| data.counter(KARMA, "alice")), Some(2));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn increment(
+        &mut self,
+        now: Instant,
+        namespace: Namespace,
+        key: &str,
+        amount: i64,
+    ) -> Result<(), WriteError> {
+        let now = self.begin_input(now, |_| Input::Increment(namespace, key.into(), amount));
+        let result = self.with_replica(now, |replica, now| {
+            replica.increment(now, namespace, key, amount)
         });
-        self.settle(now);
+        self.finish_input(now, result.unwrap_or(Err(WriteError::Disabled)))
     }
 
     /// Returns the number of blobs (large values) that this bot wrote in the last 30 s and that no
@@ -156,22 +183,22 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Returns an error if the namespace is not declared, or if the key or value is invalid.
+    /// Returns an error if the namespace holds counters, or if the key or value is invalid.
     pub fn set_override(
         &mut self,
         now: Instant,
-        namespace: &str,
+        namespace: Namespace,
         author: Option<BotId>,
         key: &str,
         value: Option<Bytes>,
     ) -> Result<(), WriteError> {
         let now = self.begin_input(now, |_| {
-            Input::SetOverride(namespace.into(), author, key.into(), value.clone())
+            Input::SetOverride(namespace, author, key.into(), value.clone())
         });
         let result = self.with_replica(now, |replica, now| {
             replica.set_override(now, namespace, author.as_ref(), key, value)
         });
-        self.finish_input(now, result.unwrap_or(Err(WriteError::UnknownNamespace)))
+        self.finish_input(now, result.unwrap_or(Err(WriteError::Disabled)))
     }
 
     /// Removes the override that [`Node::set_override`] set, so that the replicated value applies
@@ -179,13 +206,11 @@ impl Node {
     pub fn clear_override(
         &mut self,
         now: Instant,
-        namespace: &str,
+        namespace: Namespace,
         author: Option<BotId>,
         key: &str,
     ) {
-        let now = self.begin_input(now, |_| {
-            Input::ClearOverride(namespace.into(), author, key.into())
-        });
+        let now = self.begin_input(now, |_| Input::ClearOverride(namespace, author, key.into()));
         self.with_replica(now, |replica, now| {
             replica.clear_override(now, namespace, author.as_ref(), key)
         });

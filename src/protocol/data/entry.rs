@@ -7,14 +7,13 @@ use core::fmt;
 use bytes::Bytes;
 
 use super::ids::{EntryHash, EntryVersion, TreeKey, ValueHash};
+use super::namespace::{MergeKind, Namespace};
 use crate::crypto::{CryptoProvider, Signer, sha256};
 use crate::identity::{BotId, CommunityId};
 use crate::ids::serde_as_encoded;
 use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
-/// Maximum length of a namespace name, in bytes.
-const MAX_NAMESPACE_LEN: usize = 32;
 /// Maximum length of a key in the replicated key-value store, in bytes.
 pub const MAX_KEY_LEN: usize = 128;
 /// Maximum length in bytes of a value that is stored inline in its signed entry (1 KiB).
@@ -26,8 +25,8 @@ pub const MAX_INLINE_LEN: usize = 1024;
 pub const MAX_VALUE_LEN: usize = 64 * 1024 - 512;
 
 /// Total length in bytes of the fixed-size fields of an encoded key-value entry: `flags`, `author`,
-/// `version`, `since` and `expiry`.
-const FIXED_FIELDS_LEN: usize = 1 + 32 + 8 + 8 + 8;
+/// `version`, `since`, `expiry` and the merge kind.
+const FIXED_FIELDS_LEN: usize = 1 + 32 + 8 + 8 + 8 + 1;
 const SIGNATURE_LEN: usize = 64;
 
 const FLAG_BLOB: u8 = 0;
@@ -36,6 +35,7 @@ const FLAG_INLINE: u8 = 2;
 
 /// The value of an entry: either the bytes themselves, or a reference to a blob.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Value {
     /// A value of at most 1,024 bytes, stored inside the signed entry.
     Inline(Bytes),
@@ -104,6 +104,44 @@ pub(super) struct BlobRef {
     pub(super) length: u32,
 }
 
+/// The value of a counter entry: what its author added to the counter during one run (E-13).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct CounterShard {
+    /// A random number that identifies the run, or 0 for the sum of earlier shards (the *base*).
+    pub(super) id: u64,
+    pub(super) total: i64,
+}
+
+impl CounterShard {
+    /// Decodes a shard, or returns `None` if `bytes` is not 16 bytes long.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (id, total) = bytes.split_first_chunk()?;
+        Some(Self {
+            id: u64::from_be_bytes(*id),
+            total: i64::from_be_bytes(total.try_into().ok()?),
+        })
+    }
+
+    pub(super) fn to_value(self) -> Value {
+        Value::Inline(
+            [self.id.to_be_bytes(), self.total.to_be_bytes()]
+                .concat()
+                .into(),
+        )
+    }
+}
+
+/// Returns the [size](SignedEntry::size) of an entry with these fields. `value` is `None` for a
+/// tombstone.
+pub(super) fn entry_size(namespace: Namespace, key: &str, value: Option<&Value>) -> u64 {
+    let value = match value {
+        Some(Value::Inline(bytes)) => 2 + bytes.len(),
+        Some(Value::Blob { length, .. }) => 4 + 32 + *length as usize,
+        None => 0,
+    };
+    (FIXED_FIELDS_LEN + 2 + namespace.name_bytes().len() + key.len() + value + SIGNATURE_LEN) as u64
+}
+
 /// The fields of a key-value write before its author signs it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UnsignedEntry<'a> {
@@ -113,7 +151,7 @@ pub(crate) struct UnsignedEntry<'a> {
     /// the key-value entry to keep it from being garbage-collected (E-8).
     pub(crate) since: EntryVersion,
     pub(crate) expiry: Option<UnixMillis>,
-    pub(crate) namespace: &'a str,
+    pub(crate) namespace: Namespace,
     pub(crate) key: &'a str,
     /// The value to write under the key, or `None` for a deletion (tombstone).
     pub(crate) value: Option<&'a Value>,
@@ -133,10 +171,10 @@ impl UnsignedEntry<'_> {
         out.extend(self.version.0.to_be_bytes());
         out.extend(self.since.0.to_be_bytes());
         out.extend(self.expiry.map_or(0, |expiry| expiry.0).to_be_bytes());
-        for name in [self.namespace, self.key] {
-            out.push(u8::try_from(name.len()).expect("namespace and key lengths were validated"));
-            out.extend(name.as_bytes());
-        }
+        out.extend(self.namespace.header());
+        out.extend(self.namespace.name_bytes());
+        out.push(u8::try_from(self.key.len()).expect("key length was validated"));
+        out.extend(self.key.as_bytes());
         match self.value {
             Some(Value::Inline(bytes)) => {
                 out.extend(u16::try_from(bytes.len()).unwrap_or(u16::MAX).to_be_bytes());
@@ -159,7 +197,7 @@ const ENTRY_DOMAIN: &[u8] = b"interbot entry 1\0";
 
 /// One write or deletion of a key, signed by its author.
 ///
-/// The entry is held in its canonical encoding of 125 to 1,309 bytes (rule E-1 of the
+/// The entry is held in its canonical encoding of 126 to 1,310 bytes (rule E-1 of the
 /// [specification](crate::manual::data)). Decoding does not check the signature; use
 /// [`verify`](Self::verify) for that.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -199,13 +237,16 @@ impl SignedEntry {
         r.bytes(32)?;
         let (version, since) = (r.u64()?, r.u64()?);
         let expiry = r.u64()?;
-        let namespace_length = r.u8()?;
-        let namespace = r.bytes(namespace_length.into())?;
+        let (kind, name_length) = (r.u8()?, r.u8()?);
+        let namespace = Namespace::decode(kind, r.bytes(name_length.into())?).ok_or(DecodeError)?;
         let key_length = r.u8()?;
         let key = r.bytes(key_length.into())?;
-        let is_valid = since <= version
-            && is_valid_namespace(namespace)
-            && core::str::from_utf8(key).is_ok_and(is_valid_key);
+        let is_valid = since <= version && core::str::from_utf8(key).is_ok_and(is_valid_key);
+        // E-13.1: a counter entry holds one shard, and never expires.
+        let is_counter = namespace.kind() == MergeKind::Counter;
+        if is_counter && (flags != FLAG_INLINE || expiry != 0) {
+            return Err(DecodeError);
+        }
         match flags {
             FLAG_BLOB => {
                 let length = r.u32()? as usize;
@@ -216,8 +257,9 @@ impl SignedEntry {
             }
             FLAG_INLINE => {
                 let length = r.u16()?.into();
-                r.bytes(length)?;
-                if length > MAX_INLINE_LEN {
+                let value = r.bytes(length)?;
+                if length > MAX_INLINE_LEN || (is_counter && CounterShard::decode(value).is_none())
+                {
                     return Err(DecodeError);
                 }
             }
@@ -269,26 +311,26 @@ impl SignedEntry {
         (millis > 0).then_some(UnixMillis(millis))
     }
 
-    /// Returns the name of the entry's namespace.
+    /// Returns the entry's namespace.
     #[must_use]
-    pub fn namespace(&self) -> &str {
-        validated_str(self.namespace_and_key().0)
+    pub fn namespace(&self) -> Namespace {
+        let namespace = Namespace::decode(self.0[FIXED_FIELDS_LEN - 1], self.namespace_and_key().0);
+        namespace.expect("entry format was validated when decoding")
     }
 
     /// Returns the entry's key within its namespace.
     #[must_use]
     pub fn key(&self) -> &str {
-        validated_str(self.namespace_and_key().1)
+        core::str::from_utf8(self.namespace_and_key().1).expect("UTF-8 was validated when decoding")
     }
 
     /// Returns the entry's value, or `None` if the entry is a tombstone.
     #[must_use]
     pub fn value(&self) -> Option<Value> {
-        let (namespace, key) = self.namespace_and_key();
-        let rest = &self.0[FIXED_FIELDS_LEN + 2 + namespace.len() + key.len()..];
         match self.0[0] {
             FLAG_BLOB => {
-                let (length, hash) = rest
+                let (length, hash) = self
+                    .value_field()
                     .split_first_chunk()
                     .expect("entry format was validated when decoding");
                 let hash = *hash
@@ -299,10 +341,7 @@ impl SignedEntry {
                     hash: ValueHash(hash),
                 })
             }
-            FLAG_INLINE => Some(Value::Inline(Bytes::copy_from_slice(
-                &rest[2..rest.len() - SIGNATURE_LEN],
-            ))),
-            _ => None,
+            _ => Some(Value::Inline(Bytes::copy_from_slice(self.inline_value()?))),
         }
     }
 
@@ -347,9 +386,8 @@ impl SignedEntry {
         Self(Bytes::copy_from_slice(&self.0))
     }
 
-    /// Returns the entry's namespace and key as raw bytes, which sort in the same order as the
-    /// strings but need no UTF-8 validation.
-    pub(super) fn namespace_and_key(&self) -> (&[u8], &[u8]) {
+    /// Returns the entry's namespace name and key as raw bytes.
+    fn namespace_and_key(&self) -> (&[u8], &[u8]) {
         let length_prefixed = |offset: usize| &self.0[offset + 1..][..self.0[offset].into()];
         let namespace = length_prefixed(FIXED_FIELDS_LEN);
         (
@@ -358,10 +396,34 @@ impl SignedEntry {
         )
     }
 
-    /// Returns the length in bytes of the entry's value, whether inline or stored separately, or 0
-    /// for a tombstone.
-    pub(super) fn value_length(&self) -> u64 {
-        self.value().map_or(0, |value| value.length() as u64)
+    /// Returns the bytes between the key and the signature.
+    fn value_field(&self) -> &[u8] {
+        let (namespace, key) = self.namespace_and_key();
+        &self.unsigned()[FIXED_FIELDS_LEN + 2 + namespace.len() + key.len()..]
+    }
+
+    /// Returns the entry's value if it is inline, and otherwise `None`.
+    pub(super) fn inline_value(&self) -> Option<&[u8]> {
+        (self.0[0] == FLAG_INLINE).then(|| &self.value_field()[2..])
+    }
+
+    /// Returns the shard that a counter entry holds, or `None` for any other entry.
+    pub(super) fn counter_shard(&self) -> Option<CounterShard> {
+        if self.0[FIXED_FIELDS_LEN - 1] != MergeKind::Counter as u8 {
+            return None;
+        }
+        CounterShard::decode(self.inline_value()?)
+    }
+
+    /// Returns the number of bytes that the entry counts towards its author's quota: the lengths of
+    /// its encoding and of its blob, if any (E-4).
+    pub(super) fn size(&self) -> u64 {
+        self.0.len() as u64 + self.blob().map_or(0, |blob| u64::from(blob.length))
+    }
+
+    /// Returns `true` if this entry differs from `old` only in its version and signature (E-8).
+    pub(super) fn is_renewal_of(&self, old: &Self) -> bool {
+        self.0[..33] == old.0[..33] && self.unsigned()[41..] == old.unsigned()[41..]
     }
 
     /// Returns `true` if the entry is a tombstone, which marks its key as deleted.
@@ -394,15 +456,11 @@ impl SignedEntry {
     }
 }
 
-fn validated_str(name: &[u8]) -> &str {
-    core::str::from_utf8(name).expect("UTF-8 was validated when decoding")
-}
-
 impl fmt::Debug for SignedEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{}/{:?}/{} {:?} {:?}",
+            "{:?}/{:?}/{} {:?} {:?}",
             self.namespace(),
             self.author(),
             self.key(),
@@ -410,12 +468,6 @@ impl fmt::Debug for SignedEntry {
             self.value()
         )
     }
-}
-
-/// Returns `true` if `name` consists of 1 to 32 lower-case ASCII letters, digits and `-`.
-pub(super) fn is_valid_namespace(name: &[u8]) -> bool {
-    let is_valid = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || *byte == b'-';
-    (1..=MAX_NAMESPACE_LEN).contains(&name.len()) && name.iter().all(is_valid)
 }
 
 /// Returns `true` if `key` is 1 to [`MAX_KEY_LEN`] bytes long and has no control characters.
@@ -441,20 +493,37 @@ impl TreeKeyHasher {
         ))
     }
 
-    /// Returns the Merkle tree key of `author`'s entry for `key` in `namespace`.
+    /// Returns the Merkle tree key of `author`'s entry for `key` in `namespace`. For a counter,
+    /// this is the key of the author's base.
     #[must_use]
-    pub fn tree_key(&self, namespace: &str, author: &BotId, key: &str) -> TreeKey {
+    pub fn tree_key(&self, namespace: Namespace, author: &BotId, key: &str) -> TreeKey {
+        self.shard_key(namespace, author, key, 0)
+    }
+
+    /// Returns the Merkle tree key of `author`'s entry for `key`. `shard` selects the shard of a
+    /// counter, and is ignored in other namespaces.
+    pub(super) fn shard_key(
+        &self,
+        namespace: Namespace,
+        author: &BotId,
+        key: &str,
+        shard: u64,
+    ) -> TreeKey {
         let mut hash = blake3::Hasher::new_keyed(&self.0);
-        hash.update(&[u8::try_from(namespace.len()).unwrap_or(u8::MAX)])
-            .update(namespace.as_bytes());
-        hash.update(author.as_bytes()).update(key.as_bytes());
-        TreeKey(*hash.finalize().as_bytes())
+        hash.update(&namespace.header())
+            .update(namespace.name_bytes())
+            .update(author.as_bytes());
+        if namespace.kind() == MergeKind::Counter {
+            hash.update(&shard.to_be_bytes());
+        }
+        TreeKey(*hash.update(key.as_bytes()).finalize().as_bytes())
     }
 
     /// Returns the key under which a signed entry is stored in the Merkle tree.
     #[must_use]
     pub fn tree_key_of(&self, signed: &SignedEntry) -> TreeKey {
-        self.tree_key(signed.namespace(), &signed.author(), signed.key())
+        let shard = signed.counter_shard().map_or(0, |shard| shard.id);
+        self.shard_key(signed.namespace(), &signed.author(), signed.key(), shard)
     }
 }
 

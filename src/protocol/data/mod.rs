@@ -2,14 +2,15 @@
 //!
 //! The store is a state-based CRDT (Shapiro et al., 2011): a map of last-writer-wins registers, one
 //! for each namespace, author and key. Every entry is signed by its author and timestamped with a
-//! hybrid logical clock (Kulkarni et al., 2014). A namespace's [`MergePolicy`] determines how reads
+//! hybrid logical clock (Kulkarni et al., 2014). A namespace's [`MergeKind`] determines how reads
 //! combine the registers of different authors.
 //!
 //! The layers, from the bottom up:
 //!
 //! - [`tree`]: a Merkle trie of entries. Equal roots mean equal contents.
 //! - [`sync`]: set reconciliation between two trees with invertible Bloom lookup tables.
-//! - `store`: the signed entries of one bot, with validation, quotas and garbage collection.
+//! - `store`: the signed entries of one bot, with validation, quotas, history and garbage
+//!   collection.
 //! - `replica`: the state machine that pushes entries and schedules sync sessions.
 //!
 //! [`tree`] and [`sync`] know nothing about signatures or communities, and can be used alone. The
@@ -19,6 +20,7 @@ mod clock;
 mod entry;
 mod ids;
 mod namespace;
+mod policy;
 pub mod replica;
 pub mod store;
 pub mod sync;
@@ -29,9 +31,8 @@ pub use entry::{
     MAX_INLINE_LEN, MAX_KEY_LEN, MAX_VALUE_LEN, SignedEntry, TreeKeyHasher, Value, is_valid_key,
 };
 pub use ids::{EntryHash, EntryVersion, TreeKey, ValueHash};
-pub use namespace::{
-    AuthorStatus, LocalPolicy, Members, MergePolicy, NamespaceError, Namespaces, Quota,
-};
+pub use namespace::{InvalidNamespace, MergeKind, Namespace};
+pub use policy::{DataPolicy, Quota};
 pub use replica::{DataAction, DataEvent, DataMessage, Replica};
 pub use store::EntryStore;
 pub use tree::{Insertion, Prefix, Root, Tree, TreeChange, TreeEntry};

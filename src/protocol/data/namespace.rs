@@ -1,325 +1,181 @@
-//! Namespace declarations (merge policies and quotas), and the set of authorised authors.
+//! Namespace ids. Each consists of a name and of the way in which concurrent writes merge.
 
-use alloc::collections::BTreeMap;
-use alloc::string::String;
-use alloc::vec::Vec;
+use core::fmt;
 
-use super::entry::is_valid_namespace;
-use crate::identity::BotId;
-use crate::time::UnixMillis;
+/// Maximum length of a namespace name, in bytes.
+const MAX_NAME_LEN: usize = 32;
 
-/// How a read of the replicated key-value store combines the values that different members wrote
-/// under the same key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How the writes of different members to the same key combine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub enum MergePolicy {
-    /// A merge policy under which each member has its own value for each key, so a read must
-    /// specify whose value it wants.
-    PerAuthor,
+#[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
+#[non_exhaustive]
+pub enum MergeKind {
     /// The most recent write or deletion by any member wins. Ties go to the greater author id.
-    LastWriterWins,
-    /// A merge policy under which a value takes effect once at least this many current members have
-    /// written that same value under the key.
-    ///
-    /// If several values qualify, the one with the most authors wins, and then the one with the
-    /// smallest hash.
-    Threshold(u32),
+    LastWriterWins = 0,
+    /// Each member has its own value for each key.
+    PerAuthor = 1,
+    /// Each key holds the sum of all members' increments (a PN-counter).
+    Counter = 2,
 }
 
-/// Limits on what each member may write in one namespace (rule E-4 of the
-/// [specification](crate::manual::data)).
-///
-/// A bot enforces the quota on its own writes. It accepts up to twice as much from other members,
-/// which leaves room for tombstones and for differences in accounting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[non_exhaustive]
-pub struct Quota {
-    /// Maximum number of keys for which one member may have a value in the namespace. Defaults to
-    /// 10,000.
-    pub entries: u32,
-    /// Maximum total length of one member's values in the namespace, in bytes. Defaults to 10 MiB.
-    pub bytes: u64,
-    /// Maximum number of writes per hour by one member in the namespace. Defaults to 10,000.
-    pub writes_per_hour: u32,
-}
-
-impl Quota {
-    /// Creates a quota of `entries` keys, `bytes` bytes of values and `writes_per_hour` writes.
-    #[must_use]
-    pub const fn new(entries: u32, bytes: u64, writes_per_hour: u32) -> Self {
-        Self {
-            entries,
-            bytes,
-            writes_per_hour,
-        }
-    }
-}
-
-impl Default for Quota {
-    /// Returns a quota of 10,000 keys, 10 MiB and 10,000 writes per hour.
-    ///
-    /// That is enough to import a long-running bot's database at once. A member that reaches twice
-    /// the entry limit costs every other member about 7 MB of memory.
-    fn default() -> Self {
-        Self {
-            entries: 10_000,
-            bytes: 10 * 1024 * 1024,
-            writes_per_hour: 10_000,
-        }
-    }
-}
-
-/// How the local bot reacts to changes in a namespace of the shared data. The policy is not
-/// replicated and does not affect the Merkle root.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub enum LocalPolicy {
-    /// Emits change events for the namespace, and advises the application to enforce its values
-    /// (for example, to apply a shared ban) without asking the owner.
-    #[default]
-    Apply,
-    /// Emit change events for the namespace, but leave it to the bot's owner to act on the values.
-    Notify,
-    /// Replicate the namespace's entries for other members, but emit no change events.
-    Ignore,
-}
-
-/// Error returned by [`Namespaces::declare`].
+/// The name of a namespace is not 1 to 32 lower-case ASCII letters, digits and `-`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid namespace name: expected 1 to 32 lower-case letters, digits or `-`")]
 #[non_exhaustive]
-pub enum NamespaceError {
-    /// The namespace name is not 1 to 32 lower-case ASCII letters, digits and `-`.
-    #[error("invalid namespace name: expected 1 to 32 lower-case letters, digits or `-`")]
-    InvalidName,
-    /// The namespace name is already declared, or is the reserved name `floor`.
-    #[error("namespace is already declared or reserved")]
-    AlreadyDeclared,
-    /// The limit of 200 namespaces has been reached.
-    #[error("limit of 200 namespaces reached")]
-    TooMany,
-}
+pub struct InvalidNamespace;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct NamespaceConfig {
-    pub(super) name: String,
-    pub(super) merge_policy: MergePolicy,
-    pub(super) quota: Quota,
-    pub(super) local_policy: LocalPolicy,
-}
-
-/// Index of a namespace in [`Namespaces`], which is sorted by name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct NamespaceId(pub(super) u8);
-
-/// The namespaces that a community replicates, each with a [`MergePolicy`] and a [`Quota`].
+/// Identifies a group of keys in the shared data, by a name and a [`MergeKind`].
 ///
-/// All members must declare the same namespaces. A bot drops entries in namespaces that it has not
-/// declared, so its root would never match the others'. The default is an empty set.
+/// Namespaces are not declared: one exists as soon as a member writes to it, and every member
+/// replicates it. Authors sign the merge kind with each entry, so bots cannot disagree about it.
+/// Two namespaces with the same name and different kinds are unrelated.
 ///
 /// # Examples
 ///
 /// ```
-/// use interbot::{MergePolicy, Namespaces, Quota};
+/// use interbot::{MergeKind, Namespace};
 ///
-/// let namespaces = Namespaces::default()
-///     .declare("facts", MergePolicy::LastWriterWins, Quota::default())?
-///     .declare("bans", MergePolicy::Threshold(2), Quota::new(1_000, 64 * 1024, 100))?;
-/// assert_eq!(namespaces.iter().count(), 2);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// const FACTS: Namespace = Namespace::map("facts");
+/// assert_eq!(Namespace::new(MergeKind::LastWriterWins, "facts"), Ok(FACTS));
+/// assert_ne!(Namespace::per_author("facts"), FACTS);
+/// assert!(Namespace::new(MergeKind::Counter, "Not Valid").is_err());
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(
-    feature = "serde",
-    serde(
-        try_from = "Vec<(String, MergePolicy, Quota)>",
-        into = "Vec<(String, MergePolicy, Quota)>"
-    )
-)]
-pub struct Namespaces(Vec<NamespaceConfig>);
-
-/// Reserved namespace for garbage collection markers. In it, an author declares for each other
-/// namespace a version up to which that author's entries are void.
-pub(super) const FLOOR_NAMESPACE: &str = "floor";
-
-/// Maximum number of declared namespaces. A [`NamespaceId`] must fit in one byte.
-const MAX_NAMESPACES: usize = 200;
-
-impl Default for Namespaces {
-    fn default() -> Self {
-        let quota = Quota {
-            entries: MAX_NAMESPACES as u32,
-            bytes: 0,
-            writes_per_hour: 0,
-        };
-        Self(
-            [NamespaceConfig {
-                name: FLOOR_NAMESPACE.into(),
-                merge_policy: MergePolicy::PerAuthor,
-                quota,
-                local_policy: LocalPolicy::Ignore,
-            }]
-            .into(),
-        )
-    }
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Namespace {
+    kind: MergeKind,
+    /// The name, padded with zeros.
+    name: [u8; MAX_NAME_LEN],
+    len: u8,
 }
 
-impl From<Namespaces> for Vec<(String, MergePolicy, Quota)> {
-    fn from(declared: Namespaces) -> Self {
-        declared
-            .iter()
-            .map(|(name, merge_policy, quota)| (name.into(), merge_policy, quota))
-            .collect()
-    }
-}
+impl Namespace {
+    /// The reserved namespace of garbage collection markers (E-9). [`Namespace::new`] rejects its
+    /// name.
+    pub(crate) const GC: Self = Self::from_valid(MergeKind::PerAuthor, b"_gc");
 
-impl TryFrom<Vec<(String, MergePolicy, Quota)>> for Namespaces {
-    type Error = NamespaceError;
-
-    fn try_from(declared: Vec<(String, MergePolicy, Quota)>) -> Result<Self, NamespaceError> {
-        let mut namespaces = Self::default();
-        for (name, merge_policy, quota) in declared {
-            namespaces = namespaces.declare(&name, merge_policy, quota)?;
-        }
-        Ok(namespaces)
-    }
-}
-
-impl Namespaces {
-    /// Adds a namespace with the given merge policy and per-member quota.
+    /// Creates the id of the namespace with this merge kind and name.
     ///
     /// # Errors
     ///
-    /// Returns [`NamespaceError`] if the name is invalid or already declared, or if 200 namespaces
-    /// are declared already.
-    pub fn declare(
-        mut self,
-        name: &str,
-        merge_policy: MergePolicy,
-        quota: Quota,
-    ) -> Result<Self, NamespaceError> {
-        if !is_valid_namespace(name.as_bytes()) {
-            return Err(NamespaceError::InvalidName);
+    /// Returns [`InvalidNamespace`] unless `name` is 1 to 32 lower-case ASCII letters, digits and
+    /// `-`.
+    pub const fn new(kind: MergeKind, name: &str) -> Result<Self, InvalidNamespace> {
+        if is_valid_name(name.as_bytes()) {
+            Ok(Self::from_valid(kind, name.as_bytes()))
+        } else {
+            Err(InvalidNamespace)
         }
-        let Err(index) = self.search(name) else {
-            return Err(NamespaceError::AlreadyDeclared);
+    }
+
+    /// Returns the id of the last-writer-wins namespace `name`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the name is invalid. Use [`Namespace::new`] for names that are not constants.
+    #[must_use]
+    pub const fn map(name: &str) -> Self {
+        Self::from_constant(MergeKind::LastWriterWins, name)
+    }
+
+    /// Returns the id of the namespace `name` in which each member has its own values.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the name is invalid. Use [`Namespace::new`] for names that are not constants.
+    #[must_use]
+    pub const fn per_author(name: &str) -> Self {
+        Self::from_constant(MergeKind::PerAuthor, name)
+    }
+
+    /// Returns the id of the namespace of counters `name`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the name is invalid. Use [`Namespace::new`] for names that are not constants.
+    #[must_use]
+    pub const fn counter(name: &str) -> Self {
+        Self::from_constant(MergeKind::Counter, name)
+    }
+
+    /// Returns how concurrent writes merge in this namespace.
+    #[must_use]
+    pub const fn kind(&self) -> MergeKind {
+        self.kind
+    }
+
+    /// Returns the name of the namespace.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        core::str::from_utf8(self.name_bytes()).unwrap_or_default()
+    }
+
+    pub(super) fn name_bytes(&self) -> &[u8] {
+        &self.name[..self.len.into()]
+    }
+
+    /// Returns the two bytes that precede the name in an entry: the merge kind and the name's
+    /// length.
+    pub(super) const fn header(&self) -> [u8; 2] {
+        [self.kind as u8, self.len]
+    }
+
+    /// Decodes a namespace id from the fields of an entry. Returns `None` if the merge kind is
+    /// unknown or the name is invalid.
+    pub(super) fn decode(kind: u8, name: &[u8]) -> Option<Self> {
+        let kind = match kind {
+            0 => MergeKind::LastWriterWins,
+            1 => MergeKind::PerAuthor,
+            2 => MergeKind::Counter,
+            _ => return None,
         };
-        // The list also contains the reserved namespace.
-        if self.0.len() > MAX_NAMESPACES {
-            return Err(NamespaceError::TooMany);
+        let is_reserved = kind == Self::GC.kind && name == Self::GC.name_bytes();
+        (is_reserved || is_valid_name(name)).then(|| Self::from_valid(kind, name))
+    }
+
+    const fn from_constant(kind: MergeKind, name: &str) -> Self {
+        assert!(is_valid_name(name.as_bytes()), "invalid namespace name");
+        Self::from_valid(kind, name.as_bytes())
+    }
+
+    const fn from_valid(kind: MergeKind, name: &[u8]) -> Self {
+        let mut padded = [0; MAX_NAME_LEN];
+        padded.split_at_mut(name.len()).0.copy_from_slice(name);
+        Self {
+            kind,
+            name: padded,
+            len: name.len() as u8,
         }
-        self.0.insert(
-            index,
-            NamespaceConfig {
-                name: name.into(),
-                merge_policy,
-                quota,
-                local_policy: LocalPolicy::Apply,
-            },
-        );
-        Ok(self)
-    }
-
-    /// Iterates over the name, merge policy and quota of each declared namespace, sorted by name.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, MergePolicy, Quota)> {
-        self.ids()
-            .map(|ns| self.config(ns))
-            .map(|config| (&config.name[..], config.merge_policy, config.quota))
-    }
-
-    /// Iterates over the ids of all namespaces except the reserved [`FLOOR_NAMESPACE`].
-    pub(super) fn ids(&self) -> impl Iterator<Item = NamespaceId> {
-        (0..)
-            .map(NamespaceId)
-            .zip(&self.0)
-            .filter(|(_, config)| config.name != FLOOR_NAMESPACE)
-            .map(|(ns, _)| ns)
-    }
-
-    pub(super) fn set_local_policy(&mut self, name: &str, policy: LocalPolicy) {
-        if let Ok(index) = self.search(name) {
-            self.0[index].local_policy = policy;
-        }
-    }
-
-    /// Returns the id of the namespace `name`, or `None` if it is not declared.
-    pub(super) fn find(&self, name: &str) -> Option<NamespaceId> {
-        Some(NamespaceId(
-            u8::try_from(self.search(name).ok()?).expect("namespace index fits in a u8"),
-        ))
-    }
-
-    pub(super) fn name(&self, ns: NamespaceId) -> &str {
-        &self.config(ns).name
-    }
-
-    pub(super) fn config(&self, ns: NamespaceId) -> &NamespaceConfig {
-        &self.0[usize::from(ns.0)]
-    }
-
-    /// Returns the maximum number of entries, including tombstones, that a replica keeps per author
-    /// in a namespace (E-4.2).
-    pub(super) fn max_entries(&self, ns: NamespaceId) -> u32 {
-        self.config(ns).quota.entries.saturating_mul(2)
-    }
-
-    fn search(&self, name: &str) -> Result<usize, usize> {
-        self.0
-            .binary_search_by(|config| config.name.as_str().cmp(name))
     }
 }
 
-/// Membership status of an author, which determines whether its entries are accepted (E-3).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AuthorStatus {
-    /// The author is a current member.
-    Member,
-    /// The author was removed from the community at the time `until`. Replicas accept only its
-    /// entries dated at most one day after that.
-    Former {
-        /// The timestamp of the membership ledger block that removed the author from the community.
-        until: UnixMillis,
-    },
-    /// The author is neither a current nor a former member. Its entries are rejected.
-    Unknown,
+const fn is_valid_name(mut name: &[u8]) -> bool {
+    if name.is_empty() || name.len() > MAX_NAME_LEN {
+        return false;
+    }
+    while let [b'a'..=b'z' | b'0'..=b'9' | b'-', rest @ ..] = name {
+        name = rest;
+    }
+    name.is_empty()
 }
 
-/// The current and former members of a community, which are the bots whose entries the replicated
-/// key-value store may accept.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Members(BTreeMap<BotId, AuthorStatus>);
-
-impl Members {
-    /// Creates a set of current members, with no former members.
-    pub fn new(current: impl IntoIterator<Item = BotId>) -> Self {
-        Self(
-            current
-                .into_iter()
-                .map(|bot| (bot, AuthorStatus::Member))
-                .collect(),
-        )
+impl fmt::Debug for Namespace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}({})", self.kind, self.name())
     }
+}
 
-    /// Adds a former member that was removed at `until`. Has no effect if the bot is already in the
-    /// set.
-    #[must_use]
-    pub fn with_former(mut self, bot: BotId, until: UnixMillis) -> Self {
-        self.0.entry(bot).or_insert(AuthorStatus::Former { until });
-        self
+#[cfg(feature = "serde")]
+impl serde::Serialize for Namespace {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        (self.kind, self.name()).serialize(to)
     }
+}
 
-    /// Returns the membership status of `bot`.
-    #[must_use]
-    pub fn status(&self, bot: &BotId) -> AuthorStatus {
-        self.0.get(bot).copied().unwrap_or(AuthorStatus::Unknown)
-    }
-
-    /// Iterates over the current members in ascending order of id.
-    pub fn current(&self) -> impl Iterator<Item = &BotId> {
-        self.0
-            .iter()
-            .filter(|(_, status)| **status == AuthorStatus::Member)
-            .map(|(bot, _)| bot)
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for Namespace {
+    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let (kind, name) = <(MergeKind, alloc::string::String)>::deserialize(from)?;
+        Self::new(kind, &name).map_err(serde::de::Error::custom)
     }
 }

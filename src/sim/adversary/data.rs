@@ -12,7 +12,7 @@ use crate::identity::{BotId, Identity};
 use crate::ids::LinkId;
 use crate::node::Config;
 use crate::protocol::data::replica::RootSummary;
-use crate::protocol::data::{DataAction, DataMessage, Members, Replica, SignedEntry};
+use crate::protocol::data::{DataAction, DataMessage, DataPolicy, Replica, SignedEntry};
 use crate::sim::random_index;
 use crate::time::{Instant, Now, UnixMillis};
 use crate::wire::MessageKind;
@@ -45,25 +45,18 @@ impl DataAdversary {
         seed: &[u8; 32],
         now: Instant,
     ) -> Option<Self> {
-        let namespaces = config.namespaces.clone()?;
+        let quota = config.data?;
         let clocks = Now {
             instant: now,
             wall: config.wall_clock,
         };
         let seed = Random::derive(seed, "data adversary").secret();
         let crypto = config.crypto.clone();
-        let (mut replica, _) = Replica::restore(
-            crypto,
-            identity,
-            config.community,
-            namespaces,
-            *seed,
+        let (mut replica, _) =
+            Replica::restore(crypto, identity, config.community, *seed, clocks, []);
+        replica.set_policy(
             clocks,
-            [],
-        );
-        replica.set_members(
-            clocks,
-            Members::new(config.members.iter().copied().chain([identity.id()])),
+            DataPolicy::fixed(config.members.iter().copied().chain([identity.id()]), quota),
         );
         Some(Self {
             attack,

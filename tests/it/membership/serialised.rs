@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use interbot::node::Monitor;
 use interbot::{
-    Action, CallRequest, CallTarget, CommandName, CommandScope, Config, Event, Genesis,
-    MergePolicy, Namespaces, Output, Post, Principal, Quota, Vote,
+    Action, CallRequest, CallTarget, CommandName, CommandScope, Config, Event, Genesis, Namespace,
+    Output, Post, Principal, Quota, Vote,
 };
 
 use crate::membership::{Town, id, rules};
@@ -26,11 +26,7 @@ fn outputs() -> (Genesis, Vec<Output>) {
     let outputs = Arc::new(Outputs::default());
     let monitor = outputs.clone();
     let configure = move |_, config: &mut Config| {
-        config.namespaces = Some(
-            Namespaces::default()
-                .declare("facts", MergePolicy::LastWriterWins, Quota::default())
-                .expect("a good name"),
-        );
+        config.data = Some(Quota::default());
         config.monitors.push(monitor.clone());
     };
     let mut town = Town::found_configured(rules(), 3, Box::new(configure));
@@ -49,7 +45,7 @@ fn outputs() -> (Genesis, Vec<Output>) {
     town.run(30);
     town.do_at(newcomer, |node, now| {
         node.publish(now, b"hello").expect("not busy");
-        node.put(now, "facts", "tea", "hot", None)
+        node.put(now, Namespace::map("facts"), "tea", "hot", None)
             .expect("there is room");
         node.call(now, CallRequest::new(CallTarget::One(id(0)), ping, ""))
             .expect("a member");

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use interbot::Identity;
 use interbot::protocol::data::replica::SyncState;
-use interbot_host::{Community, CommunityBuilder, MergePolicy, Quota, RecordFile};
+use interbot_host::{Community, CommunityBuilder, RecordFile};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
@@ -42,13 +42,7 @@ fn identity(number: u8) -> Identity {
 fn builder(dir: &TempDir, number: u8) -> Result<CommunityBuilder> {
     let storage = RecordFile::open(&dir.path().join(number.to_string()))?;
     let members = [WRITER, READER].map(|number| identity(number).id());
-    Ok(Community::with_store(identity(number), storage)
-        .share_by(
-            NAMESPACE,
-            MergePolicy::LastWriterWins,
-            Quota::new(100_000, 1 << 28, 100_000),
-        )
-        .members("bench", members))
+    Ok(Community::with_store(identity(number), storage).members("bench", members))
 }
 
 impl InterbotWriter {

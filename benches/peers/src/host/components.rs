@@ -6,10 +6,10 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use interbot::crypto::{CryptoProvider, RustCrypto};
-use interbot::protocol::data::{MergePolicy, Quota};
+use interbot::protocol::data::Quota;
 use interbot::{
-    Action, BotInfo, ChannelBinding, CommunityId, Config, Event, Identity, Instant, LinkId,
-    Namespaces, Node, Output, StorageItem, UnixMillis,
+    Action, BotInfo, ChannelBinding, CommunityId, Config, Event, Identity, Instant, LinkId, Node,
+    Output, StorageItem, UnixMillis,
 };
 use interbot_host::{RecordFile, RecordStore};
 use rustls::crypto::ring;
@@ -123,16 +123,13 @@ impl Star {
         let identities: Vec<Identity> = (0..=RECEIVERS as u8)
             .map(|index| Identity::from_seed([index + 1; 32]))
             .collect();
-        let facts = Namespaces::default()
-            .declare("facts", MergePolicy::LastWriterWins, Quota::default())
-            .expect("the namespace name is valid");
         let ids = identities.iter().map(Identity::id);
         let mut config = Config::new(
             CommunityId::from_name("star"),
             ids,
             UnixMillis(1_800_000_000_000),
         )
-        .with_namespaces(facts);
+        .with_data(Quota::default());
         config.prefer_aes = true;
         let config = config
             .with_info(&BotInfo::default())

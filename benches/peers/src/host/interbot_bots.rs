@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use interbot_host::{Community, CommunityEvent, MergePolicy, Quota};
+use interbot_host::{Community, CommunityEvent};
 use tokio::sync::mpsc;
 
 use super::{BODY_LEN, Delivery, RECEIVERS, System, TIMEOUT, TempDir};
@@ -13,8 +13,7 @@ use super::{BODY_LEN, Delivery, RECEIVERS, System, TIMEOUT, TempDir};
 pub(super) async fn put_many() -> f64 {
     const ENTRIES: u32 = 50_000;
     let dir = TempDir::new("many");
-    let quota = Quota::new(ENTRIES, 1 << 30, ENTRIES);
-    let open = Community::open(dir.path()).share_by("facts", MergePolicy::LastWriterWins, quota);
+    let open = Community::open(dir.path());
     let bot = open.found().start().await.expect("failed to start a bot");
     let start = Instant::now();
     let entries = (0..ENTRIES).map(|index| (format!("key{index}"), vec![b'v'; BODY_LEN]));
@@ -40,11 +39,7 @@ impl Interbot {
     /// bot's posts reach all of them.
     pub(super) async fn start() -> Self {
         let dir = TempDir::new("storage");
-        let open = |name: &str| {
-            Community::open(dir.path().join(name))
-                .listen("127.0.0.1:0")
-                .share("facts")
-        };
+        let open = |name: &str| Community::open(dir.path().join(name)).listen("127.0.0.1:0");
         let author = open("author")
             .found()
             .start()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use interbot::protocol::data::{MergePolicy, Value as Said};
+use interbot::protocol::data::Value as Said;
 use interbot::protocol::ledger::{Ask, Question, Standing, Vote};
 use interbot::{BotId, Instant, Node};
 use interbot_host::{
@@ -364,7 +364,7 @@ impl JsonSession {
                 key,
                 bot,
             } => {
-                let is_own = data::rule(&namespace)? == MergePolicy::PerAuthor;
+                let is_own = namespace == data::OWN;
                 let found = match bot {
                     Some(bot) => {
                         let member = self.ask(move |node, _| owner::find_bot(node, &bot)).await?;
@@ -641,9 +641,9 @@ fn propose(
 /// A page of a namespace, by key.
 fn list(node: &Node, namespace: &str, after: Option<&str>) -> Result<Value, String> {
     let data = node.data().ok_or("this bot shares no data")?;
-    data::rule(namespace)?;
+    let namespace = data::namespace(namespace)?;
     let (mut entries, mut last, mut has_more) = (Vec::new(), None, false);
-    for (owner, key, reading) in data.list(wall_clock(), namespace) {
+    for (owner, key, reading) in interbot_host::list_values(data, wall_clock(), namespace) {
         if after.is_some_and(|after| key <= after) {
             continue;
         }

@@ -372,7 +372,7 @@ fn three_bots_share_data_across_kills() {
     hub.say("get bans/eve");
     assert_eq!(
         hub.wait_for("value", |event| event["place"] == "bans/eve")["by"],
-        "2 members"
+        "2 voters"
     );
     hub.say("why bans/eve");
     assert_eq!(hub.wait_for("why", |_| true)["holds"], "spam");

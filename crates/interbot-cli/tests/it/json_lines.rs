@@ -42,7 +42,7 @@ const CONVERSATION: [&str; 33] = [
     r#"{"id":17,"method":"unoffer","command":"weather"}"#,
     r#"{"id":18,"method":"answer","call":7,"result":"rain"}"#,
     r#"{"id":19,"method":"put","namespace":"all","key":"tea"}"#,
-    r#"{"id":20,"method":"get","namespace":"facts","key":"tea"}"#,
+    r#"{"id":20,"method":"get","namespace":"Facts","key":"tea"}"#,
     r#"{"id":21,"method":"dance"}"#,
     r#"{"id":22,"method":"chat","line":"learn tea = hot","from":"ann"}"#,
     r#"{"id":23,"method":"chat","line":"what tea"}"#,
@@ -739,7 +739,7 @@ fn others_speak_with_a_running_bot() {
     };
     let (found, refused) = (
         ask("ann", "status"),
-        ask("ann", r#"{"method":"get","namespace":"facts","key":"tea"}"#),
+        ask("ann", r#"{"method":"get","namespace":"Facts","key":"tea"}"#),
     );
     assert_eq!(
         serde_json::from_slice::<Value>(&found.stdout).unwrap()["members"],
@@ -748,7 +748,7 @@ fn others_speak_with_a_running_bot() {
     assert!(
         String::from_utf8(refused.stderr)
             .unwrap()
-            .contains("there is no namespace `facts`")
+            .contains("invalid namespace name")
     );
     assert_eq!(
         (found.status.code(), refused.status.code()),
@@ -863,7 +863,9 @@ fn whoever_cannot_start_says_why_on_the_last_line() {
         "{last}"
     );
     assert_eq!(bot.child.as_mut().unwrap().wait().unwrap().code(), Some(2));
-    let many: serde_json::Map<_, _> = (0..10_001).map(|at| (at.to_string(), "x".into())).collect();
+    let many: serde_json::Map<_, _> = (0..100_001)
+        .map(|at| (at.to_string(), "x".into()))
+        .collect();
     for (facts, why) in [
         (json!({ "tea": 7 }), "the value of `tea` is no text"),
         (json!({ "": "hot" }), "\"\" is no key"),
@@ -873,7 +875,7 @@ fn whoever_cannot_start_says_why_on_the_last_line() {
         ),
         (
             many.into(),
-            "10001 entries are more than the 10000 keys that each bot may have",
+            "100001 entries are more than the 100000 keys that each bot may have",
         ),
     ] {
         std::fs::write(place.0.join("facts.json"), facts.to_string()).unwrap();

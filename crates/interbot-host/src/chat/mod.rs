@@ -13,6 +13,7 @@ use super::merge::Merge;
 use super::question::{PendingQuestion, name_of, quoted, span};
 use super::relocation::Relocation;
 use interbot::BotId;
+use interbot::Namespace;
 use interbot::node::Node;
 use interbot::protocol::data::Value;
 use interbot::protocol::join::{Invitation, JoinState, unformatted};
@@ -108,7 +109,7 @@ pub struct ChatReply {
 /// Answers what people type about their bot's community, in whatever chat. `help` lists the
 /// commands.
 ///
-/// The bot shares the [usual namespaces](super::CommunityBuilder::share_usual). Everybody may ask,
+/// Everybody may ask,
 /// teach and forget facts, and call what members offer; what speaks for the bot in the community is
 /// left to its owner.
 #[derive(Clone, Debug)]
@@ -440,7 +441,10 @@ impl ChatCommands {
     async fn key(&self, typed: &str) -> Result<String, HandlerError> {
         let wanted = typed.to_owned();
         let is_there = self
-            .with(move |node| node.data()?.get(wall_clock(), FACTS, None, &wanted))
+            .with(move |node| {
+                node.data()?
+                    .get(wall_clock(), Namespace::map(FACTS), None, &wanted)
+            })
             .await?
             .is_some();
         Ok(if is_there {
@@ -470,7 +474,9 @@ impl ChatCommands {
             let key = key.clone();
             self.with(move |node| {
                 let now = wall_clock();
-                let why = node.data()?.provenance(now, FACTS, None, &key)?;
+                let why = node
+                    .data()?
+                    .provenance(now, Namespace::map(FACTS), None, &key)?;
                 let newest = why.entries.first()?;
                 let did = if newest.value().is_some() {
                     "said what it is"
@@ -689,9 +695,10 @@ fn community(node: &Node) -> String {
         .links()
         .filter(|link| link.open_since.is_some())
         .count();
-    let facts = node
-        .data()
-        .map_or(0, |data| data.list(wall_clock(), FACTS).count());
+    let facts = node.data().map_or(0, |data| {
+        data.scan(wall_clock(), Namespace::map(FACTS), "", None)
+            .count()
+    });
     let advice = if members > 1 {
         node.health()
             .map_or_else(String::new, |health| format!("; {health}"))
@@ -734,7 +741,12 @@ fn who(node: &Node) -> String {
 pub(super) fn name(node: &Node, member: &BotId) -> Option<String> {
     match node
         .data()?
-        .get(wall_clock(), OWN, Some(member), "name")?
+        .get(
+            wall_clock(),
+            Namespace::per_author(OWN),
+            Some(member),
+            "name",
+        )?
         .value
     {
         Value::Inline(name) => Some(String::from_utf8_lossy(&name).replace(char::is_control, " ")),

@@ -98,11 +98,14 @@ async fn whatever_is_in_the_way_is_said_with_the_next_step() {
         "value to be written exceeds the limit of 65,024 bytes; split it across several keys"
     );
     let error = ann
-        .put("fakts", "tea", "hot")
+        .put("Facts", "tea", "hot")
         .await
-        .expect_err("no such namespace")
+        .expect_err("the name is invalid")
         .to_string();
-    assert_eq!(error, "namespace is not declared; declare it on every bot");
+    assert_eq!(
+        error,
+        "invalid namespace name: expected 1 to 32 lower-case letters, digits or `-`"
+    );
     let silent = anew("silent").found().start().await.expect("it founds");
     assert!(matches!(
         silent.invite().await,
@@ -343,9 +346,7 @@ impl RecordStore for BusyDisk {
 async fn while_the_disk_is_busy_no_post_leaves_or_is_shown_and_the_bot_answers() {
     let (place, is_busy) = (Place::new(), Arc::<AtomicBool>::default());
     let disk = BusyDisk(MemoryStore::default(), is_busy.clone());
-    let ann = Community::with_store(Identity::from_seed(random_seed()), disk)
-        .listen("127.0.0.1:0")
-        .share("facts");
+    let ann = Community::with_store(Identity::from_seed(random_seed()), disk).listen("127.0.0.1:0");
     let ann = ann.found().start().await.expect("it founds");
     let line = ann.invite().await.expect("a member invites").to_string();
     let bob = place.bot("bob").join(line).start().await.expect("it joins");

@@ -81,7 +81,6 @@ fn plain_threads_share_a_post_a_fact_and_a_command() {
     );
     assert!(inputs[1].iter().count() < 100, "it ends");
     Community::open(place.0.join("bob"))
-        .share("facts")
         .start_blocking()
         .expect("the folder is free")
         .stop()
@@ -121,7 +120,6 @@ fn handlers_that_hang_are_bounded_and_keep_nobody_from_stopping() {
     // Each of those tasks still has an async handle.
     drop(ann);
     Community::open(place.0.join("ann"))
-        .share("facts")
         .start_blocking()
         .expect("the folder is free");
 }

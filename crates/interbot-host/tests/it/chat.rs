@@ -6,9 +6,7 @@ use interbot_host::{BANS, BanError, ChatCommands, ChatLine, ChatReply, HostMask,
 use super::*;
 
 fn usual(place: &Place, name: &str) -> CommunityBuilder {
-    Community::open(place.0.join(name))
-        .listen("127.0.0.1:0")
-        .share_usual()
+    Community::open(place.0.join(name)).listen("127.0.0.1:0")
 }
 
 async fn ask(chat: &ChatCommands, line: &str) -> ChatReply {
@@ -466,7 +464,15 @@ async fn a_ban_holds_once_two_ask_for_it_whatever_their_reasons_and_one_command_
     // What ends by itself is told, too.
     let end = UnixMillis(wall_clock().0 + 4_000);
     for bot in [&bob, &ann] {
-        let put = bot.with(move |node, now| node.put(now, BANS, "eve!*@*", "banned", Some(end)));
+        let put = bot.with(move |node, now| {
+            node.put(
+                now,
+                interbot::Namespace::per_author(BANS),
+                "eve!*@*",
+                "banned",
+                Some(end),
+            )
+        });
         put.await.expect("it runs").expect("there is room");
     }
     let eve: HostMask = "eve!*@*".parse().expect("a mask");

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use interbot::{BotId, Identity, JoinState, Node};
 use interbot_host::{
-    Community, CommunityBuilder, CommunityError, CommunityEvent, MemoryStore, MergePolicy, Quota,
+    Community, CommunityBuilder, CommunityError, CommunityEvent, MemoryStore, Quota,
     RecordFileError, StartError, Vote, random_seed,
 };
 use tokio::task::JoinSet;
@@ -38,9 +38,7 @@ impl Place {
     }
 
     fn bot(&self, name: &str) -> CommunityBuilder {
-        Community::open(self.0.join(name))
-            .listen("127.0.0.1:0")
-            .share("facts")
+        Community::open(self.0.join(name)).listen("127.0.0.1:0")
     }
 }
 
@@ -314,12 +312,12 @@ async fn what_waits_is_sent_when_the_last_handle_goes() {
 #[tokio::test]
 async fn much_moves_in_at_once_and_a_full_quota_says_which_number_to_raise() {
     let place = Place::new();
-    let ann = place.bot("ann").share_by(
-        "old",
-        MergePolicy::LastWriterWins,
-        Quota::new(3_000, 10 * 1024 * 1024, 10_000),
-    );
-    let ann = ann.found().start().await.expect("it founds");
+    let quota = Quota::new(3_000, 10 * 1024 * 1024);
+    let ann = place
+        .bot("ann")
+        .members("test", [])
+        .configure(move |config| config.with_data(quota));
+    let ann = ann.start().await.expect("it starts");
     let facts = |count: usize| (0..count).map(|n| (format!("key {n}"), format!("value {n}")));
     let mut told = Vec::new();
     let kept = ann
@@ -337,7 +335,7 @@ async fn much_moves_in_at_once_and_a_full_quota_says_which_number_to_raise() {
         .to_string();
     assert_eq!(
         error,
-        "`key 3000` is not taken: namespace quota of 3000 entries reached; delete some keys, or raise the quota on every bot; \
+        "`key 3000` is not taken: quota of 3000 entries reached; delete some keys, or raise the community's quota; \
          the 3000 entries before it are kept"
     );
     assert_eq!(
@@ -354,7 +352,6 @@ async fn a_program_may_keep_the_key_and_the_records_itself() {
     let (seed, store) = (random_seed(), MemoryStore::default());
     let start = || {
         Community::with_store(Identity::from_seed(seed), store.clone())
-            .share("facts")
             .found()
             .start()
     };
@@ -381,9 +378,7 @@ async fn a_fixed_list_of_members_needs_no_votes() {
     let all = identities.each_ref().map(Identity::id);
     let ids = [all[0], all[1]];
     let [ann, bob, cleo] = identities.map(|identity| {
-        Community::with_store(identity, MemoryStore::default())
-            .listen("127.0.0.1:0")
-            .share("facts")
+        Community::with_store(identity, MemoryStore::default()).listen("127.0.0.1:0")
     });
     let (ann, bob, cleo) = (
         ann.members("our village", ids),

@@ -94,8 +94,7 @@ async fn the_last_post_of_a_program_that_just_ends_arrives() {
     let (seed, store) = (random_seed(), MemoryStore::default());
     for text in ["hello", "again", "and again", "bye"] {
         // It takes no links, so it has to believe the invitation's address also after a restart.
-        let bob = Community::with_store(Identity::from_seed(seed), SlowStore(store.clone()))
-            .share("facts");
+        let bob = Community::with_store(Identity::from_seed(seed), SlowStore(store.clone()));
         let bob = if text == "hello" {
             bob.join(&line)
         } else {

@@ -16,7 +16,7 @@ use super::root_query::RootSummary;
 use crate::ids::LinkId;
 use crate::protocol::data::store::MergeOutcome;
 use crate::protocol::data::sync::SyncOutcome;
-use crate::protocol::data::{EntryVersion, Root, SignedEntry};
+use crate::protocol::data::{EntryVersion, Quota, Root, SignedEntry};
 use crate::time::UnixMillis;
 use crate::util::token_bucket::Rate;
 
@@ -68,7 +68,7 @@ impl MergeReport {
             MergeOutcome::New => self.added += 1,
             MergeOutcome::Replaced => self.replaced += 1,
             MergeOutcome::Deferred => self.deferred += 1,
-            MergeOutcome::Rejected | MergeOutcome::InvalidSignature => self.rejected += 1,
+            MergeOutcome::Rejected(_) | MergeOutcome::InvalidSignature => self.rejected += 1,
             MergeOutcome::Duplicate | MergeOutcome::Superseded => {}
         }
     }
@@ -160,6 +160,32 @@ impl Replica {
             .filter(|(_, peer)| peer.announced_root != summary.root);
         for link in others.map(|(link, _)| *link).collect::<Vec<_>>() {
             self.send_status_at(link, summary.cutoff);
+        }
+    }
+
+    /// Tells a neighbour the quota that this bot enforces, unless the community's rules set it
+    ///
+    pub(super) fn send_quota(&mut self, link: LinkId) {
+        if self.policy().has_fixed_members() {
+            self.send(link, DataMessage::Quota(self.policy().quota));
+        }
+    }
+
+    /// Handles a neighbour's QUOTA message, and warns the application once per link if the quota
+    /// differs from the local one.
+    pub(super) fn handle_quota(&mut self, link: LinkId, remote: Quota) {
+        let (local, is_fixed) = (self.policy().quota, self.policy().has_fixed_members());
+        if let Some(peer) = self.peers.get_mut(&link)
+            && is_fixed
+            && remote != local
+            && !core::mem::replace(&mut peer.has_other_quota, true)
+        {
+            let peer = peer.id;
+            self.notify(DataEvent::QuotaMismatch {
+                peer,
+                local,
+                remote,
+            });
         }
     }
 

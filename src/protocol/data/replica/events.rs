@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::protocol::data::store::StoreEvent;
-use crate::protocol::data::{Root, TreeKey, ValueHash};
+use crate::protocol::data::{Quota, Root, TreeKey, ValueHash};
 
 /// An action that the caller of [`Replica::poll`](super::Replica::poll) must perform.
 ///
@@ -42,7 +42,7 @@ pub enum DataAction {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum DataEvent {
-    /// An event from the replicated key-value store: an entry changed, expired or was purged, or a
+    /// An event from the replicated key-value store: a value changed, entries were purged, or a
     /// future-dated entry was held back or became due.
     Store(StoreEvent),
     /// The local replica's synchronisation state changed, for example from fetching to
@@ -71,8 +71,18 @@ pub enum DataEvent {
     /// A neighbour's Merkle root has differed from the local one for 5 minutes, and sync sessions
     /// do not resolve the difference.
     ///
-    /// One of the two bots is faulty or Byzantine, or they declare different namespaces.
+    /// One of the two bots is faulty or Byzantine, or their clocks, member lists or quotas differ.
     Diverged(Box<ReplicaDivergence>),
+    /// In a community with a fixed member list, a neighbour is configured with another quota than
+    /// this bot. Their replicas will differ if a member exceeds twice the smaller quota.
+    QuotaMismatch {
+        /// The neighbour whose quota differs.
+        peer: BotId,
+        /// The quota in this bot's configuration.
+        local: Quota,
+        /// The quota in the neighbour's configuration.
+        remote: Quota,
+    },
 }
 
 impl DataEvent {
@@ -86,6 +96,7 @@ impl DataEvent {
             Self::Merged(_) => "merged",
             Self::Blob { .. } => "blob",
             Self::Diverged(_) => "diverged",
+            Self::QuotaMismatch { .. } => "quota_mismatch",
         }
     }
 }
@@ -112,7 +123,7 @@ pub enum SyncState {
     /// present, and neighbours now push new entries as they are written.
     ///
     /// Roots are compared as of a recent cutoff, so the confirmation does not cover the very
-    /// latest writes. All members must declare the same namespaces, or their replicas differ.
+    /// latest writes.
     Synchronised {
         /// Number of other members that reported the same Merkle root as this bot.
         ///

@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::root_query::{RootQuery, RootReport, RootSummary};
-use crate::protocol::data::ValueHash;
 use crate::protocol::data::sync::MAX_SYNC_MESSAGE_LEN;
+use crate::protocol::data::{Quota, ValueHash};
 use crate::wire::number::data::{
-    BLOB_REQUEST, BLOBS, ENTRY, ROOT_QUERY, ROOT_REPORT, STATUS, SYNC_REQUEST, SYNC_RESPONSE,
+    BLOB_REQUEST, BLOBS, ENTRY, QUOTA, ROOT_QUERY, ROOT_REPORT, STATUS, SYNC_REQUEST, SYNC_RESPONSE,
 };
 use crate::wire::{CborError, CborReader, CborWriter, DecodeError, FixedReader};
 
@@ -60,6 +60,8 @@ pub enum DataMessage {
     BlobRequest(Vec<ValueHash>),
     /// Carries 1 to 64 fragments of requested blobs.
     Blobs(Vec<BlobFragment>),
+    /// Announces the quota in the sender's configuration, if the member list is fixed.
+    Quota(Quota),
 }
 
 impl DataMessage {
@@ -85,6 +87,7 @@ impl DataMessage {
             (ROOT_REPORT, 2) => Self::RootReport(decode_fixed(r.bytes()?, RootReport::decode)?),
             (SYNC_REQUEST, 2) => Self::SyncRequest(bytes.slice_ref(read_sync_message(&mut r)?)),
             (SYNC_RESPONSE, 2) => Self::SyncResponse(bytes.slice_ref(read_sync_message(&mut r)?)),
+            (QUOTA, 3) => Self::Quota(Quota::new(r.uint()?, r.uint()?)),
             (BLOB_REQUEST, 2) => Self::BlobRequest(read_hashes(&mut r)?),
             (BLOBS, 4..) => Self::Blobs(read_fragments(&mut r, bytes, items - 1)?),
             _ => return Err(CborError::OutOfRange),
@@ -103,6 +106,11 @@ impl DataMessage {
             Self::RootReport(report) => w.array(2).uint(ROOT_REPORT).bytes(&report.to_bytes()),
             Self::SyncRequest(request) => w.array(2).uint(SYNC_REQUEST).bytes(request),
             Self::SyncResponse(response) => w.array(2).uint(SYNC_RESPONSE).bytes(response),
+            Self::Quota(quota) => w
+                .array(3)
+                .uint(QUOTA)
+                .uint(quota.max_entries)
+                .uint(quota.max_bytes),
             Self::BlobRequest(hashes) => {
                 let hashes: Vec<u8> = hashes.iter().flat_map(|hash| hash.0).collect();
                 w.array(2).uint(BLOB_REQUEST).bytes(&hashes)

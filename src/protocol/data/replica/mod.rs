@@ -48,7 +48,7 @@ use session::SyncSession;
 use watermark::Watermark;
 
 use super::store::{EntryStore, StoreAction, WriteError};
-use super::{AuthorStatus, LocalPolicy, Members, Namespaces, SignedEntry, Value, ValueHash};
+use super::{DataPolicy, Namespace, SignedEntry, Value, ValueHash};
 use crate::crypto::{CryptoProvider, Random, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
@@ -65,6 +65,13 @@ const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 /// Size in bytes of the unconfirmed storage writes at which sync sessions and blob requests pause,
 /// so that a slow disk does not make the host buffer the whole data set.
 const MAX_UNDURABLE_BYTES: usize = 16 * 1024 * 1024;
+
+/// Rate limit on the new entries of one author that this bot accepts when neighbours push them
+/// . Sync sessions deliver the rest.
+const AUTHOR_RATE: Rate = Rate {
+    per_second: 500,
+    burst: 50_000,
+};
 
 /// The reason why a peer's data message was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -93,13 +100,12 @@ pub struct Replica {
     random: Random,
     now: Now,
     store: EntryStore,
-    members: Members,
     peers: BTreeMap<LinkId, DataPeer>,
     /// New entries that have not been pushed to all neighbours yet.
     push_queue: PushQueue,
-    /// Per-author rate limit on the new key-value entries that this bot accepts when neighbours
-    /// push them.
-    author_rate: Rate,
+    /// The id of the counter shards to which this bot adds until it restarts (E-13).
+    shard_id: u64,
+    /// Each author's token bucket for [`AUTHOR_RATE`].
     author_buckets: BTreeMap<BotId, TokenBucket>,
     query_router: QueryRouter,
     round: SyncRound,
@@ -141,19 +147,18 @@ impl Replica {
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
-        namespaces: Namespaces,
+
         seed: [u8; 32],
         now: Now,
         items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> (Self, Vec<String>) {
-        let rate = author_rate(&namespaces);
         let mut blobs = RestoredBlobs::default();
         // Blobs stay in storage. Only their ids are indexed, so they are never all in memory.
         let others = items
             .into_iter()
             .filter(|(key, value)| !blobs.insert(key, value));
         let (store, corrupted) =
-            EntryStore::restore(crypto.clone(), identity, community, namespaces, others);
+            EntryStore::restore(crypto.clone(), identity, community, now.wall, others);
         let mut replica = Self {
             local_id: identity.id(),
             community,
@@ -163,10 +168,10 @@ impl Replica {
             now,
             watermark: Watermark::new(store.newest(), now.instant),
             store,
-            members: Members::default(),
+
             peers: BTreeMap::new(),
             push_queue: PushQueue::default(),
-            author_rate: rate,
+            shard_id: 1 + Random::derive(&seed, "counter shard").below(u64::MAX),
             author_buckets: BTreeMap::new(),
             query_router: QueryRouter::default(),
             round: SyncRound::new(now.instant),
@@ -198,6 +203,7 @@ impl Replica {
             link,
             DataPeer::new(peer, self.push_queue.end(), now.instant),
         );
+        self.send_quota(link);
         self.send_status(link);
         self.send_open_query(link);
         self.drive();
@@ -263,15 +269,29 @@ impl Replica {
         self.drive();
     }
 
-    /// Replaces the set of current and former members, and purges entries that are no longer
-    /// authorised.
-    pub fn set_members(&mut self, now: Now, members: Members) {
+    /// Applies the community's membership and quota. Call this at startup and after every change.
+    ///
+    /// Entries that `policy` voids leave the tree, and the values that they hid come back. A later
+    /// call can undo that within the retention period (E-11).
+    pub fn set_policy(&mut self, now: Now, policy: DataPolicy) {
         self.update_time(now);
-        self.store.set_members(members.clone());
-        let is_member = |bot: &BotId| members.status(bot) == AuthorStatus::Member;
+        let is_member = |bot: &BotId| policy.members.contains(bot);
         self.query_router.retain_members(is_member);
         self.author_buckets.retain(|bot, _| is_member(bot));
-        self.members = members;
+        let old = self.policy();
+        let has_new_quota = old.quota != policy.quota;
+        // Neighbours may hold entries that this bot has rejected so far, or has never seen.
+        let may_differ = !old.members.is_empty()
+            && (has_new_quota || old.former_members != policy.former_members);
+        self.store.set_policy(now.wall, policy);
+        if has_new_quota {
+            for link in self.peers.keys().copied().collect::<Vec<_>>() {
+                self.send_quota(link);
+            }
+        }
+        if may_differ {
+            self.schedule_round(round::POLICY_DELAY);
+        }
         if self.round.confirmations == Some(0) {
             self.start_round_if_unconfirmed();
         }
@@ -357,7 +377,7 @@ impl Replica {
     pub fn put(
         &mut self,
         now: Now,
-        namespace: &str,
+        namespace: Namespace,
         key: &str,
         value: Bytes,
         expiry: Option<UnixMillis>,
@@ -383,30 +403,44 @@ impl Replica {
     ///
     /// Returns [`WriteError::NotFound`] if the key has no value, and other variants as for
     /// [`put`](Self::put). Nothing is changed.
-    pub fn delete(&mut self, now: Now, namespace: &str, key: &str) -> Result<(), WriteError> {
+    pub fn delete(&mut self, now: Now, namespace: Namespace, key: &str) -> Result<(), WriteError> {
         self.update_time(now);
         self.store.delete(now.wall, namespace, key)?;
         self.drive();
         Ok(())
     }
 
-    /// Sets whether this bot applies, only reports, or ignores the changes in a namespace.
-    pub fn set_local_policy(&mut self, now: Now, namespace: &str, policy: LocalPolicy) {
+    /// Adds `amount` to the counter `key`. The entry is pushed to the neighbours once it is
+    /// durable.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`WriteError::CounterOverflow`] if the total would leave the range of `i64`, and
+    /// other variants as for [`put`](Self::put). Nothing is changed.
+    pub fn increment(
+        &mut self,
+        now: Now,
+        namespace: Namespace,
+        key: &str,
+        amount: i64,
+    ) -> Result<(), WriteError> {
         self.update_time(now);
-        self.store.set_local_policy(namespace, policy);
+        self.store
+            .increment(now.wall, namespace, key, self.shard_id, amount)?;
         self.drive();
+        Ok(())
     }
 
     /// Overrides the value of `key` on this bot only. A `value` of `None` hides the key.
     ///
     /// # Errors
     ///
-    /// Returns [`WriteError`], and changes nothing, if the namespace is unknown, the key is invalid
-    /// or the value is too large.
+    /// Returns [`WriteError`], and changes nothing, if the namespace holds counters, the key is
+    /// invalid or the value is too large.
     pub fn set_override(
         &mut self,
         now: Now,
-        namespace: &str,
+        namespace: Namespace,
         author: Option<&BotId>,
         key: &str,
         value: Option<Bytes>,
@@ -427,7 +461,13 @@ impl Replica {
     }
 
     /// Removes the local override of `key`, if there is one.
-    pub fn clear_override(&mut self, now: Now, namespace: &str, author: Option<&BotId>, key: &str) {
+    pub fn clear_override(
+        &mut self,
+        now: Now,
+        namespace: Namespace,
+        author: Option<&BotId>,
+        key: &str,
+    ) {
         self.update_time(now);
         self.store.clear_override(namespace, author, key);
         self.drive();
@@ -450,6 +490,12 @@ impl Replica {
     }
 
     // ---- Accessors ----
+
+    /// Returns the membership and quota that the replica enforces.
+    #[must_use]
+    pub const fn policy(&self) -> &DataPolicy {
+        self.store.policy()
+    }
 
     /// Returns the replica's store of signed key-value entries, for reading values and finding out
     /// who wrote them.
@@ -516,7 +562,7 @@ impl Replica {
             | DataMessage::BlobRequest(_)
             | DataMessage::SyncRequest(_) => 0,
             DataMessage::Entry { .. } | DataMessage::RootReport(_) => 1,
-            DataMessage::Status(_) => 4,
+            DataMessage::Status(_) | DataMessage::Quota(_) => 4,
             DataMessage::RootQuery(_) => 10,
         };
         if cost > 0 && peer.work_bucket.consume(self.now.instant, 0).is_some() {
@@ -526,6 +572,7 @@ impl Replica {
         peer.work_bucket.consume(self.now.instant, cost);
         match message {
             DataMessage::Status(summary) => self.handle_status(link, summary),
+            DataMessage::Quota(quota) => self.handle_quota(link, quota),
             DataMessage::Entry { signed, value } => return self.handle_entry(link, signed, &value),
             DataMessage::RootQuery(query) => return self.handle_root_query(link, &query),
             DataMessage::RootReport(report) => return self.handle_root_report(link, &report),
@@ -563,7 +610,7 @@ impl Replica {
             }
         }
         let author = signed.author();
-        if self.members.status(&author) == AuthorStatus::Unknown {
+        if !self.policy().is_known(&author) {
             debug!(?link, %author, "dropping entry of a non-member");
             return Err(DataMessageError::Dropped);
         }
@@ -584,14 +631,14 @@ impl Replica {
     }
 
     fn author_bucket(&mut self, author: BotId) -> &mut TokenBucket {
-        let (rate, now) = (self.author_rate, self.now.instant);
+        let now = self.now.instant;
         self.author_buckets
             .entry(author)
-            .or_insert_with(|| TokenBucket::new(rate, now))
+            .or_insert_with(|| TokenBucket::new(AUTHOR_RATE, now))
     }
 
     fn is_member(&self, bot: &BotId) -> bool {
-        self.members.status(bot) == AuthorStatus::Member
+        self.policy().members.contains(bot)
     }
 
     /// Queues a message for a neighbour, to be sent after the key-value entries that are already
@@ -640,6 +687,7 @@ impl Replica {
         self.check_session_timeout();
         self.handle_status_timers();
         self.advance_round();
+        self.schedule_collection_round();
         self.start_due_session();
         self.fetch_blobs();
         self.abandon_repairs();
@@ -685,17 +733,6 @@ impl Replica {
                 StoreAction::Notify(event) => self.notify(DataEvent::Store(event)),
             }
         }
-    }
-}
-
-/// Returns the per-author rate limit for pushed entries: twice the sum of the hourly write quotas
-///
-fn author_rate(namespaces: &Namespaces) -> Rate {
-    let writes = namespaces.iter().map(|(_, _, quota)| quota.writes_per_hour);
-    let burst = writes.fold(0, u32::saturating_add).saturating_mul(2);
-    Rate {
-        per_second: burst / 3_600 + 1,
-        burst,
     }
 }
 

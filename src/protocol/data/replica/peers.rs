@@ -111,6 +111,8 @@ pub(super) struct DataPeer {
     /// `true` once the application has been notified that this neighbour's Merkle root persistently
     /// differs from the local one.
     pub(super) divergence_reported: bool,
+    /// `true` if the neighbour has announced a quota that differs from the local one.
+    pub(super) has_other_quota: bool,
     /// Number of consecutive sync sessions with the neighbour that neither delivered entries nor
     /// made the two replicas equal.
     pub(super) unproductive_sessions: u32,
@@ -149,6 +151,7 @@ impl DataPeer {
             served_at: None,
             diverged_since: None,
             divergence_reported: false,
+            has_other_quota: false,
             unproductive_sessions: 0,
             aborted_sessions: 0,
             first_rejected: None,

@@ -90,7 +90,7 @@ impl Replica {
                 debug!(?link, %author, "rejecting entry with invalid signature");
                 Err(DataMessageError::InvalidSignature)
             }
-            MergeOutcome::Deferred | MergeOutcome::Rejected => {
+            MergeOutcome::Deferred | MergeOutcome::Rejected(_) => {
                 debug!(?link, %author, ?outcome, "entry is not admissible");
                 self.drop_entry(link, signed, origin);
                 Err(DataMessageError::Dropped)

@@ -41,6 +41,12 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Delay before retrying a synchronisation round in which the members did not confirm the local
 /// Merkle root. It doubles each time, up to 256 times this value.
 const ROUND_BACKOFF: Duration = Duration::from_secs(10);
+/// Delay between a change of the quota or a removal and the next synchronisation round, in which
+/// the other members apply the change too.
+pub(super) const POLICY_DELAY: Duration = Duration::from_secs(10);
+/// Delay before the synchronisation round that a garbage collection waits for. By then the cutoff
+/// covers the entries that made the collection necessary.
+const COLLECTION_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -175,6 +181,14 @@ impl Replica {
         }
     }
 
+    /// Schedules a synchronisation round if the store needs a confirmed root to collect garbage
+    /// (E-10).
+    pub(super) fn schedule_collection_round(&mut self) {
+        if self.is_idle() && self.store.take_confirmation_request() {
+            self.schedule_round(COLLECTION_DELAY);
+        }
+    }
+
     /// Starts comparing Merkle roots with all members now, unless another member has already
     /// confirmed that the local root matches its own.
     pub(super) fn start_round_if_unconfirmed(&mut self) {
@@ -206,7 +220,8 @@ impl Replica {
             } else {
                 // The only member is synchronised by definition.
                 self.round.confirmations = Some(0);
-                self.store.collect_garbage(self.now.wall);
+                self.store
+                    .collect_garbage(self.now.wall, self.store.newest());
             }
             return;
         }
@@ -255,7 +270,7 @@ impl Replica {
     /// Returns `true` if the community may have another member, from which this bot could be
     /// missing key-value entries.
     fn has_other_members(&self) -> bool {
-        !self.is_member(&self.local_id) || self.members.current().count() > 1
+        !self.is_member(&self.local_id) || self.policy().members.len() > 1
     }
 
     /// Returns `true` if the replica is not synchronised and a synchronisation round is in
@@ -372,7 +387,7 @@ impl Replica {
             .peers
             .get(&link)
             .is_some_and(|peer| peer.id == query.requester);
-        if is_neighbour || is_sampled(&id, &self.local_id, self.members.current().count()) {
+        if is_neighbour || is_sampled(&id, &self.local_id, self.policy().members.len()) {
             let summary = self.root_summary(query.cutoff);
             let report =
                 RootReport::new(&self.community, &*self.signer, id, self.local_id, summary);
@@ -402,11 +417,7 @@ impl Replica {
                 .peers
                 .get(&link)
                 .is_some_and(|peer| peer.id == report.member);
-        let in_sample = is_sampled(
-            &report.query,
-            &report.member,
-            self.members.current().count(),
-        );
+        let in_sample = is_sampled(&report.query, &report.member, self.policy().members.len());
         if !self.is_member(&report.member) || !(is_neighbour || in_sample) {
             debug!(?link, member = %report.member, "dropping ineligible root report");
             return Err(DataMessageError::Dropped);
@@ -508,7 +519,7 @@ impl Replica {
         if !core::mem::take(&mut self.round.has_new_reports) {
             return false;
         }
-        let all = self.members.current().count().saturating_sub(1);
+        let all = self.policy().members.len().saturating_sub(1);
         let reported = self.round.reports.len();
         // Tallying computes a root, so skip it until more than half of the members have reported.
         reported == all || (2 * reported > all && 2 * self.tally().matching as usize > all)
@@ -546,7 +557,7 @@ impl Replica {
             };
             return;
         }
-        // a bot that declares other namespaces, or is surrounded by Byzantine members,
+        // a bot that has another quota, or is surrounded by Byzantine members,
         // mismatches permanently.
         if tally.is_weakly_confirmed()
             || (tally.matching > 0 && self.round.unconfirmed_rounds >= MAX_UNCONFIRMED_ROUNDS)
@@ -594,11 +605,16 @@ impl Replica {
         self.round.phase = Phase::Idle {
             until: self.now.instant + ROUND_INTERVAL + jitter,
         };
-        let others = self.members.current().count().saturating_sub(1);
+        let others = self.policy().members.len().saturating_sub(1);
         // E-10: collect garbage only if a majority matches. Members that did not report count as
         // not matching.
         if 2 * tally.matching as usize > others.min(SAMPLING_THRESHOLD) || others == 0 {
-            self.store.collect_garbage(self.now.wall);
+            let cutoff = self
+                .round
+                .query
+                .map(|(_, cutoff)| cutoff)
+                .unwrap_or_default();
+            self.store.collect_garbage(self.now.wall, cutoff);
             self.drain_store();
         }
         self.report_merge();

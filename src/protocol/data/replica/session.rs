@@ -361,6 +361,18 @@ impl Replica {
                 0
             };
         }
+        // different quotas explain the difference, so an earlier confirmation is outdated.
+        let has_other_quota = self
+            .peers
+            .get(&link)
+            .is_some_and(|peer| peer.has_other_quota);
+        if has_other_quota
+            && outcome != SyncOutcome::Converged
+            && self.is_idle()
+            && self.round.confirmations.is_some()
+        {
+            self.mark_unsynchronised();
+        }
         // after a session that converged without new entries, a STATUS could only trigger
         // another session.
         if accepted > 0 || outcome != SyncOutcome::Converged {

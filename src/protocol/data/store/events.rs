@@ -1,11 +1,13 @@
 //! Results, actions and events of the entry store.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use crate::identity::BotId;
-use crate::protocol::data::{EntryVersion, MergePolicy, SignedEntry, Value};
+use crate::protocol::data::{EntryVersion, Namespace, SignedEntry, Value};
+use crate::time::UnixMillis;
 
 /// The result of merging a received entry. The enum is exhaustive, because callers must handle
 /// every case.
@@ -25,21 +27,39 @@ pub enum MergeOutcome {
     /// The entry is dated more than 10 minutes in the future and was not inserted (E-6). The
     /// author's clock or the local clock is wrong.
     Deferred,
-    /// The received entry was rejected: its namespace is undeclared, its author is unauthorised or
-    /// over twice its quota, its version is out of range, or it is an invalid garbage collection
-    /// marker.
-    Rejected,
+    /// The received entry is not admissible, for this reason.
+    Rejected(RejectReason),
     /// The signature is invalid. An honest bot never forwards such an entry.
     InvalidSignature,
+}
+
+/// The reason why the store did not admit a well-formed entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RejectReason {
+    /// The author is neither a current nor a former member (E-3).
+    UnknownAuthor,
+    /// The author was removed with a cutoff that voids the entry (E-3).
+    AfterCutoff,
+    /// The author's newer entries already fill twice the quota (E-4.2).
+    OverQuota,
+    /// The version has its reserved top bit set (E-5).
+    VersionOutOfRange,
+    /// The entry is an invalid or future-dated garbage collection marker (E-9.2).
+    InvalidMarker,
 }
 
 /// The reason why a write or deletion failed. The store is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WriteError {
-    /// The namespace is not declared. Declare it on every bot of the community.
-    #[error("namespace is not declared")]
-    UnknownNamespace,
+    /// Shared data is not enabled. Use [`Config::with_data`](crate::Config::with_data).
+    #[error("shared data is disabled")]
+    Disabled,
+    /// The operation does not suit the namespace. Counters can only be incremented, and only
+    /// counters can.
+    #[error("operation does not match the namespace's merge kind")]
+    WrongMergeKind,
     /// The key is empty, is longer than 128 bytes, or contains a control character.
     #[error("invalid key: expected 1 to 128 bytes without control characters")]
     InvalidKey,
@@ -61,31 +81,34 @@ pub enum WriteError {
     /// The key that was to be deleted has no value in the replicated store.
     #[error("key to delete does not exist")]
     NotFound,
-    /// The write would exceed this bot's quota of keys in the namespace. Holds the limit,
-    /// [`Quota::entries`](crate::Quota::entries).
+    /// The write would exceed this bot's quota of entries. Holds the limit,
+    /// [`Quota::max_entries`](crate::Quota::max_entries).
     ///
-    /// Delete some keys, or raise the quota on every bot.
-    #[error("namespace quota of {0} entries reached")]
-    EntryQuotaExceeded(u32),
-    /// The write would exceed this bot's quota of value bytes in the namespace. Holds the limit,
-    /// [`Quota::bytes`](crate::Quota::bytes).
+    /// Delete some keys, or raise the community's quota.
+    #[error("quota of {0} entries reached")]
+    EntryQuotaExceeded(u64),
+    /// The write would exceed this bot's quota of bytes. Holds the limit,
+    /// [`Quota::max_bytes`](crate::Quota::max_bytes).
     ///
-    /// Delete some keys, or raise the quota on every bot.
-    #[error("namespace quota of {0} bytes exceeded")]
+    /// Delete some keys, or raise the community's quota.
+    #[error("quota of {0} bytes exceeded")]
     ByteQuotaExceeded(u64),
-    /// This bot has too many keys and tombstones together in the namespace. Holds the limit, which
-    /// is twice [`Quota::entries`](crate::Quota::entries).
+    /// This bot's tombstones and overwritten values, together with its current values, fill twice
+    /// the quota.
     ///
-    /// Tombstones are collected after a few days, provided that more than half of the members are
-    /// online. Wait for that, or raise the quota on every bot.
-    #[error("namespace limit of {0} entries reached (including tombstones)")]
-    TombstoneQuotaExceeded(u32),
-    /// This bot has used up its hourly write quota in the namespace. Holds the limit:
-    /// [`Quota::writes_per_hour`](crate::Quota::writes_per_hour), or twice that for a deletion.
-    ///
-    /// Retry later, or raise the quota on every bot.
-    #[error("namespace limit of {0} writes per hour reached")]
-    WriteRateExceeded(u32),
+    /// They are collected within seconds if more than half of the members are online. Collecting
+    /// the tombstones of last-writer-wins keys needs all members. Retry later, remove members that
+    /// are gone for good, or raise the community's quota.
+    #[error("too many deleted entries are waiting for garbage collection")]
+    GarbageLimitExceeded,
+    /// The increment would take the counter, or what this bot has added to it since it started, out
+    /// of the range of `i64`.
+    #[error("counter overflow")]
+    CounterOverflow,
+    /// This bot has incremented the counter in 192 runs without synchronising with a majority of
+    /// the members in between. Retry once it has.
+    #[error("counter has too many shards")]
+    TooManyShards,
 }
 
 /// An action that the caller of [`EntryStore::poll`](super::EntryStore::poll) must perform. The
@@ -107,29 +130,89 @@ pub enum StoreAction {
     Notify(StoreEvent),
 }
 
-/// A change in the replicated key-value store that was not caused by the local application.
+/// An event of the replicated key-value store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum StoreEvent {
-    /// A write or deletion by another member was merged. Not emitted for namespaces that this bot
-    /// ignores.
-    Changed(SignedEntry),
+    /// The value of a key has changed. A write that loses against a later one emits no event.
+    Changed(Change),
+    /// The total of a counter has changed.
+    CounterChanged(CounterChange),
+    /// The set of voters has changed, so any [endorsed](super::EntryStore::endorsed) value may
+    /// have.
+    VotersChanged,
     /// An entry that was held back because it was dated in the future has become due and was
     /// merged.
     Released(SignedEntry),
-    /// An entry reached its expiry time and now reads as deleted.
-    Expired(SignedEntry),
     /// An entry is dated more than 10 minutes in the future and was deferred. The author's clock is
     /// fast, or the local clock is slow.
     Deferred(SignedEntry),
-    /// Entries were removed because a membership change made them unauthorised.
+    /// Entries were removed because their author's removal voided them, or because the quota was
+    /// lowered. The keys whose values changed are reported separately.
     Purged {
-        /// The bot whose entries were purged from the store after a membership change.
+        /// The author of the removed entries.
         author: BotId,
-        /// Number of entries that were purged from the store after a membership change.
-        entries: u32,
+        /// Number of entries that were removed.
+        entries: u64,
     },
+}
+
+/// The new value of a key in a last-writer-wins or per-author namespace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub struct Change {
+    /// The namespace of the changed key.
+    pub namespace: Namespace,
+    /// The key whose value has changed.
+    pub key: String,
+    /// What a read of the key now returns, or `None` if the key has no value.
+    pub value: Option<Value>,
+    /// The member whose write or deletion now determines the value or, if none does, whose entry
+    /// was removed. In a per-author namespace, this is the member whose value has changed.
+    pub author: BotId,
+    /// When `author` made that write or deletion, by its own clock.
+    pub written_at: UnixMillis,
+    /// What changed the value.
+    pub cause: ChangeCause,
+}
+
+/// The new total of a counter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub struct CounterChange {
+    /// The namespace of the counter.
+    pub namespace: Namespace,
+    /// The key of the counter.
+    pub key: String,
+    /// The sum of all members' increments.
+    pub total: i64,
+    /// A member whose contribution to the total has changed.
+    pub author: BotId,
+    /// What changed the total.
+    pub cause: ChangeCause,
+}
+
+/// What changed the value of a key or the total of a counter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
+#[non_exhaustive]
+pub enum ChangeCause {
+    /// This bot wrote, deleted or incremented the key. The write may not be durable yet.
+    LocalWrite,
+    /// An entry arrived from another bot.
+    RemoteWrite,
+    /// The wall clock passed the value's expiry time, in either direction.
+    Expiry,
+    /// A change of the membership or the quota voided entries, or made them valid again.
+    Policy,
+    /// A local override was set or cleared.
+    Override,
+    /// This bot repaired its replica, after its clock was corrected or its storage lost a value.
+    Repair,
 }
 
 /// The origin of a [`ResolvedValue`].
@@ -139,37 +222,61 @@ pub enum ValueSource {
     /// The value that was read comes from a single member's write. Holds that member and the
     /// timestamp of the write.
     Member(BotId, EntryVersion),
-    /// The value that was read was written identically by this many current members, in a namespace
-    /// where a value takes effect only with enough agreeing writers.
-    Members(u32),
+    /// The value that was read is endorsed by this many current voters.
+    Voters(u32),
     /// The value is a local override. It is not replicated, and hides all replicated writes to the
     /// same key.
     LocalOverride,
 }
 
-/// The effective value of a key, after applying the merge policy and any local override.
+/// The effective value of a key, after merging the members' writes and applying any local override.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvedValue {
     /// The key's effective value: either the bytes themselves, or a reference to a separately
     /// stored blob.
     pub value: Value,
-    /// Whether the value comes from one member, from several agreeing members, or from a local
+    /// Whether the value comes from one member, from several agreeing voters, or from a local
     /// override.
     pub source: ValueSource,
-    /// `true` if the namespace's local policy allows the bot to act on this replicated value
-    /// automatically.
-    ///
-    /// It is `false` if the namespace's local policy is not `Apply`, or if the value is only one
-    /// author's contribution to a last-writer-wins or threshold key.
-    pub applies: bool,
+}
+
+/// One value that [`EntryStore::scan`](super::EntryStore::scan) returns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScanItem<'a> {
+    /// The key of the value.
+    pub key: &'a str,
+    /// The member whose value this is in a per-author namespace, and otherwise `None`.
+    pub author: Option<BotId>,
+    /// The bytes of the value, or a reference to a separately stored blob.
+    pub value: Value,
+    /// The write or the local override that supplies the value.
+    pub source: ValueSource,
+}
+
+impl ScanItem<'_> {
+    /// Returns the cursor with which a scan continues after this item.
+    #[must_use]
+    pub fn cursor(&self) -> ScanCursor {
+        ScanCursor {
+            key: self.key.into(),
+            author: self.author,
+        }
+    }
+}
+
+/// A position in a namespace, after which [`EntryStore::scan`](super::EntryStore::scan) continues.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub struct ScanCursor {
+    pub(super) key: String,
+    pub(super) author: Option<BotId>,
 }
 
 /// All writes to a key, and the value that results from them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Provenance {
-    /// Merge policy of the key's namespace.
-    pub merge_policy: MergePolicy,
     /// The value that a read of the key returns on this bot, taking any local override into
     /// account.
     pub effective: Option<ResolvedValue>,

@@ -1,286 +1,431 @@
-//! In-memory storage of signed key-value entries, indexed by Merkle tree key, by namespace and key,
-//! by version and by expiry time.
+//! In-memory storage of the signed entries in the Merkle tree, indexed by tree key, by path, by
+//! author and version, and by expiry time.
+//!
+//! A *path* is a byte string that sorts entries by namespace, key and author:
+//!
+//! ```text
+//! merge kind ‖ name length ‖ name ‖ key ‖ 0x00 ‖ author ‖ (for counters) !since ‖ shard
+//! ```
+//!
+//! Keys contain no zero bytes, so paths sort like keys. Entries that supply a value (*visible*) and
+//! all others (*hidden*) are in separate maps, so that a scan never steps over tombstones.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use core::cmp::Ordering;
-use core::ops::Bound;
+use core::ops::{Add, Bound, Sub};
 
-use super::sorted_chunks::{ChunkPosition, SortedChunks};
+use super::gc::Marker;
 use crate::identity::BotId;
-use crate::protocol::data::entry::{SignedEntry, TreeKeyHasher};
-use crate::protocol::data::ids::{EntryVersion, TreeKey};
-use crate::protocol::data::namespace::{NamespaceId, Namespaces};
+use crate::protocol::data::{
+    EntryVersion, MergeKind, Namespace, Quota, SignedEntry, TreeKey, TreeKeyHasher,
+};
 use crate::time::UnixMillis;
 
-/// The position of a stored key-value entry in the arena [`EntryIndex::slots`]. A position is
-/// reused after its entry is removed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct EntrySlot(u32);
-
-/// How much of its storage quota one author uses in one namespace.
+/// The number and total size of some entries, for comparison with a [`Quota`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct AuthorUsage {
-    /// Number of the author's entries in the namespace, including tombstones.
-    pub(super) entries: u32,
-    /// Number of the author's tombstones (deletion markers) in the namespace.
-    pub(super) tombstones: u32,
-    /// Total length in bytes of the author's values in the namespace.
+pub(super) struct Usage {
+    pub(super) entries: u64,
     pub(super) bytes: u64,
-    /// Upper bound on the Merkle tree keys of the author's entries in this namespace.
-    max_key_bound: [u8; 32],
+}
+
+impl Usage {
+    pub(super) fn of(signed: &SignedEntry) -> Self {
+        Self {
+            entries: 1,
+            bytes: signed.size(),
+        }
+    }
+
+    pub(super) const fn exceeds(self, quota: Quota) -> bool {
+        self.entries > quota.max_entries || self.bytes > quota.max_bytes
+    }
+}
+
+impl Add for Usage {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            entries: self.entries + other.entries,
+            bytes: self.bytes + other.bytes,
+        }
+    }
+}
+
+impl Sub for Usage {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self {
+            entries: self.entries - other.entries,
+            bytes: self.bytes - other.bytes,
+        }
+    }
+}
+
+/// Returns the start of the paths of all keys in `namespace` that begin with `prefix`.
+pub(super) fn prefix_path(namespace: Namespace, prefix: &str) -> Vec<u8> {
+    [
+        &namespace.header(),
+        namespace.name_bytes(),
+        prefix.as_bytes(),
+    ]
+    .concat()
+}
+
+/// Returns the start of the paths of `author`'s entries for `key`, or of all authors' entries if
+/// `author` is `None`.
+pub(super) fn key_path(namespace: Namespace, key: &str, author: Option<&BotId>) -> Vec<u8> {
+    let author = author.map_or(&[][..], |author| author.as_bytes());
+    [
+        &namespace.header(),
+        namespace.name_bytes(),
+        key.as_bytes(),
+        &[0],
+        author,
+    ]
+    .concat()
+}
+
+/// Returns a byte string that sorts after every path that starts with `path`, and before all
+/// greater paths.
+pub(super) fn path_end(path: &[u8]) -> Vec<u8> {
+    [path, &[0xff; 49]].concat()
+}
+
+fn entry_path(signed: &SignedEntry) -> Vec<u8> {
+    let mut path = key_path(signed.namespace(), signed.key(), Some(&signed.author()));
+    if let Some(shard) = signed.counter_shard() {
+        // Newest first, and a base before the shards that it covers.
+        path.extend((!signed.since().0).to_be_bytes());
+        path.extend(shard.id.to_be_bytes());
+    }
+    path
+}
+
+/// An entry in the Merkle tree.
+#[derive(Clone, Debug)]
+pub(super) struct StoredEntry {
+    pub(super) signed: SignedEntry,
+    /// The local time at which the write arrived. Unlike the entry's own timestamp, the author
+    /// cannot choose it.
+    pub(super) received_at: UnixMillis,
+}
+
+/// The position of an entry in [`EntryIndex::slots`]. It is reused after the entry is removed.
+type Slot = u32;
+
+type PathMap = BTreeMap<Box<[u8]>, Slot>;
+
+/// The entries of one author. Its garbage collection marker counts towards no usage.
+#[derive(Default)]
+struct AuthorEntries {
+    /// The version of each entry, and the first four bytes of its tree key.
+    by_version: BTreeSet<(EntryVersion, u32, Slot)>,
+    total: Usage,
+    visible: Usage,
+    marker: Option<Marker>,
 }
 
 pub(super) struct EntryIndex {
     pub(super) hasher: TreeKeyHasher,
-    pub(super) namespaces: Namespaces,
-    slots: Vec<Option<SignedEntry>>,
-    free: Vec<EntrySlot>,
-    /// Index of all entries, sorted by Merkle tree key. The first four key bytes are cached, and
-    /// decide almost every comparison.
-    by_tree_key: SortedChunks<(u32, EntrySlot)>,
-    /// Index of all entries, sorted by namespace, key and author.
-    by_name: SortedChunks<EntrySlot>,
-    /// Index of all entries, sorted by namespace, author and version.
-    by_version: SortedChunks<EntrySlot>,
-    /// Index of the entries that have an expiry time, past or future, sorted by that time.
-    by_expiry: BTreeSet<(UnixMillis, EntrySlot)>,
-    usage: BTreeMap<(NamespaceId, BotId), AuthorUsage>,
+    slots: Vec<Option<StoredEntry>>,
+    free: Vec<Slot>,
+    /// The first four bytes of each entry's tree key. The rest is recomputed when needed.
+    by_tree_key: BTreeSet<(u32, Slot)>,
+    visible: PathMap,
+    hidden: PathMap,
+    by_expiry: BTreeSet<(UnixMillis, Slot)>,
+    authors: BTreeMap<BotId, AuthorEntries>,
+    /// The time at which the visibility of entries with an expiry is evaluated.
+    clock: UnixMillis,
 }
 
 impl EntryIndex {
-    pub(super) fn new(hasher: TreeKeyHasher, namespaces: Namespaces) -> Self {
+    pub(super) fn new(hasher: TreeKeyHasher) -> Self {
         Self {
             hasher,
-            namespaces,
             slots: Vec::new(),
             free: Vec::new(),
-            by_tree_key: SortedChunks::default(),
-            by_name: SortedChunks::default(),
-            by_version: SortedChunks::default(),
+            by_tree_key: BTreeSet::new(),
+            visible: BTreeMap::new(),
+            hidden: BTreeMap::new(),
             by_expiry: BTreeSet::new(),
-            usage: BTreeMap::new(),
+            authors: BTreeMap::new(),
+            clock: UnixMillis(0),
         }
     }
 
-    fn get(&self, slot: EntrySlot) -> &SignedEntry {
-        self.slots[slot.0 as usize]
+    // ---- Mutation ----
+
+    /// Stores an entry under `tree_key`, replacing any previous one.
+    pub(super) fn insert(&mut self, tree_key: &TreeKey, stored: StoredEntry) {
+        self.unlink(tree_key);
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            Slot::try_from(self.slots.len() - 1).expect("slot count fits in a u32")
+        });
+        let signed = &stored.signed;
+        self.by_tree_key.insert((key_prefix(tree_key), slot));
+        let author = self.authors.entry(signed.author()).or_default();
+        if signed.namespace() == Namespace::GC {
+            author.marker = Marker::decode(signed);
+        } else {
+            author
+                .by_version
+                .insert((signed.version(), key_prefix(tree_key), slot));
+            author.total = author.total + Usage::of(signed);
+            author.visible = author.visible + Usage::of(signed);
+            self.visible.insert(entry_path(signed).into(), slot);
+            self.by_expiry
+                .extend(signed.expiry().map(|expiry| (expiry, slot)));
+        }
+        self.slots[slot as usize] = Some(stored);
+        self.move_entries(self.misplaced(self.signed(slot)));
+    }
+
+    /// Removes the entry under `tree_key`, if there is one.
+    pub(super) fn remove(&mut self, tree_key: &TreeKey) {
+        if let Some(old) = self.unlink(tree_key) {
+            self.move_entries(self.misplaced(&old.signed));
+        }
+    }
+
+    /// Removes an entry from all indices, without updating the visibility of other entries.
+    fn unlink(&mut self, tree_key: &TreeKey) -> Option<StoredEntry> {
+        let slot = self.slot(tree_key)?;
+        let stored = self.slots[slot as usize].take()?;
+        let signed = &stored.signed;
+        self.free.push(slot);
+        self.by_tree_key.remove(&(key_prefix(tree_key), slot));
+        let author = self.authors.get_mut(&signed.author())?;
+        if signed.namespace() == Namespace::GC {
+            author.marker = None;
+        } else {
+            author
+                .by_version
+                .remove(&(signed.version(), key_prefix(tree_key), slot));
+            author.total = author.total - Usage::of(signed);
+            let path = entry_path(signed);
+            if self.visible.remove(&path[..]).is_some() {
+                author.visible = author.visible - Usage::of(signed);
+            } else {
+                self.hidden.remove(&path[..]);
+            }
+            if let Some(expiry) = signed.expiry() {
+                self.by_expiry.remove(&(expiry, slot));
+            }
+        }
+        if author.by_version.is_empty() && author.marker.is_none() {
+            self.authors.remove(&signed.author());
+        }
+        Some(stored)
+    }
+
+    pub(super) const fn clock(&self) -> UnixMillis {
+        self.clock
+    }
+
+    /// Returns the entries that expire, or cease to be expired, if the clock is set to `now`.
+    pub(super) fn expiring(&self, now: UnixMillis) -> Vec<SignedEntry> {
+        let times = (
+            Bound::Excluded((self.clock.min(now), Slot::MAX)),
+            Bound::Included((self.clock.max(now), Slot::MAX)),
+        );
+        self.by_expiry
+            .range(times)
+            .map(|(_, slot)| self.signed(*slot).clone())
+            .collect()
+    }
+
+    /// Sets the time at which expiry is evaluated. `now` may be earlier than the previous time.
+    pub(super) fn set_clock(&mut self, now: UnixMillis) {
+        let expiring = self.expiring(now);
+        self.clock = now;
+        for signed in expiring {
+            self.move_entries(self.misplaced(&signed));
+        }
+    }
+
+    /// Returns the entries whose visibility is wrong after `changed` was added, removed or expired.
+    fn misplaced(&self, changed: &SignedEntry) -> Vec<Slot> {
+        let (namespace, key, author) = (changed.namespace(), changed.key(), changed.author());
+        if namespace.kind() == MergeKind::Counter {
+            // E-13: a base hides the entries that follow it in path order.
+            let start = key_path(namespace, key, Some(&author));
+            let end = path_end(&start);
+            let base = self.find(&self.hasher.shard_key(namespace, &author, key, 0));
+            let base = base.map_or_else(|| end.clone(), entry_path);
+            let counted = (Bound::Included(&start[..]), Bound::Included(&base[..]));
+            let covered = (Bound::Excluded(&base[..]), Bound::Included(&end[..]));
+            let misplaced = self.hidden.range::<[u8], _>(counted);
+            let misplaced = misplaced.chain(self.visible.range::<[u8], _>(covered));
+            return misplaced.map(|(_, slot)| *slot).collect();
+        }
+        let is_per_author = namespace.kind() == MergeKind::PerAuthor;
+        let path = key_path(namespace, key, is_per_author.then_some(&author));
+        let visible = slots_under(&self.visible, &path);
+        let all = visible.clone().chain(slots_under(&self.hidden, &path));
+        let winner = all
+            .max_by_key(|slot| self.signed(*slot).lww_order())
+            .filter(|slot| !self.signed(*slot).is_deleted_at(self.clock));
+        let to_show = winner.filter(|winner| visible.clone().all(|slot| slot != *winner));
+        visible
+            .filter(|slot| Some(*slot) != winner)
+            .chain(to_show)
+            .collect()
+    }
+
+    /// Moves each of these entries from the visible map to the hidden map, or the reverse.
+    fn move_entries(&mut self, slots: Vec<Slot>) {
+        for slot in slots {
+            let signed = self.signed(slot);
+            let (path, author, usage) = (entry_path(signed), signed.author(), Usage::of(signed));
+            let author = self.authors.entry(author).or_default();
+            if self.visible.remove(&path[..]).is_some() {
+                author.visible = author.visible - usage;
+                self.hidden.insert(path.into(), slot);
+            } else if self.hidden.remove(&path[..]).is_some() {
+                author.visible = author.visible + usage;
+                self.visible.insert(path.into(), slot);
+            }
+        }
+    }
+
+    // ---- Lookup ----
+
+    fn get(&self, slot: Slot) -> &StoredEntry {
+        self.slots[slot as usize]
             .as_ref()
             .expect("indices refer only to occupied slots")
     }
 
-    pub(super) fn find(&self, tree_key: &TreeKey) -> Option<&SignedEntry> {
+    fn signed(&self, slot: Slot) -> &SignedEntry {
+        &self.get(slot).signed
+    }
+
+    fn slot(&self, tree_key: &TreeKey) -> Option<Slot> {
+        let prefix = key_prefix(tree_key);
+        let candidates = self.by_tree_key.range((prefix, 0)..=(prefix, Slot::MAX));
+        candidates
+            .map(|(_, slot)| *slot)
+            .find(|slot| self.hasher.tree_key_of(self.signed(*slot)) == *tree_key)
+    }
+
+    pub(super) fn find_stored(&self, tree_key: &TreeKey) -> Option<&StoredEntry> {
         self.slot(tree_key).map(|slot| self.get(slot))
     }
 
-    fn slot(&self, tree_key: &TreeKey) -> Option<EntrySlot> {
-        let (first, slot) = self
-            .by_tree_key
-            .iter_from(self.tree_key_position(tree_key))
-            .next()?;
-        (first == key_prefix(tree_key) && self.hasher.tree_key_of(self.get(slot)) == *tree_key)
-            .then_some(slot)
+    pub(super) fn find(&self, tree_key: &TreeKey) -> Option<&SignedEntry> {
+        self.slot(tree_key).map(|slot| self.signed(slot))
     }
 
-    /// Stores a copy of `signed` under `tree_key`, replacing any previous entry.
-    pub(super) fn insert(&mut self, tree_key: &TreeKey, ns: NamespaceId, signed: &SignedEntry) {
-        self.remove(tree_key);
-        let slot = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(None);
-            EntrySlot(u32::try_from(self.slots.len() - 1).expect("slot count fits in a u32"))
-        });
-        self.slots[slot.0 as usize] = Some(signed.deep_clone());
-        let author = signed.author();
-        let position = self.tree_key_position(tree_key);
-        self.by_tree_key
-            .insert(position, (key_prefix(tree_key), slot));
-        let position = self.name_position(ns, signed.key(), Some(&author));
-        self.by_name.insert(position, slot);
-        let position = self.version_position(ns, &author, (signed.version(), slot));
-        self.by_version.insert(position, slot);
-        if let Some(expiry) = signed.expiry() {
-            self.by_expiry.insert((expiry, slot));
-        }
-        let usage = self.usage.entry((ns, author)).or_default();
-        usage.entries += 1;
-        usage.tombstones += u32::from(signed.is_tombstone());
-        usage.bytes += signed.value_length();
-        usage.max_key_bound = usage.max_key_bound.max(tree_key.0);
-    }
-
-    /// Removes the entry under `tree_key`. Returns `None` if there is none.
-    pub(super) fn remove(&mut self, tree_key: &TreeKey) -> Option<()> {
-        let slot = self.slot(tree_key)?;
-        let signed = self.get(slot);
-        let (ns, author) = (self.namespaces.find(signed.namespace())?, signed.author());
-        let by_name = self.name_position(ns, signed.key(), Some(&author));
-        let by_version = self.version_position(ns, &author, (signed.version(), slot));
-        let by_tree_key = self.tree_key_position(tree_key);
-        self.by_name.remove(by_name);
-        self.by_version.remove(by_version);
-        self.by_tree_key.remove(by_tree_key);
-        let signed = self.slots[slot.0 as usize].take()?;
-        self.free.push(slot);
-        if let Some(expiry) = signed.expiry() {
-            self.by_expiry.remove(&(expiry, slot));
-        }
-        let usage = self.usage.get_mut(&(ns, author))?;
-        usage.entries -= 1;
-        usage.tombstones -= u32::from(signed.is_tombstone());
-        usage.bytes -= signed.value_length();
-        if usage.entries == 0 {
-            self.usage.remove(&(ns, author));
-        }
-        Some(())
-    }
-
-    /// Iterates over all signed entries in the order of their Merkle tree keys.
+    /// Iterates over all entries, including garbage collection markers.
     pub(super) fn iter(&self) -> impl Iterator<Item = &SignedEntry> {
-        self.by_tree_key.iter().map(|(_, slot)| self.get(slot))
+        self.by_tree_key.iter().map(|(_, slot)| self.signed(*slot))
     }
 
-    /// Iterates over the entries of a namespace, sorted by key and author.
-    pub(super) fn in_namespace(&self, ns: NamespaceId) -> impl Iterator<Item = &SignedEntry> {
-        let name = self.namespaces.name(ns);
-        let signed_entries = self
-            .by_name
-            .iter_from(self.name_position(ns, "", None))
-            .map(|slot| self.get(slot));
-        signed_entries.take_while(move |signed| signed.namespace() == name)
+    /// Iterates over the entries, visible or hidden, whose paths start with `path`.
+    pub(super) fn under(&self, path: &[u8]) -> impl Iterator<Item = &StoredEntry> + use<'_> {
+        let slots = slots_under(&self.visible, path).chain(slots_under(&self.hidden, path));
+        slots.map(|slot| self.get(slot))
     }
 
-    /// Iterates over all authors' entries for `key`.
-    pub(super) fn by_key(&self, ns: NamespaceId, key: &str) -> impl Iterator<Item = &SignedEntry> {
-        let name = self.namespaces.name(ns);
-        let signed_entries = self
-            .by_name
-            .iter_from(self.name_position(ns, key, None))
-            .map(|slot| self.get(slot));
-        signed_entries.take_while(move |signed| signed.namespace() == name && signed.key() == key)
-    }
-
-    /// Iterates over `author`'s entries in a namespace, oldest first.
-    pub(super) fn by_author(
+    /// Iterates in path order over the visible entries with paths from `start` to `end`, inclusive.
+    pub(super) fn visible_between(
         &self,
-        ns: NamespaceId,
-        author: &BotId,
-    ) -> impl Iterator<Item = &SignedEntry> {
-        let (name, author) = (self.namespaces.name(ns), *author);
-        let first = self.version_position(ns, &author, (EntryVersion(0), EntrySlot(0)));
-        let signed_entries = self.by_version.iter_from(first).map(|slot| self.get(slot));
-        signed_entries
-            .take_while(move |signed| signed.namespace() == name && signed.author() == author)
+        start: &[u8],
+        end: &[u8],
+    ) -> impl Iterator<Item = &SignedEntry> + use<'_> {
+        slots_between(&self.visible, start, end).map(|slot| self.signed(slot))
     }
 
-    /// Returns the version of `author`'s newest entry in a namespace, or version 0 if the author
-    /// has no entries there.
-    pub(super) fn newest_version(&self, ns: NamespaceId, author: &BotId) -> EntryVersion {
-        let end = self.version_position(ns, author, (EntryVersion(u64::MAX), EntrySlot(u32::MAX)));
+    /// Iterates in path order over the visible entries whose paths start with `path`.
+    pub(super) fn visible_under(
+        &self,
+        path: &[u8],
+    ) -> impl Iterator<Item = &SignedEntry> + use<'_> {
+        self.visible_between(path, &path_end(path))
+    }
+
+    /// Iterates over `author`'s entries except its marker, sorted by version and then by tree key.
+    pub(super) fn by_author(&self, author: &BotId) -> impl Iterator<Item = &SignedEntry> + use<'_> {
+        let entries = self.authors.get(author).into_iter();
+        let mut entries = entries.flat_map(|author| &author.by_version).peekable();
+        let runs = core::iter::from_fn(move || {
+            let first = entries.next()?;
+            let mut run = Vec::from([self.signed(first.2)]);
+            while let Some(next) = entries.next_if(|next| (next.0, next.1) == (first.0, first.1)) {
+                run.push(self.signed(next.2));
+            }
+            // Slot numbers differ between replicas, so they must not break ties.
+            run.sort_by_cached_key(|signed| self.hasher.tree_key_of(signed));
+            Some(run)
+        });
+        runs.flatten()
+    }
+
+    /// Returns the version of `author`'s newest entry other than its marker, or 0 if it has none.
+    pub(super) fn newest_version(&self, author: &BotId) -> EntryVersion {
         let last = self
-            .by_version
-            .iter_before(end)
-            .map(|slot| self.get(slot))
-            .next();
-        let is_match = |signed: &&SignedEntry| self.belongs_to(signed, ns, author);
-        last.filter(is_match)
-            .map_or(EntryVersion(0), SignedEntry::version)
+            .authors
+            .get(author)
+            .and_then(|author| author.by_version.last());
+        last.map_or(EntryVersion(0), |(version, ..)| *version)
     }
 
-    fn belongs_to(&self, signed: &SignedEntry, ns: NamespaceId, author: &BotId) -> bool {
-        signed.namespace() == self.namespaces.name(ns) && signed.author() == *author
-    }
-
-    /// Iterates over the entries that expire later than `after` and no later than `until`.
-    pub(super) fn expired_between(
-        &self,
-        after: UnixMillis,
-        until: UnixMillis,
-    ) -> impl Iterator<Item = &SignedEntry> {
-        let times = (
-            Bound::Excluded((after, EntrySlot(u32::MAX))),
-            Bound::Included((until.max(after), EntrySlot(u32::MAX))),
-        );
-        self.by_expiry.range(times).map(|(_, slot)| self.get(*slot))
-    }
-
-    pub(super) fn next_expiry(&self, after: UnixMillis) -> Option<UnixMillis> {
-        let later = (
-            Bound::Excluded((after, EntrySlot(u32::MAX))),
-            Bound::Unbounded,
-        );
+    /// Returns the earliest expiry time that the clock has not reached.
+    pub(super) fn next_expiry(&self) -> Option<UnixMillis> {
+        let later = (Bound::Excluded((self.clock, Slot::MAX)), Bound::Unbounded);
         self.by_expiry
             .range(later)
             .next()
             .map(|(expiry, _)| *expiry)
     }
 
-    pub(super) fn usage(&self, ns: NamespaceId, author: &BotId) -> AuthorUsage {
-        self.usage.get(&(ns, *author)).copied().unwrap_or_default()
+    /// Returns the usage of all entries of `author`, including tombstones and hidden values.
+    pub(super) fn total_usage(&self, author: &BotId) -> Usage {
+        self.authors
+            .get(author)
+            .map(|author| author.total)
+            .unwrap_or_default()
     }
 
-    /// Returns every pair of namespace and author that has at least one entry.
-    pub(super) fn authors(&self) -> Vec<(NamespaceId, BotId)> {
-        self.usage.keys().copied().collect()
+    /// Returns the usage of the entries of `author` that supply a value.
+    pub(super) fn visible_usage(&self, author: &BotId) -> Usage {
+        self.authors
+            .get(author)
+            .map(|author| author.visible)
+            .unwrap_or_default()
     }
 
-    /// Returns the greatest Merkle tree key among `author`'s entries in a namespace.
-    ///
-    /// The next search starts from this result, so a flood of over-quota entries causes only one
-    /// descending scan of the index in total.
-    pub(super) fn last_tree_key(&mut self, ns: NamespaceId, author: &BotId) -> Option<TreeKey> {
-        let bound = TreeKey(self.usage.get(&(ns, *author))?.max_key_bound);
-        let is_match = |signed: &&SignedEntry| self.belongs_to(signed, ns, author);
-        let on_bound = self.find(&bound).filter(is_match).map(|_| bound);
-        let last = on_bound.or_else(|| {
-            let mut before = self
-                .by_tree_key
-                .iter_before(self.tree_key_position(&bound))
-                .map(|(_, slot)| self.get(slot));
-            before
-                .find(is_match)
-                .map(|signed| self.hasher.tree_key_of(signed))
-        })?;
-        if let Some(usage) = self.usage.get_mut(&(ns, *author)) {
-            usage.max_key_bound = last.0;
-        }
-        Some(last)
+    pub(super) fn is_visible(&self, signed: &SignedEntry) -> bool {
+        self.visible.contains_key(&entry_path(signed)[..])
     }
 
-    fn tree_key_position(&self, tree_key: &TreeKey) -> ChunkPosition {
-        let first = key_prefix(tree_key);
-        self.by_tree_key
-            .partition_point(|(other, slot)| match other.cmp(&first) {
-                Ordering::Equal => self.hasher.tree_key_of(self.get(slot)) < *tree_key,
-                order => order.is_lt(),
-            })
+    pub(super) fn marker(&self, author: &BotId) -> Option<Marker> {
+        self.authors.get(author)?.marker
     }
 
-    fn version_position(
-        &self,
-        ns: NamespaceId,
-        author: &BotId,
-        age: (EntryVersion, EntrySlot),
-    ) -> ChunkPosition {
-        let name = self.namespaces.name(ns);
-        self.by_version.partition_point(|slot| {
-            let signed = self.get(slot);
-            (
-                signed.namespace_and_key().0,
-                signed.author(),
-                (signed.version(), slot),
-            ) < (name.as_bytes(), *author, age)
-        })
+    /// Returns every bot that has at least one entry.
+    pub(super) fn authors(&self) -> Vec<BotId> {
+        self.authors.keys().copied().collect()
     }
+}
 
-    fn name_position(&self, ns: NamespaceId, key: &str, author: Option<&BotId>) -> ChunkPosition {
-        let name = self.namespaces.name(ns);
-        self.by_name.partition_point(|slot| {
-            let signed = self.get(slot);
-            // `None` sorts before every author, which yields the first entry for the key.
-            (signed.namespace_and_key(), Some(&signed.author()))
-                < ((name.as_bytes(), key.as_bytes()), author)
-        })
-    }
+fn slots_under<'a>(map: &'a PathMap, path: &[u8]) -> impl Iterator<Item = Slot> + Clone + use<'a> {
+    slots_between(map, path, &path_end(path))
+}
+
+fn slots_between<'a>(
+    map: &'a PathMap,
+    start: &[u8],
+    end: &[u8],
+) -> impl Iterator<Item = Slot> + Clone + use<'a> {
+    let bounds = (Bound::Included(start), Bound::Included(end));
+    let range = (start <= end).then(|| map.range::<[u8], _>(bounds));
+    range.unwrap_or_default().map(|(_, slot)| *slot)
 }
 
 fn key_prefix(tree_key: &TreeKey) -> u32 {

@@ -1,23 +1,26 @@
 //! The set of signed entries that one bot holds: a state-based CRDT of last-writer-wins registers.
 //!
 //! [`EntryStore::merge`] is idempotent, and the set to which replicas converge does not depend on
-//! arrival order. Of the authorised entries (E-3), the store keeps:
+//! arrival order. Of the authorised entries (E-3), the store keeps in its Merkle tree:
 //!
 //! 1. for each author and key, the newest entry (T-1),
 //! 2. of those, the ones above their author's GC floor (E-9),
-//! 3. of those, at most twice the quota for each author and namespace, choosing the smallest tree
-//!    keys (E-4).
+//! 3. of those, the newest that fit in twice the quota for each author (E-4).
 //!
-//! Rules E-1 to E-10 of the [specification](crate::manual::data) define the behaviour.
+//! Entries that leave the tree stay in a local history for a while (E-11). Rules E-1 to E-13 of the
+//! [specification](crate::manual::data) define the behaviour.
 
 mod blob_refs;
+mod changes;
+mod counter;
 mod deferred;
 mod events;
 mod gc;
+mod history;
 mod index;
 mod persist;
 mod read;
-mod sorted_chunks;
+mod retire;
 mod sync_store;
 #[cfg(test)]
 mod tests;
@@ -30,66 +33,87 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 pub use events::{
-    MergeOutcome, Provenance, ResolvedValue, StoreAction, StoreEvent, ValueSource, WriteError,
+    Change, ChangeCause, CounterChange, MergeOutcome, Provenance, RejectReason, ResolvedValue,
+    ScanCursor, ScanItem, StoreAction, StoreEvent, ValueSource, WriteError,
 };
 
 use self::blob_refs::BlobRefs;
+use self::changes::PendingChange;
 use self::deferred::{DeferredEntries, DeferredEntry, deferred_id};
-use self::index::EntryIndex;
+use self::gc::{GcSchedule, Marker};
+use self::history::History;
+use self::index::{EntryIndex, StoredEntry, Usage};
+use self::read::Override;
 use self::undo_log::UndoLog;
 use super::clock::{VERSION_LIMIT, is_future};
 use super::entry::{SignedEntry, TreeKeyHasher, Value};
 use super::ids::{EntryVersion, TreeKey, ValueHash};
-use super::namespace::{
-    AuthorStatus, FLOOR_NAMESPACE, LocalPolicy, Members, NamespaceId, Namespaces,
-};
 use super::tree::{Insertion, Root, Tree, TreeEntry};
+use super::{DataPolicy, Namespace, Quota};
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::macros::redacted_debug;
 use crate::time::UnixMillis;
 
-/// Time after a member's removal up to which its entries are still accepted, in milliseconds (E-3).
-///
-/// One day lets all bots learn of the removal. A shorter period would gain nothing, because the
-/// former member can backdate its entries.
-const FORMER_MEMBER_GRACE_MS: u64 = 24 * 60 * 60 * 1000;
+/// What the store does with an entry that it does not reject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Admission {
+    Insert,
+    Duplicate,
+    Superseded,
+    /// This bot wrote the entry while its clock was fast, and has overwritten it since (E-7.2).
+    Retracted,
+    Defer,
+}
+
+/// Why an entry leaves the Merkle tree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Removal {
+    /// The entry with this version replaced, voided or evicted it.
+    By(EntryVersion),
+    /// The community's policy no longer admits it.
+    Excluded,
+    /// It is unusable, and so is not kept in the history.
+    Discarded,
+}
 
 /// One bot's copy of the community's signed entries.
 ///
-/// Read values with [`get`](Self::get) and [`list`](Self::list), and find out who wrote them with
-/// [`provenance`](Self::provenance). Writes go through the [`Node`](crate::Node), which also
-/// replicates them.
+/// | to read | one key | many keys |
+/// | --- | --- | --- |
+/// | values | [`get`](Self::get) | [`scan`](Self::scan) |
+/// | counters | [`counter`](Self::counter) | [`scan_counters`](Self::scan_counters) |
+/// | values on which voters agree | [`endorsed`](Self::endorsed) | [`scan_endorsed`](Self::scan_endorsed) |
+/// | who wrote what | [`provenance`](Self::provenance), [`history`](Self::history) | |
+///
+/// Writes go through the [`Node`](crate::Node), which also replicates them.
 pub struct EntryStore {
     local_id: BotId,
     community: CommunityId,
     crypto: Arc<dyn CryptoProvider>,
     signer: Box<dyn Signer>,
-    members: Members,
+    policy: DataPolicy,
     index: EntryIndex,
     tree: Tree,
     log: UndoLog,
+    history: History,
     /// Newest entry version written by this bot (index 0) and by any other author (index 1).
     newest: [EntryVersion; 2],
     /// The timestamp that this bot gave its latest key-value write. If the wall clock was set back,
     /// an earlier write may have a greater one.
     last_issued: EntryVersion,
     deferred: DeferredEntries,
-    overrides: BTreeMap<persist::OverrideKey, Option<Value>>,
-    /// For each namespace, the start of the current one-hour rate limit window and the number of
-    /// local writes in it.
-    write_windows: BTreeMap<NamespaceId, (UnixMillis, u32)>,
-    /// Time of the last garbage collection.
-    last_gc: UnixMillis,
-    /// Time up to which the application has been notified of expired key-value entries, by
-    /// [`StoreEvent::Expired`].
-    expired_until: UnixMillis,
+    /// The local overrides, by the [path](index) of their key and author.
+    overrides: BTreeMap<Vec<u8>, Override>,
+    /// The keys that the current operation has modified, by [path](index).
+    pending_changes: BTreeMap<Vec<u8>, PendingChange>,
+    gc: GcSchedule,
     pub(super) blob_refs: BlobRefs,
     outbox: VecDeque<StoreAction>,
 }
 
 impl EntryStore {
-    /// Creates an empty store. It accepts no entries until [`set_members`](Self::set_members) is
+    /// Creates an empty store. It accepts no entries until [`set_policy`](Self::set_policy) is
     /// called.
     #[must_use]
     #[cfg_attr(feature = "internals", visibility::make(pub))]
@@ -97,82 +121,52 @@ impl EntryStore {
         crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
-        namespaces: Namespaces,
     ) -> Self {
         Self {
             local_id: identity.id(),
             community,
             signer: identity.signer(&*crypto),
             crypto,
-            members: Members::default(),
-            index: EntryIndex::new(TreeKeyHasher::new(&community), namespaces),
+            policy: DataPolicy::default(),
+            index: EntryIndex::new(TreeKeyHasher::new(&community)),
             tree: Tree::new(sketch_seed(&community)),
             log: UndoLog::default(),
+            history: History::default(),
             newest: [EntryVersion::default(); 2],
             last_issued: EntryVersion::default(),
             deferred: DeferredEntries::default(),
             overrides: BTreeMap::new(),
-            write_windows: BTreeMap::new(),
-            last_gc: UnixMillis(0),
-            expired_until: UnixMillis(0),
+            pending_changes: BTreeMap::new(),
+            gc: GcSchedule::default(),
             blob_refs: BlobRefs::default(),
             outbox: VecDeque::new(),
         }
     }
 
-    /// Replaces the set of authorised authors, and purges the entries that are no longer authorised
-    /// (E-3).
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn set_members(&mut self, members: Members) {
-        self.members = members;
-        let mut purged: BTreeMap<BotId, u32> = BTreeMap::new();
-        let mut tree_keys = Vec::new();
-        for stored in self.index.iter() {
-            if !self.is_authorised(&stored.author(), stored.version()) {
-                *purged.entry(stored.author()).or_default() += 1;
-                tree_keys.push(self.index.hasher.tree_key_of(stored));
-            }
-        }
-        for tree_key in tree_keys {
-            // Keep the storage item: the member list may be temporarily wrong, and a removed member
-            // may rejoin.
-            if self.tree.remove(&tree_key).is_some() {
-                self.index.remove(&tree_key);
-            }
-        }
-        for (author, entries) in purged {
-            self.notify(StoreEvent::Purged { author, entries });
-        }
-    }
-
-    /// Sets whether this bot applies, only reports, or ignores changes in a namespace. Does nothing
-    /// if the namespace is not declared.
-    pub(crate) fn set_local_policy(&mut self, namespace: &str, policy: LocalPolicy) {
-        self.index.namespaces.set_local_policy(namespace, policy);
+    /// Returns the membership and quota that the store enforces.
+    pub(super) const fn policy(&self) -> &DataPolicy {
+        &self.policy
     }
 
     /// Returns `false` if [`merge`](Self::merge) would retain nothing of `signed`, so that its blob
     /// need not be fetched. Does not verify the signature.
-    pub(super) fn would_keep(&mut self, now: UnixMillis, signed: &SignedEntry) -> bool {
-        let Some(ns) = self.validate(signed) else {
-            return false;
-        };
+    pub(super) fn would_keep(&self, now: UnixMillis, signed: &SignedEntry) -> bool {
         let entry = self.tree_entry(signed);
-        let old = self.tree.get(&entry.key);
-        if old.is_some_and(|old| (old.version, old.hash) >= (entry.version, entry.hash))
-            || self.is_below_floor(ns, &signed.author(), entry.version)
-        {
-            return false;
+        match self.admit(now, signed, &entry) {
+            Ok(Admission::Insert) => true,
+            Ok(Admission::Defer) => {
+                let id = deferred_id(signed, entry.hash);
+                !self.deferred.contains(&id) && self.deferred.has_room(&id)
+            }
+            Ok(Admission::Duplicate | Admission::Superseded | Admission::Retracted) | Err(_) => {
+                false
+            }
         }
-        if is_future(now, entry.version) {
-            let id = deferred_id(signed, entry.hash);
-            return !self.deferred.contains(&id) && self.deferred.has_room(&id);
-        }
-        old.is_some() || self.fits_quota(ns, &entry.key, &signed.author())
     }
 
     /// Forgets the entries and overrides that refer to a blob for which `is_lost` returns `true`,
-    /// so that no read returns a value that storage has lost.
+    /// so that no read returns a value that storage has lost. Earlier values of their keys
+    /// return from the history.
     ///
     /// Returns the entries that were removed from the Merkle tree.
     pub(super) fn discard_blobs(
@@ -188,15 +182,22 @@ impl EntryStore {
         for id in deferred.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.remove_deferred(&id);
         }
-        let overrides = self.overrides.iter().filter(|(_, value)| {
-            value
+        let overrides = self.overrides.values().filter(|local| {
+            local
+                .value
                 .as_ref()
                 .and_then(Value::blob)
                 .is_some_and(|blob| is_lost(&blob.hash))
         });
-        for key in overrides.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            self.overrides.remove(&key);
-            self.persist_override(&key, None);
+        for local in overrides.cloned().collect::<Vec<_>>() {
+            self.clear_override(local.namespace, local.author.as_ref(), &local.key);
+        }
+        let retired = self
+            .history
+            .iter()
+            .filter(|(_, retired)| has_lost_blob(&retired.signed));
+        for id in retired.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.forget_retired(id);
         }
         let entries: Vec<SignedEntry> = self
             .index
@@ -205,7 +206,11 @@ impl EntryStore {
             .cloned()
             .collect();
         for signed in &entries {
-            self.remove(&self.index.hasher.tree_key_of(signed), None);
+            self.remove(&self.index.hasher.tree_key_of(signed), Removal::Discarded);
+        }
+        if !entries.is_empty() {
+            self.reinstate(self.index.clock());
+            self.report_changes(ChangeCause::Repair);
         }
         entries
     }
@@ -215,51 +220,34 @@ impl EntryStore {
     /// The signature is verified last, so duplicates and inadmissible entries are cheap.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn merge(&mut self, now: UnixMillis, signed: &SignedEntry) -> MergeOutcome {
-        let Some(ns) = self.validate(signed) else {
-            return MergeOutcome::Rejected;
-        };
+        self.set_clock(now);
         let entry = self.tree_entry(signed);
-        let old = self.tree.get(&entry.key);
-        if old == Some(entry) {
-            return MergeOutcome::Duplicate;
-        }
-        // T-1 and E-9.1.
-        let is_older = old.is_some_and(|old| (old.version, old.hash) > (entry.version, entry.hash));
-        if is_older || self.is_below_floor(ns, &signed.author(), entry.version) {
-            return MergeOutcome::Superseded;
-        }
-        if signed.author() == self.local_id && self.is_superseded(signed) {
-            // E-7.2: other bots may accept this old future entry, so supersede it once it is due.
-            if !is_future(now, entry.version) && self.verify(signed) {
-                self.supersede(now, signed);
+        match self.admit(now, signed, &entry) {
+            Err(reason) => MergeOutcome::Rejected(reason),
+            Ok(Admission::Duplicate) => MergeOutcome::Duplicate,
+            Ok(Admission::Superseded) => MergeOutcome::Superseded,
+            Ok(Admission::Retracted) => {
+                // E-7.2: other bots may accept this old future entry, so supersede it once it is
+                // due.
+                if !is_future(now, entry.version) && self.verify(signed) {
+                    self.supersede(now, signed);
+                }
+                MergeOutcome::Superseded
             }
-            return MergeOutcome::Superseded;
-        }
-        if is_future(now, entry.version) {
-            // E-6.
-            return self.defer(signed, &entry);
-        }
-        if old.is_none() && !self.fits_quota(ns, &entry.key, &signed.author()) {
-            // E-4.2.
-            return MergeOutcome::Rejected;
-        }
-        if !self.verify(signed) {
-            return MergeOutcome::InvalidSignature;
-        }
-        self.insert(ns, signed, entry);
-        if self.index.namespaces.config(ns).local_policy != LocalPolicy::Ignore {
-            self.notify(StoreEvent::Changed(signed.clone()));
-        }
-        if old.is_some() {
-            MergeOutcome::Replaced
-        } else {
-            MergeOutcome::New
+            Ok(Admission::Defer) => self.defer(signed, &entry),
+            Ok(Admission::Insert) if !self.verify(signed) => MergeOutcome::InvalidSignature,
+            Ok(Admission::Insert) => {
+                let outcome = self.insert(signed, entry);
+                self.report_changes(ChangeCause::RemoteWrite);
+                outcome
+            }
         }
     }
 
-    /// Runs the store's timers: rewrites entries that this bot dated in the future, merges
-    /// held-back entries that have become due, and reports expired ones.
+    /// Runs the store's timers: reports expired values, rewrites entries that this bot dated in the
+    /// future, merges held-back entries that have become due, and prunes the history.
     pub(crate) fn handle_timeout(&mut self, now: UnixMillis) {
+        self.set_clock(now);
         self.repair_future_writes(now);
         let mut due: Vec<_> = self
             .deferred
@@ -273,7 +261,7 @@ impl EntryStore {
                 self.release(now, &deferred);
             }
         }
-        self.expire(now);
+        self.prune_history(now);
     }
 
     /// Returns when [`handle_timeout`](Self::handle_timeout) should next be called, or `None` if no
@@ -284,7 +272,9 @@ impl EntryStore {
             .deferred
             .iter()
             .map(|((_, version, _), _)| UnixMillis(version.time().0 - super::clock::MAX_AHEAD_MS));
-        due.chain(self.index.next_expiry(self.expired_until)).min()
+        due.chain(self.index.next_expiry())
+            .chain(self.next_prune())
+            .min()
     }
 
     /// Returns the next action, or `None` if there is none.
@@ -347,34 +337,49 @@ impl EntryStore {
     #[must_use]
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn signed_entry(&self, tree_key: &TreeKey) -> Option<SignedEntry> {
-        self.index.find(tree_key).map(SignedEntry::deep_clone)
+        self.index.find(tree_key).cloned()
     }
 
     // ---- Validation ----
 
-    /// Checks whether a received key-value entry is acceptable, as far as the entry itself and the
-    /// member list can tell. If so, returns the entry's namespace.
-    fn validate(&self, signed: &SignedEntry) -> Option<NamespaceId> {
-        let ns = self.index.namespaces.find(signed.namespace())?;
-        let names_declared_namespace = || {
-            self.index.namespaces.find(signed.key()).is_some() && signed.key() != FLOOR_NAMESPACE
-        };
-        let is_floor = || gc::validate_floor(signed).is_some() && names_declared_namespace();
-        let is_valid = signed.version() < VERSION_LIMIT
-            && self.is_authorised(&signed.author(), signed.version())
-            && (signed.namespace() != FLOOR_NAMESPACE || is_floor());
-        is_valid.then_some(ns)
-    }
-
-    /// Returns `true` if `author` was allowed to write at the timestamp `version`, as a current
-    /// member or as a former one that had not long been removed (E-3.1).
-    fn is_authorised(&self, author: &BotId, version: EntryVersion) -> bool {
-        match self.members.status(author) {
-            AuthorStatus::Member => true,
-            AuthorStatus::Former { until } => {
-                version.time().0 <= until.0.saturating_add(FORMER_MEMBER_GRACE_MS)
-            }
-            AuthorStatus::Unknown => false,
+    /// Decides what to do with an entry, without verifying its signature. `entry` is its
+    /// [tree entry](Self::tree_entry).
+    fn admit(
+        &self,
+        now: UnixMillis,
+        signed: &SignedEntry,
+        entry: &TreeEntry,
+    ) -> Result<Admission, RejectReason> {
+        if entry.version >= VERSION_LIMIT {
+            return Err(RejectReason::VersionOutOfRange);
+        }
+        self.policy.authorise(signed)?;
+        let is_marker = signed.namespace() == Namespace::GC;
+        // E-9.2: a future marker is dropped instead of deferred.
+        if is_marker && (Marker::decode(signed).is_none() || is_future(now, entry.version)) {
+            return Err(RejectReason::InvalidMarker);
+        }
+        let old = self.tree.get(&entry.key);
+        if old == Some(*entry) {
+            return Ok(Admission::Duplicate);
+        }
+        // T-1 and E-9.1.
+        if old.is_some_and(|old| (old.version, old.hash) > (entry.version, entry.hash))
+            || self.is_below_floor(signed)
+        {
+            return Ok(Admission::Superseded);
+        }
+        if signed.author() == self.local_id && self.is_superseded(signed) {
+            return Ok(Admission::Retracted);
+        }
+        if is_future(now, entry.version) {
+            // E-6.
+            return Ok(Admission::Defer);
+        }
+        if is_marker || self.fits_quota(signed, &entry.key) {
+            Ok(Admission::Insert)
+        } else {
+            Err(RejectReason::OverQuota)
         }
     }
 
@@ -382,29 +387,45 @@ impl EntryStore {
         signed.verify(&self.community, &*self.crypto)
     }
 
-    /// Returns `true` if `author`'s quota allows it to add an entry under the new Merkle tree key
-    /// `tree_key` (E-4.2).
-    ///
-    /// If the author is at its limit, the entry is admitted only if it can displace one with a
-    /// greater tree key, so that all replicas keep the same entries.
-    fn fits_quota(&mut self, ns: NamespaceId, tree_key: &TreeKey, author: &BotId) -> bool {
-        self.index.usage(ns, author).entries < self.index.namespaces.max_entries(ns)
-            || self
-                .index
-                .last_tree_key(ns, author)
-                .is_some_and(|last| *tree_key < last)
+    /// Returns the most that the tree holds of one author: twice the quota (E-4.2).
+    const fn author_limit(&self) -> Quota {
+        self.policy.quota.scaled(2, 1)
+    }
+
+    /// Returns `true` if `signed` fits in its author's limit once older entries of that author are
+    /// evicted (E-4.2).
+    fn fits_quota(&self, signed: &SignedEntry, tree_key: &TreeKey) -> bool {
+        let replaced = self.index.find(tree_key);
+        let mut usage = self.index.total_usage(&signed.author()) + Usage::of(signed)
+            - replaced.map(Usage::of).unwrap_or_default();
+        let is_older = |other: &&SignedEntry| {
+            (other.version(), self.index.hasher.tree_key_of(other)) < (signed.version(), *tree_key)
+        };
+        let others = self
+            .index
+            .by_author(&signed.author())
+            .filter(|other| Some(*other) != replaced);
+        let mut older = others.take_while(is_older);
+        while usage.exceeds(self.author_limit()) {
+            let Some(evicted) = older.next() else {
+                return false;
+            };
+            usage = usage - Usage::of(evicted);
+        }
+        true
     }
 
     // ---- Mutation ----
 
-    /// Inserts a verified key-value entry. Then evicts entries if its author is over quota or, if
-    /// the new entry is a garbage collection marker, removes the entries that it voids.
-    fn insert(&mut self, ns: NamespaceId, signed: &SignedEntry, entry: TreeEntry) {
+    /// Inserts a verified entry, and removes the entries that it replaces, voids or evicts. Returns
+    /// [`MergeOutcome::New`] or [`MergeOutcome::Replaced`].
+    fn insert(&mut self, signed: &SignedEntry, entry: TreeEntry) -> MergeOutcome {
+        self.begin_change(signed);
         let old = match self.tree.insert(entry) {
             Insertion::New => None,
             Insertion::Replaced(old) => Some(old),
             // E-7.1: the existing entry is an own future entry. Other bots never inserted it, so
-            // log no predecessor.
+            // log no predecessor, and keep it out of the history.
             Insertion::Unchanged => {
                 self.tree.remove(&entry.key);
                 self.tree.insert(entry);
@@ -412,58 +433,75 @@ impl EntryStore {
             }
         };
         self.log.append(entry.version, entry.key, old);
-        self.index.insert(&entry.key, ns, signed);
-        self.persist_entry(&entry.key, signed);
-        let newest = &mut self.newest[usize::from(signed.author() != self.local_id)];
-        *newest = (*newest).max(entry.version);
-        self.enforce_entry_limit(ns, &signed.author(), Some(entry.version));
-        if signed.namespace() == FLOOR_NAMESPACE
-            && let Some(ns) = self.index.namespaces.find(signed.key())
-        {
-            self.remove_below_floor(ns, &signed.author(), Some(entry.version));
-        }
-    }
-
-    /// Evicts `author`'s entries in a namespace, greatest Merkle tree key first, until the author
-    /// has at most twice as many as the quota allows (E-4.2).
-    fn enforce_entry_limit(
-        &mut self,
-        ns: NamespaceId,
-        author: &BotId,
-        cause: Option<EntryVersion>,
-    ) {
-        while self.index.usage(ns, author).entries > self.index.namespaces.max_entries(ns)
-            && let Some(last) = self.index.last_tree_key(ns, author)
-        {
-            self.remove(&last, cause);
-        }
-    }
-
-    /// Removes a key-value entry from the store. `cause` is the version of the write that caused
-    /// the removal, if any, under which the undo log files the change.
-    fn remove(&mut self, tree_key: &TreeKey, cause: Option<EntryVersion>) {
-        if let Some(old) = self.tree.remove(tree_key) {
-            if let Some(version) = cause {
-                self.log.append(version, old.key, Some(old));
+        let removal = Removal::By(entry.version);
+        let mut stored = StoredEntry {
+            signed: signed.deep_clone(),
+            received_at: self.index.clock(),
+        };
+        match old.and_then(|_| self.index.find_stored(&entry.key)) {
+            Some(replaced) if signed.is_renewal_of(&replaced.signed) => {
+                stored.received_at = replaced.received_at
             }
-            self.index.remove(tree_key);
-            self.unpersist_entry(tree_key);
+            Some(replaced) => self.retire(replaced.clone(), removal),
+            None => {}
         }
+        self.persist_entry(&entry.key, &stored);
+        self.index.insert(&entry.key, stored);
+        let author = signed.author();
+        self.observe(&author, entry.version);
+        if signed.namespace() == Namespace::GC {
+            self.remove_below_floor(&author, removal);
+        }
+        self.enforce_quota(&author, removal);
+        self.schedule_collection(signed);
+        old.map_or(MergeOutcome::New, |_| MergeOutcome::Replaced)
+    }
+
+    /// Advances the hybrid logical clock past an entry of `author` with this version.
+    fn observe(&mut self, author: &BotId, version: EntryVersion) {
+        let newest = &mut self.newest[usize::from(*author != self.local_id)];
+        *newest = version.max(*newest);
+    }
+
+    /// Evicts `author`'s oldest entries until the rest fit in twice the quota (E-4.2).
+    fn enforce_quota(&mut self, author: &BotId, removal: Removal) {
+        while self.index.total_usage(author).exceeds(self.author_limit()) {
+            let Some(oldest) = self.index.by_author(author).next() else {
+                return;
+            };
+            self.remove(&self.index.hasher.tree_key_of(oldest), removal);
+        }
+    }
+
+    /// Removes the entry under `tree_key` from the Merkle tree, if there is one.
+    fn remove(&mut self, tree_key: &TreeKey, removal: Removal) {
+        let Some(stored) = self.index.find_stored(tree_key).cloned() else {
+            return;
+        };
+        self.begin_change(&stored.signed);
+        self.index.remove(tree_key);
+        let old = self.tree.remove(tree_key);
+        match removal {
+            Removal::By(version) => self.log.append(version, *tree_key, old),
+            // The logged changes would bring the entry back into past roots.
+            Removal::Excluded => self.log.truncate(),
+            Removal::Discarded => {}
+        }
+        if removal != Removal::Discarded {
+            self.retire(stored, removal);
+        }
+        self.unpersist_entry(tree_key);
     }
 
     fn notify(&mut self, event: StoreEvent) {
         self.outbox.push_back(StoreAction::Notify(event));
     }
 
-    // ---- Deferred entries and expiry ----
+    // ---- Deferred entries ----
 
     /// Verifies a future-dated entry and holds it back until it is due, unless too many entries of
     /// the same author are already held back (E-6).
     fn defer(&mut self, signed: &SignedEntry, entry: &TreeEntry) -> MergeOutcome {
-        if signed.namespace() == FLOOR_NAMESPACE {
-            // E-9.2: a future floor is dropped instead of deferred.
-            return MergeOutcome::Rejected;
-        }
         let id = deferred_id(signed, entry.hash);
         if self.deferred.contains(&id) || !self.deferred.has_room(&id) {
             return MergeOutcome::Deferred;
@@ -494,26 +532,6 @@ impl EntryStore {
             MergeOutcome::New | MergeOutcome::Replaced
         ) {
             self.notify(StoreEvent::Released(deferred.signed.clone()));
-        }
-    }
-
-    /// Emits [`StoreEvent::Expired`] for the entries that have expired since the last call.
-    fn expire(&mut self, now: UnixMillis) {
-        // Entries that expired before startup were never effective in this run, so they emit no
-        // event.
-        let since = if self.expired_until == UnixMillis(0) {
-            now
-        } else {
-            self.expired_until
-        };
-        let expired: Vec<SignedEntry> = self
-            .index
-            .expired_between(since, now)
-            .map(SignedEntry::deep_clone)
-            .collect();
-        self.expired_until = now.max(since);
-        for signed in expired {
-            self.notify(StoreEvent::Expired(signed));
         }
     }
 }

@@ -1,31 +1,34 @@
 //! Persistence of the entry store.
 //!
-//! Each entry, deferred entry and override is one storage item, so writes are small and independent
-//! of each other.
+//! Each entry, deferred entry, entry of the history and override is one storage item, so writes are
+//! small and independent of each other.
 
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use super::deferred::{DeferredEntry, DeferredId, deferred_id};
-use super::{EntryStore, StoreAction};
+use super::history::RetiredEntry;
+use super::index::{StoredEntry, key_path};
+use super::read::Override;
+use super::{EntryStore, Removal, StoreAction};
 use crate::crypto::{CryptoProvider, sha256};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::protocol::data::entry::{SignedEntry, Value};
-use crate::protocol::data::ids::{TreeKey, ValueHash};
-use crate::protocol::data::namespace::{NamespaceId, Namespaces};
 use crate::protocol::data::tree::{Tree, TreeEntry};
+use crate::protocol::data::{EntryHash, Namespace, SignedEntry, TreeKey, Value, ValueHash};
 use crate::storage;
+use crate::time::UnixMillis;
 use crate::wire::{DecodeError, FixedReader};
 
 const ENTRY_PREFIX: &str = "data/entry/";
 const DEFERRED_PREFIX: &str = "data/deferred/";
+const HISTORY_PREFIX: &str = "data/history/";
 const OVERRIDE_PREFIX: &str = "data/override/";
 
-/// Identifies a local override, a value that replaces the replicated one on this bot only, by
-/// namespace, key and optional author.
-pub(super) type OverrideKey = (NamespaceId, String, Option<BotId>);
+/// The result of restoring a storage item: the hash of the blob that it refers to, if any.
+type Restored = Result<Option<ValueHash>, DecodeError>;
 
 /// Builds a storage key from a prefix and 24 bytes of a hash, which resist collisions and fit the
 /// key length limit.
@@ -37,29 +40,39 @@ fn blob_hash(signed: &SignedEntry) -> Option<ValueHash> {
     signed.blob().map(|blob| blob.hash)
 }
 
+fn read_entry(r: FixedReader<'_>) -> Result<SignedEntry, DecodeError> {
+    SignedEntry::decode(Bytes::copy_from_slice(r.rest()))
+}
+
 impl EntryStore {
     /// Rebuilds a store from the items written through [`StoreAction::Persist`].
     ///
     /// `items` may be in any order, and items of other state machines are ignored.
     ///
     /// Also returns the keys of items that are corrupted or belong to another bot; the caller
-    /// should delete them. Other members can restore their content, except for local overrides and
-    /// own entries that were never sent.
+    /// should delete them. Other members can restore their content, except for local overrides, the
+    /// history, and own entries that were never sent.
     #[must_use]
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn restore(
-        crypto: alloc::sync::Arc<dyn CryptoProvider>,
+        crypto: Arc<dyn CryptoProvider>,
         identity: &Identity,
         community: CommunityId,
-        namespaces: Namespaces,
+        now: UnixMillis,
         items: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> (Self, Vec<String>) {
-        let mut store = Self::new(crypto, identity, community, namespaces);
+        let mut store = Self::new(crypto, identity, community);
+        store.set_clock(now);
         let (mut entries, mut corrupted) = (Vec::new(), Vec::new());
         for (key, value) in items {
-            let prefix = [ENTRY_PREFIX, DEFERRED_PREFIX, OVERRIDE_PREFIX]
-                .into_iter()
-                .find(|prefix| key.starts_with(prefix.as_bytes()));
+            let prefix = [
+                ENTRY_PREFIX,
+                DEFERRED_PREFIX,
+                HISTORY_PREFIX,
+                OVERRIDE_PREFIX,
+            ]
+            .into_iter()
+            .find(|prefix| key.starts_with(prefix.as_bytes()));
             let Some(prefix) = prefix.filter(|_| !value.is_empty()) else {
                 continue;
             };
@@ -67,6 +80,7 @@ impl EntryStore {
             let result = body.and_then(|body| match prefix {
                 ENTRY_PREFIX => store.restore_entry(FixedReader::new(&body), &mut entries),
                 DEFERRED_PREFIX => store.restore_deferred(FixedReader::new(&body)),
+                HISTORY_PREFIX => store.restore_retired(FixedReader::new(&body)),
                 _ => store.restore_override(FixedReader::new(&body)),
             });
             match result {
@@ -76,40 +90,49 @@ impl EntryStore {
         }
         store.tree = Tree::build(super::sketch_seed(&community), entries);
         store.remove_released_deferred();
-        // Quotas may have been reduced, and a crash may have left entries below a GC floor.
-        for (ns, author) in store.index.authors() {
-            store.remove_below_floor(ns, &author, None);
-            store.enforce_entry_limit(ns, &author, None);
+        // A crash may have left entries below a GC floor.
+        for author in store.index.authors() {
+            let marker = store.index.marker(&author).unwrap_or_default();
+            store.remove_below_floor(&author, Removal::By(marker.version));
         }
+        store.pending_changes.clear();
         (store, corrupted)
     }
 
-    /// Restores an entry from its storage item, and returns the hash of its blob, if any.
-    fn restore_entry(
-        &mut self,
-        r: FixedReader<'_>,
-        entries: &mut Vec<TreeEntry>,
-    ) -> Result<Option<ValueHash>, DecodeError> {
-        let signed = SignedEntry::decode(Bytes::copy_from_slice(r.rest()))?;
-        let blob = blob_hash(&signed);
-        // Skip the entry but keep its item, because the namespace may be declared again.
-        let Some(ns) = self.index.namespaces.find(signed.namespace()) else {
-            return Ok(blob);
-        };
-        let entry = self.tree_entry(&signed);
-        let newest = &mut self.newest[usize::from(signed.author() != self.local_id)];
-        *newest = (*newest).max(entry.version);
-        self.index.insert(&entry.key, ns, &signed);
+    fn restore_entry(&mut self, mut r: FixedReader<'_>, entries: &mut Vec<TreeEntry>) -> Restored {
+        let received_at = UnixMillis(r.u64()?);
+        let signed = read_entry(r)?;
+        let (entry, blob) = (self.tree_entry(&signed), blob_hash(&signed));
+        self.observe(&signed.author(), entry.version);
+        self.index.insert(
+            &entry.key,
+            StoredEntry {
+                signed,
+                received_at,
+            },
+        );
         entries.push(entry);
         Ok(blob)
     }
 
-    fn restore_deferred(
-        &mut self,
-        mut r: FixedReader<'_>,
-    ) -> Result<Option<ValueHash>, DecodeError> {
+    fn restore_retired(&mut self, mut r: FixedReader<'_>) -> Restored {
+        let (received_at, retired_at) = (UnixMillis(r.u64()?), UnixMillis(r.u64()?));
+        let is_excluded = r.bool()?;
+        let signed = read_entry(r)?;
+        let (hash, blob) = (signed.hash(&self.community), blob_hash(&signed));
+        self.history.insert(RetiredEntry {
+            signed,
+            hash,
+            received_at,
+            retired_at,
+            is_excluded,
+        });
+        Ok(blob)
+    }
+
+    fn restore_deferred(&mut self, mut r: FixedReader<'_>) -> Restored {
         let is_superseded = r.bool()?;
-        let signed = SignedEntry::decode(Bytes::copy_from_slice(r.rest()))?;
+        let signed = read_entry(r)?;
         let (hash, blob) = (signed.hash(&self.community), blob_hash(&signed));
         self.deferred.insert(
             deferred_id(&signed, hash),
@@ -140,17 +163,11 @@ impl EntryStore {
         }
     }
 
-    fn restore_override(
-        &mut self,
-        mut r: FixedReader<'_>,
-    ) -> Result<Option<ValueHash>, DecodeError> {
-        let text = |r: &mut FixedReader<'_>| {
-            let length = r.u8()?.into();
-            core::str::from_utf8(r.bytes(length)?)
-                .map(String::from)
-                .map_err(|_| DecodeError)
-        };
-        let (namespace, key) = (text(&mut r)?, text(&mut r)?);
+    fn restore_override(&mut self, mut r: FixedReader<'_>) -> Restored {
+        let (kind, name_len) = (r.u8()?, r.u8()?);
+        let namespace = Namespace::decode(kind, r.bytes(name_len.into())?).ok_or(DecodeError)?;
+        let key_len = r.u8()?;
+        let key = core::str::from_utf8(r.bytes(key_len.into())?).map_err(|_| DecodeError)?;
         let author = if r.bool()? {
             Some(BotId::from_bytes_unchecked(*r.array()?))
         } else {
@@ -165,9 +182,14 @@ impl EntryStore {
             }),
         };
         let blob = value.as_ref().and_then(Value::blob).map(|blob| blob.hash);
-        if let Some(ns) = self.index.namespaces.find(&namespace) {
-            self.overrides.insert((ns, key, author), value);
-        }
+        let local = Override {
+            namespace,
+            key: key.into(),
+            author,
+            value,
+        };
+        self.overrides
+            .insert(key_path(namespace, key, author.as_ref()), local);
         Ok(blob)
     }
 
@@ -186,69 +208,83 @@ impl EntryStore {
         });
     }
 
-    pub(super) fn persist_entry(&mut self, tree_key: &TreeKey, signed: &SignedEntry) {
-        self.persist(
-            storage_key(ENTRY_PREFIX, &tree_key.0),
-            signed.bytes(),
-            blob_hash(signed),
-        );
+    /// Writes a storage item that consists of `header` and the entry `signed`.
+    fn persist_signed(&mut self, key: Bytes, header: &[u8], signed: &SignedEntry) {
+        self.persist(key, &[header, signed.bytes()].concat(), blob_hash(signed));
+    }
+
+    pub(super) fn persist_entry(&mut self, tree_key: &TreeKey, stored: &StoredEntry) {
+        let key = storage_key(ENTRY_PREFIX, &tree_key.0);
+        self.persist_signed(key, &stored.received_at.0.to_be_bytes(), &stored.signed);
     }
 
     pub(super) fn unpersist_entry(&mut self, tree_key: &TreeKey) {
         self.unpersist(storage_key(ENTRY_PREFIX, &tree_key.0));
     }
 
-    pub(super) fn persist_deferred(&mut self, (_, _, hash): &DeferredId, deferred: &DeferredEntry) {
-        let body = [
-            &[u8::from(deferred.is_superseded)],
-            &deferred.signed.bytes()[..],
-        ]
-        .concat();
-        self.persist(
-            storage_key(DEFERRED_PREFIX, &hash.0),
-            &body,
-            blob_hash(&deferred.signed),
+    pub(super) fn persist_retired(&mut self, retired: &RetiredEntry) {
+        let mut header = [retired.received_at.0, retired.retired_at.0]
+            .map(u64::to_be_bytes)
+            .concat();
+        header.push(retired.is_excluded.into());
+        self.persist_signed(
+            storage_key(HISTORY_PREFIX, &retired.hash.0),
+            &header,
+            &retired.signed,
         );
+    }
+
+    pub(super) fn unpersist_retired(&mut self, hash: &EntryHash) {
+        self.unpersist(storage_key(HISTORY_PREFIX, &hash.0));
+    }
+
+    pub(super) fn persist_deferred(&mut self, (_, _, hash): &DeferredId, deferred: &DeferredEntry) {
+        let key = storage_key(DEFERRED_PREFIX, &hash.0);
+        self.persist_signed(key, &[deferred.is_superseded.into()], &deferred.signed);
     }
 
     pub(super) fn unpersist_deferred(&mut self, (_, _, hash): &DeferredId) {
         self.unpersist(storage_key(DEFERRED_PREFIX, &hash.0));
     }
 
-    /// Persists a value that overrides a replicated key on this bot only, or deletes the override
-    /// from storage if `value` is `None`.
-    pub(super) fn persist_override(
-        &mut self,
-        (ns, key, author): &OverrideKey,
-        value: Option<&Option<Value>>,
-    ) {
-        let mut body = Vec::new();
-        for text in [self.index.namespaces.name(*ns), key] {
-            body.push(u8::try_from(text.len()).expect("namespace and key lengths were validated"));
-            body.extend_from_slice(text.as_bytes());
-        }
-        body.push(u8::from(author.is_some()));
+    /// Persists the override of the key at `path`, or deletes it from storage if `local` is `None`.
+    pub(super) fn persist_override(&mut self, path: &[u8], local: Option<&Override>) {
+        let item_key = storage_key(OVERRIDE_PREFIX, &sha256(&[path]));
+        let Some(Override {
+            namespace,
+            key,
+            author,
+            value,
+        }) = local
+        else {
+            self.unpersist(item_key);
+            return;
+        };
+        let key_len = u8::try_from(key.len()).expect("key length was validated");
+        let mut body = [
+            &namespace.header(),
+            namespace.name_bytes(),
+            &[key_len],
+            key.as_bytes(),
+        ]
+        .concat();
+        body.push(author.is_some().into());
         if let Some(author) = author {
             body.extend(author.as_bytes());
         }
-        let item_key = storage_key(OVERRIDE_PREFIX, &sha256(&[&body]));
         match value {
-            None => {
-                self.unpersist(item_key);
-                return;
-            }
-            Some(None) => body.push(0),
-            Some(Some(Value::Inline(bytes))) => {
+            None => body.push(0),
+            Some(Value::Inline(bytes)) => {
                 body.push(1);
                 body.extend_from_slice(bytes);
             }
-            Some(Some(Value::Blob { length, hash })) => {
+            Some(Value::Blob { length, hash }) => {
                 body.push(2);
                 body.extend(length.to_be_bytes());
                 body.extend(hash.0);
             }
         }
-        let blob = value.and_then(|value| value.as_ref()?.blob());
+        let blob = value.as_ref().and_then(Value::blob);
         self.persist(item_key, &body, blob.map(|blob| blob.hash));
     }
 }

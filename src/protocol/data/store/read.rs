@@ -1,170 +1,290 @@
-//! Reads: resolves the entries for a key to its effective value, and manages local overrides.
+//! Reads: resolves the entries for a key to its value, scans keys, and manages local overrides.
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::ops::Bound;
 
+use super::index::{key_path, path_end, prefix_path};
 use super::write::check_value;
-use super::{EntryStore, Provenance, ResolvedValue, ValueSource, WriteError};
+use super::{
+    Change, ChangeCause, EntryStore, Provenance, ResolvedValue, ScanCursor, ScanItem, StoreEvent,
+    ValueSource, WriteError,
+};
 use crate::identity::BotId;
-use crate::protocol::data::entry::{SignedEntry, Value, is_valid_key};
-use crate::protocol::data::namespace::{AuthorStatus, LocalPolicy, MergePolicy, NamespaceId};
+use crate::protocol::data::{MergeKind, Namespace, SignedEntry, Value, is_valid_key};
 use crate::time::UnixMillis;
 
+/// A value that replaces the replicated one on this bot only.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Override {
+    pub(super) namespace: Namespace,
+    pub(super) key: String,
+    pub(super) author: Option<BotId>,
+    /// The value to read, or `None` to hide the key.
+    pub(super) value: Option<Value>,
+}
+
+/// The items that a scan distinguishes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ScanBy {
+    Key,
+    KeyAndAuthor,
+}
+
+impl Override {
+    fn resolve(&self) -> Option<ResolvedValue> {
+        Some(ResolvedValue {
+            value: self.value.clone()?,
+            source: ValueSource::LocalOverride,
+        })
+    }
+}
+
 impl EntryStore {
-    /// Returns the effective value of `key`, or `None` if it has none or the namespace is not
-    /// declared.
+    /// Returns the value of `key`, or `None` if it has none or `namespace` holds counters.
     ///
-    /// In a per-author namespace, `author` selects whose value to read and is required. In other
-    /// namespaces, `None` applies the merge policy, and `Some` returns that member's own write,
-    /// which has no effect by itself.
+    /// In a per-author namespace, `author` selects whose value to read and is required. In a
+    /// last-writer-wins namespace, `None` reads the newest write, and `Some` reads that member's
+    /// own write even if another member has overwritten it.
     #[must_use]
     pub fn get(
         &self,
         now: UnixMillis,
-        namespace: &str,
+        namespace: Namespace,
         author: Option<&BotId>,
         key: &str,
     ) -> Option<ResolvedValue> {
-        self.resolve(now, self.index.namespaces.find(namespace)?, author, key)
+        match self.overrides.get(&key_path(namespace, key, author)) {
+            Some(local) => local.resolve(),
+            None => self.replicated(now, namespace, author, key),
+        }
     }
 
-    /// Iterates over the effective values in a namespace as `(author, key, value)`, sorted by key.
+    /// Iterates over the values whose keys start with `prefix`, sorted by key and, in a per-author
+    /// namespace, then by author.
     ///
-    /// `author` is `Some` in a per-author namespace. Overrides of keys that have no entries come
-    /// last.
-    pub fn list(
+    /// To read a page, [`take`](Iterator::take) some items, and pass the [cursor](ScanItem::cursor)
+    /// of the last one as `after` to the next call. A cursor stays valid if the data changes. Each
+    /// item costs logarithmic time, however many keys have been deleted.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use interbot::{CommunityId, Config, Identity, Instant, Namespace, Node, Quota, UnixMillis};
+    /// # let identity = Identity::from_seed([1; 32]);
+    /// # let (now, wall_clock) = (Instant::ZERO, UnixMillis(1_700_000_000_000));
+    /// # let config = Config::new(CommunityId::from_name("example"), [identity.id()], wall_clock);
+    /// # let mut node = Node::new(config.with_data(Quota::default()), &identity, [2; 32], now);
+    /// const FACTS: Namespace = Namespace::map("facts");
+    /// for key in ["coffee", "tea/black", "tea/green", "tea/white"] {
+    ///     node.put(now, FACTS, key, "hot", None)?;
+    /// }
+    ///
+    /// let data = node.data().expect("shared data is enabled");
+    /// let page: Vec<_> = data.scan(wall_clock, FACTS, "tea/", None).take(2).collect();
+    /// let rest = data.scan(wall_clock, FACTS, "tea/", Some(&page[1].cursor()));
+    /// assert_eq!(rest.map(|item| item.key).collect::<Vec<_>>(), ["tea/white"]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn scan(
         &self,
         now: UnixMillis,
-        namespace: &str,
-    ) -> impl Iterator<Item = (Option<BotId>, &str, ResolvedValue)> {
-        let ns = self.index.namespaces.find(namespace);
-        let mut all = ns
-            .into_iter()
-            .flat_map(|ns| self.index.in_namespace(ns))
-            .peekable();
-        let is_per_author = ns.is_some_and(|ns| {
-            self.index.namespaces.config(ns).merge_policy == MergePolicy::PerAuthor
-        });
-        // Group the entries by key. In a per-author namespace, each entry is its own group.
-        let by_key = core::iter::from_fn(move || {
-            let first = all.next()?;
-            let mut entries = Vec::from([first]);
-            while let Some(next) = all.next_if(|next| !is_per_author && next.key() == first.key()) {
-                entries.push(next);
+        namespace: Namespace,
+        prefix: &str,
+        after: Option<&ScanCursor>,
+    ) -> impl Iterator<Item = ScanItem<'_>> + use<'_> {
+        let is_per_author = namespace.kind() == MergeKind::PerAuthor;
+        let after = after.map(|after| (&after.key[..], after.author));
+        let paths = self.scan_paths(
+            namespace,
+            prefix,
+            after,
+            if is_per_author {
+                ScanBy::KeyAndAuthor
+            } else {
+                ScanBy::Key
+            },
+        );
+        paths.filter_map(move |(key, author)| {
+            let ResolvedValue { value, source } = self.get(now, namespace, author.as_ref(), key)?;
+            Some(ScanItem {
+                key,
+                author,
+                value,
+                source,
+            })
+        })
+    }
+
+    /// Returns the value that at least `threshold` voters have written under `key` in a per-author
+    /// namespace, or `None` if there is none.
+    ///
+    /// If several values qualify, the one with the most voters wins, and then the one with the
+    /// smallest hash. A local override without an author replaces the result.
+    #[must_use]
+    pub fn endorsed(
+        &self,
+        now: UnixMillis,
+        namespace: Namespace,
+        key: &str,
+        threshold: u32,
+    ) -> Option<ResolvedValue> {
+        if let Some(local) = self.overrides.get(&key_path(namespace, key, None)) {
+            return local.resolve();
+        }
+        let endorsements = self.endorsements(now, namespace, key);
+        let mut values: Vec<Value> = endorsements.filter_map(SignedEntry::value).collect();
+        values.sort_unstable();
+        let groups = values.chunk_by(|a, b| a == b);
+        let group = groups.max_by_key(|group| (group.len(), Reverse(group[0].hash())))?;
+        let voters = u32::try_from(group.len()).unwrap_or(u32::MAX);
+        (voters >= threshold).then(|| ResolvedValue {
+            value: group[0].clone(),
+            source: ValueSource::Voters(voters),
+        })
+    }
+
+    /// Iterates over the current voters' entries for `key` in a per-author namespace, except those
+    /// that are deleted or expired.
+    pub fn endorsements(
+        &self,
+        now: UnixMillis,
+        namespace: Namespace,
+        key: &str,
+    ) -> impl Iterator<Item = &SignedEntry> + use<'_> {
+        let entries = self.index.under(&key_path(namespace, key, None));
+        entries
+            .take_while(move |_| namespace.kind() == MergeKind::PerAuthor)
+            .map(|stored| &stored.signed)
+            .filter(move |signed| {
+                self.policy.voters.contains(&signed.author()) && !signed.is_deleted_at(now)
+            })
+    }
+
+    /// Iterates in key order over the keys that start with `prefix` and have an
+    /// [endorsed](Self::endorsed) value.
+    ///
+    /// To continue a scan, pass the last key that it returned as `after`. The cost is proportional
+    /// to the number of keys passed, including those with too few endorsements.
+    pub fn scan_endorsed(
+        &self,
+        now: UnixMillis,
+        namespace: Namespace,
+        prefix: &str,
+        after: Option<&str>,
+        threshold: u32,
+    ) -> impl Iterator<Item = (&str, ResolvedValue)> + use<'_> {
+        let keys = self.scan_keys(namespace, prefix, after);
+        keys.filter_map(move |key| Some((key, self.endorsed(now, namespace, key, threshold)?)))
+    }
+
+    /// Iterates in order over the keys after `after` that start with `prefix`, and that have a
+    /// visible entry or an override.
+    pub(super) fn scan_keys(
+        &self,
+        namespace: Namespace,
+        prefix: &str,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = &str> + use<'_> {
+        self.scan_paths(namespace, prefix, after.map(|key| (key, None)), ScanBy::Key)
+            .map(|(key, _)| key)
+    }
+
+    /// Iterates in order over the distinct keys, or pairs of key and author, among the visible
+    /// entries and the overrides. Starts after `after`, and covers the keys that start with
+    /// `prefix`.
+    fn scan_paths(
+        &self,
+        namespace: Namespace,
+        prefix: &str,
+        after: Option<(&str, Option<BotId>)>,
+        by: ScanBy,
+    ) -> impl Iterator<Item = (&str, Option<BotId>)> + use<'_> {
+        let first = prefix_path(namespace, prefix);
+        let end = path_end(&first);
+        let after = after.map(|(key, author)| path_end(&key_path(namespace, key, author.as_ref())));
+        let mut start = first.max(after.unwrap_or_default());
+        let is_by_author = by == ScanBy::KeyAndAuthor;
+        core::iter::from_fn(move || {
+            if start > end {
+                return None;
             }
-            Some((is_per_author.then(|| first.author()), first, entries))
-        });
-        let by_key = by_key.filter_map(move |(author, first, entries)| {
-            let override_key = (ns?, String::from(first.key()), author);
-            let resolved = match self.overrides.get(&override_key) {
-                Some(value) => from_override(value.as_ref()),
-                None => self.apply_merge_policy(now, override_key.0, author.as_ref(), &entries),
-            };
-            Some((author, first.key(), resolved?))
-        });
-        // Append the overrides of keys that have no entries.
-        let overrides = ns
-            .into_iter()
-            .flat_map(|ns| self.overrides.range((ns, String::new(), None)..));
-        let overrides = overrides.take_while(move |((other, ..), _)| Some(*other) == ns);
-        let override_only = overrides.filter(|((ns, key, author), _)| {
-            self.entries_for(*ns, author.as_ref(), key).is_empty()
-        });
-        by_key.chain(override_only.filter_map(|((_, key, author), value)| {
-            Some((*author, key.as_str(), from_override(value.as_ref())?))
-        }))
+            let entry = self.index.visible_between(&start, &end).next();
+            let entry = entry.map(|signed| (signed.key(), Some(signed.author())));
+            let bounds = (Bound::Included(&start[..]), Bound::Included(&end[..]));
+            let overrides = self.overrides.range::<[u8], _>(bounds);
+            let mut overrides = overrides.map(|(_, local)| (&local.key[..], local.author));
+            let local = overrides.find(|(_, author)| author.is_some() || !is_by_author);
+            let (key, author) = entry.into_iter().chain(local).min()?;
+            let author = author.filter(|_| is_by_author);
+            start = path_end(&key_path(namespace, key, author.as_ref()));
+            Some((key, author))
+        })
     }
 
-    /// Iterates in sorted order over the keys in a namespace that have any entry, including
-    /// tombstones and writes that do not determine the key's value.
-    pub fn keys(&self, namespace: &str) -> impl Iterator<Item = &str> {
-        let ns = self.index.namespaces.find(namespace);
-        let mut last = None;
-        let keys = ns
-            .into_iter()
-            .flat_map(|ns| self.index.in_namespace(ns))
-            .map(SignedEntry::key);
-        keys.filter(move |key| last.replace(*key) != Some(*key))
+    /// Returns the writes and deletions of `key` that this bot can recover, most recent first.
+    ///
+    /// They include the current ones, and those that were overwritten in the last 30 days, within a
+    /// size limit (rule E-11 of the [specification](crate::manual::data)). If `author` is `Some`,
+    /// only that member's are returned. To undo a change, write an earlier value again.
+    ///
+    /// A bot knows only the earlier versions that it has received itself.
+    #[must_use]
+    pub fn history(
+        &self,
+        namespace: Namespace,
+        author: Option<&BotId>,
+        key: &str,
+    ) -> Vec<SignedEntry> {
+        let path = key_path(namespace, key, author);
+        let current = self.index.under(&path).map(|stored| &stored.signed);
+        let retired = self
+            .history
+            .under(&path)
+            .map(|(_, retired)| &retired.signed);
+        let valid = current
+            .chain(retired)
+            .filter(|signed| self.policy.authorise(signed).is_ok());
+        let mut entries: Vec<SignedEntry> = valid.cloned().collect();
+        entries.sort_unstable_by_key(|signed| Reverse((signed.lww_order(), signed.version())));
+        entries.dedup();
+        entries
     }
 
-    /// Returns all writes to `key` and the value that results from them. `author` is interpreted as
-    /// in [`get`](Self::get).
+    /// Returns each member's current entry for `key`, and the value that results from them.
+    /// `author` is interpreted as in [`get`](Self::get).
     ///
     /// Returns `None` if the key has no entry, no deferred entry and no override.
     #[must_use]
     pub fn provenance(
         &self,
         now: UnixMillis,
-        namespace: &str,
+        namespace: Namespace,
         author: Option<&BotId>,
         key: &str,
     ) -> Option<Provenance> {
-        let ns = self.index.namespaces.find(namespace)?;
-        let mut entries = self.entries_for(ns, author, key);
-        entries.sort_unstable_by_key(|stored| core::cmp::Reverse(stored.lww_order()));
-        let is_match = |signed: &SignedEntry| {
+        let path = key_path(namespace, key, author);
+        let mut entries: Vec<SignedEntry> = self
+            .index
+            .under(&path)
+            .map(|stored| stored.signed.clone())
+            .collect();
+        entries.sort_unstable_by_key(|signed| Reverse(signed.lww_order()));
+        let is_match = |signed: &&SignedEntry| {
             signed.namespace() == namespace
                 && signed.key() == key
                 && author.is_none_or(|author| *author == signed.author())
         };
-        let deferred = self.deferred();
-        let provenance = Provenance {
-            merge_policy: self.index.namespaces.config(ns).merge_policy,
-            effective: self.resolve(now, ns, author, key),
-            replicated: self.apply_merge_policy(now, ns, author, &entries),
-            entries: entries.iter().map(|stored| stored.deep_clone()).collect(),
-            deferred: deferred
-                .filter(|signed| is_match(signed))
-                .cloned()
-                .collect(),
-        };
-        let has_override = self
-            .overrides
-            .contains_key(&(ns, key.into(), author.copied()));
-        (has_override || !provenance.entries.is_empty() || !provenance.deferred.is_empty())
-            .then_some(provenance)
-    }
-
-    /// Overrides the value of `key` on this bot only, until the override is cleared. A `value` of
-    /// `None` hides the key.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`WriteError`], and changes nothing, if the namespace is unknown, the key is invalid
-    /// or the value is too large.
-    pub(crate) fn set_override(
-        &mut self,
-        namespace: &str,
-        author: Option<&BotId>,
-        key: &str,
-        value: Option<Value>,
-    ) -> Result<(), WriteError> {
-        let ns = self
-            .index
-            .namespaces
-            .find(namespace)
-            .ok_or(WriteError::UnknownNamespace)?;
-        if !is_valid_key(key) {
-            return Err(WriteError::InvalidKey);
-        }
-        if let Some(value) = &value {
-            check_value(value)?;
-        }
-        let override_key = (ns, key.into(), author.copied());
-        self.persist_override(&override_key, Some(&value));
-        self.overrides.insert(override_key, value);
-        Ok(())
-    }
-
-    /// Removes the local override of `key`, if there is one.
-    pub(crate) fn clear_override(&mut self, namespace: &str, author: Option<&BotId>, key: &str) {
-        let Some(ns) = self.index.namespaces.find(namespace) else {
-            return;
-        };
-        let override_key = (ns, key.into(), author.copied());
-        if self.overrides.remove(&override_key).is_some() {
-            self.persist_override(&override_key, None);
-        }
+        let deferred: Vec<SignedEntry> = self.deferred().filter(is_match).cloned().collect();
+        (self.overrides.contains_key(&path) || !entries.is_empty() || !deferred.is_empty()).then(
+            || Provenance {
+                effective: self.get(now, namespace, author, key),
+                replicated: self.replicated(now, namespace, author, key),
+                entries,
+                deferred,
+            },
+        )
     }
 
     /// Iterates over the future-dated entries that are held back until their timestamp is reached
@@ -173,96 +293,103 @@ impl EntryStore {
         self.deferred.iter().map(|(_, deferred)| &deferred.signed)
     }
 
-    /// Returns the local override of `key` if there is one, and otherwise the result of the merge
-    /// policy.
-    pub(super) fn resolve(
+    /// Returns the value of `key` as [`get`](Self::get) does, but ignores local overrides.
+    pub(super) fn replicated(
         &self,
         now: UnixMillis,
-        ns: NamespaceId,
+        namespace: Namespace,
         author: Option<&BotId>,
         key: &str,
     ) -> Option<ResolvedValue> {
-        if let Some(value) = self.overrides.get(&(ns, key.into(), author.copied())) {
-            return from_override(value.as_ref());
+        if let (MergeKind::Counter, _) | (MergeKind::PerAuthor, None) = (namespace.kind(), author) {
+            return None;
         }
-        self.apply_merge_policy(now, ns, author, &self.entries_for(ns, author, key))
-    }
-
-    /// Returns `author`'s entry for `key`, or the entries of all authors if `author` is `None`.
-    fn entries_for(&self, ns: NamespaceId, author: Option<&BotId>, key: &str) -> Vec<&SignedEntry> {
-        let Some(author) = author else {
-            return self.index.by_key(ns, key).collect();
-        };
-        let tree_key = self
-            .index
-            .hasher
-            .tree_key(self.index.namespaces.name(ns), author, key);
-        self.index.find(&tree_key).into_iter().collect()
-    }
-
-    /// Resolves the `entries` for one key by the namespace's merge policy, ignoring local
-    /// overrides.
-    fn apply_merge_policy(
-        &self,
-        now: UnixMillis,
-        ns: NamespaceId,
-        author: Option<&BotId>,
-        entries: &[&SignedEntry],
-    ) -> Option<ResolvedValue> {
-        let config = self.index.namespaces.config(ns);
-        let applies = config.local_policy == LocalPolicy::Apply;
-        let (winner, applies) = match (config.merge_policy, author) {
-            (merge_policy, Some(_)) => (
-                entries.first(),
-                applies && merge_policy == MergePolicy::PerAuthor,
-            ),
-            (MergePolicy::PerAuthor, None) => return None,
-            (MergePolicy::LastWriterWins, None) => (
-                entries.iter().max_by_key(|stored| stored.lww_order()),
-                applies,
-            ),
-            (MergePolicy::Threshold(threshold), None) => {
-                let (value, members) = self.tally(now, entries)?;
-                return (members >= threshold).then_some(ResolvedValue {
-                    value,
-                    source: ValueSource::Members(members),
-                    applies,
-                });
-            }
-        };
-        let winner = winner.filter(|stored| !stored.is_deleted_at(now))?;
+        let winner = self.latest_write(&key_path(namespace, key, author));
+        let winner = winner.filter(|signed| !signed.is_deleted_at(now))?;
         Some(ResolvedValue {
             value: winner.value()?,
             source: ValueSource::Member(winner.author(), winner.since()),
-            applies,
         })
     }
 
-    /// Returns the value that the largest number of current members wrote under a key, and that
-    /// number. Ties go to the smallest hash.
-    fn tally(&self, now: UnixMillis, entries: &[&SignedEntry]) -> Option<(Value, u32)> {
-        let is_counted = |stored: &&&SignedEntry| {
-            self.members.status(&stored.author()) == AuthorStatus::Member
-                && !stored.is_deleted_at(now)
-        };
-        let mut values: Vec<Value> = entries
-            .iter()
-            .filter(is_counted)
-            .filter_map(|stored| stored.value())
-            .collect();
-        values.sort_unstable();
-        let groups = values.chunk_by(|a, b| a == b);
-        let groups =
-            groups.map(|group| (group.len(), core::cmp::Reverse(group[0].hash()), &group[0]));
-        let (members, _, value) = groups.max_by_key(|(members, hash, _)| (*members, *hash))?;
-        Some((value.clone(), u32::try_from(members).unwrap_or(u32::MAX)))
+    /// Returns the last write among the entries whose paths start with `path`.
+    pub(super) fn latest_write(&self, path: &[u8]) -> Option<&SignedEntry> {
+        self.index
+            .under(path)
+            .map(|stored| &stored.signed)
+            .max_by_key(|signed| signed.lww_order())
     }
-}
 
-fn from_override(value: Option<&Value>) -> Option<ResolvedValue> {
-    Some(ResolvedValue {
-        value: value?.clone(),
-        source: ValueSource::LocalOverride,
-        applies: true,
-    })
+    // ---- Overrides ----
+
+    /// Overrides the value of `key` on this bot only, until the override is cleared. A `value` of
+    /// `None` hides the key.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`WriteError`], and changes nothing, if the namespace holds counters, the key is
+    /// invalid or the value is too large.
+    pub(crate) fn set_override(
+        &mut self,
+        namespace: Namespace,
+        author: Option<&BotId>,
+        key: &str,
+        value: Option<Value>,
+    ) -> Result<(), WriteError> {
+        if namespace.kind() == MergeKind::Counter {
+            return Err(WriteError::WrongMergeKind);
+        }
+        if !is_valid_key(key) {
+            return Err(WriteError::InvalidKey);
+        }
+        if let Some(value) = &value {
+            check_value(value)?;
+        }
+        let local = Override {
+            namespace,
+            key: key.into(),
+            author: author.copied(),
+            value,
+        };
+        self.replace_override(namespace, author, key, Some(local));
+        Ok(())
+    }
+
+    /// Removes the local override of `key`, if there is one.
+    pub(crate) fn clear_override(
+        &mut self,
+        namespace: Namespace,
+        author: Option<&BotId>,
+        key: &str,
+    ) {
+        self.replace_override(namespace, author, key, None);
+    }
+
+    fn replace_override(
+        &mut self,
+        namespace: Namespace,
+        author: Option<&BotId>,
+        key: &str,
+        local: Option<Override>,
+    ) {
+        let (path, now) = (key_path(namespace, key, author), self.index.clock());
+        if self.overrides.get(&path) == local.as_ref() {
+            return;
+        }
+        self.persist_override(&path, local.as_ref());
+        match local {
+            Some(local) => self.overrides.insert(path, local),
+            None => self.overrides.remove(&path),
+        };
+        self.notify(StoreEvent::Changed(Change {
+            namespace,
+            key: key.into(),
+            value: self
+                .get(now, namespace, author, key)
+                .map(|resolved| resolved.value),
+            author: author.copied().unwrap_or(self.local_id),
+            written_at: now,
+            cause: ChangeCause::Override,
+        }));
+    }
 }

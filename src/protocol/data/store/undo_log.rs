@@ -38,6 +38,13 @@ impl UndoLog {
         }
     }
 
+    /// Empties the log, so that no root from before its newest change can be computed.
+    pub(super) fn truncate(&mut self) {
+        if let Some(((version, _), _)) = core::mem::take(&mut self.previous).pop_last() {
+            self.truncated_at = self.truncated_at.max(version);
+        }
+    }
+
     /// Returns the changes that revert everything newer than `cutoff`, or `None` if the log does
     /// not reach back that far.
     pub(super) fn undo(&self, cutoff: EntryVersion) -> Option<Vec<TreeChange>> {

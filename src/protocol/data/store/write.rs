@@ -1,20 +1,50 @@
 //! Local writes and deletions, and recovery from a clock that was ahead (E-7).
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::deferred::{DeferredEntry, DeferredId, deferred_id};
-use super::{EntryStore, StoreAction, WriteError};
-use crate::identity::BotId;
+use super::index::{Usage, key_path};
+use super::{ChangeCause, EntryStore, Removal, StoreAction, WriteError};
 use crate::protocol::data::clock::{is_future, next_version};
 use crate::protocol::data::entry::{
-    MAX_INLINE_LEN, MAX_VALUE_LEN, SignedEntry, UnsignedEntry, Value, is_valid_key,
+    CounterShard, MAX_INLINE_LEN, MAX_VALUE_LEN, SignedEntry, UnsignedEntry, Value, entry_size,
+    is_valid_key,
 };
-use crate::protocol::data::ids::EntryVersion;
-use crate::protocol::data::namespace::{AuthorStatus, FLOOR_NAMESPACE, MergePolicy, NamespaceId};
+use crate::protocol::data::{EntryVersion, MergeKind, Namespace, TreeKey};
 use crate::time::UnixMillis;
 
-const HOUR_MS: u64 = 60 * 60 * 1000;
+/// The contents of an entry that this bot is about to sign.
+#[derive(Clone, Debug)]
+pub(super) struct LocalWrite<'a> {
+    pub(super) namespace: Namespace,
+    pub(super) key: &'a str,
+    /// The value to write, or `None` for a tombstone.
+    pub(super) value: Option<Value>,
+    pub(super) expiry: Option<UnixMillis>,
+    /// The version of the original write if the entry is a renewal (E-8), or `None` for a new
+    /// write.
+    pub(super) since: Option<EntryVersion>,
+}
+
+impl<'a> LocalWrite<'a> {
+    /// Returns the write that renews `signed` (E-8).
+    pub(super) fn renewal(signed: &'a SignedEntry) -> Self {
+        Self {
+            namespace: signed.namespace(),
+            key: signed.key(),
+            value: signed.value(),
+            expiry: signed.expiry(),
+            since: Some(signed.since()),
+        }
+    }
+
+    fn usage(&self) -> Usage {
+        Usage {
+            entries: 1,
+            bytes: entry_size(self.namespace, self.key, self.value.as_ref()),
+        }
+    }
+}
 
 impl EntryStore {
     /// Writes a value under `key` as a new signed entry. Queues the action that persists the entry,
@@ -27,36 +57,29 @@ impl EntryStore {
     pub(crate) fn write(
         &mut self,
         now: UnixMillis,
-        namespace: &str,
+        namespace: Namespace,
         key: &str,
         value: Value,
         expiry: Option<UnixMillis>,
     ) -> Result<SignedEntry, WriteError> {
-        let ns = self.check_writable(now, namespace, key)?;
+        if namespace.kind() == MergeKind::Counter {
+            return Err(WriteError::WrongMergeKind);
+        }
+        self.check_writable(now, namespace, key)?;
         check_value(&value)?;
         if expiry.is_some_and(|expiry| expiry <= now) {
             return Err(WriteError::AlreadyExpired);
         }
-        let quota = self.index.namespaces.config(ns).quota;
-        let usage = self.index.usage(ns, &self.local_id);
-        let old = self.own_entry(ns, key);
-        let exists = old.as_ref().is_some_and(|old| old.value().is_some());
-        let live = usage.entries - usage.tombstones + u32::from(!exists);
-        let bytes =
-            usage.bytes - old.as_ref().map_or(0, SignedEntry::value_length) + value.length() as u64;
-        let total = usage.entries + u32::from(old.is_none());
-        let max = self.index.namespaces.max_entries(ns);
-        if live > quota.entries {
-            return Err(WriteError::EntryQuotaExceeded(quota.entries));
-        }
-        if bytes > quota.bytes {
-            return Err(WriteError::ByteQuotaExceeded(quota.bytes));
-        }
-        if total > max {
-            return Err(WriteError::TombstoneQuotaExceeded(max));
-        }
-        self.count_write(now, ns, quota.writes_per_hour)?;
-        Ok(self.sign_and_insert(now, ns, key, Some(&value), expiry, None))
+        self.commit(
+            now,
+            &LocalWrite {
+                namespace,
+                key,
+                value: Some(value),
+                expiry,
+                since: None,
+            },
+        )
     }
 
     /// Signs and inserts a tombstone for `key`.
@@ -68,67 +91,106 @@ impl EntryStore {
     pub(crate) fn delete(
         &mut self,
         now: UnixMillis,
-        namespace: &str,
+        namespace: Namespace,
         key: &str,
     ) -> Result<SignedEntry, WriteError> {
-        let ns = self.check_writable(now, namespace, key)?;
-        let old = self.own_entry(ns, key);
-        let exists = match &old {
-            Some(old) if old.value().is_some() => true,
-            _ => self.resolve(now, ns, None, key).is_some(),
-        };
-        if !exists {
+        if namespace.kind() == MergeKind::Counter {
+            return Err(WriteError::WrongMergeKind);
+        }
+        self.check_writable(now, namespace, key)?;
+        let author = (namespace.kind() == MergeKind::PerAuthor).then_some(&self.local_id);
+        if self.replicated(now, namespace, author, key).is_none() {
             return Err(WriteError::NotFound);
         }
-        let max = self.index.namespaces.max_entries(ns);
-        if old.is_none() && self.index.usage(ns, &self.local_id).entries >= max {
-            return Err(WriteError::TombstoneQuotaExceeded(max));
+        self.commit(
+            now,
+            &LocalWrite {
+                namespace,
+                key,
+                value: None,
+                expiry: None,
+                since: None,
+            },
+        )
+    }
+
+    /// Checks a write of the application against the quota (E-4.1), makes it, and reports the
+    /// change.
+    pub(super) fn commit(
+        &mut self,
+        now: UnixMillis,
+        write: &LocalWrite<'_>,
+    ) -> Result<SignedEntry, WriteError> {
+        if write.value.is_some() {
+            let old = self.index.find(&self.own_tree_key(write));
+            let old = old.filter(|old| self.index.is_visible(old)).map(Usage::of);
+            let before = self.index.visible_usage(&self.local_id);
+            let after = before + write.usage() - old.unwrap_or_default();
+            // After the quota was lowered, a write that adds nothing still succeeds.
+            let quota = self.policy.quota;
+            if after.entries > quota.max_entries.max(before.entries) {
+                return Err(WriteError::EntryQuotaExceeded(quota.max_entries));
+            }
+            if after.bytes > quota.max_bytes.max(before.bytes) {
+                return Err(WriteError::ByteQuotaExceeded(quota.max_bytes));
+            }
         }
-        // E-4.1: peers accept twice the quota, so a bot that has used up its writes can still
-        // delete.
-        let max = self.index.namespaces.config(ns).quota.writes_per_hour;
-        self.count_write(now, ns, max.saturating_mul(2))?;
-        Ok(self.sign_and_insert(now, ns, key, None, None, None))
+        if !self.has_room_for(write) {
+            return Err(WriteError::GarbageLimitExceeded);
+        }
+        let signed = self.sign_and_insert(now, write);
+        self.report_changes(ChangeCause::LocalWrite);
+        Ok(signed)
+    }
+
+    /// Returns `true` if `write` would evict none of this bot's entries (E-4.2).
+    pub(super) fn has_room_for(&self, write: &LocalWrite<'_>) -> bool {
+        let old = self.index.find(&self.own_tree_key(write)).map(Usage::of);
+        let after =
+            self.index.total_usage(&self.local_id) + write.usage() - old.unwrap_or_default();
+        !after.exceeds(self.author_limit())
     }
 
     /// Signs an entry of this bot, inserts it and queues it for the neighbours, without checking
     /// the quota.
-    ///
-    /// If an existing value is being re-signed, `since` is the version of the original write (E-8).
     pub(super) fn sign_and_insert(
         &mut self,
         now: UnixMillis,
-        ns: NamespaceId,
-        key: &str,
-        value: Option<&Value>,
-        expiry: Option<UnixMillis>,
-        since: Option<EntryVersion>,
+        write: &LocalWrite<'_>,
     ) -> SignedEntry {
-        let old = self.own_entry(ns, key);
-        if let Some(old) = old.as_ref().filter(|old| is_future(now, old.version())) {
+        let tree_key = self.own_tree_key(write);
+        let old = self.signed_entry(&tree_key);
+        if let Some(old) = old
+            .as_ref()
+            .filter(|old| is_future(now, old.version()) && old.namespace() != Namespace::GC)
+        {
             self.defer_superseded(old);
         }
-        self.supersede_deferred(ns, key);
+        self.supersede_deferred(&tree_key);
         let last = old.map_or(EntryVersion::default(), |old| old.version());
+        let floor = self.index.marker(&self.local_id).unwrap_or_default().floor;
         let version = next_version(
             now,
-            [self.newest[0], self.newest[1], self.last_issued, last],
+            [
+                self.newest[0],
+                self.newest[1],
+                self.last_issued,
+                last,
+                floor,
+            ],
         );
         self.last_issued = version;
-        let namespace = self.index.namespaces.name(ns);
-        let since = since.unwrap_or(version).min(version);
         let unsigned = UnsignedEntry {
             author: self.local_id,
             version,
-            since,
-            expiry,
-            namespace,
-            key,
-            value,
+            since: write.since.unwrap_or(version).min(version),
+            expiry: write.expiry,
+            namespace: write.namespace,
+            key: write.key,
+            value: write.value.as_ref(),
         };
         let signed = unsigned.sign(&self.community, &*self.signer);
-        let entry = self.tree_entry(&signed);
-        self.insert(ns, &signed, entry);
+        let _ = self.insert(&signed, self.tree_entry(&signed));
         self.outbox.push_back(StoreAction::Announce(signed.clone()));
         signed
     }
@@ -139,20 +201,26 @@ impl EntryStore {
     /// `future` is an entry of this bot that it has overwritten locally, but that other bots are
     /// applying now that its timestamp is due.
     pub(super) fn supersede(&mut self, now: UnixMillis, future: &SignedEntry) {
-        let Some(ns) = self.index.namespaces.find(future.namespace()) else {
-            return;
-        };
-        if self.members.status(&self.local_id) != AuthorStatus::Member {
+        if !self.policy.members.contains(&self.local_id) {
             return;
         }
         self.newest[0] = self.newest[0].max(future.version());
-        let current = self.own_entry(ns, future.key());
-        // Without a current entry, write a tombstone with `since` 0. It hides `future` but no other
-        // author's write.
-        let (value, expiry, since) = current.map_or((None, None, EntryVersion(0)), |signed| {
-            (signed.value(), signed.expiry(), signed.since())
-        });
-        self.sign_and_insert(now, ns, future.key(), value.as_ref(), expiry, Some(since));
+        let current = self.signed_entry(&self.index.hasher.tree_key_of(future));
+        // Without a current entry, write a tombstone or an empty shard with `since` 0. It hides
+        // `future` but no other write.
+        let write = current.as_ref().map_or_else(
+            || LocalWrite {
+                value: future
+                    .counter_shard()
+                    .map(|shard| CounterShard { total: 0, ..shard }.to_value()),
+                expiry: None,
+                since: Some(EntryVersion(0)),
+                ..LocalWrite::renewal(future)
+            },
+            LocalWrite::renewal,
+        );
+        self.sign_and_insert(now, &write);
+        self.report_changes(ChangeCause::Repair);
     }
 
     /// Rewrites this bot's future-dated entries with current versions, after the local clock has
@@ -164,34 +232,31 @@ impl EntryStore {
         let own = self
             .index
             .iter()
-            .filter(|stored| stored.author() == self.local_id);
+            .filter(|signed| signed.author() == self.local_id);
         let (future, current): (Vec<&SignedEntry>, Vec<&SignedEntry>) = own.partition(|signed| {
-            let ns = self.index.namespaces.find(signed.namespace());
             is_future(now, signed.version())
-                && ns.is_none_or(|ns| !self.has_future_write(now, ns, signed.key()))
+                && !self.has_future_write(now, signed.namespace(), signed.key())
         });
         self.newest[0] = current
             .iter()
-            .map(|stored| stored.version())
+            .map(|signed| signed.version())
             .max()
             .unwrap_or_default();
-        let future: Vec<SignedEntry> = future.into_iter().map(SignedEntry::deep_clone).collect();
+        let mut future: Vec<SignedEntry> = future.into_iter().cloned().collect();
+        // Remove the marker first, and keep each counter's base after the shards that it covers.
+        future.sort_by_key(|signed| {
+            let is_base = signed.counter_shard().is_some_and(|shard| shard.id == 0);
+            (signed.namespace() != Namespace::GC, signed.since(), is_base)
+        });
         for signed in future {
-            match self.index.namespaces.find(signed.namespace()) {
-                Some(ns) if signed.namespace() != FLOOR_NAMESPACE => {
-                    self.sign_and_insert(
-                        now,
-                        ns,
-                        signed.key(),
-                        signed.value().as_ref(),
-                        signed.expiry(),
-                        Some(signed.since()),
-                    );
-                }
-                // No other bot has accepted a future floor (E-9.2), so it can simply be removed.
-                _ => self.remove(&self.index.hasher.tree_key_of(&signed), None),
+            if signed.namespace() == Namespace::GC {
+                // No other bot has accepted a future marker (E-9.2), so it can simply be removed.
+                self.remove(&self.marker_key(&self.local_id), Removal::Discarded);
+            } else {
+                self.sign_and_insert(now, &LocalWrite::renewal(&signed));
             }
         }
+        self.report_changes(ChangeCause::Repair);
     }
 
     /// Returns `true` if most other authors have entries that appear future-dated, which indicates
@@ -200,15 +265,12 @@ impl EntryStore {
         if !is_future(now, self.newest[1]) {
             return false;
         }
-        let mut others: BTreeMap<BotId, bool> = BTreeMap::new();
-        for (ns, author) in self.index.authors() {
-            if author == self.local_id {
-                continue;
-            }
-            *others.entry(author).or_default() |=
-                is_future(now, self.index.newest_version(ns, &author));
-        }
-        2 * others.values().filter(|is_ahead| **is_ahead).count() > others.len()
+        let mut others = self.index.authors();
+        others.retain(|author| *author != self.local_id);
+        let ahead = others
+            .iter()
+            .filter(|author| is_future(now, self.index.newest_version(author)));
+        2 * ahead.count() > others.len()
     }
 
     /// Remembers a future-dated entry of this bot before overwriting it. Peers will apply the old
@@ -236,14 +298,12 @@ impl EntryStore {
         Some(deferred)
     }
 
-    /// Marks this bot's held-back, future-dated entries for `key` as overwritten, so that they
-    /// never take effect.
-    fn supersede_deferred(&mut self, ns: NamespaceId, key: &str) {
-        let namespace = self.index.namespaces.name(ns);
+    /// Marks this bot's held-back, future-dated entries under `tree_key` as overwritten, so that
+    /// they never take effect.
+    fn supersede_deferred(&mut self, tree_key: &TreeKey) {
         let of_key = self.deferred.by_author_mut(&self.local_id);
-        let of_key = of_key.filter(|(_, deferred)| {
-            deferred.signed.key() == key && deferred.signed.namespace() == namespace
-        });
+        let of_key = of_key
+            .filter(|(_, deferred)| self.index.hasher.tree_key_of(&deferred.signed) == *tree_key);
         let mut changed = Vec::new();
         for (id, deferred) in of_key.filter(|(_, deferred)| !deferred.is_superseded) {
             deferred.is_superseded = true;
@@ -260,81 +320,55 @@ impl EntryStore {
     /// This is detected by finding a held-back entry for the same key that is marked as overwritten
     /// and has at least the same version.
     pub(super) fn is_superseded(&self, signed: &SignedEntry) -> bool {
-        self.deferred
-            .iter()
-            .any(|((author, version, _), deferred)| {
-                let is_same = deferred.signed.key() == signed.key()
-                    && deferred.signed.namespace() == signed.namespace();
-                deferred.is_superseded
-                    && *author == signed.author()
-                    && *version >= signed.version()
-                    && is_same
-            })
+        let tree_key = |signed| self.index.hasher.tree_key_of(signed);
+        self.deferred.iter().any(|((_, version, _), deferred)| {
+            deferred.is_superseded
+                && *version >= signed.version()
+                && tree_key(&deferred.signed) == tree_key(signed)
+        })
     }
 
-    fn own_entry(&self, ns: NamespaceId, key: &str) -> Option<SignedEntry> {
-        self.signed_entry(&self.index.hasher.tree_key(
-            self.index.namespaces.name(ns),
-            &self.local_id,
-            key,
-        ))
+    /// Returns the tree key of the entry that `write` creates or replaces.
+    fn own_tree_key(&self, write: &LocalWrite<'_>) -> TreeKey {
+        let shard = match &write.value {
+            Some(Value::Inline(bytes)) => CounterShard::decode(bytes),
+            _ => None,
+        };
+        let shard = shard.map_or(0, |shard| shard.id);
+        self.index
+            .hasher
+            .shard_key(write.namespace, &self.local_id, write.key, shard)
     }
 
-    /// Runs the checks that writes and deletions share, and returns the id of the namespace.
-    fn check_writable(
-        &self,
+    /// Advances the store's clock to `now`, and runs the checks that all local writes share.
+    pub(super) fn check_writable(
+        &mut self,
         now: UnixMillis,
-        namespace: &str,
+        namespace: Namespace,
         key: &str,
-    ) -> Result<NamespaceId, WriteError> {
-        let ns = self
-            .index
-            .namespaces
-            .find(namespace)
-            .filter(|_| namespace != FLOOR_NAMESPACE)
-            .ok_or(WriteError::UnknownNamespace)?;
+    ) -> Result<(), WriteError> {
+        self.set_clock(now);
         if !is_valid_key(key) {
             return Err(WriteError::InvalidKey);
         }
-        if self.members.status(&self.local_id) != AuthorStatus::Member {
+        if !self.policy.members.contains(&self.local_id) {
             return Err(WriteError::NotAMember);
         }
-        if self.is_below_floor(ns, &self.local_id, EntryVersion::at(now))
-            || self.has_future_write(now, ns, key)
-        {
+        let floor = self.index.marker(&self.local_id).unwrap_or_default().floor;
+        if is_future(now, floor) || self.has_future_write(now, namespace, key) {
             return Err(WriteError::ClockBehind);
         }
-        Ok(ns)
+        Ok(())
     }
 
     /// Returns `true` if another author has a future-dated write to this last-writer-wins key,
     /// which would win against a local write made now.
-    fn has_future_write(&self, now: UnixMillis, ns: NamespaceId, key: &str) -> bool {
-        let is_future_write = |stored: &SignedEntry| {
-            stored.author() != self.local_id && is_future(now, stored.since())
-        };
-        self.index.namespaces.config(ns).merge_policy == MergePolicy::LastWriterWins
-            && self.index.by_key(ns, key).any(is_future_write)
-    }
-
-    /// Counts a local write against the namespace's hourly rate limit. Fails if `max` writes were
-    /// already made in the current one-hour window.
-    fn count_write(
-        &mut self,
-        now: UnixMillis,
-        ns: NamespaceId,
-        max: u32,
-    ) -> Result<(), WriteError> {
-        let (since, count) = self.write_windows.entry(ns).or_insert((now, 0));
-        if !(since.0..since.0.saturating_add(HOUR_MS)).contains(&now.0) {
-            *since = now;
-            *count = 0;
-        }
-        if *count >= max {
-            return Err(WriteError::WriteRateExceeded(max));
-        }
-        *count += 1;
-        Ok(())
+    fn has_future_write(&self, now: UnixMillis, namespace: Namespace, key: &str) -> bool {
+        let mut entries = self.index.under(&key_path(namespace, key, None));
+        namespace.kind() == MergeKind::LastWriterWins
+            && entries.any(|stored| {
+                stored.signed.author() != self.local_id && is_future(now, stored.signed.since())
+            })
     }
 }
 

@@ -51,7 +51,7 @@ fn read(sim: &mut ReplicaSim, bot: usize, author: usize, key: &str) -> Option<Va
     Some(
         sim.replica(bot)
             .store()
-            .get(now, "notes", Some(&author), key)?
+            .get(now, NOTES, Some(&author), key)?
             .value,
     )
 }
@@ -76,7 +76,7 @@ fn push_of(sim: &ReplicaSim, author: usize, key: &str, value: &Value) -> DataMes
         version,
         since: version,
         expiry: None,
-        namespace: "notes",
+        namespace: NOTES,
         key,
         value: Some(value),
     };
@@ -224,8 +224,9 @@ fn overwritten_blobs_are_collected_by_size() {
         sim.put(0, "constant", constant.clone());
         sim.run_for(Duration::from_millis(50));
         for bot in 0..2 {
+            // The history keeps 16 earlier values of the key (E-11).
             assert!(
-                blob_bytes(&sim, bot) < 24 * MAX_VALUE_LEN,
+                blob_bytes(&sim, bot) < (24 + 16) * MAX_VALUE_LEN,
                 "bot {bot}, round {round}"
             );
         }
@@ -253,14 +254,14 @@ fn blob_of_local_override_is_kept_until_override_is_cleared() {
     let mut sim = ReplicaSim::new(1, 1);
     let (value, author) = (blob(1, 5_000), identity(0).id());
     sim.with(0, |replica, now| {
-        replica.set_override(now, "notes", Some(&author), "key", Some(value.clone()))
+        replica.set_override(now, NOTES, Some(&author), "key", Some(value.clone()))
     })
     .unwrap();
     sim.run_for(60 * SECOND);
     sim.start(0);
     assert_eq!(load(&mut sim, 0, value_of(&value).hash()), [Some(value)]);
     sim.with(0, |replica, now| {
-        replica.clear_override(now, "notes", Some(&author), "key")
+        replica.clear_override(now, NOTES, Some(&author), "key")
     });
     sim.run_for(60 * SECOND);
     assert_eq!(blob_bytes(&sim, 0), 0);

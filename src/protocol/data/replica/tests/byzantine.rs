@@ -5,7 +5,7 @@ use interbot_testkit::network::{Interceptor, Rng, Simulation};
 use super::network::*;
 use super::*;
 use crate::crypto::InsecureCrypto;
-use crate::protocol::data::{EntryVersion, MergePolicy, Quota, Root, TreeKeyHasher};
+use crate::protocol::data::{EntryVersion, Quota, Root, TreeKeyHasher};
 use crate::wire::FixedReader;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -104,13 +104,12 @@ fn link_to(sim: &ReplicaSim, bot: usize, peer: usize) -> LinkId {
 /// `bot`.
 fn count_keys(sim: &mut ReplicaSim, bot: usize, author: usize) -> usize {
     let (now, author) = (sim.clock(bot), Some(identity(author).id()));
-    let keys = sim.replica(bot).store().list(now.wall, "notes");
-    keys.filter(|(key_author, ..)| *key_author == author)
-        .count()
+    let keys = sim.replica(bot).store().scan(now.wall, NOTES, "", None);
+    keys.filter(|item| item.author == author).count()
 }
 
 fn delete(sim: &mut ReplicaSim, bot: usize, key: &str) {
-    sim.with(bot, |replica, now| replica.delete(now, "notes", key))
+    sim.with(bot, |replica, now| replica.delete(now, NOTES, key))
         .unwrap();
 }
 
@@ -271,13 +270,7 @@ fn sync_session_with_stalling_peer_is_aborted_after_ten_minutes() {
 fn restart_as_empty_byzantine(sim: &mut ReplicaSim, bot: usize) {
     sim.crash(bot);
     sim.net.disk_mut(bot).items.clear();
-    let quota = Quota {
-        entries: 0,
-        ..Quota::default()
-    };
-    sim.bots[bot].namespaces = Namespaces::default()
-        .declare("notes", MergePolicy::PerAuthor, quota)
-        .unwrap();
+    sim.bots[bot].policy.quota = Quota::new(0, 0);
     sim.start(bot);
     let mut claim_synced = forge_summaries(bot, |_, summary| summary.is_synchronised = true);
     let own_id = identity(bot).id();
@@ -341,10 +334,19 @@ fn replayed_entry_is_not_resurrected_after_tombstone_collection() {
     sim.connect_tree(0..4, 1);
     sim.put(0, "key", "old");
     sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
-    let tree_key = TreeKeyHasher::new(&community()).tree_key("notes", &identity(0).id(), "key");
+    let tree_key = TreeKeyHasher::new(&community()).tree_key(NOTES, &identity(0).id(), "key");
     let old_entry = sim.replica(0).store.signed_entry(&tree_key).unwrap();
     delete(&mut sim, 0, "key");
-    sim.run_for(5 * 24 * 3_600 * SECOND);
+    sim.run_for(10 * SECOND);
+    for bot in 0..4 {
+        sim.net.set_clock_offset_ms(bot, 31 * 24 * 3_600 * 1000);
+    }
+    sim.run_for(2 * 3_600 * SECOND);
+    assert_eq!(
+        sim.replica(1).store.signed_entry(&tree_key),
+        None,
+        "the tombstone must have been collected"
+    );
 
     let (now, link) = (sim.clock(1), link_to(&sim, 1, 0));
     let root = sim.replica(1).store.root();

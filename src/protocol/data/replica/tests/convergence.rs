@@ -5,7 +5,6 @@ use interbot_testkit::network::Simulation;
 use super::network::*;
 use super::*;
 use crate::protocol::data::store::StoreEvent;
-use crate::protocol::data::{MergePolicy, Quota};
 
 const SECOND: Duration = Duration::from_secs(1);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
@@ -74,24 +73,21 @@ fn replica_without_peers_reports_synced_only_if_community_has_one_member() {
         sim.replica(0).status().state,
         SyncState::Synchronised { confirmations: 0 }
     );
-    let members = Members::new([0, 1].map(|bot| identity(bot).id()));
-    sim.with(0, |replica, now| replica.set_members(now, members));
+    sim.change_policy(&[0], |policy| policy.members.extend([identity(1).id()]));
     assert_eq!(sim.replica(0).status().state, SyncState::NoPeers);
 }
 
 #[test]
 fn sole_member_queries_merkle_roots_when_second_member_is_added() {
     let mut sim = ReplicaSim::new(2, 1);
-    let only_self = Members::new([identity(0).id()]);
-    sim.with(0, |replica, now| replica.set_members(now, only_self));
+    sim.change_policy(&[0], |policy| policy.members = [identity(0).id()].into());
     sim.link(0, 1);
     sim.run_for(5 * SECOND);
     assert_eq!(
         sim.replica(0).status().state,
         SyncState::Synchronised { confirmations: 0 }
     );
-    let members = sim.members();
-    sim.with(0, |replica, now| replica.set_members(now, members));
+    sim.change_policy(&[0], |policy| policy.members.extend([identity(1).id()]));
     sim.run_for(15 * SECOND);
     assert_eq!(
         sim.replica(0).status().state,
@@ -157,7 +153,7 @@ fn replicas_in_ring_topology_forward_each_entry_once() {
     sim.put(3, "key", "value");
     sim.run_for(2 * SECOND);
     let (store, author) = (sim.replica(3).store(), identity(3).id());
-    let value = store.get(UnixMillis(START), "notes", Some(&author), "key");
+    let value = store.get(UnixMillis(START), NOTES, Some(&author), "key");
     assert!(value.is_some());
     assert!(sim.is_synced(&sim.all_bots()));
     // Seven copies reach the other bots, and up to two more cross where the two directions meet.
@@ -326,22 +322,21 @@ fn bot_with_wrong_clock_does_not_report_synced() {
     }
 }
 
-/// Tests that replicas report being synchronised during a rolling upgrade in which only two bots
-/// have declared a new namespace so far.
+/// Tests that replicas report being synchronised while a new member is added to a fixed list, and
+/// only two bots know of it so far.
 #[test]
-fn replicas_report_synced_although_few_have_extra_key_value_namespace() {
-    let mut sim = ReplicaSim::new(10, 5);
-    for bot in [8, 9] {
-        sim.bots[bot].namespaces = namespaces()
-            .declare("extras", MergePolicy::PerAuthor, Quota::default())
-            .unwrap();
-        sim.start(bot);
-    }
+fn replicas_report_synced_although_few_accept_entries_of_extra_member() {
+    let mut sim = ReplicaSim::new(11, 5);
+    sim.change_policy(&Vec::from_iter(0..8), |policy| {
+        policy.members.retain(|member| *member != identity(10).id())
+    });
     sim.connect_tree(0..10, 1);
-    for bot in [8, 9] {
-        sim.put_in(bot, "extras", "name", "text".into());
-    }
+    sim.put(10, "name", "text");
+    let link = sim.link(9, 10);
+    sim.run_for(30 * SECOND);
+    sim.disconnect(link);
     sim.run_for(300 * SECOND);
     assert!(sim.is_synced(&Vec::from_iter(0..8)), "{}", sim.describe());
     assert!(sim.is_synced(&[8, 9]), "{}", sim.describe());
+    assert_eq!([7, 8].map(|bot| sim.replica(bot).status().entries), [0, 1]);
 }

@@ -5,13 +5,13 @@ use bytes::BytesMut;
 use interbot_testkit::vectors::{check, hex, with};
 use serde_json::{Value as Json, json};
 
-use super::network::{community, encode};
+use super::network::{NOTES, community, encode};
 use super::*;
 use crate::crypto::{RustCrypto, sha256};
 use crate::protocol::data::entry::UnsignedEntry;
 use crate::protocol::data::replica::query_routing::is_sampled;
 use crate::protocol::data::store::MergeOutcome;
-use crate::protocol::data::{EntryVersion, MergePolicy, Quota, Root, sync};
+use crate::protocol::data::{EntryVersion, Quota, Root, sync};
 use crate::wire::{CborWriter, FixedReader};
 
 const WALL: u64 = 1_760_000_000_000;
@@ -33,24 +33,18 @@ fn id(seed: u8) -> BotId {
 
 /// Returns an empty test replica for a community that consists of the test members 1, 2 and 3.
 fn bot(seed: u8) -> Replica {
-    let quota = Quota {
-        entries: 4,
-        bytes: 1 << 20,
-        writes_per_hour: 1_000,
-    };
-    let namespaces = Namespaces::default()
-        .declare("notes", MergePolicy::PerAuthor, quota)
-        .unwrap();
     let (mut bot, _) = Replica::restore(
         Arc::new(RustCrypto),
         identity(seed),
         community(),
-        namespaces,
         [seed; 32],
         now(),
         [],
     );
-    bot.set_members(now(), Members::new([1, 2, 3].map(id)));
+    bot.set_policy(
+        now(),
+        DataPolicy::fixed([1, 2, 3].map(id), Quota::new(4, 1 << 20)),
+    );
     bot
 }
 
@@ -62,7 +56,7 @@ fn signed_entry(seed: u8, version: u64, key: &str, value: &[u8]) -> SignedEntry 
         version,
         since: version,
         expiry: None,
-        namespace: "notes",
+        namespace: NOTES,
         key,
         value: Some(&value),
     };
@@ -218,6 +212,7 @@ fn examples() -> Vec<Example> {
     let blob = Bytes::from_static(BLOB);
     vec![
         ("status", DataMessage::Status(summaries()[0].1), NO_SETUP),
+        ("quota", DataMessage::Quota(Quota::default()), NO_SETUP),
         ("entry", entry(&inline_entry(), Bytes::new()), NO_SETUP),
         (
             "entry with blob",
@@ -312,10 +307,11 @@ fn data_message_with_flipped_bit_has_no_effect() {
             Ok(()),
             "{name}"
         );
-        // The intact message does have an effect, except for a status, which is only a hint.
+        // The intact message does have an effect, except for a status and a quota, which are only
+        // hints.
         assert_eq!(
             drain_effects(&mut bot) == baseline,
-            name == "status",
+            matches!(name, "status" | "quota"),
             "{name}"
         );
     }

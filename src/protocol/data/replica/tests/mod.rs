@@ -6,6 +6,7 @@ mod cold_sync;
 mod convergence;
 mod messages;
 mod network;
+mod policy;
 mod randomized;
 
 use super::*;

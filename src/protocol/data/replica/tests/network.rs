@@ -7,7 +7,7 @@ use interbot_testkit::network::{Input, Interceptor, Link, LinkConfig, Simulation
 
 use super::*;
 use crate::crypto::InsecureCrypto;
-use crate::protocol::data::{MergePolicy, Quota};
+use crate::protocol::data::Quota;
 use crate::wire::MessageKind;
 
 /// The wall-clock time at which a test starts, in Unix milliseconds.
@@ -23,20 +23,8 @@ pub(super) fn community() -> CommunityId {
     CommunityId::from_name("test")
 }
 
-/// Returns the key-value namespaces for replication tests: one per merge policy, with quotas that
-/// no test reaches.
-pub(super) fn namespaces() -> Namespaces {
-    let quota = Quota {
-        entries: 200_000,
-        bytes: 1 << 30,
-        writes_per_hour: 1_000_000,
-    };
-    Namespaces::default()
-        .declare("notes", MergePolicy::PerAuthor, quota)
-        .and_then(|all| all.declare("topics", MergePolicy::LastWriterWins, quota))
-        .and_then(|all| all.declare("bans", MergePolicy::Threshold(2), quota))
-        .unwrap()
-}
+pub(super) const NOTES: Namespace = Namespace::per_author("notes");
+pub(super) const TOPICS: Namespace = Namespace::map("topics");
 
 pub(super) fn encode(message: &DataMessage) -> Bytes {
     let mut out = BytesMut::new();
@@ -49,8 +37,8 @@ pub(super) fn encode(message: &DataMessage) -> Bytes {
 pub(super) struct Bot {
     /// The simulated bot's replica, or `None` while the bot is down.
     replica: Option<Replica>,
-    /// The data namespaces that the simulated bot declares when it starts.
-    pub(super) namespaces: Namespaces,
+    /// The membership and quota with which the simulated bot starts.
+    pub(super) policy: DataPolicy,
     pub(super) events: Vec<DataEvent>,
     /// The errors with which the bot has rejected messages.
     pub(super) errors: Vec<DataMessageError>,
@@ -127,9 +115,14 @@ impl Simulation for ReplicaSim {
 impl ReplicaSim {
     /// Creates a simulated community of `bots` members that are not yet linked to each other.
     pub(super) fn new(bots: usize, seed: u64) -> Self {
+        // No test reaches this quota unless it sets a smaller one.
+        let policy = DataPolicy::fixed(
+            (0..bots).map(|bot| identity(bot).id()),
+            Quota::new(200_000, 1 << 30),
+        );
         let new_bot = |_| Bot {
             replica: None,
-            namespaces: namespaces(),
+            policy: policy.clone(),
             events: Vec::new(),
             errors: Vec::new(),
             timeouts: 0,
@@ -155,8 +148,15 @@ impl ReplicaSim {
         (0..self.bots.len()).collect()
     }
 
-    pub(super) fn members(&self) -> Members {
-        Members::new((0..self.bots.len()).map(|bot| identity(bot).id()))
+    /// Modifies the membership and quota of `bots`, as a committed block does.
+    pub(super) fn change_policy(&mut self, bots: &[usize], change: impl Fn(&mut DataPolicy)) {
+        for &bot in bots {
+            change(&mut self.bots[bot].policy);
+            let policy = self.bots[bot].policy.clone();
+            if self.bots[bot].replica.is_some() {
+                self.with(bot, |replica, now| replica.set_policy(now, policy));
+            }
+        }
     }
 
     pub(super) fn replica(&mut self, bot: usize) -> &mut Replica {
@@ -175,10 +175,10 @@ impl ReplicaSim {
     /// Makes the simulated `bot` write `key` in the test namespace `notes`, in which each author
     /// has its own values.
     pub(super) fn put(&mut self, bot: usize, key: &str, value: impl Into<Bytes>) {
-        self.put_in(bot, "notes", key, value.into());
+        self.put_in(bot, NOTES, key, value.into());
     }
 
-    pub(super) fn put_in(&mut self, bot: usize, namespace: &str, key: &str, value: Bytes) {
+    pub(super) fn put_in(&mut self, bot: usize, namespace: Namespace, key: &str, value: Bytes) {
         self.with(bot, |replica, now| {
             replica.put(now, namespace, key, value, None).unwrap();
         });
@@ -263,13 +263,12 @@ impl ReplicaSim {
             Arc::new(InsecureCrypto),
             &identity(bot),
             community(),
-            self.bots[bot].namespaces.clone(),
             seed,
             now,
             self.net.disk(bot).items.clone(),
         );
         assert!(corrupted.is_empty(), "{corrupted:?}");
-        replica.set_members(now, self.members());
+        replica.set_policy(now, self.bots[bot].policy.clone());
         self.bots[bot].replica = Some(replica);
     }
 

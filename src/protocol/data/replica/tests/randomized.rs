@@ -15,7 +15,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(300);
 fn read(sim: &mut ReplicaSim, bot: usize, author: Option<usize>, key: &str) -> Option<Bytes> {
     let now = sim.clock(bot);
     let author = author.map(|author| identity(author).id());
-    let namespace = if author.is_some() { "notes" } else { "topics" };
+    let namespace = if author.is_some() { NOTES } else { TOPICS };
     let store = sim.replica(bot).store();
     match store.get(now.wall, namespace, author.as_ref(), key)?.value {
         Value::Inline(bytes) => Some(bytes),
@@ -63,7 +63,7 @@ fn run_partition_scenario(seed: u64) {
             let key = format!("{}", sim.net.rng.u8(..9));
             let value = Bytes::from(format!("{round} {write} of {bot}"));
             if sim.net.rng.u8(..3) == 0 {
-                sim.put_in(bot, "topics", &key, value);
+                sim.put_in(bot, TOPICS, &key, value);
             } else {
                 sim.put(bot, &key, value.clone());
                 expected.insert((bot, key), value);

@@ -1,5 +1,5 @@
-//! Property test over weeks of churn with garbage collection: no write is lost and no deleted value
-//! is resurrected.
+//! Property test over months of churn and absences with garbage collection: no write is lost and no
+//! deleted value is resurrected.
 
 use alloc::collections::BTreeMap;
 
@@ -12,22 +12,25 @@ use super::*;
 /// it.
 #[derive(Clone, Debug)]
 enum Operation {
-    Write(u8, &'static str, u8, u8),
-    Delete(u8, &'static str, u8),
+    Write(u8, Namespace, u8, u8),
+    Delete(u8, Namespace, u8),
     /// A test operation in which the simulated member with this index leaves the community.
     Leave(u8),
 }
 
+/// A quota so small that members often have to collect garbage early.
+const CHURN_QUOTA: Quota = Quota::new(2, 1 << 20);
+
 /// The wall-clock skew of each simulated member, in minutes.
 const SKEW: [i64; 4] = [0, 4, -4, 5];
 
-/// One simulated day: a bit mask of the members that are online, and the operations that they
+/// Two simulated days: a bit mask of the members that are online, and the operations that they
 /// perform.
 type Day = (u8, Vec<Operation>);
 
 fn any_operation() -> impl Strategy<Value = Operation> {
-    let (bot, key) = (0..4_u8, 0..3_u8);
-    let namespace = prop_oneof![Just("notes"), Just("topics")];
+    let (bot, key) = (0..4_u8, 0..4_u8);
+    let namespace = prop_oneof![1 => Just(NOTES), 3 => Just(TOPICS)];
     prop_oneof![
         5 => (bot.clone(), namespace.clone(), key.clone(), 0..200_u8)
             .prop_map(|(bot, namespace, key, value)| Operation::Write(bot, namespace, key, value)),
@@ -40,7 +43,7 @@ fn any_operation() -> impl Strategy<Value = Operation> {
 /// Generates a schedule of simulated days, in periods of fewer than `max` days during which the
 /// same members are online.
 fn days(max: usize) -> impl Strategy<Value = Vec<Day>> {
-    let period = (1..max, 0..16_u8, vec(vec(any_operation(), 0..3), max));
+    let period = (1..max, 0..16_u8, vec(vec(any_operation(), 0..6), max));
     vec(period, 1..6).prop_map(|periods| {
         let periods = periods.into_iter().flat_map(|(days, online, operations)| {
             operations
@@ -60,7 +63,7 @@ fn clock(now: UnixMillis, bot: usize) -> UnixMillis {
 struct StoreGroup {
     stores: Vec<EntryStore>,
     now: UnixMillis,
-    members: Members,
+    policy: DataPolicy,
     /// Every entry that any simulated member has written, from which the expected values are
     /// computed.
     history: Vec<SignedEntry>,
@@ -69,13 +72,19 @@ struct StoreGroup {
 impl StoreGroup {
     fn new() -> Self {
         let crypto = Arc::new(InsecureCrypto);
-        let stores = (1..=4)
+        let mut stores: Vec<EntryStore> = (1..=4)
             .map(|seed| store_with(seed, crypto.clone(), &[1, 2, 3, 4]))
             .collect();
+        for store in &mut stores {
+            set_quota(store, CHURN_QUOTA);
+        }
         Self {
             stores,
             now: T0,
-            members: Members::new([1, 2, 3, 4].map(id)),
+            policy: DataPolicy {
+                quota: CHURN_QUOTA,
+                ..policy(&[1, 2, 3, 4])
+            },
             history: Vec::new(),
         }
     }
@@ -89,19 +98,25 @@ impl StoreGroup {
         let result = match operation {
             Operation::Write(_, namespace, key, value) => store.write(
                 now,
-                namespace,
+                *namespace,
                 &alloc::format!("key {key}"),
                 inline(&alloc::format!("{value}")),
                 None,
             ),
             Operation::Delete(_, namespace, key) => {
-                store.delete(now, namespace, &alloc::format!("key {key}"))
+                store.delete(now, *namespace, &alloc::format!("key {key}"))
             }
             Operation::Leave(_) => return self.leave(bot),
         };
         if let Err(error) = result {
             assert!(
-                matches!(error, WriteError::NotFound | WriteError::NotAMember),
+                matches!(
+                    error,
+                    WriteError::NotFound
+                        | WriteError::NotAMember
+                        | WriteError::EntryQuotaExceeded(_)
+                        | WriteError::GarbageLimitExceeded
+                ),
                 "{error:?}"
             );
         }
@@ -111,10 +126,11 @@ impl StoreGroup {
     /// Removes a member from the simulated community, at most once per test run. The others learn
     /// of it when they next exchange entries.
     fn leave(&mut self, bot: usize) {
-        if self.members.current().count() == 4 {
-            let others = (1..=4).filter(|seed| usize::from(*seed) != bot + 1).map(id);
-            self.members = Members::new(others).with_former(id(bot as u8 + 1), self.now);
-            self.stores[bot].set_members(self.members.clone());
+        if self.policy.members.len() == 4 {
+            let id = id(bot as u8 + 1);
+            self.policy.members.remove(&id);
+            self.policy.former_members.insert(id, None);
+            self.stores[bot].set_policy(clock(self.now, bot), self.policy.clone());
         }
     }
 
@@ -123,7 +139,7 @@ impl StoreGroup {
     fn exchange_all(&mut self, online: u8) {
         let online: Vec<usize> = (0..4).filter(|bot| online & 1 << bot != 0).collect();
         for bot in &online {
-            self.stores[*bot].set_members(self.members.clone());
+            self.stores[*bot].set_policy(clock(self.now, *bot), self.policy.clone());
         }
         for _ in 0..2 {
             for (from, to) in online
@@ -143,31 +159,28 @@ impl StoreGroup {
 
     fn run(&mut self, days: &[Day]) {
         for (online, operations) in days {
-            self.now.0 += DAY / 2;
-            // A last-writer-wins tombstone can be collected before an older write from a minority
-            // partition arrives, which resurrects that write. This is accepted, so only the
-            // majority writes such keys.
+            self.now.0 += DAY;
+            // Nobody waits for the acknowledgement of a former member (E-12), so a member leaves
+            // only
+            // while it can hand its writes to a majority.
             let is_online = |bot: &u8| online & 1 << bot != 0;
             let has_majority = online.count_ones() > 2;
             let operations = operations.iter().filter(|operation| match operation {
-                Operation::Write(bot, "topics", ..) | Operation::Delete(bot, "topics", _) => {
-                    has_majority && is_online(bot)
-                }
+                Operation::Leave(bot) => has_majority && is_online(bot),
                 _ => true,
             });
             for operation in operations {
                 self.apply(operation);
             }
-            self.now.0 += DAY / 2;
+            self.now.0 += DAY;
             self.exchange_all(*online);
-            let is_member =
-                |bot: &usize| self.members.status(&id(*bot as u8 + 1)) == AuthorStatus::Member;
+            let is_member = |bot: &usize| self.policy.members.contains(&id(*bot as u8 + 1));
             let online_members: Vec<usize> = (0..4)
                 .filter(|bot| is_online(&(*bot as u8)) && is_member(bot))
                 .collect();
-            if 2 * online_members.len() > self.members.current().count() {
+            if 2 * online_members.len() > self.policy.members.len() {
                 for bot in online_members {
-                    self.stores[bot].collect_garbage(clock(self.now, bot));
+                    collect(&mut self.stores[bot], clock(self.now, bot));
                 }
             }
         }
@@ -179,9 +192,9 @@ impl StoreGroup {
         for signed in self
             .history
             .iter()
-            .filter(|signed| signed.namespace() != "floor")
+            .filter(|signed| signed.namespace() != Namespace::GC)
         {
-            let author = (signed.namespace() == "notes").then(|| signed.author());
+            let author = (signed.namespace() == NOTES).then(|| signed.author());
             let winner = newest
                 .entry((author, signed.key().into()))
                 .or_insert(signed);
@@ -202,15 +215,10 @@ impl StoreGroup {
     fn read(&self, bot: usize) -> BTreeMap<(Option<BotId>, String), String> {
         let of = |namespace| {
             self.stores[bot]
-                .list(clock(self.now, bot), namespace)
-                .map(|(author, key, resolved)| {
-                    (
-                        (author, key.into()),
-                        text(Some(resolved)).expect("key has a value"),
-                    )
-                })
+                .scan(clock(self.now, bot), namespace, "", None)
+                .map(|item| ((item.author, item.key.into()), value_text(item.value)))
         };
-        of("notes").chain(of("topics")).collect()
+        of(NOTES).chain(of(TOPICS)).collect()
     }
 }
 

@@ -14,18 +14,24 @@ fn transfer(now: UnixMillis, from: &mut EntryStore, to: &mut EntryStore) -> Vec<
 }
 
 fn read(store: &EntryStore, now: UnixMillis, key: &str) -> Option<String> {
-    text(store.get(now, "notes", Some(&id(1)), key))
+    text(store.get(now, NOTES, Some(&id(1)), key))
 }
 
 #[test]
 fn entry_version_with_reserved_top_bit_is_rejected() {
     let mut store = store(1);
     for (version, outcome) in [
-        (EntryVersion(1 << 63), MergeOutcome::Rejected),
-        (EntryVersion(u64::MAX), MergeOutcome::Rejected),
+        (
+            EntryVersion(1 << 63),
+            MergeOutcome::Rejected(RejectReason::VersionOutOfRange),
+        ),
+        (
+            EntryVersion(u64::MAX),
+            MergeOutcome::Rejected(RejectReason::VersionOutOfRange),
+        ),
         (EntryVersion((1 << 63) - 1), MergeOutcome::Deferred),
     ] {
-        let signed = signed_with_expiry(2, version, None, "notes", "key", &some_inline("value"));
+        let signed = signed_with_expiry(2, version, None, NOTES, "key", &some_inline("value"));
         assert_eq!(store.merge(T0, &signed), outcome, "{version:?}");
     }
     assert_eq!((store.len(), store.newest()), (0, EntryVersion(0)));
@@ -34,7 +40,7 @@ fn entry_version_with_reserved_top_bit_is_rejected() {
 #[test]
 fn future_dated_entry_is_held_back_until_its_timestamp_is_due() {
     let (mut store, tomorrow) = (store(1), after(DAY));
-    let signed = signed_at(2, tomorrow, "notes", "key", &some_inline("early"));
+    let signed = signed_at(2, tomorrow, NOTES, "key", &some_inline("early"));
     assert_eq!(store.merge(T0, &signed), MergeOutcome::Deferred);
     assert_eq!(store.merge(T0, &signed), MergeOutcome::Deferred);
     assert_eq!(
@@ -61,13 +67,13 @@ fn entry_dated_within_clock_skew_limit_is_accepted() {
     let mut store = store(1);
     let last = after(crate::protocol::data::MAX_AHEAD_MS);
     assert_eq!(
-        store.merge(T0, &signed_at(2, last, "notes", "a", &some_inline("x"))),
+        store.merge(T0, &signed_at(2, last, NOTES, "a", &some_inline("x"))),
         MergeOutcome::New
     );
-    let too_late = signed_at(2, UnixMillis(last.0 + 1), "notes", "b", &some_inline("x"));
+    let too_late = signed_at(2, UnixMillis(last.0 + 1), NOTES, "b", &some_inline("x"));
     assert_eq!(store.merge(T0, &too_late), MergeOutcome::Deferred);
     let own = store
-        .write(T0, "notes", "mine", inline("x"), None)
+        .write(T0, NOTES, "mine", inline("x"), None)
         .expect("write is within the quota");
     assert!(
         own.version() > EntryVersion::at(last),
@@ -82,7 +88,7 @@ fn deferred_future_dated_entries_are_capped_per_author() {
         let signed = signed_at(
             2,
             after(DAY + minute * MINUTE),
-            "notes",
+            NOTES,
             &alloc::format!("{minute}"),
             &some_inline("x"),
         );
@@ -98,7 +104,7 @@ fn deferred_future_dated_entries_are_capped_per_author() {
         Some(&after(DAY)),
         "the earliest deferred entries must be kept"
     );
-    let honest = signed_at(3, after(DAY), "notes", "key", &some_inline("x"));
+    let honest = signed_at(3, after(DAY), NOTES, "key", &some_inline("x"));
     assert_eq!(store.merge(T0, &honest), MergeOutcome::Deferred);
     assert_eq!(store.deferred().count(), MAX_DEFERRED_PER_AUTHOR + 1);
     // The storage items of evicted entries were deleted.
@@ -121,13 +127,13 @@ fn own_future_dated_entries_are_rewritten_after_clock_correction() {
     // The author's clock is one day fast.
     let wrong_time = after(DAY);
     author
-        .write(wrong_time, "notes", "changed", inline("old"), None)
+        .write(wrong_time, NOTES, "changed", inline("old"), None)
         .expect("write is within the quota");
     author
-        .write(wrong_time, "notes", "kept", inline("same"), None)
+        .write(wrong_time, NOTES, "kept", inline("same"), None)
         .expect("write is within the quota");
     author
-        .write(wrong_time, "notes", "deleted", inline("gone"), None)
+        .write(wrong_time, NOTES, "deleted", inline("gone"), None)
         .expect("write is within the quota");
     assert_eq!(
         transfer(T0, &mut author, &mut other),
@@ -141,9 +147,9 @@ fn own_future_dated_entries_are_rewritten_after_clock_correction() {
         [MergeOutcome::New; 3]
     );
     author
-        .write(now, "notes", "changed", inline("new"), None)
+        .write(now, NOTES, "changed", inline("new"), None)
         .expect("write is within the quota");
-    author.delete(now, "notes", "deleted").expect("key exists");
+    author.delete(now, NOTES, "deleted").expect("key exists");
     assert_eq!(
         transfer(now, &mut author, &mut other),
         [MergeOutcome::Replaced; 2]
@@ -177,14 +183,14 @@ fn own_future_dated_entries_are_rewritten_after_clock_correction() {
 fn write_after_clock_correction_replaces_future_entry() {
     let (mut author, mut other) = (store(1), store(2));
     author
-        .write(after(DAY), "notes", "key", inline("old"), None)
+        .write(after(DAY), NOTES, "key", inline("old"), None)
         .expect("write is within the quota");
     assert_eq!(
         transfer(T0, &mut author, &mut other),
         [MergeOutcome::Deferred]
     );
     author
-        .write(T0, "notes", "key", inline("new"), None)
+        .write(T0, NOTES, "key", inline("new"), None)
         .expect("write is within the quota");
     assert_eq!(transfer(T0, &mut author, &mut other), [MergeOutcome::New]);
     assert_eq!(
@@ -199,24 +205,24 @@ fn write_fails_with_clock_error_if_future_dated_entry_would_override_it() {
     assert_eq!(
         store.merge(
             T0,
-            &signed_at(2, T0, "topics", "topic", &some_inline("theirs"))
+            &signed_at(2, T0, TOPICS, "topic", &some_inline("theirs"))
         ),
         MergeOutcome::New
     );
     let behind = UnixMillis(T0.0 - 26 * MINUTE);
     assert_eq!(
-        store.write(behind, "topics", "topic", inline("mine"), None),
+        store.write(behind, TOPICS, "topic", inline("mine"), None),
         Err(WriteError::ClockBehind)
     );
     assert_eq!(
-        store.delete(behind, "topics", "topic"),
+        store.delete(behind, TOPICS, "topic"),
         Err(WriteError::ClockBehind)
     );
     assert!(
         store
             .write(
                 UnixMillis(T0.0 - 9 * MINUTE),
-                "topics",
+                TOPICS,
                 "topic",
                 inline("mine"),
                 None
@@ -224,7 +230,7 @@ fn write_fails_with_clock_error_if_future_dated_entry_would_override_it() {
             .is_ok()
     );
     assert_eq!(
-        text(store.get(T0, "topics", None, "topic")),
+        text(store.get(T0, TOPICS, None, "topic")),
         Some("mine".into())
     );
 }
@@ -233,11 +239,11 @@ fn write_fails_with_clock_error_if_future_dated_entry_would_override_it() {
 fn wall_clock_reset_to_unix_epoch_leaves_stored_entries_unchanged() {
     let mut store = store(1);
     assert_eq!(
-        store.merge(T0, &signed_at(2, T0, "notes", "theirs", &some_inline("x"))),
+        store.merge(T0, &signed_at(2, T0, NOTES, "theirs", &some_inline("x"))),
         MergeOutcome::New
     );
     store
-        .write(T0, "notes", "mine", inline("x"), None)
+        .write(T0, NOTES, "mine", inline("x"), None)
         .expect("write is within the quota");
     let (root, _) = (store.root(), drain(&mut store));
     store.handle_timeout(UnixMillis(1000));
@@ -248,16 +254,14 @@ fn wall_clock_reset_to_unix_epoch_leaves_stored_entries_unchanged() {
 fn clock_rollback_does_not_resurrect_deleted_value() {
     let mut author = store(1);
     let first = author
-        .write(T0, "notes", "key", inline("first"), None)
+        .write(T0, NOTES, "key", inline("first"), None)
         .expect("write is within the quota");
-    author
-        .delete(after(DAY), "notes", "key")
-        .expect("key exists");
+    author.delete(after(DAY), NOTES, "key").expect("key exists");
     // The clock jumps back by years, and the author keeps writing.
     let wrong_time = UnixMillis(T0.0 / 2);
     author.handle_timeout(wrong_time);
     author
-        .write(wrong_time, "notes", "key", inline("last"), None)
+        .write(wrong_time, NOTES, "key", inline("last"), None)
         .expect("write is within the quota");
     // A peer replays the deleted value.
     assert_eq!(author.merge(wrong_time, &first), MergeOutcome::Superseded);
@@ -275,26 +279,23 @@ fn lww_tombstone_survives_clock_rollback() {
         let old = signed_at(
             author,
             UnixMillis(T0.0 - DAY),
-            "notes",
+            NOTES,
             "key",
             &some_inline("old"),
         );
         assert_eq!(store.merge(T0, &old), MergeOutcome::New);
     }
     assert_eq!(
-        store.merge(
-            T0,
-            &signed_at(2, T0, "topics", "key", &some_inline("theirs"))
-        ),
+        store.merge(T0, &signed_at(2, T0, TOPICS, "key", &some_inline("theirs"))),
         MergeOutcome::New
     );
     store
-        .delete(after(2 * MINUTE), "topics", "key")
+        .delete(after(2 * MINUTE), TOPICS, "key")
         .expect("key exists");
     store.handle_timeout(UnixMillis(T0.0 - 30 * MINUTE));
     let right = after(DAY);
     store.handle_timeout(right);
-    assert_eq!(text(store.get(right, "topics", None, "key")), None);
+    assert_eq!(text(store.get(right, TOPICS, None, "key")), None);
     assert_consistent(&store);
 }
 
@@ -307,7 +308,7 @@ fn future_dated_writes_do_not_resurface_after_being_overwritten() {
         author
             .write(
                 after(DAY + hour * 60 * MINUTE),
-                "notes",
+                NOTES,
                 "key",
                 inline(&alloc::format!("{hour}")),
                 None,
@@ -320,7 +321,7 @@ fn future_dated_writes_do_not_resurface_after_being_overwritten() {
     }
     author.handle_timeout(T0);
     author
-        .write(after(MINUTE), "notes", "key", inline("right"), None)
+        .write(after(MINUTE), NOTES, "key", inline("right"), None)
         .expect("write is within the quota");
     transfer(after(MINUTE), &mut author, &mut other);
     for hour in 0..3 {
@@ -346,16 +347,16 @@ fn future_dated_writes_do_not_resurface_after_being_overwritten() {
 #[test]
 fn future_dated_writes_are_repaired_even_if_one_peer_clock_was_also_fast() {
     let mut author = store(1);
-    let right = signed_at(3, T0, "notes", "key", &some_inline("right"));
+    let right = signed_at(3, T0, NOTES, "key", &some_inline("right"));
     assert_eq!(author.merge(T0, &right), MergeOutcome::New);
     let wrong_time = after(3 * DAY);
     author
-        .write(wrong_time, "notes", "key", inline("mine"), None)
+        .write(wrong_time, NOTES, "key", inline("mine"), None)
         .expect("write is within the quota");
     assert_eq!(
         author.merge(
             wrong_time,
-            &signed_at(2, wrong_time, "notes", "key", &some_inline("ahead"))
+            &signed_at(2, wrong_time, NOTES, "key", &some_inline("ahead"))
         ),
         MergeOutcome::New
     );

@@ -4,10 +4,15 @@ use proptest::prelude::*;
 
 use super::model::any_entry;
 use super::*;
+use crate::protocol::data::entry::entry_size;
 
 proptest! {
     #[test]
     fn signed_entry_round_trips_through_codec_and_store(signed in any_entry()) {
+        prop_assert_eq!(
+            signed.size(),
+            entry_size(signed.namespace(), signed.key(), signed.value().as_ref())
+        );
         prop_assert_eq!(
             SignedEntry::decode(signed.bytes().clone()),
             Ok(signed.clone())
@@ -67,7 +72,7 @@ fn any_bit_flip_invalidates_entry() {
         version,
         since,
         expiry,
-        namespace: "notes",
+        namespace: NOTES,
         key: "key",
         value: value.as_ref(),
     };

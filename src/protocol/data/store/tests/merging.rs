@@ -7,8 +7,11 @@ use proptest::sample::subsequence;
 use super::model::{any_entry, any_floor_entry, expected_tree};
 use super::*;
 
-fn members() -> Members {
-    Members::new([1, 2, 3].map(id)).with_former(id(4), UnixMillis(T0.0 - 3 * DAY))
+fn small_policy() -> DataPolicy {
+    DataPolicy {
+        quota: SMALL_QUOTA,
+        ..policy_without_4(Some(UnixMillis(T0.0 - 3 * DAY)))
+    }
 }
 
 /// Generates property test input: key-value entries and two delivery orders, one with every entry
@@ -58,7 +61,7 @@ proptest! {
     fn merging_entries_in_any_order_yields_their_union((signed_entries, all, some) in deliveries()) {
         let mut stores = [store(1), store(2)];
         for store in &mut stores {
-            store.set_members(members());
+            store.set_policy(T0, small_policy());
         }
         let [one, other] = &mut stores;
         merge_in_order(one, &signed_entries, &all);
@@ -66,13 +69,13 @@ proptest! {
         prop_assert!(
             one.tree
                 .iter()
-                .eq(expected_tree(&signed_entries, &members()))
+                .eq(expected_tree(&signed_entries, &small_policy()))
         );
         let seen: Vec<SignedEntry> = some
             .iter()
             .map(|index| signed_entries[*index].clone())
             .collect();
-        prop_assert!(other.tree.iter().eq(expected_tree(&seen, &members())));
+        prop_assert!(other.tree.iter().eq(expected_tree(&seen, &small_policy())));
         // The store that received everything learns nothing from the other.
         prop_assert_eq!(merge_all(other, one), 0);
         merge_all(one, other);
@@ -100,7 +103,7 @@ proptest! {
         for (store, order) in stores.iter_mut().zip([&all, &some]) {
             let (before, rest) = order.split_at(leave.min(order.len()));
             merge_in_order(store, &signed_entries, before);
-            store.set_members(members());
+            store.set_policy(T0, small_policy());
             merge_in_order(store, &signed_entries, rest);
         }
         let [one, other] = &mut stores;
@@ -119,7 +122,7 @@ proptest! {
         prop_assert!(
             one.tree
                 .iter()
-                .eq(expected_tree(&signed_entries, &members()))
+                .eq(expected_tree(&signed_entries, &small_policy()))
         );
     }
 }

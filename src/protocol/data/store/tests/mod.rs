@@ -2,8 +2,11 @@
 
 mod churn;
 mod clocks;
+mod counters;
 mod encoding;
-mod floors;
+mod events;
+mod gc;
+mod history;
 mod merging;
 mod model;
 mod quotas;
@@ -12,15 +15,16 @@ mod restore;
 mod scenarios;
 mod vectors;
 
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::gc::MARKER_KEY;
 use super::*;
 use crate::crypto::{CountingCrypto, InsecureCrypto, InsecureSigner, RustCrypto};
-use crate::protocol::data::entry::UnsignedEntry;
-use crate::protocol::data::namespace::{MergePolicy, Quota};
+use crate::protocol::data::entry::{CounterShard, UnsignedEntry};
 
 pub(super) const DAY: u64 = 24 * 60 * 60 * 1000;
 pub(super) const MINUTE: u64 = 60 * 1000;
@@ -43,25 +47,72 @@ pub(super) fn id(seed: u8) -> BotId {
     identity(seed).id()
 }
 
-/// A quota of four keys, so that tests reach the limits quickly.
-pub(super) const SMALL_QUOTA: Quota = Quota {
-    entries: 4,
-    bytes: 400,
-    writes_per_hour: 1_000,
-};
+pub(super) const NOTES: Namespace = Namespace::per_author("notes");
+pub(super) const TOPICS: Namespace = Namespace::map("topics");
+pub(super) const BANS: Namespace = Namespace::per_author("bans");
+pub(super) const KARMA: Namespace = Namespace::counter("karma");
 
-pub(super) fn namespaces() -> Namespaces {
-    let all = Namespaces::default().declare("notes", MergePolicy::PerAuthor, SMALL_QUOTA);
-    let all = all.and_then(|all| all.declare("topics", MergePolicy::LastWriterWins, SMALL_QUOTA));
-    let all = all.and_then(|all| all.declare("marks", MergePolicy::Threshold(1), SMALL_QUOTA));
-    all.and_then(|all| all.declare("bans", MergePolicy::Threshold(2), SMALL_QUOTA))
-        .expect("namespace names are valid")
+/// A quota of four keys, so that tests reach the limits quickly.
+pub(super) const SMALL_QUOTA: Quota = Quota::new(4, 1 << 20);
+
+/// Returns the policy of a community of the test bots `members`, with the default quota.
+pub(super) fn policy(members: &[u8]) -> DataPolicy {
+    DataPolicy::fixed(members.iter().map(|seed| id(*seed)), Quota::default())
+}
+
+/// Returns the policy of the test bots 1 to 4 after bot 4 was removed with `cutoff`.
+pub(super) fn policy_without_4(cutoff: Option<UnixMillis>) -> DataPolicy {
+    DataPolicy {
+        former_members: [(id(4), cutoff)].into(),
+        ..policy(&[1, 2, 3])
+    }
+}
+
+pub(super) fn set_quota(store: &mut EntryStore, quota: Quota) {
+    store.set_policy(
+        store.index.clock(),
+        DataPolicy {
+            quota,
+            ..store.policy.clone()
+        },
+    );
 }
 
 pub(super) fn store_with(seed: u8, crypto: Arc<dyn CryptoProvider>, members: &[u8]) -> EntryStore {
-    let mut store = EntryStore::new(crypto, identity(seed), community(), namespaces());
-    store.set_members(Members::new(members.iter().map(|seed| id(*seed))));
+    let mut store = EntryStore::new(crypto, identity(seed), community());
+    store.set_policy(T0, policy(members));
     store
+}
+
+/// Collects garbage as if a majority had just confirmed the store's root.
+pub(super) fn collect(store: &mut EntryStore, now: UnixMillis) {
+    store.collect_garbage(now, store.newest());
+}
+
+/// Merges entries that the store must accept.
+#[track_caller]
+pub(super) fn merge_at(store: &mut EntryStore, now: UnixMillis, entries: &[SignedEntry]) {
+    for signed in entries {
+        let outcome = store.merge(now, signed);
+        assert!(
+            matches!(outcome, MergeOutcome::New | MergeOutcome::Replaced),
+            "{signed:?}: {outcome:?}"
+        );
+    }
+}
+
+/// Makes a local write that must succeed.
+#[track_caller]
+pub(super) fn put(
+    store: &mut EntryStore,
+    now: UnixMillis,
+    namespace: Namespace,
+    key: &str,
+    text: &str,
+) -> SignedEntry {
+    store
+        .write(now, namespace, key, inline(text), None)
+        .expect("write is within the quota")
 }
 
 pub(super) fn store(seed: u8) -> EntryStore {
@@ -76,7 +127,7 @@ pub(super) fn inline(text: &str) -> Value {
 pub(super) fn signed_at(
     seed: u8,
     at: UnixMillis,
-    namespace: &str,
+    namespace: Namespace,
     key: &str,
     value: &Option<Value>,
 ) -> SignedEntry {
@@ -87,11 +138,11 @@ pub(super) fn signed_with_expiry(
     seed: u8,
     version: EntryVersion,
     expiry: Option<UnixMillis>,
-    namespace: &str,
+    namespace: Namespace,
     key: &str,
     value: &Option<Value>,
 ) -> SignedEntry {
-    renewed(seed, [version; 2], expiry, [namespace, key], value)
+    renewed(seed, [version; 2], expiry, (namespace, key), value)
 }
 
 /// Signs a test key-value entry whose original write time `since` may be earlier than its
@@ -100,7 +151,7 @@ pub(super) fn renewed(
     seed: u8,
     [version, since]: [EntryVersion; 2],
     expiry: Option<UnixMillis>,
-    [namespace, key]: [&str; 2],
+    (namespace, key): (Namespace, &str),
     value: &Option<Value>,
 ) -> SignedEntry {
     let signer = InsecureSigner(*id(seed).as_bytes());
@@ -123,19 +174,31 @@ pub(super) fn forged(signed: &SignedEntry) -> SignedEntry {
     SignedEntry::decode(bytes.into()).expect("entry is well-formed")
 }
 
-/// Signs a garbage collection marker (GC floor) with which the test bot `seed` voids its older
-/// entries in `namespace`.
-pub(super) fn floor_at(
-    seed: u8,
-    at: UnixMillis,
-    namespace: &str,
-    floor: EntryVersion,
-) -> SignedEntry {
-    signed_at(seed, at, "floor", namespace, &Some(u64_value(floor.0)))
+/// Signs a garbage collection marker with which the test bot `seed` voids its entries up to
+/// `floor`.
+pub(super) fn floor_at(seed: u8, at: UnixMillis, floor: EntryVersion) -> SignedEntry {
+    signed_at(
+        seed,
+        at,
+        Namespace::GC,
+        MARKER_KEY,
+        &marker_value(floor, EntryVersion(0)),
+    )
 }
 
-pub(super) fn u64_value(number: u64) -> Value {
-    Value::Inline(Bytes::copy_from_slice(&number.to_be_bytes()))
+pub(super) fn marker_value(floor: EntryVersion, acknowledged: EntryVersion) -> Option<Value> {
+    Some(
+        Marker {
+            floor,
+            acknowledged,
+            ..Marker::default()
+        }
+        .to_value(),
+    )
+}
+
+pub(super) fn shard(id: u64, total: i64) -> Option<Value> {
+    Some(CounterShard { id, total }.to_value())
 }
 
 pub(super) fn some_inline(text: &str) -> Option<Value> {
@@ -158,32 +221,6 @@ pub(super) fn events(store: &mut EntryStore) -> Vec<StoreEvent> {
     events.collect()
 }
 
-#[test]
-fn remote_write_emits_change_event_unless_namespace_is_ignored() {
-    let mut store = store(1);
-    let emits_changed = |store: &mut EntryStore, signed: &SignedEntry| {
-        assert_eq!(store.merge(T0, signed), super::MergeOutcome::New);
-        drain(store).contains(&StoreAction::Notify(StoreEvent::Changed(signed.clone())))
-    };
-    assert!(emits_changed(
-        &mut store,
-        &signed_at(2, T0, "topics", "motd", &some_inline("hello"))
-    ));
-    store.set_local_policy("notes", LocalPolicy::Ignore);
-    assert!(!emits_changed(
-        &mut store,
-        &signed_at(2, T0, "notes", "mood", &some_inline("good"))
-    ));
-    store
-        .write(T0, "topics", "mine", inline("text"), None)
-        .expect("write is valid");
-    assert!(
-        !drain(&mut store)
-            .iter()
-            .any(|action| matches!(action, StoreAction::Notify(_)))
-    );
-}
-
 /// Drains the store's actions, and returns the entries that it asked to push to the neighbours.
 pub(super) fn announced(store: &mut EntryStore) -> Vec<SignedEntry> {
     let signed_entries = drain(store).into_iter().filter_map(|action| match action {
@@ -194,24 +231,73 @@ pub(super) fn announced(store: &mut EntryStore) -> Vec<SignedEntry> {
 }
 
 pub(super) fn stored_entries(store: &EntryStore) -> Vec<SignedEntry> {
-    store.index.iter().map(SignedEntry::deep_clone).collect()
+    let entries = store
+        .tree
+        .iter()
+        .map(|entry| store.signed_entry(&entry.key));
+    entries
+        .collect::<Option<_>>()
+        .expect("index has every entry of the tree")
 }
 
-/// Asserts that the store's Merkle tree and its lookup index contain the same entries.
+/// Asserts that the store's Merkle tree, its index and its usage figures agree.
 pub(super) fn assert_consistent(store: &EntryStore) {
-    let indexed: Vec<TreeEntry> = stored_entries(store)
+    let mut indexed: Vec<TreeEntry> = store
+        .index
         .iter()
         .map(|signed| store.tree_entry(signed))
         .collect();
+    indexed.sort_unstable();
     assert!(
         store.tree.iter().eq(indexed),
         "tree and index must contain the same entries"
     );
+    assert!(
+        store.pending_changes.is_empty(),
+        "every change must have been reported"
+    );
+    for author in store.index.authors() {
+        let (mut total, mut visible) = (Usage::default(), Usage::default());
+        for signed in store.index.by_author(&author) {
+            let (namespace, key) = (signed.namespace(), signed.key());
+            let is_visible = if namespace == KARMA {
+                let base = store
+                    .index
+                    .find(&store.index.hasher.tree_key(namespace, &author, key));
+                base.is_none_or(|base| base == signed || base.since() < signed.since())
+            } else {
+                let reader = (namespace != TOPICS).then_some(&author);
+                let resolved = store.replicated(store.index.clock(), namespace, reader, key);
+                resolved.is_some_and(|resolved| {
+                    resolved.source == ValueSource::Member(author, signed.since())
+                })
+            };
+            assert_eq!(store.index.is_visible(signed), is_visible, "{signed:?}");
+            total = total + Usage::of(signed);
+            visible = visible
+                + if is_visible {
+                    Usage::of(signed)
+                } else {
+                    Usage::default()
+                };
+        }
+        assert_eq!(
+            (
+                store.index.total_usage(&author),
+                store.index.visible_usage(&author)
+            ),
+            (total, visible)
+        );
+    }
 }
 
 pub(super) fn text(resolved: Option<ResolvedValue>) -> Option<String> {
-    let Value::Inline(bytes) = resolved?.value else {
+    Some(value_text(resolved?.value))
+}
+
+pub(super) fn value_text(value: Value) -> String {
+    let Value::Inline(bytes) = value else {
         panic!("expected an inline value")
     };
-    Some(String::from_utf8(bytes.to_vec()).expect("valid UTF-8"))
+    String::from_utf8(bytes.to_vec()).expect("valid UTF-8")
 }

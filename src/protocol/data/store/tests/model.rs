@@ -8,10 +8,10 @@ use super::*;
 
 /// The reference model of the key-value store: computes which entries its Merkle tree should
 /// contain, given all received entries and the member list.
-pub(super) fn expected_tree(seen: &[SignedEntry], members: &Members) -> Vec<TreeEntry> {
+pub(super) fn expected_tree(seen: &[SignedEntry], policy: &DataPolicy) -> Vec<TreeEntry> {
     let hasher = TreeKeyHasher::new(&community());
     let mut newest: BTreeMap<TreeKey, &SignedEntry> = BTreeMap::new();
-    for signed in seen.iter().filter(|signed| is_authorised(signed, members)) {
+    for signed in seen.iter().filter(|signed| is_authorised(signed, policy)) {
         let winner = newest.entry(hasher.tree_key_of(signed)).or_insert(signed);
         if (winner.version(), winner.hash(&community()))
             < (signed.version(), signed.hash(&community()))
@@ -19,25 +19,22 @@ pub(super) fn expected_tree(seen: &[SignedEntry], members: &Members) -> Vec<Tree
             *winner = signed;
         }
     }
-    let of_floor = |signed: &&&SignedEntry| signed.namespace() == "floor";
-    let floors = newest.values().filter(of_floor).filter_map(|signed| {
-        Some((
-            (signed.author(), String::from(signed.key())),
-            gc::validate_floor(signed)?,
-        ))
-    });
-    let floors: BTreeMap<(BotId, String), EntryVersion> = floors.collect();
-    newest.retain(|_, signed| {
-        floors.get(&(signed.author(), signed.namespace().into())) < Some(&signed.version())
-    });
-    let mut counts_by_author: BTreeMap<(BotId, &str), u32> = BTreeMap::new();
-    // E-4.2: the map is in tree key order, so the smallest keys are kept.
-    newest.retain(|_, signed| {
-        let count = counts_by_author
-            .entry((signed.author(), signed.namespace()))
-            .or_default();
-        *count += 1;
-        *count <= 2 * SMALL_QUOTA.entries
+    let markers = newest
+        .values()
+        .filter(|signed| signed.namespace() == Namespace::GC);
+    let floors: BTreeMap<BotId, EntryVersion> = markers
+        .filter_map(|signed| Some((signed.author(), Marker::decode(signed)?.floor)))
+        .collect();
+    newest.retain(|_, signed| floors.get(&signed.author()) < Some(&signed.version()));
+    // E-4.2: keep an entry if its author has fewer newer ones than the limit.
+    let mut counted = newest.clone();
+    counted.retain(|_, signed| signed.namespace() != Namespace::GC);
+    newest.retain(|key, signed| {
+        let newer = counted.iter().filter(|(other_key, other)| {
+            other.author() == signed.author()
+                && (other.version(), *other_key) > (signed.version(), key)
+        });
+        signed.namespace() == Namespace::GC || (newer.count() as u64) < 2 * policy.quota.max_entries
     });
     let entry = |(key, signed): (TreeKey, &SignedEntry)| TreeEntry {
         key,
@@ -47,35 +44,29 @@ pub(super) fn expected_tree(seen: &[SignedEntry], members: &Members) -> Vec<Tree
     newest.into_iter().map(entry).collect()
 }
 
-fn is_authorised(signed: &SignedEntry, members: &Members) -> bool {
-    match members.status(&signed.author()) {
-        AuthorStatus::Member => true,
-        AuthorStatus::Former { until } => {
-            signed.version().time().0 <= until.0 + FORMER_MEMBER_GRACE_MS
-        }
-        AuthorStatus::Unknown => false,
-    }
+fn is_authorised(signed: &SignedEntry, policy: &DataPolicy) -> bool {
+    let is_before =
+        |cutoff: &Option<UnixMillis>| cutoff.is_none_or(|cutoff| signed.since().time() <= cutoff);
+    policy.members.contains(&signed.author())
+        || policy
+            .former_members
+            .get(&signed.author())
+            .is_some_and(is_before)
 }
 
 /// Generates a valid garbage collection marker (GC floor entry), signed by one of the test members
 /// 1 to 4.
 pub(super) fn any_floor_entry() -> impl Strategy<Value = SignedEntry> {
-    let namespace = prop_oneof![Just("notes"), Just("topics"), Just("bans")];
-    (1..=4_u8, 0..12_u64, 8..24_u64, namespace).prop_map(|(author, quarters, more, namespace)| {
+    (1..=4_u8, 0..12_u64, 1..24_u64).prop_map(|(author, quarters, more)| {
         let at = |quarters: u64| UnixMillis(T0.0 - quarters * DAY / 4);
-        floor_at(
-            author,
-            at(quarters),
-            namespace,
-            EntryVersion::at(at(quarters + more)),
-        )
+        floor_at(author, at(quarters), EntryVersion::at(at(quarters + more)))
     })
 }
 
 /// Generates a random key-value entry for property tests, dated in the week before [`T0`]. Few keys
 /// are used, to provoke conflicts, and one of the five authors is not a member.
 pub(super) fn any_entry() -> impl Strategy<Value = SignedEntry> {
-    let namespace = prop_oneof![Just("notes"), Just("topics"), Just("bans")];
+    let namespace = prop_oneof![Just(NOTES), Just(TOPICS), Just(BANS), Just(KARMA)];
     let value = prop_oneof![
         4 => (0..3_u8).prop_map(|n| some_inline(&alloc::format!("{n}"))),
         2 => Just(None),
@@ -97,7 +88,11 @@ pub(super) fn any_entry() -> impl Strategy<Value = SignedEntry> {
         value,
     )
         .prop_map(|(author, version, age, expiry, namespace, key, value)| {
-            let expiry = expiry.filter(|_| value.is_some());
+            let (key, value) = match namespace {
+                KARMA => (key % 2, shard(u64::from(key / 4), key.into())),
+                _ => (key, value),
+            };
+            let expiry = expiry.filter(|_| value.is_some() && namespace != KARMA);
             let times = [
                 EntryVersion(version),
                 EntryVersion(version - ((age * DAY) << 16)),
@@ -106,7 +101,7 @@ pub(super) fn any_entry() -> impl Strategy<Value = SignedEntry> {
                 author,
                 times,
                 expiry,
-                [namespace, &alloc::format!("key {key}")],
+                (namespace, &alloc::format!("key {key}")),
                 &value,
             )
         })

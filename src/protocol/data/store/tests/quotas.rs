@@ -3,6 +3,7 @@
 
 use super::*;
 
+/// Tests a flood of values and tombstones, each in a namespace of its own.
 #[test]
 fn store_keeps_same_entries_of_over_quota_author_in_any_arrival_order() {
     let signed_entries: Vec<SignedEntry> = (0..200)
@@ -10,17 +11,18 @@ fn store_keeps_same_entries_of_over_quota_author_in_any_arrival_order() {
             signed_at(
                 2,
                 after(n),
-                "notes",
+                Namespace::per_author(&alloc::format!("tiny-{n}")),
                 &alloc::format!("{n}"),
-                &some_inline("flood"),
+                &some_inline("flood").filter(|_| n % 2 == 0),
             )
         })
         .collect();
-    let honest = signed_at(3, T0, "notes", "key", &some_inline("honest"));
+    let honest = signed_at(3, T0, NOTES, "key", &some_inline("honest"));
     let mut roots = Vec::new();
     for backwards in [false, true] {
         let crypto = Arc::new(CountingCrypto::default());
         let mut store = store_with(1, crypto.clone(), &[1, 2, 3]);
+        set_quota(&mut store, SMALL_QUOTA);
         assert_eq!(store.merge(T0, &honest), MergeOutcome::New);
         let order: Vec<&SignedEntry> = if backwards {
             signed_entries.iter().rev().collect()
@@ -29,17 +31,13 @@ fn store_keeps_same_entries_of_over_quota_author_in_any_arrival_order() {
         };
         let outcomes: Vec<MergeOutcome> =
             order.iter().map(|signed| store.merge(T0, signed)).collect();
-        assert!(
-            outcomes
-                .iter()
-                .all(|outcome| matches!(outcome, MergeOutcome::New | MergeOutcome::Rejected))
-        );
-        assert_eq!(store.len(), 1 + 2 * SMALL_QUOTA.entries as usize);
-        assert!(
-            crypto.verifications() < 60,
-            "most entries must be rejected before verification, but {} were verified",
-            crypto.verifications()
-        );
+        assert!(outcomes.iter().all(|outcome| matches!(
+            outcome,
+            MergeOutcome::New | MergeOutcome::Rejected(RejectReason::OverQuota)
+        )));
+        assert_eq!(store.len(), 1 + 2 * SMALL_QUOTA.max_entries as usize);
+        // Entries that are too old to be kept are rejected before their signatures are verified.
+        assert_eq!(crypto.verifications(), if backwards { 9 } else { 201 });
         assert_consistent(&store);
         roots.push(store.root());
     }
@@ -47,74 +45,83 @@ fn store_keeps_same_entries_of_over_quota_author_in_any_arrival_order() {
 }
 
 #[test]
-fn local_writes_respect_quota() {
+fn local_writes_respect_quota_over_all_namespaces() {
     let mut store = store(1);
-    let write = |store: &mut EntryStore, key: &str, length: usize| {
-        let value = Value::from_bytes(&alloc::vec![7; length]).expect("length is within the limit");
-        store.write(T0, "notes", key, value, None).map(|_| ())
+    set_quota(&mut store, Quota::new(4, 1_000));
+    let write = |store: &mut EntryStore, namespace, key: &str, length: usize| {
+        store
+            .write(T0, namespace, key, inline(&"x".repeat(length)), None)
+            .map(|_| ())
     };
     for key in ["a", "b", "c", "d"] {
-        assert_eq!(write(&mut store, key, 50), Ok(()));
+        assert_eq!(write(&mut store, NOTES, key, 50), Ok(()));
     }
     assert_eq!(
-        write(&mut store, "e", 1),
-        Err(WriteError::EntryQuotaExceeded(4)),
-        "four keys"
+        write(&mut store, TOPICS, "e", 1),
+        Err(WriteError::EntryQuotaExceeded(4))
     );
-    assert_eq!(write(&mut store, "a", 250), Ok(()), "400 bytes");
+    // Each of these entries has 132 bytes besides its value.
+    assert_eq!(write(&mut store, NOTES, "a", 322), Ok(()));
     assert_eq!(
-        write(&mut store, "a", 251),
-        Err(WriteError::ByteQuotaExceeded(400))
+        write(&mut store, NOTES, "a", 323),
+        Err(WriteError::ByteQuotaExceeded(1_000))
     );
     for (deleted, key) in ["a", "b", "c", "d"].into_iter().zip(["e", "f", "g", "h"]) {
-        store.delete(T0, "notes", deleted).expect("key exists");
-        assert_eq!(write(&mut store, key, 50), Ok(()));
+        store.delete(T0, NOTES, deleted).expect("key exists");
+        assert_eq!(write(&mut store, NOTES, key, 50), Ok(()));
     }
-    store.delete(T0, "notes", "e").expect("key exists");
+    store.delete(T0, NOTES, "e").expect("key exists");
     assert_eq!(
-        write(&mut store, "i", 1),
-        Err(WriteError::TombstoneQuotaExceeded(8)),
-        "tombstones must count towards the limit"
+        write(&mut store, NOTES, "i", 1),
+        Err(WriteError::GarbageLimitExceeded)
     );
-    assert_eq!(write(&mut store, "a", 1), Ok(()));
-    assert_eq!(store.len(), 2 * SMALL_QUOTA.entries as usize);
+    assert_eq!(write(&mut store, NOTES, "a", 1), Ok(()));
+    assert_eq!(store.len(), 8);
 }
 
 #[test]
-fn write_rate_limit_resets_hourly() {
-    let namespaces = Namespaces::default().declare(
-        "notes",
-        MergePolicy::PerAuthor,
-        Quota {
-            writes_per_hour: 3,
-            ..SMALL_QUOTA
-        },
-    );
-    let namespaces = namespaces.expect("arguments are valid");
-    let mut store = EntryStore::new(
-        Arc::new(InsecureCrypto),
-        identity(1),
-        community(),
-        namespaces,
-    );
-    store.set_members(Members::new([id(1)]));
-    let mut write = |at| {
+fn keys_that_others_deleted_or_overwrote_or_that_expired_free_the_quota() {
+    let mut store = store(1);
+    set_quota(&mut store, SMALL_QUOTA);
+    for key in ["a", "b", "c"] {
+        put(&mut store, T0, TOPICS, key, "x");
+    }
+    assert!(
         store
-            .write(after(at), "notes", "key", inline("x"), None)
-            .map(|_| ())
-    };
-    assert_eq!(
-        [write(0), write(1), write(2), write(3)],
-        [
-            Ok(()),
-            Ok(()),
-            Ok(()),
-            Err(WriteError::WriteRateExceeded(3))
-        ]
+            .write(T0, TOPICS, "d", inline("x"), Some(after(9)))
+            .is_ok()
     );
+    merge_at(
+        &mut store,
+        T0,
+        &[
+            signed_at(2, after(1), TOPICS, "a", &None),
+            signed_at(2, after(1), TOPICS, "b", &some_inline("y")),
+        ],
+    );
+    for key in ["e", "f", "g"] {
+        put(&mut store, after(9), TOPICS, key, "x");
+    }
+    // Taking a key back counts again.
     assert_eq!(
-        [write(60 * MINUTE - 1), write(60 * MINUTE)],
-        [Err(WriteError::WriteRateExceeded(3)), Ok(())]
+        store.write(after(9), TOPICS, "b", inline("x"), None),
+        Err(WriteError::EntryQuotaExceeded(4))
+    );
+    assert_consistent(&store);
+}
+
+#[test]
+fn bot_over_lowered_quota_can_overwrite_and_delete_but_not_add() {
+    let mut store = store(1);
+    for key in ["a", "b", "c", "d", "e", "f"] {
+        put(&mut store, T0, NOTES, key, "x");
+    }
+    set_quota(&mut store, SMALL_QUOTA);
+    put(&mut store, T0, NOTES, "a", "y");
+    assert!(store.delete(T0, NOTES, "b").is_ok());
+    assert_eq!(
+        store.write(T0, NOTES, "g", inline("x"), None),
+        Err(WriteError::EntryQuotaExceeded(4))
     );
 }
 
@@ -127,32 +134,26 @@ fn failed_write_leaves_store_unchanged() {
         hash: crate::protocol::data::ValueHash([0; 32]),
     };
     for (namespace, key, value, expiry, error) in [
+        (KARMA, "key", inline("x"), None, WriteError::WrongMergeKind),
+        (NOTES, "", inline("x"), None, WriteError::InvalidKey),
+        (NOTES, "a\nb", inline("x"), None, WriteError::InvalidKey),
         (
-            "nowhere",
-            "key",
-            inline("x"),
-            None,
-            WriteError::UnknownNamespace,
-        ),
-        ("notes", "", inline("x"), None, WriteError::InvalidKey),
-        ("notes", "a\nb", inline("x"), None, WriteError::InvalidKey),
-        (
-            "notes",
+            NOTES,
             &"k".repeat(129),
             inline("x"),
             None,
             WriteError::InvalidKey,
         ),
         (
-            "notes",
+            NOTES,
             "key",
             inline(&"x".repeat(1_025)),
             None,
             WriteError::ValueTooLarge,
         ),
-        ("notes", "key", long, None, WriteError::ValueTooLarge),
+        (NOTES, "key", long, None, WriteError::ValueTooLarge),
         (
-            "notes",
+            NOTES,
             "key",
             inline("x"),
             Some(now),
@@ -161,10 +162,10 @@ fn failed_write_leaves_store_unchanged() {
     ] {
         assert_eq!(store.write(now, namespace, key, value, expiry), Err(error));
     }
-    assert_eq!(store.delete(now, "notes", "key"), Err(WriteError::NotFound));
-    store.set_members(Members::new([id(2)]));
+    assert_eq!(store.delete(now, NOTES, "key"), Err(WriteError::NotFound));
+    store.set_policy(now, policy(&[2]));
     assert_eq!(
-        store.write(now, "notes", "key", inline("x"), None),
+        store.write(now, NOTES, "key", inline("x"), None),
         Err(WriteError::NotAMember)
     );
     assert_eq!((store.len(), drain(&mut store)), (0, Vec::new()));
@@ -173,19 +174,28 @@ fn failed_write_leaves_store_unchanged() {
 #[test]
 fn invalid_entries_leave_store_unchanged() {
     let mut store = store(1);
-    for signed in [
-        signed_at(9, T0, "notes", "key", &some_inline("x")),
-        signed_at(2, T0, "nowhere", "key", &some_inline("x")),
-    ] {
-        assert_eq!(
-            store.merge(T0, &signed),
-            MergeOutcome::Rejected,
-            "{signed:?}"
-        );
-    }
+    let foreign = signed_at(9, T0, NOTES, "key", &some_inline("x"));
+    assert_eq!(
+        store.merge(T0, &foreign),
+        MergeOutcome::Rejected(RejectReason::UnknownAuthor)
+    );
     for at in [T0, after(DAY)] {
-        let forged = forged(&signed_at(2, at, "notes", "key", &some_inline("x")));
+        let forged = forged(&signed_at(2, at, NOTES, "key", &some_inline("x")));
         assert_eq!(store.merge(T0, &forged), MergeOutcome::InvalidSignature);
     }
     assert_eq!((store.len(), drain(&mut store)), (0, Vec::new()));
+}
+
+#[test]
+fn blobs_count_towards_byte_limit_of_tree() {
+    let mut store = store(1);
+    set_quota(&mut store, Quota::new(100, 5_000));
+    let entry = |ms, key| signed_at(2, after(ms), NOTES, key, &Value::from_bytes(&[7; 4_000]));
+    let entries = [entry(1, "a"), entry(2, "b"), entry(3, "c")];
+    merge_at(&mut store, T0, &entries);
+    assert_eq!(
+        store.scan_keys(NOTES, "", None).collect::<Vec<_>>(),
+        ["b", "c"]
+    );
+    assert!(!store.would_keep(T0, &entries[0]) && store.would_keep(T0, &entry(4, "a")));
 }

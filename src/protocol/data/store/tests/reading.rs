@@ -1,31 +1,23 @@
-//! Tests of reads: merge policies, expiry, local overrides, provenance and Merkle roots as of past
-//! versions.
+//! Tests of reads: merge kinds, scans, expiry, local overrides, provenance and Merkle roots as of
+//! past versions.
 
 use super::*;
 use crate::protocol::data::sync::{ReceivedEntry, SyncStore};
 
-fn merge(store: &mut EntryStore, signed_entries: &[SignedEntry]) {
-    for signed in signed_entries {
-        assert!(
-            matches!(
-                store.merge(T0, signed),
-                MergeOutcome::New | MergeOutcome::Replaced
-            ),
-            "{signed:?}"
-        );
-    }
+fn merge(store: &mut EntryStore, entries: &[SignedEntry]) {
+    merge_at(store, T0, entries);
 }
 
 #[test]
 fn last_writer_wins_compares_write_timestamps_not_arrival_order() {
     let mut store = store(1);
-    let read = |store: &EntryStore| text(store.get(T0, "topics", None, "topic"));
+    let read = |store: &EntryStore| text(store.get(T0, TOPICS, None, "topic"));
     merge(
         &mut store,
         &[signed_at(
             2,
             UnixMillis(1000),
-            "topics",
+            TOPICS,
             "topic",
             &some_inline("first"),
         )],
@@ -35,7 +27,7 @@ fn last_writer_wins_compares_write_timestamps_not_arrival_order() {
         &[signed_at(
             3,
             UnixMillis(3000),
-            "topics",
+            TOPICS,
             "topic",
             &some_inline("third"),
         )],
@@ -45,7 +37,7 @@ fn last_writer_wins_compares_write_timestamps_not_arrival_order() {
         &[signed_at(
             4,
             UnixMillis(2000),
-            "topics",
+            TOPICS,
             "topic",
             &some_inline("second"),
         )],
@@ -53,16 +45,19 @@ fn last_writer_wins_compares_write_timestamps_not_arrival_order() {
     assert_eq!(read(&store), Some("third".into()));
     merge(
         &mut store,
-        &[signed_at(2, UnixMillis(4000), "topics", "topic", &None)],
+        &[signed_at(2, UnixMillis(4000), TOPICS, "topic", &None)],
     );
-    assert_eq!((read(&store), store.list(T0, "topics").count()), (None, 0));
+    assert_eq!(
+        (read(&store), store.scan(T0, TOPICS, "", None).count()),
+        (None, 0)
+    );
     merge(
         &mut store,
         &[renewed(
             3,
             [5000, 3000].map(|ms| EntryVersion::at(UnixMillis(ms))),
             None,
-            ["topics", "topic"],
+            (TOPICS, "topic"),
             &some_inline("third"),
         )],
     );
@@ -72,7 +67,7 @@ fn last_writer_wins_compares_write_timestamps_not_arrival_order() {
         "a renewal must not override a later deletion"
     );
     let provenance = store
-        .provenance(T0, "topics", None, "topic")
+        .provenance(T0, TOPICS, None, "topic")
         .expect("key has entries");
     let writes: Vec<_> = provenance
         .entries
@@ -83,32 +78,31 @@ fn last_writer_wins_compares_write_timestamps_not_arrival_order() {
 }
 
 #[test]
-fn value_takes_effect_only_when_threshold_of_current_members_wrote_it() {
+fn value_takes_effect_only_when_threshold_of_voters_wrote_it() {
     let mut store = store(1);
-    let read = |store: &EntryStore| store.get(T0, "bans", None, "troll");
+    let read = |store: &EntryStore| store.endorsed(T0, BANS, "troll", 2);
     merge(
         &mut store,
-        &[signed_at(1, T0, "bans", "troll", &some_inline("a week"))],
+        &[signed_at(1, T0, BANS, "troll", &some_inline("a week"))],
     );
     assert_eq!(read(&store), None);
     merge(
         &mut store,
-        &[signed_at(2, T0, "bans", "troll", &some_inline("a day"))],
+        &[signed_at(2, T0, BANS, "troll", &some_inline("a day"))],
     );
     assert_eq!(read(&store), None, "different values must not add up");
     merge(
         &mut store,
-        &[signed_at(3, T0, "bans", "troll", &some_inline("a week"))],
+        &[signed_at(3, T0, BANS, "troll", &some_inline("a week"))],
     );
     let week = ResolvedValue {
         value: inline("a week"),
-        source: ValueSource::Members(2),
-        applies: true,
+        source: ValueSource::Voters(2),
     };
     assert_eq!(read(&store), Some(week.clone()));
     merge(
         &mut store,
-        &[signed_at(4, T0, "bans", "troll", &some_inline("a day"))],
+        &[signed_at(4, T0, BANS, "troll", &some_inline("a day"))],
     );
     let smallest = [inline("a day"), inline("a week")]
         .into_iter()
@@ -118,20 +112,25 @@ fn value_takes_effect_only_when_threshold_of_current_members_wrote_it() {
         smallest,
         "a tie must go to the smallest hash"
     );
-    merge(
-        &mut store,
-        &[signed_at(4, after(1), "bans", "troll", &None)],
-    );
+    merge(&mut store, &[signed_at(4, after(1), BANS, "troll", &None)]);
     assert_eq!(read(&store), Some(week.clone()));
     assert_eq!(
-        store.list(T0, "bans").collect::<Vec<_>>(),
-        [(None, "troll", week)]
+        store
+            .scan_endorsed(T0, BANS, "", None, 2)
+            .collect::<Vec<_>>(),
+        [("troll", week)]
     );
-    store.set_members(Members::new([1, 2, 4].map(id)).with_former(id(3), T0));
+    store.set_policy(
+        T0,
+        DataPolicy {
+            voters: [1, 2, 4].map(id).into(),
+            ..policy(&[1, 2, 3, 4])
+        },
+    );
     assert_eq!(
         (read(&store), store.len()),
         (None, 4),
-        "a former member must not count towards the threshold"
+        "a member without a vote must not count towards the threshold"
     );
 }
 
@@ -141,71 +140,31 @@ fn each_author_has_own_value_for_same_key_in_per_author_namespace() {
     merge(
         &mut store,
         &[
-            signed_at(2, T0, "notes", "b", &some_inline("two")),
-            signed_at(3, T0, "notes", "b", &some_inline("three")),
+            signed_at(2, T0, NOTES, "b", &some_inline("two")),
+            signed_at(3, T0, NOTES, "b", &some_inline("three")),
         ],
     );
     merge(
         &mut store,
-        &[signed_at(2, T0, "notes", "a", &some_inline("two"))],
+        &[signed_at(2, T0, NOTES, "a", &some_inline("two"))],
     );
-    assert_eq!(store.get(T0, "notes", None, "b"), None);
+    assert_eq!(store.get(T0, NOTES, None, "b"), None);
     assert_eq!(
-        text(store.get(T0, "notes", Some(&id(3)), "b")),
+        text(store.get(T0, NOTES, Some(&id(3)), "b")),
         Some("three".into())
     );
     let mut authors = [id(2), id(3)];
     authors.sort_unstable();
     let all: Vec<_> = store
-        .list(T0, "notes")
-        .map(|(author, key, _)| (author.expect("per-author values have an author"), key))
+        .scan(T0, NOTES, "", None)
+        .map(|item| {
+            (
+                item.author.expect("per-author values have an author"),
+                item.key,
+            )
+        })
         .collect();
     assert_eq!(all, [(id(2), "a"), (authors[0], "b"), (authors[1], "b")]);
-}
-
-#[test]
-fn expiry_of_stored_value_is_reported_exactly_once() {
-    let mut store = store(1);
-    store.handle_timeout(T0);
-    let (expiry, version) = (after(1000), EntryVersion::at(T0));
-    let signed = signed_with_expiry(
-        2,
-        version,
-        Some(expiry),
-        "topics",
-        "topic",
-        &some_inline("for now"),
-    );
-    merge(
-        &mut store,
-        &[
-            signed_at(
-                3,
-                UnixMillis(T0.0 - 1),
-                "topics",
-                "topic",
-                &some_inline("before"),
-            ),
-            signed.clone(),
-        ],
-    );
-    assert!(store.get(after(999), "topics", None, "topic").is_some());
-    assert_eq!(
-        store.get(expiry, "topics", None, "topic"),
-        None,
-        "expiry must not reveal the older value"
-    );
-    assert_eq!(store.wake_at(), Some(expiry));
-    drain(&mut store);
-    store.handle_timeout(after(999));
-    assert_eq!(drain(&mut store), []);
-    store.handle_timeout(expiry);
-    store.handle_timeout(after(1001));
-    assert_eq!(
-        drain(&mut store),
-        [StoreAction::Notify(StoreEvent::Expired(signed))]
-    );
-    assert_eq!((store.wake_at(), store.len()), (None, 2));
 }
 
 #[test]
@@ -213,93 +172,165 @@ fn local_override_hides_replicated_value() {
     let mut store = store(1);
     merge(
         &mut store,
-        &[signed_at(2, T0, "topics", "topic", &some_inline("theirs"))],
+        &[signed_at(2, T0, TOPICS, "topic", &some_inline("theirs"))],
     );
     let before = store.root();
     store
-        .set_override("topics", None, "topic", Some(inline("mine")))
+        .set_override(TOPICS, None, "topic", Some(inline("mine")))
         .expect("arguments are valid");
     store
-        .set_override("topics", None, "other", Some(inline("alone")))
+        .set_override(TOPICS, None, "other", Some(inline("alone")))
         .expect("arguments are valid");
     let mine = |value| ResolvedValue {
         value: inline(value),
         source: ValueSource::LocalOverride,
-        applies: true,
     };
     let remote = ResolvedValue {
         value: inline("theirs"),
         source: ValueSource::Member(id(2), EntryVersion::at(T0)),
-        applies: true,
     };
-    assert_eq!(store.get(T0, "topics", None, "topic"), Some(mine("mine")));
-    let all: Vec<_> = store.list(T0, "topics").collect();
-    assert_eq!(
-        all,
-        [
-            (None, "topic", mine("mine")),
-            (None, "other", mine("alone"))
-        ]
-    );
+    assert_eq!(store.get(T0, TOPICS, None, "topic"), Some(mine("mine")));
+    let all: Vec<_> = store
+        .scan(T0, TOPICS, "", None)
+        .map(|item| (item.key, item.value))
+        .collect();
+    assert_eq!(all, [("other", inline("alone")), ("topic", inline("mine"))]);
     let provenance = store
-        .provenance(T0, "topics", None, "topic")
+        .provenance(T0, TOPICS, None, "topic")
         .expect("key exists");
     assert_eq!(
         (provenance.effective, provenance.replicated),
         (Some(mine("mine")), Some(remote.clone()))
     );
     store
-        .set_override("topics", None, "topic", None)
+        .set_override(TOPICS, None, "topic", None)
         .expect("arguments are valid");
     assert_eq!(
         (
-            store.get(T0, "topics", None, "topic"),
-            store.list(T0, "topics").count()
+            store.get(T0, TOPICS, None, "topic"),
+            store.scan(T0, TOPICS, "", None).count()
         ),
         (None, 1)
     );
-    store.clear_override("topics", None, "topic");
-    assert_eq!(store.get(T0, "topics", None, "topic"), Some(remote));
+    store.clear_override(TOPICS, None, "topic");
+    assert_eq!(store.get(T0, TOPICS, None, "topic"), Some(remote));
     assert_eq!(store.root(), before, "overrides must not affect the root");
     assert_eq!(
-        store.set_override("nowhere", None, "topic", None),
-        Err(WriteError::UnknownNamespace)
+        store.set_override(KARMA, None, "topic", None),
+        Err(WriteError::WrongMergeKind)
     );
     assert_eq!(
-        store.set_override("topics", None, "", None),
+        store.set_override(TOPICS, None, "", None),
         Err(WriteError::InvalidKey)
     );
     assert_eq!(
-        store.set_override("topics", None, "x", Some(inline(&"x".repeat(1_025)))),
+        store.set_override(TOPICS, None, "x", Some(inline(&"x".repeat(1_025)))),
         Err(WriteError::ValueTooLarge)
     );
 }
 
 #[test]
-fn replicated_value_is_auto_applied_only_if_namespace_policy_allows_it() {
-    let mut store = store(1);
-    merge(
-        &mut store,
-        &[signed_at(2, T0, "topics", "topic", &some_inline("theirs"))],
+fn namespaces_with_same_name_and_different_merge_kinds_are_unrelated() {
+    let (mut store, other) = (store(1), Namespace::per_author("topics"));
+    put(&mut store, T0, TOPICS, "key", "shared");
+    put(&mut store, T0, other, "key", "own");
+    assert_eq!(
+        text(store.get(T0, TOPICS, None, "key")),
+        Some("shared".into())
     );
-    for (policy, applies) in [
-        (LocalPolicy::Notify, false),
-        (LocalPolicy::Ignore, false),
-        (LocalPolicy::Apply, true),
+    assert_eq!(
+        text(store.get(T0, other, Some(&id(1)), "key")),
+        Some("own".into())
+    );
+    assert_eq!(store.counter(Namespace::counter("topics"), "key"), 0);
+}
+
+#[test]
+fn paged_scan_returns_each_value_under_prefix_once() {
+    let mut store = store(1);
+    let keys = ["a", "a/", "a/1", "a/1 ", "a/10", "a/\u{10ffff}", "a0"];
+    for namespace in [NOTES, TOPICS] {
+        for author in [2, 3] {
+            merge(
+                &mut store,
+                &keys.map(|key| signed_at(author, T0, namespace, key, &some_inline("x"))),
+            );
+        }
+        let author = (namespace == NOTES).then(|| id(2));
+        for (key, value) in [("a/0", some_inline("local")), ("a/10", None)] {
+            assert_eq!(
+                store.set_override(namespace, author.as_ref(), key, value),
+                Ok(())
+            );
+        }
+    }
+    for (namespace, expected) in [
+        (TOPICS, &["a/", "a/0", "a/1", "a/1 ", "a/\u{10ffff}"][..]),
+        (
+            NOTES,
+            &[
+                "a/",
+                "a/",
+                "a/0",
+                "a/1",
+                "a/1",
+                "a/1 ",
+                "a/1 ",
+                "a/10",
+                "a/\u{10ffff}",
+                "a/\u{10ffff}",
+            ],
+        ),
     ] {
-        store.set_local_policy("topics", policy);
+        let (mut cursor, mut found) = (None, Vec::new());
+        while let Some(item) = store.scan(T0, namespace, "a/", cursor.as_ref()).next() {
+            found.push(item.key);
+            cursor = Some(item.cursor());
+        }
+        assert_eq!(found, expected);
+        assert!(
+            store
+                .scan(T0, namespace, "a/", None)
+                .map(|item| item.key)
+                .eq(found)
+        );
+        // A cursor outside the prefix selects everything or nothing.
         assert_eq!(
             store
-                .get(T0, "topics", None, "topic")
-                .map(|resolved| resolved.applies),
-            Some(applies)
+                .scan(T0, namespace, "a0", cursor.as_ref())
+                .next()
+                .map(|item| item.key),
+            Some("a0")
         );
+        assert_eq!(store.scan(T0, namespace, "a/1", cursor.as_ref()).count(), 0);
     }
+}
+
+#[test]
+fn scan_visits_no_deleted_or_expired_keys() {
+    let mut store = store(1);
+    for key in 0..100 {
+        let key = alloc::format!("{key}");
+        let expiry = (key.len() == 1).then(|| after(1));
+        merge(
+            &mut store,
+            &[signed_with_expiry(
+                2,
+                EntryVersion::at(T0),
+                expiry,
+                TOPICS,
+                &key,
+                &some_inline("x"),
+            )],
+        );
+        if expiry.is_none() {
+            store.delete(T0, TOPICS, &key).expect("key exists");
+        }
+    }
+    put(&mut store, after(1), TOPICS, "last", "x");
     assert_eq!(
-        store
-            .get(T0, "topics", Some(&id(2)), "topic")
-            .map(|resolved| resolved.applies),
-        Some(false)
+        store.scan_keys(TOPICS, "", None).collect::<Vec<_>>(),
+        ["last"]
     );
 }
 
@@ -307,42 +338,34 @@ fn replicated_value_is_auto_applied_only_if_namespace_policy_allows_it() {
 fn key_provenance_lists_current_and_future_dated_writes() {
     let mut store = store(1);
     let (old, new) = (
-        signed_at(2, T0, "notes", "key", &some_inline("old")),
-        signed_at(2, after(1), "notes", "key", &some_inline("new")),
+        signed_at(2, T0, NOTES, "key", &some_inline("old")),
+        signed_at(2, after(1), NOTES, "key", &some_inline("new")),
     );
     assert_eq!(store.merge(after(5000), &old), MergeOutcome::New);
     assert_eq!(store.merge(after(9000), &new), MergeOutcome::Replaced);
-    let early = signed_at(2, after(DAY), "notes", "key", &some_inline("early"));
+    let early = signed_at(2, after(DAY), NOTES, "key", &some_inline("early"));
     assert_eq!(store.merge(T0, &early), MergeOutcome::Deferred);
     let provenance = store
-        .provenance(T0, "notes", Some(&id(2)), "key")
+        .provenance(T0, NOTES, Some(&id(2)), "key")
         .expect("key exists");
     assert_eq!(
-        (
-            provenance.merge_policy,
-            provenance.entries,
-            provenance.deferred
-        ),
-        (
-            MergePolicy::PerAuthor,
-            Vec::from([new.clone()]),
-            Vec::from([early])
-        )
+        (provenance.entries, provenance.deferred),
+        (Vec::from([new.clone()]), Vec::from([early]))
     );
     assert!(new.verify(&community(), &InsecureCrypto));
-    assert_eq!(store.provenance(T0, "notes", Some(&id(3)), "key"), None);
+    assert_eq!(store.provenance(T0, NOTES, Some(&id(3)), "key"), None);
     let own = store
-        .write(T0, "notes", "mine", inline("x"), None)
+        .write(T0, NOTES, "mine", inline("x"), None)
         .expect("write is within the quota");
     let provenance = store
-        .provenance(T0, "notes", Some(&id(1)), "mine")
+        .provenance(T0, NOTES, Some(&id(1)), "mine")
         .expect("key exists");
     assert_eq!(provenance.entries, [own]);
 }
 
 #[test]
 fn merkle_root_as_of_recent_version_matches_root_at_that_time() {
-    let at = |ms, key, text| signed_at(2, after(ms), "notes", key, &some_inline(text));
+    let at = |ms, key, text| signed_at(2, after(ms), NOTES, key, &some_inline(text));
     let signed_entries = [
         at(1, "a", "one"),
         at(2, "b", "two"),
@@ -374,7 +397,7 @@ fn merkle_root_as_of_version_older_than_undo_log_is_unavailable() {
     for ms in 0..=undo_log::MAX_LOGGED_CHANGES as u64 {
         merge(
             &mut store,
-            &[signed_at(2, after(ms), "notes", "key", &some_inline("x"))],
+            &[signed_at(2, after(ms), NOTES, "key", &some_inline("x"))],
         );
     }
     assert_eq!(store.root_at(EntryVersion::at(UnixMillis(T0.0 - 1))), None);
@@ -385,7 +408,7 @@ fn merkle_root_as_of_version_older_than_undo_log_is_unavailable() {
 fn sync_request_for_replaced_entry_yields_its_replacement() {
     let mut store = store(1);
     let [old, new] = [(0, "x"), (9, "y")]
-        .map(|(ms, value)| signed_at(2, after(ms), "notes", "key", &some_inline(value)));
+        .map(|(ms, value)| signed_at(2, after(ms), NOTES, "key", &some_inline(value)));
     merge(&mut store, &[old.clone(), new.clone()]);
     let [replaced, current] = [&old, &new].map(|signed| store.tree_entry(signed));
     // A request for the replaced entry yields its replacement.

@@ -45,13 +45,13 @@ fn restored(
 ) -> (EntryStore, Vec<String>) {
     let crypto = Arc::new(InsecureCrypto);
     let (mut store, corrupted) =
-        EntryStore::restore(crypto, identity(seed), community(), namespaces(), items);
+        EntryStore::restore(crypto, identity(seed), community(), T0, items);
     assert_eq!(
         drain(&mut store),
         [],
         "restoring a consistent store must not write"
     );
-    store.set_members(Members::new([1, 2, 3, 4].map(id)));
+    store.set_policy(T0, policy(&[1, 2, 3, 4]));
     (store, corrupted)
 }
 
@@ -60,44 +60,51 @@ fn restored(
 fn populated_store() -> (EntryStore, StoreDisk) {
     let (mut store, mut disk) = (store(1), StoreDisk::new());
     for (seed, at, namespace) in [
-        (2, 0, "notes"),
-        (3, 5, "topics"),
-        (2, DAY, "notes"),
-        (4, 7, "bans"),
+        (2, 0, NOTES),
+        (3, 5, TOPICS),
+        (2, DAY, NOTES),
+        (4, 7, BANS),
+        (4, 8, BANS),
     ] {
         let _ = store.merge(
             T0,
-            &signed_at(seed, after(at), namespace, "key", &some_inline("x")),
+            &signed_at(
+                seed,
+                after(at),
+                namespace,
+                "key",
+                &some_inline(&alloc::format!("{at}")),
+            ),
         );
     }
     store
-        .write(T0, "notes", "mine", inline("x"), None)
+        .write(T0, NOTES, "mine", inline("x"), None)
         .expect("write is within the quota");
     store
         .write(
             after(DAY),
-            "notes",
+            NOTES,
             "early",
             inline("x"),
             Some(after(9 * DAY)),
         )
         .expect("write is within the quota");
     store
-        .write(T0, "notes", "early", inline("now"), None)
+        .write(T0, NOTES, "early", inline("now"), None)
         .expect("write is within the quota");
     store
         .set_override(
-            "notes",
+            NOTES,
             Some(&id(2)),
             "key",
             Some(Value::from_bytes(&[7; 2_000]).expect("length is within the limit")),
         )
         .expect("arguments are valid");
     store
-        .set_override("topics", None, "key", None)
+        .set_override(TOPICS, None, "key", None)
         .expect("arguments are valid");
     store
-        .set_override("topics", None, "own", Some(inline("x")))
+        .set_override(TOPICS, None, "own", Some(inline("x")))
         .expect("arguments are valid");
     store.handle_timeout(T0);
     apply_actions(&mut disk, drain(&mut store));
@@ -110,7 +117,7 @@ fn snapshot(store: &mut EntryStore) -> impl PartialEq + core::fmt::Debug + use<>
         .iter()
         .map(|(id, deferred)| (*id, deferred.signed.clone(), deferred.is_superseded))
         .collect();
-    let provenance = ["notes", "topics", "bans"].map(|name| {
+    let provenance = [NOTES, TOPICS, BANS].map(|name| {
         (
             store.provenance(T0, name, None, "key"),
             store.provenance(T0, name, Some(&id(2)), "key"),
@@ -120,6 +127,11 @@ fn snapshot(store: &mut EntryStore) -> impl PartialEq + core::fmt::Debug + use<>
         store.root(),
         deferred,
         store.overrides.clone(),
+        store
+            .history
+            .iter()
+            .map(|(_, retired)| retired.clone())
+            .collect::<Vec<_>>(),
         store.newest,
         provenance,
     )
@@ -163,33 +175,37 @@ fn restoring_store_rejects_storage_items_written_by_another_bot() {
 }
 
 #[test]
-fn restoring_store_enforces_quota_that_was_lowered_since_last_run() {
+fn crash_at_any_point_of_voiding_ends_in_same_state_after_restart() {
     let (mut store, mut disk) = (store(1), StoreDisk::new());
-    for key in ["a", "b", "c", "d", "e"] {
-        assert_eq!(
-            store.merge(T0, &signed_at(2, T0, "notes", key, &some_inline("x"))),
-            MergeOutcome::New
-        );
-    }
-    apply_actions(&mut disk, drain(&mut store));
-    let smaller = Namespaces::default()
-        .declare(
-            "notes",
-            MergePolicy::PerAuthor,
-            Quota {
-                entries: 1,
-                ..SMALL_QUOTA
-            },
-        )
-        .expect("arguments are valid");
-    let (crypto, me) = (Arc::new(InsecureCrypto), identity(1));
-    let (mut reloaded, _) = EntryStore::restore(crypto, me, community(), smaller, disk.clone());
-    assert_eq!(
-        (reloaded.len(), stored_entries(&reloaded)),
-        (2, stored_entries(&store)[..2].to_vec())
+    let entries = [
+        (0, "a", "old"),
+        (0, "b", "old"),
+        (9, "a", "void"),
+        (9, "b", "void"),
+        (9, "c", "void"),
+    ];
+    merge_at(
+        &mut store,
+        T0,
+        &entries.map(|(ms, key, text)| signed_at(4, after(ms), TOPICS, key, &some_inline(text))),
     );
-    apply_actions(&mut disk, drain(&mut reloaded));
-    assert_eq!(disk.len(), 2);
+    apply_actions(&mut disk, drain(&mut store));
+    let before = store.root();
+    store.set_policy(T0, policy_without_4(Some(T0)));
+    for action in drain(&mut store) {
+        apply_actions(&mut disk, [action]);
+        for (policy, root) in [
+            (policy_without_4(Some(T0)), store.root()),
+            (policy(&[1, 2, 3, 4]), before),
+        ] {
+            let crypto = Arc::new(InsecureCrypto);
+            let (mut reloaded, _) =
+                EntryStore::restore(crypto, identity(1), community(), T0, disk.clone());
+            reloaded.set_policy(T0, policy);
+            assert_eq!(reloaded.root(), root);
+            assert_consistent(&reloaded);
+        }
+    }
 }
 
 #[test]
@@ -219,7 +235,7 @@ proptest! {
         for (step, signed) in signed_entries.iter().enumerate() {
             let _ = store.merge(T0, signed);
             for (_, key) in own.iter().filter(|(when, _)| *when == step) {
-                let _ = store.write(T0, "notes", &alloc::format!("own {key}"), inline("x"), None);
+                let _ = store.write(T0, NOTES, &alloc::format!("own {key}"), inline("x"), None);
             }
             for action in drain(&mut store) {
                 announcements.extend(apply_actions(&mut disk, [action]));

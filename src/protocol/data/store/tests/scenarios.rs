@@ -3,7 +3,7 @@
 
 use serde_json::{Value as Json, json};
 
-use super::vectors::{BASE_MS, sign, sign_renewed};
+use super::vectors::{BASE_MS, namespace_json, sign, sign_renewed};
 use super::*;
 use interbot_testkit::vectors::hex;
 
@@ -20,8 +20,8 @@ fn at(ms: u64) -> UnixMillis {
 }
 
 fn scenario(name: &'static str) -> Scenario {
-    let mut store = EntryStore::new(Arc::new(RustCrypto), identity(1), community(), namespaces());
-    store.set_members(Members::new([1, 2, 3].map(id)).with_former(id(4), at(0)));
+    let mut store = EntryStore::new(Arc::new(RustCrypto), identity(1), community());
+    store.set_policy(at(0), policy_without_4(None));
     Scenario {
         name,
         store,
@@ -31,7 +31,7 @@ fn scenario(name: &'static str) -> Scenario {
 
 /// Signs an entry as the test bot number `seed`, dated `ms` milliseconds after the start of the
 /// scenario.
-fn entry(seed: u8, ms: u64, names: [&str; 2], value: &Option<Value>) -> SignedEntry {
+fn entry(seed: u8, ms: u64, names: (Namespace, &str), value: &Option<Value>) -> SignedEntry {
     sign(seed, EntryVersion::at(at(ms)), None, names, value)
 }
 
@@ -40,7 +40,7 @@ fn outcome_name(outcome: MergeOutcome) -> &'static str {
         MergeOutcome::New | MergeOutcome::Replaced => "accepted",
         MergeOutcome::Duplicate | MergeOutcome::Superseded => "stale",
         MergeOutcome::Deferred => "deferred",
-        MergeOutcome::Rejected | MergeOutcome::InvalidSignature => "rejected",
+        MergeOutcome::Rejected(_) | MergeOutcome::InvalidSignature => "rejected",
     }
 }
 
@@ -72,7 +72,7 @@ impl Scenario {
     fn read(
         self,
         ms: u64,
-        [namespace, key]: [&str; 2],
+        (namespace, key): (Namespace, &str),
         author: Option<u8>,
         value: Option<&str>,
     ) -> Self {
@@ -83,26 +83,47 @@ impl Scenario {
         assert_eq!(
             found.as_deref(),
             value,
-            "{}: {namespace}/{key} of {author:?}",
+            "{}: {namespace:?}/{key} of {author:?}",
             self.name
         );
         self.step(
             ms,
             "read",
-            json!({ "namespace": namespace, "key": key, "author": author, "value": value }),
+            json!({ "namespace": namespace_json(namespace), "key": key, "author": author, "value": value }),
+        )
+    }
+
+    fn endorsed(
+        self,
+        ms: u64,
+        (namespace, key): (Namespace, &str),
+        threshold: u32,
+        value: Option<&str>,
+    ) -> Self {
+        let found = text(self.store.endorsed(at(ms), namespace, key, threshold));
+        assert_eq!(found.as_deref(), value, "{}", self.name);
+        self.step(ms, "endorsed", json!({ "namespace": namespace_json(namespace), "key": key, "threshold": threshold, "value": value }))
+    }
+
+    fn count(self, ms: u64, (namespace, key): (Namespace, &str), total: i64) -> Self {
+        assert_eq!(self.store.counter(namespace, key), total, "{}", self.name);
+        self.step(
+            ms,
+            "count",
+            json!({ "namespace": namespace_json(namespace), "key": key, "total": total }),
         )
     }
 
     fn write(mut self, ms: u64, version: EntryVersion) -> Self {
         let signed = self
             .store
-            .write(at(ms), "notes", "own", inline("x"), None)
+            .write(at(ms), NOTES, "own", inline("x"), None)
             .expect("write is within the quota");
         assert_eq!(signed.version(), version, "{}", self.name);
         self.step(
             ms,
             "write",
-            json!({ "namespace": "notes", "key": "own", "value": "x", "version": version.0 }),
+            json!({ "namespace": namespace_json(NOTES), "key": "own", "value": "x", "version": version.0 }),
         )
     }
 
@@ -118,7 +139,7 @@ impl Scenario {
 }
 
 fn per_author() -> Scenario {
-    let key = ["notes", "a"];
+    let key = (NOTES, "a");
     let expiring = sign(
         3,
         EntryVersion::at(at(0)),
@@ -155,7 +176,7 @@ fn per_author() -> Scenario {
 }
 
 fn last_writer_wins() -> Scenario {
-    let key = ["topics", "a"];
+    let key = (TOPICS, "a");
     let larger = [2, 3]
         .into_iter()
         .max_by_key(|seed| id(*seed))
@@ -197,7 +218,7 @@ fn last_writer_wins() -> Scenario {
 /// Returns the test vector scenario for last-writer-wins. It shows that an older value does not
 /// reappear when the winning write expires, and that ties go to the greater author id.
 fn last_writer_wins_expiry_and_tie() -> Scenario {
-    let (a, b) = (["topics", "a"], ["topics", "b"]);
+    let (a, b) = ((TOPICS, "a"), (TOPICS, "b"));
     let [smaller, larger] = if id(2) < id(3) { [2, 3] } else { [3, 2] };
     let other = entry(smaller, 1, b, &some_inline("other"));
     let texts = (0..).map(|n| alloc::format!("{n}"));
@@ -231,7 +252,7 @@ fn last_writer_wins_expiry_and_tie() -> Scenario {
 /// Returns the test vector scenario in which the value written by the most authors wins, and ties
 /// go to the value with the smallest hash.
 fn threshold_of_one() -> Scenario {
-    let key = ["marks", "a"];
+    let key = (BANS, "a");
     let pairs = ('a'..='y')
         .zip('b'..='z')
         .map(|(low, high)| [low, high].map(String::from));
@@ -241,15 +262,15 @@ fn threshold_of_one() -> Scenario {
         .expect("some pair hashes in reverse order");
     scenario("threshold 1")
         .merge(9, &entry(2, 0, key, &some_inline(&low)), "accepted")
-        .read(9, key, None, Some(&low))
+        .endorsed(9, key, 1, Some(&low))
         .merge(9, &entry(3, 0, key, &some_inline(&high)), "accepted")
-        .read(9, key, None, Some(&high))
+        .endorsed(9, key, 1, Some(&high))
         .merge(9, &entry(1, 0, key, &some_inline(&low)), "accepted")
-        .read(9, key, None, Some(&low))
+        .endorsed(9, key, 1, Some(&low))
 }
 
 fn threshold() -> Scenario {
-    let key = ["bans", "a"];
+    let key = (BANS, "a");
     let smallest = ["x", "y"]
         .into_iter()
         .min_by_key(|text| inline(text).hash())
@@ -257,13 +278,13 @@ fn threshold() -> Scenario {
     scenario("threshold 2")
         .merge(9, &entry(2, 0, key, &some_inline("x")), "accepted")
         .merge(9, &entry(4, 0, key, &some_inline("x")), "accepted")
-        .read(9, key, None, None)
+        .endorsed(9, key, 2, None)
         .merge(9, &entry(3, 0, key, &some_inline("x")), "accepted")
-        .read(9, key, None, Some("x"))
+        .endorsed(9, key, 2, Some("x"))
         .merge(9, &entry(3, 1, key, &some_inline("y")), "accepted")
-        .read(9, key, None, None)
+        .endorsed(9, key, 2, None)
         .merge(9, &entry(1, 1, key, &some_inline(smallest)), "accepted")
-        .read(9, key, None, Some(smallest))
+        .endorsed(9, key, 2, Some(smallest))
         // An expired entry no longer counts towards the threshold.
         .merge(
             9,
@@ -281,8 +302,8 @@ fn threshold() -> Scenario {
             &sign(3, EntryVersion::at(at(2)), None, key, &some_inline("z")),
             "accepted",
         )
-        .read(9, key, None, Some("z"))
-        .read(10, key, None, None)
+        .endorsed(9, key, 2, Some("z"))
+        .endorsed(10, key, 2, None)
 }
 
 /// Returns the test scenario for assigning versions to writes (E-5) and holding back future-dated
@@ -296,13 +317,13 @@ fn versions() -> Scenario {
         .write(0, EntryVersion(EntryVersion::at(at(0)).0 + 2))
         .merge(
             0,
-            &entry(2, ahead + 1, ["notes", "b"], &some_inline("x")),
+            &entry(2, ahead + 1, (NOTES, "b"), &some_inline("x")),
             "deferred",
         )
         .write(0, EntryVersion(EntryVersion::at(at(0)).0 + 3))
         .merge(
             0,
-            &sign(2, last, None, ["notes", "a"], &some_inline("x")),
+            &sign(2, last, None, (NOTES, "a"), &some_inline("x")),
             "accepted",
         )
         .write(0, next(last))
@@ -315,7 +336,7 @@ fn versions() -> Scenario {
                 2,
                 EntryVersion(1 << 63),
                 None,
-                ["notes", "c"],
+                (NOTES, "c"),
                 &some_inline("x"),
             ),
             "rejected",
@@ -326,7 +347,7 @@ fn versions() -> Scenario {
                 2,
                 EntryVersion((1 << 63) - 1),
                 None,
-                ["notes", "c"],
+                (NOTES, "c"),
                 &some_inline("x"),
             ),
             "deferred",
@@ -337,8 +358,8 @@ fn versions() -> Scenario {
 /// because they are old.
 fn deleted() -> Scenario {
     let (key, late) = (
-        ["notes", "a"],
-        entry(3, 0, ["notes", "late"], &some_inline("late")),
+        (NOTES, "a"),
+        entry(3, 0, (NOTES, "late"), &some_inline("late")),
     );
     let (old, gone) = (
         entry(2, 0, key, &some_inline("old")),
@@ -351,102 +372,109 @@ fn deleted() -> Scenario {
         .merge(400 * DAY, &gone, "stale")
         .read(400 * DAY, key, Some(2), None)
         .merge(400 * DAY, &late, "accepted")
-        .read(400 * DAY, ["notes", "late"], Some(3), Some("late"))
+        .read(400 * DAY, (NOTES, "late"), Some(3), Some("late"))
 }
 
-/// Returns the test scenario for GC floors, the signed markers with which an author voids its old
-/// entries (E-9).
+/// Returns the test scenario for GC markers, with which an author voids its old entries (E-9).
 fn floors() -> Scenario {
-    let floor =
-        |ms, namespace, floor: u64| entry(2, ms, ["floor", namespace], &Some(u64_value(floor)));
+    let (marker, none) = ((Namespace::GC, MARKER_KEY), EntryVersion(0));
     let version = |ms| EntryVersion::at(at(ms));
-    let (a, b) = (
-        entry(2, 0, ["notes", "a"], &some_inline("a")),
-        entry(2, 1, ["notes", "b"], &some_inline("b")),
-    );
+    let floor = |ms, floor| entry(2, ms, marker, &marker_value(floor, none));
+    let valid = marker_value(version(0), none);
+    let a = entry(2, 0, (NOTES, "a"), &some_inline("a"));
+    let b = entry(2, 1, (NOTES, "b"), &some_inline("b"));
     let renewed = sign_renewed(
         2,
         [version(2), version(0)],
         None,
-        ["notes", "c"],
+        (NOTES, "c"),
         &some_inline("c"),
     );
-    let expiring = sign(
-        2,
-        version(2 * DAY),
-        Some(at(9 * DAY)),
-        ["floor", "notes"],
-        &Some(u64_value(version(0).0)),
-    );
-    scenario("GC floors")
+    scenario("GC markers")
         .merge(9, &a, "accepted")
         .merge(9, &b, "accepted")
         .merge(9, &renewed, "accepted")
         .merge(
             9,
-            &sign(
-                2,
-                EntryVersion(version(0).0 + 1),
-                None,
-                ["notes", "d"],
-                &some_inline("d"),
-            ),
+            &entry(2, 0, (TOPICS, "a"), &some_inline("topic")),
             "accepted",
         )
         .merge(
             9,
-            &entry(2, 0, ["topics", "a"], &some_inline("topic")),
+            &entry(3, 0, (NOTES, "a"), &some_inline("three")),
             "accepted",
+        )
+        // Invalid markers: a floor or an acknowledgement that is not older than the marker, another
+        // key, a short value, a tombstone, an expiry, a renewal, and a date in the future.
+        .merge(9, &floor(9, version(9)), "rejected")
+        .merge(
+            9,
+            &entry(2, 9, marker, &marker_value(none, version(9))),
+            "rejected",
         )
         .merge(
             9,
-            &entry(3, 0, ["notes", "a"], &some_inline("three")),
-            "accepted",
-        )
-        // Invalid floors: one millisecond too recent, for an undeclared namespace, for `floor`
-        // itself, seven bytes long, a tombstone, with an expiry, and dated in the future.
-        .merge(
-            2 * DAY,
-            &floor(2 * DAY, "notes", version(0).0 + (1 << 16)),
+            &entry(2, 9, (Namespace::GC, "other"), &valid),
             "rejected",
         )
         .merge(
-            2 * DAY,
-            &floor(2 * DAY, "nowhere", version(0).0),
+            9,
+            &entry(2, 9, marker, &some_inline("123456789012345")),
             "rejected",
         )
-        .merge(2 * DAY, &floor(2 * DAY, "floor", version(0).0), "rejected")
+        .merge(9, &entry(2, 9, marker, &None), "rejected")
         .merge(
-            2 * DAY,
-            &entry(2, 2 * DAY, ["floor", "notes"], &some_inline("1234567")),
+            9,
+            &sign(2, version(9), Some(at(DAY)), marker, &valid),
             "rejected",
         )
         .merge(
-            2 * DAY,
-            &entry(2, 2 * DAY, ["floor", "notes"], &None),
+            9,
+            &sign_renewed(2, [version(9), version(8)], None, marker, &valid),
             "rejected",
         )
-        .merge(2 * DAY, &expiring, "rejected")
-        .merge(
-            2 * DAY,
-            &floor(2 * DAY + 10 * MINUTE + 1, "notes", version(0).0),
-            "rejected",
-        )
-        // A valid floor removes the entries up to its version, but not those that were renewed
-        // later.
-        .merge(2 * DAY, &floor(2 * DAY, "notes", version(0).0), "accepted")
-        .read(2 * DAY, ["notes", "a"], Some(2), None)
-        .read(2 * DAY, ["notes", "b"], Some(2), Some("b"))
-        .read(2 * DAY, ["notes", "d"], Some(2), Some("d"))
-        .read(2 * DAY, ["notes", "c"], Some(2), Some("c"))
-        .read(2 * DAY, ["notes", "a"], Some(3), Some("three"))
-        .read(2 * DAY, ["topics", "a"], None, Some("topic"))
-        .merge(2 * DAY, &a, "stale")
-        .merge(3 * DAY, &floor(3 * DAY, "notes", version(1).0), "accepted")
-        .merge(3 * DAY, &b, "stale")
+        .merge(9, &floor(10 * MINUTE + 10, version(0)), "rejected")
+        // A floor removes its author's entries in all namespaces, but not those that were renewed.
+        .merge(9, &floor(9, version(0)), "accepted")
+        .read(9, (NOTES, "a"), Some(2), None)
+        .read(9, (TOPICS, "a"), None, None)
+        .read(9, (NOTES, "b"), Some(2), Some("b"))
+        .read(9, (NOTES, "c"), Some(2), Some("c"))
+        .read(9, (NOTES, "a"), Some(3), Some("three"))
+        .merge(9, &a, "stale")
+        .merge(10, &floor(10, version(1)), "accepted")
+        .merge(10, &b, "stale")
         // The author lowers the floor again.
-        .merge(4 * DAY, &floor(4 * DAY, "notes", 0), "accepted")
-        .merge(4 * DAY, &b, "accepted")
+        .merge(11, &floor(11, none), "accepted")
+        .merge(11, &b, "accepted")
+}
+
+/// Returns the test scenario for the shards and bases of counters (E-13).
+fn counters() -> Scenario {
+    let key = (KARMA, "a");
+    let base = sign_renewed(
+        2,
+        [5, 2].map(|ms| EntryVersion::at(at(ms))),
+        None,
+        key,
+        &shard(0, 13),
+    );
+    scenario("counters")
+        .merge(9, &entry(2, 0, key, &shard(7, 1)), "accepted")
+        .merge(9, &entry(2, 1, key, &shard(7, 3)), "accepted")
+        .merge(9, &entry(2, 2, key, &shard(8, 10)), "accepted")
+        .merge(9, &entry(3, 0, key, &shard(7, -100)), "accepted")
+        .count(9, key, -87)
+        // The base covers both shards of its author, until one of them is written again.
+        .merge(9, &base, "accepted")
+        .count(9, key, -87)
+        .merge(9, &entry(2, 6, key, &shard(8, 1)), "accepted")
+        .count(9, key, -86)
+        // The sum saturates, but intermediate sums do not.
+        .merge(9, &entry(3, 7, key, &shard(7, i64::MAX)), "accepted")
+        .count(9, key, i64::MAX)
+        .merge(9, &entry(4, 7, key, &shard(7, i64::MIN)), "accepted")
+        .count(9, key, 13)
 }
 
 pub(super) fn scenarios() -> Vec<Json> {
@@ -459,6 +487,7 @@ pub(super) fn scenarios() -> Vec<Json> {
         versions(),
         deleted(),
         floors(),
+        counters(),
     ]
     .map(Scenario::into_json)
     .into()

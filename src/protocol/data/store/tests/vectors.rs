@@ -13,7 +13,7 @@ pub(super) fn sign(
     seed: u8,
     version: EntryVersion,
     expiry: Option<UnixMillis>,
-    names: [&str; 2],
+    names: (Namespace, &str),
     value: &Option<Value>,
 ) -> SignedEntry {
     sign_renewed(seed, [version; 2], expiry, names, value)
@@ -25,7 +25,7 @@ pub(super) fn sign_renewed(
     seed: u8,
     [version, since]: [EntryVersion; 2],
     expiry: Option<UnixMillis>,
-    [namespace, key]: [&str; 2],
+    (namespace, key): (Namespace, &str),
     value: &Option<Value>,
 ) -> SignedEntry {
     let unsigned = UnsignedEntry {
@@ -49,8 +49,12 @@ fn entries() -> Vec<(&'static str, SignedEntry)> {
     );
     let value =
         |length| Some(Value::from_bytes(&alloc::vec![7; length]).expect("within the limit"));
-    let names = ["notes", "key"];
-    let long = ["a-z-0123456789-abcdefghijklmnopq", &"ü".repeat(64)];
+    let names = (NOTES, "key");
+    let long_key = "ü".repeat(64);
+    let long = (
+        Namespace::map("a-z-0123456789-abcdefghijklmnopq"),
+        &long_key[..],
+    );
     [
         ("empty value", sign(1, version, None, names, &value(0))),
         (
@@ -59,7 +63,13 @@ fn entries() -> Vec<(&'static str, SignedEntry)> {
         ),
         (
             "longest inline value",
-            sign(2, EntryVersion(0), None, ["a", "b"], &value(1_024)),
+            sign(
+                2,
+                EntryVersion(0),
+                None,
+                (Namespace::map("a"), "b"),
+                &value(1_024),
+            ),
         ),
         (
             "shortest blob",
@@ -77,6 +87,20 @@ fn entries() -> Vec<(&'static str, SignedEntry)> {
         ),
         ("tombstone", sign(1, version, None, names, &None)),
         (
+            "counter",
+            sign(1, version, None, (KARMA, "key"), &shard(7, -2)),
+        ),
+        (
+            "GC marker",
+            sign(
+                1,
+                version,
+                None,
+                (Namespace::GC, MARKER_KEY),
+                &marker_value(EntryVersion(1), EntryVersion(2)),
+            ),
+        ),
+        (
             "renewed",
             sign_renewed(
                 1,
@@ -88,6 +112,10 @@ fn entries() -> Vec<(&'static str, SignedEntry)> {
         ),
     ]
     .into()
+}
+
+pub(super) fn namespace_json(namespace: Namespace) -> Json {
+    json!({ "kind": namespace.kind() as u8, "name": namespace.name() })
 }
 
 fn entry_vector((name, signed): &(&str, SignedEntry)) -> Json {
@@ -107,7 +135,7 @@ fn entry_vector((name, signed): &(&str, SignedEntry)) -> Json {
         "version": signed.version().0,
         "since": signed.since().0,
         "expiry": signed.expiry().map(|expiry| expiry.0),
-        "namespace": signed.namespace(),
+        "namespace": namespace_json(signed.namespace()),
         "key": signed.key(),
         "value": value,
         "signed": hex(&signed.signed_bytes(&community())),
@@ -133,7 +161,7 @@ fn invalid_entries() -> Vec<Json> {
         of("shortest blob"),
         of("tombstone"),
     );
-    // In these entries the namespace is at 58..63, the key at 64..67, and the value starts at 67.
+    // In these entries the namespace is at 59..64, the key at 65..68, and the value starts at 68.
     let signed = |body: &[u8]| {
         let message = [b"interbot entry 1\0", &community().as_bytes()[..], body].concat();
         [body, &RustCrypto.signer(&[1; 32]).sign(&message)[..]].concat()
@@ -147,7 +175,7 @@ fn invalid_entries() -> Vec<Json> {
         let lengths = [namespace, key]
             .map(|name| u8::try_from(name.len()).expect("length is within the limit"));
         let names = [&lengths[..1], namespace, &lengths[1..], key].concat();
-        signed(&[&unsigned(&short)[..57], &names, &[0, 0][..]].concat())
+        signed(&[&unsigned(&short)[..58], &names, &[0, 0][..]].concat())
     };
     assert!(SignedEntry::decode(named(b"notes", b"key").into()).is_ok());
     let mut last = short.clone();
@@ -188,15 +216,29 @@ fn invalid_entries() -> Vec<Json> {
         ),
         (
             "blob of 1,024 bytes",
-            with(&blob, 67, &1_024_u32.to_be_bytes()),
+            with(&blob, 68, &1_024_u32.to_be_bytes()),
         ),
         (
             "blob of 65,025 bytes",
-            with(&blob, 67, &65_025_u32.to_be_bytes()),
+            with(&blob, 68, &65_025_u32.to_be_bytes()),
         ),
         (
             "inline value of 1,025 bytes",
-            signed(&[&unsigned(&short)[..67], &[4, 1], &[7; 1_025][..]].concat()),
+            signed(&[&unsigned(&short)[..68], &[4, 1], &[7; 1_025][..]].concat()),
+        ),
+        ("merge kind 3", with(&short, 57, &[3])),
+        (
+            "counter with a value of 5 bytes",
+            with(&with(&short, 49, &[0; 8]), 57, &[2]),
+        ),
+        (
+            "counter with expiry",
+            with(&of("counter"), 49, &1_u64.to_be_bytes()),
+        ),
+        ("counter tombstone", with(&deleted, 57, &[2])),
+        (
+            "reserved namespace with another merge kind",
+            with(&of("GC marker"), 57, &[0]),
         ),
         ("empty namespace", named(b"", b"key")),
         ("a namespace of 33 bytes", named(&[b'a'; 33], b"key")),
@@ -221,66 +263,64 @@ fn invalid_entries() -> Vec<Json> {
     vectors.into()
 }
 
+const UNION_QUOTA: Quota = Quota::new(4, 5_000);
+
 /// Returns test vectors: sets of entries, each with the Merkle root that results from merging them
 /// in any order.
 fn unions() -> Vec<Json> {
     let at = |ms| EntryVersion::at(UnixMillis(BASE_MS + ms));
     let write = |seed, ms, names, text| sign(seed, at(ms), None, names, &some_inline(text));
     let some = [
-        write(1, 0, ["notes", "a"], "old"),
-        write(1, 1, ["notes", "a"], "new"),
-        write(2, 2, ["topics", "a"], "two"),
-        write(3, 3, ["topics", "a"], "three"),
-        sign(2, at(4), None, ["notes", "b"], &None),
+        write(1, 0, (NOTES, "a"), "old"),
+        write(1, 1, (NOTES, "a"), "new"),
+        write(2, 2, (TOPICS, "a"), "two"),
+        write(3, 3, (TOPICS, "a"), "three"),
+        sign(2, at(4), None, (NOTES, "b"), &None),
     ];
     let ties = [
-        write(1, 5, ["notes", "tie"], "one"),
-        write(1, 5, ["notes", "tie"], "other"),
+        write(1, 5, (NOTES, "tie"), "one"),
+        write(1, 5, (NOTES, "tie"), "other"),
     ];
     let keys: Vec<String> = (0..10).map(|n| alloc::format!("{n}")).collect();
     let flood: Vec<SignedEntry> = keys
         .iter()
-        .map(|key| write(1, 6, ["notes", key], "x"))
+        .map(|key| write(1, 6, (NOTES, key), "x"))
         .collect();
-    let renewed = sign_renewed(
-        4,
-        [at(3 * DAY), at(0)],
-        None,
-        ["notes", "c"],
-        &some_inline("renewed too late"),
-    );
-    let left = [
-        write(4, 0, ["notes", "a"], "in time"),
-        write(4, 3 * DAY, ["notes", "b"], "too late"),
-        renewed,
+    let removed = [
+        write(4, 0, (NOTES, "a"), "before the cutoff"),
+        write(4, 2 * DAY, (NOTES, "a"), "void, so it replaces nothing"),
+        sign_renewed(
+            4,
+            [at(3 * DAY), at(0)],
+            None,
+            (NOTES, "b"),
+            &some_inline("renewed after the cutoff"),
+        ),
+        sign(
+            4,
+            EntryVersion(at(DAY).0 + 5),
+            None,
+            (NOTES, "c"),
+            &some_inline("in the last millisecond"),
+        ),
+        write(4, DAY + 1, (NOTES, "d"), "void"),
     ];
-    let last = [
-        write(4, 2 * DAY, ["notes", "a"], "a day"),
-        write(4, 2 * DAY + 1, ["notes", "b"], "and a millisecond"),
-    ];
-    let counted = sign(
-        4,
-        EntryVersion(at(2 * DAY).0 + 5),
-        None,
-        ["notes", "a"],
-        &some_inline("a day and a counter"),
-    );
     let floor = sign(
         1,
-        at(2 * DAY + 6),
+        at(8),
         None,
-        ["floor", "notes"],
-        &Some(u64_value(at(6).0)),
+        (Namespace::GC, MARKER_KEY),
+        &marker_value(at(6), EntryVersion(0)),
     );
-    // Tombstones count towards the quota, and each pair of author and namespace has its own quota.
+    // Tombstones count towards the limit, and each author has one limit for all namespaces.
     let tombstones = keys
         .iter()
         .take(3)
-        .map(|key| sign(1, at(7), None, ["notes", key], &None));
+        .map(|key| sign(1, at(7), None, (NOTES, key), &None));
     let others = keys.iter().flat_map(|key| {
         [
-            write(1, 6, ["topics", key], "x"),
-            write(2, 6, ["notes", key], "x"),
+            write(1, 6, (TOPICS, key), "x"),
+            write(2, 6, (NOTES, key), "x"),
         ]
     });
     let many: Vec<SignedEntry> = flood
@@ -289,8 +329,17 @@ fn unions() -> Vec<Json> {
         .chain(tombstones)
         .chain(others)
         .collect();
-    let former = UnixMillis(BASE_MS + DAY);
-    let members = Members::new([1, 2, 3].map(id)).with_former(id(4), former);
+    let blob = Value::from_bytes(&[7; 4_000]);
+    let large = (0..3).map(|ms| sign(1, at(ms), None, (NOTES, &keys[ms as usize]), &blob));
+    let below_and_above = [
+        write(1, 6, (NOTES, "x"), "below"),
+        write(1, 7, (NOTES, "y"), "above"),
+        floor,
+    ];
+    let policy = DataPolicy {
+        quota: UNION_QUOTA,
+        ..policy_without_4(Some(UnixMillis(BASE_MS + DAY)))
+    };
     [
         ("empty store", [].into()),
         ("writes and a tombstone", some.to_vec()),
@@ -300,34 +349,19 @@ fn unions() -> Vec<Json> {
             "ten keys of two authors in two namespaces, three deleted",
             many,
         ),
+        ("three blobs exceed the byte limit", large.collect()),
         (
             "GC floor",
-            some.iter()
-                .cloned()
-                .chain([
-                    write(1, 6, ["notes", "x"], "below"),
-                    write(1, 7, ["notes", "y"], "above"),
-                    floor,
-                ])
-                .collect(),
+            some.iter().cloned().chain(below_and_above).collect(),
         ),
-        ("a former member", left.to_vec()),
-        (
-            "a former member, at and after the end of the grace period",
-            last.to_vec(),
-        ),
-        (
-            "a former member, in the last millisecond of the grace period",
-            [counted].into(),
-        ),
+        ("a former member with a cutoff", removed.to_vec()),
     ]
     .into_iter()
     .map(|(name, signed_entries): (&str, Vec<SignedEntry>)| {
         let now = UnixMillis(BASE_MS + 4 * DAY);
         let roots = [false, true].map(|is_backwards| {
-            let mut store =
-                EntryStore::new(Arc::new(RustCrypto), identity(1), community(), namespaces());
-            store.set_members(members.clone());
+            let mut store = EntryStore::new(Arc::new(RustCrypto), identity(1), community());
+            store.set_policy(now, policy.clone());
             let mut order: Vec<&SignedEntry> = signed_entries.iter().collect();
             if is_backwards {
                 order.reverse();
@@ -358,8 +392,9 @@ fn signed_entry_test_vectors_are_up_to_date() {
             "entries": entries,
             "refused": invalid_entries(),
             "unions": {
-                "until": BASE_MS + DAY,
-                "max_entries": 2 * SMALL_QUOTA.entries,
+                "cutoff": BASE_MS + DAY,
+                "max_entries": UNION_QUOTA.max_entries,
+                "max_bytes": UNION_QUOTA.max_bytes,
                 "cases": unions(),
             },
             "scenarios": super::scenarios::scenarios(),

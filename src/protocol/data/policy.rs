@@ -1,0 +1,124 @@
+//! The rules that a community sets for its shared data: who may write, and how much.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use core::time::Duration;
+
+use super::SignedEntry;
+use super::store::RejectReason;
+use crate::identity::BotId;
+use crate::time::UnixMillis;
+
+/// Minimum time for which overwritten and deleted values stay recoverable (E-11).
+const MIN_RETENTION: Duration = Duration::from_secs(30 * 24 * 3_600);
+
+/// Limits on what each member may keep in the shared data, over all namespaces (rule E-4 of the
+/// [specification](crate::manual::data)).
+///
+/// Only entries that currently supply a value count. Deleted, expired and overwritten keys do not,
+/// whichever member deleted or overwrote them. Replicas hold up to twice the quota for each member,
+/// which leaves room for those.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub struct Quota {
+    /// Maximum number of one member's entries. Defaults to 100,000.
+    pub max_entries: u64,
+    /// Maximum total size of one member's entries, in bytes. An entry's size is that of its key and
+    /// value plus about 130 bytes. Defaults to 256 MiB.
+    pub max_bytes: u64,
+}
+
+impl Quota {
+    /// Creates a quota of `max_entries` entries and `max_bytes` bytes for each member.
+    #[must_use]
+    pub const fn new(max_entries: u64, max_bytes: u64) -> Self {
+        Self {
+            max_entries,
+            max_bytes,
+        }
+    }
+
+    /// Returns both limits multiplied by `numerator / denominator`, rounded down.
+    pub(super) const fn scaled(self, numerator: u64, denominator: u64) -> Self {
+        Self {
+            max_entries: self.max_entries.saturating_mul(numerator) / denominator,
+            max_bytes: self.max_bytes.saturating_mul(numerator) / denominator,
+        }
+    }
+}
+
+impl Default for Quota {
+    fn default() -> Self {
+        Self::new(100_000, 256 * 1024 * 1024)
+    }
+}
+
+/// Everything that the shared data needs to know about the community's membership and rules.
+///
+/// Replicas converge if their policies are equal. Any field may change at any time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DataPolicy {
+    /// The limits on what each member may keep in the shared data.
+    pub quota: Quota,
+    /// The current members, which may write.
+    pub members: BTreeSet<BotId>,
+    /// The members whose endorsements count.
+    pub voters: BTreeSet<BotId>,
+    /// The former members, each with the cutoff of its removal (E-3). Ignored for a bot that is
+    /// also in [`members`](Self::members).
+    ///
+    /// Writes dated after the cutoff are void, and a cutoff of 0 voids all. With `None`, all
+    /// entries of the former member remain valid.
+    pub former_members: BTreeMap<BotId, Option<UnixMillis>>,
+    /// The time that the community takes to decide on a removal, or `None` if the member list and
+    /// the quota are fixed by each bot's configuration.
+    pub voting_period: Option<Duration>,
+}
+
+impl DataPolicy {
+    /// Creates the policy of a community with a fixed member list, in which every member counts as
+    /// a voter.
+    pub fn fixed(members: impl IntoIterator<Item = BotId>, quota: Quota) -> Self {
+        let members: BTreeSet<BotId> = members.into_iter().collect();
+        Self {
+            quota,
+            voters: members.clone(),
+            members,
+            ..Self::default()
+        }
+    }
+
+    /// Returns `true` if the members and the quota are known, and come from this bot's
+    /// configuration.
+    pub(super) fn has_fixed_members(&self) -> bool {
+        self.voting_period.is_none() && !self.members.is_empty()
+    }
+
+    /// Returns `true` if `bot` is a current or former member.
+    pub(super) fn is_known(&self, bot: &BotId) -> bool {
+        self.members.contains(bot) || self.former_members.contains_key(bot)
+    }
+
+    /// Checks that the author of `signed` was allowed to write it (E-3).
+    pub(super) fn authorise(&self, signed: &SignedEntry) -> Result<(), RejectReason> {
+        let author = signed.author();
+        if self.members.contains(&author) {
+            return Ok(());
+        }
+        match self.former_members.get(&author) {
+            None => Err(RejectReason::UnknownAuthor),
+            // Compare `since`, so that a cutoff spares old values that were merely renewed (E-8).
+            Some(Some(cutoff)) if cutoff.0 == 0 || signed.since().time() > *cutoff => {
+                Err(RejectReason::AfterCutoff)
+            }
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Returns the time for which overwritten and deleted values stay recoverable, in milliseconds:
+    /// 30 days, or four voting periods if that is longer (E-11).
+    pub(super) fn retention_ms(&self) -> u64 {
+        let periods = self.voting_period.unwrap_or_default().saturating_mul(4);
+        u64::try_from(periods.max(MIN_RETENTION).as_millis()).unwrap_or(u64::MAX)
+    }
+}

@@ -1,0 +1,340 @@
+//! Tests of replicas under changes of the membership and the quota, long absences, and rollback of
+//! storage.
+
+use interbot_testkit::network::Simulation;
+
+use super::network::*;
+use super::*;
+use crate::protocol::data::Quota;
+use crate::protocol::data::store::{ChangeCause, StoreEvent};
+
+const SECOND: Duration = Duration::from_secs(1);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
+const DAY_MS: i64 = 24 * 3_600 * 1000;
+const KARMA: Namespace = Namespace::counter("karma");
+
+/// Returns `bots` synchronised members, each linked to bot 0, whose quota is set by vote.
+fn community_of(bots: usize, quota: Quota) -> ReplicaSim {
+    let mut sim = ReplicaSim::new(bots, 1);
+    sim.change_policy(&sim.all_bots(), |policy| {
+        policy.quota = quota;
+        policy.voting_period = Some(7 * 24 * 3_600 * SECOND);
+    });
+    sim.connect_tree(0..bots, bots);
+    sim.run_until_synced(&sim.all_bots(), SYNC_TIMEOUT);
+    sim
+}
+
+/// Sets all wall clocks `days` ahead of the simulation's time, and lets `online` collect garbage.
+fn skip_to_day(sim: &mut ReplicaSim, online: &[usize], days: i64) {
+    for bot in sim.all_bots() {
+        sim.net.set_clock_offset_ms(bot, days * DAY_MS);
+    }
+    for bot in online {
+        sim.with(*bot, Replica::sync);
+    }
+    sim.run_for(60 * SECOND);
+}
+
+fn read_of(
+    sim: &mut ReplicaSim,
+    bot: usize,
+    namespace: Namespace,
+    author: Option<usize>,
+    key: &str,
+) -> Option<Value> {
+    let (now, author) = (
+        sim.clock(bot).wall,
+        author.map(|author| identity(author).id()),
+    );
+    Some(
+        sim.replica(bot)
+            .store()
+            .get(now, namespace, author.as_ref(), key)?
+            .value,
+    )
+}
+
+fn read(sim: &mut ReplicaSim, bot: usize, key: &str) -> Option<Value> {
+    read_of(sim, bot, TOPICS, None, key)
+}
+
+fn count(sim: &mut ReplicaSim, bot: usize, namespace: Namespace) -> usize {
+    let now = sim.clock(bot).wall;
+    sim.replica(bot)
+        .store()
+        .scan(now, namespace, "", None)
+        .count()
+}
+
+fn value(bytes: impl AsRef<[u8]>) -> Option<Value> {
+    Value::from_bytes(bytes.as_ref())
+}
+
+fn try_put(sim: &mut ReplicaSim, bot: usize, key: &str) -> Result<(), WriteError> {
+    sim.with(bot, |replica, now| {
+        replica.put(now, TOPICS, key, "job".into(), None)
+    })
+}
+
+fn delete(sim: &mut ReplicaSim, bot: usize, key: &str) -> Result<(), WriteError> {
+    sim.with(bot, |replica, now| replica.delete(now, TOPICS, key))
+}
+
+fn remove(policy: &mut DataPolicy, bot: usize, cutoff: Option<UnixMillis>) {
+    let id = identity(bot).id();
+    policy.members.remove(&id);
+    policy.voters.remove(&id);
+    policy.former_members.insert(id, cutoff);
+}
+
+/// Has bot 1 write 20 keys and bot 2 delete them, and waits for garbage collection.
+fn run_jobs(sim: &mut ReplicaSim, batch: u32) -> Result<(), WriteError> {
+    let keys = || (0..20).map(|job| format!("job {batch}/{job}"));
+    keys().try_for_each(|key| try_put(sim, 1, &key))?;
+    sim.run_for(SECOND);
+    keys().try_for_each(|key| delete(sim, 2, &key))?;
+    sim.run_for(60 * SECOND);
+    Ok(())
+}
+
+#[test]
+fn work_queue_passes_ten_times_the_quota_within_an_hour() {
+    let mut sim = community_of(3, Quota::new(40, 1 << 20));
+    sim.put_in(1, TOPICS, "fact", "old but needed".into());
+    for batch in 0..20 {
+        assert_eq!(run_jobs(&mut sim, batch), Ok(()), "batch {batch}");
+        for bot in 0..3 {
+            assert_eq!(count(&mut sim, bot, TOPICS), 1, "batch {batch}, bot {bot}");
+        }
+    }
+    sim.run_until_synced(&[0, 1, 2], SYNC_TIMEOUT);
+    assert_eq!(read(&mut sim, 0, "fact"), value("old but needed"));
+}
+
+#[test]
+fn deleted_key_stays_deleted_when_member_returns_after_months_with_older_write() {
+    for is_busy in [false, true] {
+        let mut sim = community_of(4, Quota::new(40, 1 << 20));
+        sim.put_in(1, TOPICS, "key", "first".into());
+        sim.run_for(SECOND);
+        // Bot 3 writes while it has no link, and is then switched off.
+        sim.crash(3);
+        sim.start(3);
+        sim.put_in(3, TOPICS, "key", "stale".into());
+        sim.put_in(3, TOPICS, "other", "never deleted".into());
+        sim.run_for(SECOND);
+        sim.crash(3);
+        assert_eq!(delete(&mut sim, 2, "key"), Ok(()));
+        for days in [4, 40, 80, 200] {
+            skip_to_day(&mut sim, &[0, 1, 2], days);
+        }
+        if is_busy {
+            // The deleting bot runs out of room rather than forget what bot 3 has not seen.
+            let result = (0..10).try_for_each(|batch| run_jobs(&mut sim, batch));
+            assert_eq!(result, Err(WriteError::GarbageLimitExceeded));
+        }
+        sim.start(3);
+        sim.link(0, 3);
+        sim.run_until_synced(&[0, 1, 2, 3], SYNC_TIMEOUT);
+        sim.run_for(120 * SECOND);
+        assert_eq!(run_jobs(&mut sim, 99), Ok(()));
+        for bot in 0..4 {
+            assert_eq!(read(&mut sim, bot, "key"), None, "bot {bot}");
+            assert_eq!(read(&mut sim, bot, "other"), value("never deleted"));
+        }
+    }
+}
+
+#[test]
+fn removal_with_cutoff_restores_hidden_values_and_recovery_undoes_it() {
+    let (vandal, late, newcomer) = (3, 2, 4);
+    let long = Bytes::from(vec![7; 5_000]);
+    let mut sim = community_of(5, Quota::default());
+    sim.crash(newcomer);
+    for key in 0..30 {
+        sim.put_in(key % 3, TOPICS, &format!("fact {key}"), "true".into());
+    }
+    sim.put_in(vandal, TOPICS, "own", long.clone());
+    sim.run_for(3_600 * SECOND);
+    let cutoff = sim.clock(0).wall;
+    sim.run_for(SECOND);
+    for key in 0..30 {
+        assert_eq!(delete(&mut sim, vandal, &format!("fact {key}")), Ok(()));
+    }
+    // The vandal also tries to push its own earlier value out of the history.
+    for round in 0..200 {
+        sim.put_in(vandal, TOPICS, "own", format!("junk {round}").into());
+    }
+    sim.run_for(5 * SECOND);
+    assert_eq!(count(&mut sim, 0, TOPICS), 1);
+    sim.crash(vandal);
+    // The vote takes weeks, during which bots collect garbage and restart.
+    skip_to_day(&mut sim, &[0, 1, 2], 28);
+    sim.crash(late);
+    sim.start(1);
+    sim.link(0, 1);
+
+    let honest = [0, 1, late, newcomer];
+    sim.change_policy(&honest, |policy| remove(policy, vandal, Some(cutoff)));
+    let is_restored = |event: &&DataEvent| {
+        matches!(event, DataEvent::Store(StoreEvent::Changed(change))
+            if change.cause == ChangeCause::Policy && change.value.is_some())
+    };
+    assert_eq!(sim.bots[1].events.iter().filter(is_restored).count(), 31);
+    for bot in [late, newcomer] {
+        sim.start(bot);
+        sim.link(0, bot);
+    }
+    sim.run_until_synced(&honest, SYNC_TIMEOUT);
+    for bot in honest {
+        assert_eq!(count(&mut sim, bot, TOPICS), 31, "bot {bot}");
+        assert_eq!(read(&mut sim, bot, "own"), value(&long));
+        assert!(
+            sim.replica(bot)
+                .blobs
+                .get(&value(&long).unwrap().hash())
+                .is_some()
+        );
+    }
+
+    sim.change_policy(&honest, |policy| {
+        policy.members.extend([identity(vandal).id()])
+    });
+    sim.run_for(60 * SECOND);
+    sim.run_until_synced(&honest, SYNC_TIMEOUT);
+    for bot in honest {
+        assert_eq!(count(&mut sim, bot, TOPICS), 1, "bot {bot}");
+        assert_eq!(read(&mut sim, bot, "own"), value("junk 199"));
+    }
+}
+
+#[test]
+fn replicas_converge_when_quota_is_lowered_and_lose_nothing_when_it_is_raised_again() {
+    let mut sim = community_of(3, Quota::new(50, 1 << 20));
+    for key in 0..50 {
+        assert_eq!(try_put(&mut sim, 1, &format!("{key}")), Ok(()));
+    }
+    assert_eq!(
+        try_put(&mut sim, 1, "more"),
+        Err(WriteError::EntryQuotaExceeded(50))
+    );
+    sim.run_for(10 * SECOND);
+    for (max_entries, kept) in [(10, 20), (60, 50)] {
+        // The members learn of the vote at different times.
+        for bot in 0..3 {
+            sim.change_policy(&[bot], |policy| policy.quota.max_entries = max_entries);
+            sim.run_for(20 * SECOND);
+        }
+        sim.run_until_synced(&[0, 1, 2], SYNC_TIMEOUT);
+        assert_eq!([0, 1, 2].map(|bot| count(&mut sim, bot, TOPICS)), [kept; 3]);
+    }
+    assert_eq!(try_put(&mut sim, 1, "more"), Ok(()));
+    let mut events = sim.bots.iter().flat_map(|bot| &bot.events);
+    assert!(!events.any(|event| matches!(event, DataEvent::QuotaMismatch { .. })));
+}
+
+#[test]
+fn differing_fixed_quotas_warn_and_differing_replicas_do_not_report_synchronised() {
+    let mut sim = ReplicaSim::new(2, 1);
+    let (large, small) = (sim.bots[0].policy.quota, Quota::new(2, 1 << 20));
+    sim.change_policy(&[1], |policy| policy.quota = small);
+    sim.link(0, 1);
+    sim.run_until_synced(&[0, 1], SYNC_TIMEOUT);
+    for (bot, local, remote) in [(0, large, small), (1, small, large)] {
+        let warning = DataEvent::QuotaMismatch {
+            peer: identity(1 - bot).id(),
+            local,
+            remote,
+        };
+        assert_eq!(
+            sim.bots[bot]
+                .events
+                .iter()
+                .filter(|event| **event == warning)
+                .count(),
+            1
+        );
+    }
+    for key in 0..10 {
+        sim.put(0, &format!("{key}"), "value");
+    }
+    sim.run_for(300 * SECOND);
+    for bot in 0..2 {
+        assert_eq!(
+            sim.replica(bot).status().state,
+            SyncState::Confirming,
+            "bot {bot}"
+        );
+    }
+}
+
+#[test]
+fn endorsement_takes_effect_when_its_author_becomes_voter() {
+    let mut sim = community_of(3, Quota::default());
+    let learner = identity(2).id();
+    sim.change_policy(&[0, 1, 2], |policy| {
+        policy.voters.retain(|voter| *voter != learner)
+    });
+    sim.put(1, "troll", "banned");
+    sim.put(2, "troll", "banned");
+    sim.run_for(SECOND);
+    let endorsed = |sim: &mut ReplicaSim| {
+        let now = sim.clock(0).wall;
+        Some(
+            sim.replica(0)
+                .store()
+                .endorsed(now, NOTES, "troll", 2)?
+                .value,
+        )
+    };
+    assert_eq!(endorsed(&mut sim), None);
+    sim.bots[0].events.clear();
+    sim.change_policy(&[0], |policy| policy.voters.extend([learner]));
+    assert_eq!(endorsed(&mut sim), value("banned"));
+    assert_eq!(
+        sim.bots[0].events,
+        [DataEvent::Store(StoreEvent::VotersChanged)]
+    );
+    sim.change_policy(&[0], |policy| remove(policy, 1, None));
+    assert_eq!(endorsed(&mut sim), None);
+    assert_eq!(
+        read_of(&mut sim, 0, NOTES, Some(1), "troll"),
+        value("banned")
+    );
+}
+
+#[test]
+fn no_increment_is_lost_after_restore_from_backup() {
+    let mut sim = community_of(3, Quota::default());
+    let add = |sim: &mut ReplicaSim, bot, amount| {
+        let result = sim.with(bot, |replica, now| {
+            replica.increment(now, KARMA, "alice", amount)
+        });
+        assert_eq!(result, Ok(()));
+        sim.run_for(SECOND);
+    };
+    add(&mut sim, 1, 1);
+    add(&mut sim, 2, -2);
+    let backup = sim.net.disk(1).items.clone();
+    let mut expected = -1;
+    for days in [0, 40, 80] {
+        add(&mut sim, 1, 10);
+        skip_to_day(&mut sim, &[0, 1, 2], days);
+        sim.crash(1);
+        sim.net.disk_mut(1).items = backup.clone();
+        sim.start(1);
+        // The restored bot increments before it has heard from any other member.
+        add(&mut sim, 1, 100);
+        sim.link(0, 1);
+        sim.run_for(30 * SECOND);
+        expected += 110;
+        for bot in 0..3 {
+            assert_eq!(
+                sim.replica(bot).store().counter(KARMA, "alice"),
+                expected,
+                "day {days}, bot {bot}"
+            );
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Change events. The store notes a key's value before an operation first modifies its entries, and
+//! reports the keys whose values differ once the operation is complete.
+
+use alloc::vec::Vec;
+
+use super::index::key_path;
+use super::{Change, ChangeCause, CounterChange, EntryStore, ResolvedValue, StoreEvent};
+use crate::identity::BotId;
+use crate::protocol::data::{MergeKind, Namespace, SignedEntry};
+use crate::time::UnixMillis;
+
+/// The result of reading a key.
+#[derive(PartialEq, Eq)]
+enum Snapshot {
+    Value(Option<ResolvedValue>),
+    Total(i64),
+}
+
+/// A key whose entries the current operation has modified.
+pub(super) struct PendingChange {
+    /// The first entry for the key that the operation added, removed or expired.
+    entry: SignedEntry,
+    before: Snapshot,
+}
+
+/// Returns the author under which the value of `signed` is read: its own in a per-author namespace,
+/// and otherwise `None`.
+fn reader_author(signed: &SignedEntry) -> Option<BotId> {
+    (signed.namespace().kind() == MergeKind::PerAuthor).then(|| signed.author())
+}
+
+fn value_path(signed: &SignedEntry) -> Vec<u8> {
+    key_path(
+        signed.namespace(),
+        signed.key(),
+        reader_author(signed).as_ref(),
+    )
+}
+
+impl EntryStore {
+    /// Notes the current value of the key of `signed`. Call this before the entry is added, removed
+    /// or expired.
+    pub(super) fn begin_change(&mut self, signed: &SignedEntry) {
+        let path = value_path(signed);
+        if signed.namespace() != Namespace::GC && !self.pending_changes.contains_key(&path) {
+            let pending = PendingChange {
+                entry: signed.clone(),
+                before: self.snapshot(signed),
+            };
+            self.pending_changes.insert(path, pending);
+        }
+    }
+
+    /// Emits an event for each key whose value has changed since
+    /// [`begin_change`](Self::begin_change).
+    pub(super) fn report_changes(&mut self, cause: ChangeCause) {
+        while let Some((path, PendingChange { entry, before })) = self.pending_changes.pop_first() {
+            let (namespace, key) = (entry.namespace(), entry.key().into());
+            let event = match self.snapshot(&entry) {
+                after if after == before => continue,
+                Snapshot::Total(total) => {
+                    let author = entry.author();
+                    StoreEvent::CounterChanged(CounterChange {
+                        namespace,
+                        key,
+                        total,
+                        author,
+                        cause,
+                    })
+                }
+                Snapshot::Value(resolved) => {
+                    let write = self.latest_write(&path).unwrap_or(&entry);
+                    StoreEvent::Changed(Change {
+                        namespace,
+                        key,
+                        value: resolved.map(|resolved| resolved.value),
+                        author: write.author(),
+                        written_at: write.since().time(),
+                        cause,
+                    })
+                }
+            };
+            self.notify(event);
+        }
+    }
+
+    /// Sets the time at which the store evaluates expiry, and reports the values that expire.
+    pub(super) fn set_clock(&mut self, now: UnixMillis) {
+        if now == self.index.clock() {
+            return;
+        }
+        for signed in self.index.expiring(now) {
+            self.begin_change(&signed);
+        }
+        self.index.set_clock(now);
+        self.report_changes(ChangeCause::Expiry);
+    }
+
+    fn snapshot(&self, signed: &SignedEntry) -> Snapshot {
+        let (namespace, key) = (signed.namespace(), signed.key());
+        if namespace.kind() == MergeKind::Counter {
+            return Snapshot::Total(self.counter(namespace, key));
+        }
+        let author = reader_author(signed);
+        Snapshot::Value(self.get(self.index.clock(), namespace, author.as_ref(), key))
+    }
+}
