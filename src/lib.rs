@@ -251,7 +251,7 @@ pub use {
     data::{DataEvent, MergeKind, Namespace, Quota, StoreEvent, SyncState},
     heads::{BotInfo, HeadEvent},
     link::{ChannelBinding, CloseCode, CloseReason},
-    membership::{Ask, Genesis, Invitation, JoinState, LedgerEvent, Vote},
+    membership::{Change, Choice, Genesis, Invitation, JoinState, MembershipEvent},
     overlay::OverlayConfig,
 };
 
@@ -373,23 +373,24 @@ pub mod link {
     };
 }
 
-/// Join/leave voting: invitations, proposals, votes and proofs of decisions.
+/// Join/leave voting: invitations, proposals, votes, recovery and proofs of decisions.
 ///
-/// The member list is the result of a hash-chained ledger that starts with a [`Genesis`] and is
-/// extended by Byzantine fault-tolerant consensus. Use [`Node::invite`], [`Node::propose`] and
-/// [`Node::vote`] to take part. A [`Proof`](membership::Proof) of a decision can be verified
-/// offline, without a node. The [specification](manual::ledger) defines the protocol.
+/// The member list is the result of a [`Ledger`](membership::Ledger) that starts with a [`Genesis`]
+/// and is extended by Tendermint consensus. Use [`Node::invite`], [`Node::propose`] and
+/// [`Node::vote`] to take part, and [`Node::prepare_recovery`] if the quorum is lost. A
+/// [`Proof`](membership::Proof) of a decision can be verified offline, without a node.
+///
+/// The [owners' guide](manual::owners) explains the rules, and the
+/// [specification](manual::membership) defines the protocol.
 pub mod membership {
-    pub use crate::protocol::join::{
-        CreateInvitationError, Invitation, InvitationError, InvitationExpired, InviteError,
-        JoinState, Origin,
-    };
-    pub use crate::protocol::ledger::{
-        Application, Ask, Certificate, ChainError, Change, ContentsId, Decision, Explanation, Fork,
-        Founding, Genesis, GenesisError, GovernanceError, Header, HeaderId, Health, Height,
-        InvalidStatement, Journal, Known, Ledger, LedgerEvent, LedgerState, Numbers, Place, Preset,
-        Proof, ProofError, Question, Rules, RulesError, Silence, Standing, StatementId, Tally,
-        Tolerance, View, Vote,
+    pub use crate::protocol::membership::{
+        BlockId, Bootstrap, Change, Checkpoint, CheckpointPreview, Choice, Decision, Evidence,
+        FaultModel, FormerMember, Genesis, GenesisDraft, Health, InvalidBlock, InvalidGenesis,
+        InvalidProof, InvalidRules, InvalidTransaction, Invitation, InvitationOptions, InviteError,
+        JoinRequest, JoinState, Ledger, MAX_NAME_LEN, MAX_REASON_LEN, Member, MemberRole,
+        MemberStatus, MembershipError, MembershipEvent, MembershipState, NextStep, ParseCodeError,
+        ParseProposalIdError, Proof, Proposal, ProposalHash, ProposalId, ProposalOutcome,
+        RecordedVote, Rules, StatusCause, SubmissionId, Tally, Thresholds,
     };
 }
 

@@ -9,8 +9,8 @@
 //! The checksum is a truncated SHA-256 hash of the key and the preceding bytes.
 
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
-use core::ops::Bound;
 
 use bytes::Bytes;
 
@@ -35,6 +35,41 @@ pub(crate) enum ItemError {
     Corrupted,
     /// The storage item was written by the bot with this id, not by the local bot.
     WrongIdentity(BotId),
+}
+
+/// The reason why [`Node::restore`](crate::Node::restore) cannot start from the stored state.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RestoreError {
+    /// The essential storage item with this key is corrupted.
+    ///
+    /// Start with the same identity and empty storage. In a community with voting, that needs an
+    /// invitation from any member, but no vote.
+    #[error("storage item `{0}` is corrupted")]
+    Corrupted(String),
+    /// The essential storage item with this key is missing. Proceed as for
+    /// [`Corrupted`](Self::Corrupted).
+    #[error("storage item `{0}` is missing")]
+    Missing(String),
+    /// The stored state belongs to another community. Use separate storage for each community.
+    #[error("the stored state belongs to another community")]
+    WrongCommunity,
+    /// The stored state has no membership ledger. Start with a genesis or an invitation instead.
+    #[error("the stored state has no membership ledger")]
+    NoLedger,
+    /// The stored state was written by the bot with this id. Use separate storage for each bot.
+    #[error("the stored state belongs to another bot, {0}")]
+    WrongIdentity(BotId),
+}
+
+impl RestoreError {
+    /// Returns the error for an essential storage item with this `key` that cannot be decoded.
+    pub(crate) fn of(key: &[u8], error: ItemError) -> Self {
+        match error {
+            ItemError::Corrupted => Self::Corrupted(String::from_utf8_lossy(key).into()),
+            ItemError::WrongIdentity(bot) => Self::WrongIdentity(bot),
+        }
+    }
 }
 
 /// Hashes a storage item's key and contents. The item's checksum is a prefix of the result.
@@ -128,13 +163,6 @@ impl FromIterator<StorageItem> for StoredState {
 }
 
 impl StoredState {
-    /// Returns the storage items whose keys start with `prefix`, in key order.
-    pub(crate) fn iter(&self, prefix: &'static [u8]) -> impl Iterator<Item = (&Bytes, &Bytes)> {
-        self.0
-            .range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded))
-            .take_while(|(key, _)| key.starts_with(prefix))
-    }
-
     /// Removes and returns the storage items whose keys start with `prefix`, in key order.
     pub(crate) fn take(&mut self, prefix: &'static [u8]) -> Vec<(Bytes, Bytes)> {
         let mut matching = self.0.split_off(prefix);
@@ -173,7 +201,6 @@ mod tests {
             value: Bytes::new(),
         };
         let mut items: StoredState = keys.into_iter().map(item).collect();
-        assert_eq!(items.iter(b"data/").count(), 2);
         let taken = items.take(b"data/");
         assert_eq!(
             taken.iter().map(|(key, _)| &key[..]).collect::<Vec<_>>(),

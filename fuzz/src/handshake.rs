@@ -180,7 +180,7 @@ impl Harness {
             match side {
                 Side::Server => {
                     let (kind, expect) = match index {
-                        1 => (LinkKind::Applicant, id(NODE)),
+                        1 => (LinkKind::Restricted, id(NODE)),
                         2 => (LinkKind::Member, id(NON_MEMBER)),
                         _ => (LinkKind::Member, id(NODE)),
                     };

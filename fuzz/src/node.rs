@@ -568,7 +568,7 @@ impl Harness {
             PeerRole::HighMember => (Some(HIGH_MEMBER), LinkKind::Member),
             PeerRole::NonMember => (Some(NON_MEMBER), LinkKind::Member),
             PeerRole::OwnKey => (Some(NODE), LinkKind::Member),
-            PeerRole::Applicant => (Some(LOW_MEMBER), LinkKind::Applicant),
+            PeerRole::Applicant => (Some(LOW_MEMBER), LinkKind::Restricted),
             PeerRole::RawBytes => (None, LinkKind::Member),
         };
         let mut stream = Stream::new(None);

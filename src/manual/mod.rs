@@ -1,7 +1,7 @@
 //! The protocol specification, and guides for bot owners, host authors and contributors.
 //!
-//! Start with the [overview]. The normative pages are [protocol], [network], [data], [ledger] and
-//! [cddl].
+//! Start with the [overview]. The normative pages are [protocol], [network], [data], [membership]
+//! and [cddl].
 
 // The pages link to each other by file name, so that they work in a repository browser. For
 // rustdoc, `links.txt` overrides these links with module paths.
@@ -27,8 +27,8 @@ pub mod network {}
 pub mod data {}
 
 #[doc = include_str!("links.txt")]
-#[doc = include_str!("ledger.md")]
-pub mod ledger {}
+#[doc = include_str!("membership.md")]
+pub mod membership {}
 
 /// # Message definitions
 ///

@@ -5,18 +5,15 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
-
 use super::monitor::Monitor;
 use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, CommunityId};
 use crate::protocol::commands::CommandLimits;
 use crate::protocol::data::Quota;
 use crate::protocol::heads::{BotInfo, BotInfoError};
-use crate::protocol::join::{Invitation, Origin};
-use crate::protocol::ledger::{Genesis, Journal};
 use crate::protocol::link::Capabilities;
 use crate::protocol::link_table::Limits;
+use crate::protocol::membership::{Bootstrap, Genesis, Invitation};
 use crate::protocol::overlay::OverlayConfig;
 use crate::time::UnixMillis;
 
@@ -63,7 +60,7 @@ pub struct Config {
     /// The id of the community. The handshake succeeds only between bots with the same id.
     pub community: CommunityId,
     /// The ids of the community's members if membership is fixed, possibly including this bot.
-    /// Empty if a [`ledger`](Self::ledger) decides membership.
+    /// Empty if [`membership`](Self::membership) is decided by vote.
     ///
     /// The list is behind an `Arc` so that many nodes in one process can share it.
     pub members: Arc<BTreeSet<BotId>>,
@@ -72,7 +69,7 @@ pub struct Config {
     /// Keep it current with [`Node::set_wall_clock`](super::Node::set_wall_clock).
     pub wall_clock: UnixMillis,
     /// How the membership ledger is bootstrapped, or `None` if the member list is fixed.
-    pub ledger: Option<Origin>,
+    pub membership: Option<Bootstrap>,
     /// The per-member quota of the replicated key-value store, or `None` if this bot does not
     /// replicate the store. See [`with_data`](Self::with_data).
     pub data: Option<Quota>,
@@ -128,7 +125,7 @@ impl Config {
             community,
             members: Arc::new(members.into_iter().collect()),
             wall_clock,
-            ledger: None,
+            membership: None,
             data: None,
             info: BotInfo::default(),
             overlay: None,
@@ -144,27 +141,20 @@ impl Config {
     /// Creates the configuration for a founding member of a community, whose membership ledger
     /// starts with the block `genesis`.
     ///
-    /// Pass [`Journal::New`] when the community is created. Pass [`Journal::Lost`] if this key may
-    /// have signed consensus messages before and its stored state is gone.
-    ///
-    /// A member that is not a founder recovers from state loss with [`Config::from_invitation`]. It
-    /// downloads the ledger and finds itself among the members, so no vote is needed.
+    /// A member that has lost its stored state should start with [`Config::from_invitation`], even
+    /// if it is a founder. The invitation's checkpoint protects it from a history that former
+    /// validators have forged. It finds itself among the members, so no vote is needed.
     #[must_use]
-    pub fn from_genesis(genesis: Genesis, journal: Journal, wall_clock: UnixMillis) -> Self {
-        Self::with_ledger(
-            Origin::Genesis {
-                genesis: Box::new(genesis),
-                journal,
-            },
-            wall_clock,
-        )
+    pub fn from_genesis(genesis: Genesis, wall_clock: UnixMillis) -> Self {
+        Self::with_ledger(Bootstrap::Genesis(Box::new(genesis)), wall_clock)
     }
 
     /// Creates the configuration for a bot that joins a community by invitation: it dials the
     /// inviting member and asks to be admitted.
     ///
-    /// `reason` is UTF-8 text that is shown to the voters. It is truncated to 2,048 bytes.
-    /// [`Event::JoinProgress`](super::Event::JoinProgress) reports the progress of the application.
+    /// The voters are shown `name` and `reason`, truncated to 32 and 256 bytes and without control
+    /// characters. [`MembershipEvent::JoinProgress`](crate::MembershipEvent::JoinProgress) reports
+    /// the progress of the application.
     ///
     /// A new invitation takes effect even if the stored state lists this bot as a member, because
     /// the bot may have been removed while it was offline. The invitation with which the bot
@@ -172,13 +162,16 @@ impl Config {
     #[must_use]
     pub fn from_invitation(
         invitation: Invitation,
-        reason: impl Into<Bytes>,
+        name: &str,
+        reason: &str,
         wall_clock: UnixMillis,
     ) -> Self {
+        let (invitation, name, reason) = (Box::new(invitation), name.into(), reason.into());
         Self::with_ledger(
-            Origin::Invitation {
-                invitation: Box::new(invitation),
-                words: reason.into(),
+            Bootstrap::Invitation {
+                invitation,
+                name,
+                reason,
             },
             wall_clock,
         )
@@ -191,7 +184,7 @@ impl Config {
     /// member list, use [`Config::new`] instead.
     #[must_use]
     pub fn from_storage(community: CommunityId, wall_clock: UnixMillis) -> Self {
-        Self::with_ledger(Origin::Records { community }, wall_clock)
+        Self::with_ledger(Bootstrap::Storage(community), wall_clock)
     }
 
     /// Enables the replicated key-value store.
@@ -230,10 +223,11 @@ impl Config {
     }
 
     /// Creates a default configuration for a community with voted membership.
-    fn with_ledger(origin: Origin, wall_clock: UnixMillis) -> Self {
+    fn with_ledger(bootstrap: Bootstrap, wall_clock: UnixMillis) -> Self {
+        let community = bootstrap.community();
         Self {
-            ledger: Some(origin.clone()),
-            ..Self::new(origin.community(), [], wall_clock)
+            membership: Some(bootstrap),
+            ..Self::new(community, [], wall_clock)
         }
     }
 }
@@ -245,7 +239,7 @@ struct UncheckedConfig {
     community: CommunityId,
     members: Arc<BTreeSet<BotId>>,
     wall_clock: UnixMillis,
-    ledger: Option<Origin>,
+    membership: Option<Bootstrap>,
     data: Option<Quota>,
     info: BotInfo,
     overlay: Option<OverlayConfig>,
@@ -262,8 +256,8 @@ impl TryFrom<UncheckedConfig> for Config {
     fn try_from(fields: UncheckedConfig) -> Result<Self, Self::Error> {
         // The community id is the hash of the genesis. Without this check, a correctly signed
         // genesis of other founders could be passed off under this community's id.
-        if let Some(origin) = &fields.ledger
-            && origin.community() != fields.community
+        if let Some(bootstrap) = &fields.membership
+            && bootstrap.community() != fields.community
         {
             return Err("community id does not match the ledger's community");
         }
@@ -271,7 +265,7 @@ impl TryFrom<UncheckedConfig> for Config {
             community: fields.community,
             members: fields.members,
             wall_clock: fields.wall_clock,
-            ledger: fields.ledger,
+            membership: fields.membership,
             data: fields.data,
             info: fields.info,
             overlay: fields.overlay,

@@ -17,7 +17,7 @@ use super::{Direction, Node};
 use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::protocol::link::CloseCode;
-use crate::protocol::link_table::ApplicantLink;
+use crate::protocol::link_table::RestrictedLink;
 use crate::storage::StorageItem;
 use crate::time::{Instant, Now};
 
@@ -63,12 +63,9 @@ pub(super) struct PendingWork {
     writes: VecDeque<(PersistId, MachineId, u64)>,
     /// The time of each state machine's latest `handle_timeout`, indexed by [`MachineId`].
     pub(super) last_timeouts: [Instant; MachineId::ALL.len()],
-    /// `true` if a ledger block was committed or the host replaced the member list, and the state
-    /// machines have not been updated yet.
-    pub(super) members_changed: bool,
-    /// `true` if a bot's application for membership may be able to progress and has to be
-    /// re-evaluated.
-    pub(super) join_state_changed: bool,
+    /// `true` if the set of members with a recent HEAD may have changed, and the membership state
+    /// machine has not been updated yet.
+    pub(super) presence_changed: bool,
     /// `true` if the synchronisation state of the replicated store has changed and the change has
     /// not been propagated yet.
     pub(super) sync_state_changed: bool,
@@ -274,15 +271,9 @@ impl Node {
 
     /// Propagates one pending state change between state machines. Returns `false` if there was
     /// none.
-    ///
-    /// This runs only after all messages have been queued, so that a removed member receives the
-    /// block that removes it before its link is closed.
     fn propagate_next(&mut self, now: Instant) -> bool {
-        if core::mem::take(&mut self.work.members_changed) {
-            self.propagate_members(now);
-            self.work.join_state_changed = true;
-        } else if core::mem::take(&mut self.work.join_state_changed) {
-            self.propagate_join_state();
+        if core::mem::take(&mut self.work.presence_changed) {
+            self.propagate_presence(now);
         } else if core::mem::take(&mut self.work.sync_state_changed) {
             self.propagate_data_root(now);
         } else {
@@ -299,8 +290,8 @@ impl Node {
         for monitor in &self.monitors {
             monitor.on_message(link, entry.peer(), Direction::Outbound, &bytes);
         }
-        if let Some(applicant) = &mut entry.applicant {
-            applicant.sent_bytes += bytes.len();
+        if let Some(restricted) = &mut entry.restricted {
+            restricted.sent_bytes += bytes.len();
         }
         entry.enqueue(now, bytes, &self.limits);
     }
@@ -333,11 +324,11 @@ impl Node {
         let clocks = self.clocks(now);
         let mut buffer = BytesMut::new();
         while let Some(entry) = self.links.touch(id).filter(|entry| entry.is_open()) {
-            if let Some(applicant) = &entry.applicant
-                && applicant.sent_bytes > ApplicantLink::MAX_SENT_BYTES
+            if let Some(restricted) = &entry.restricted
+                && restricted.sent_bytes > RestrictedLink::MAX_SENT_BYTES
             {
-                // The applicant reconnects and resumes its ledger download.
-                debug!(link = ?id, "applicant link reached its send limit");
+                // The peer reconnects and resumes its ledger download.
+                debug!(link = ?id, "restricted link reached its send limit");
                 self.close_link(now, id, CloseCode::Full);
                 return;
             }

@@ -168,16 +168,15 @@ impl Node {
             LinkStage::Connected(link) => link.handle_timeout(now),
         };
         let is_expired = entry
-            .applicant
+            .restricted
             .as_ref()
-            .is_some_and(|applicant| applicant.is_expired(now));
+            .is_some_and(|restricted| restricted.is_expired(now));
         // P-11: a link with queued messages must keep making progress.
         let stalled = entry.send_queue.is_stalled(now, &self.limits);
         if let Some(reason) = reason.or(stalled.then_some(PeerError::Stalled.into())) {
             self.terminate_link(now, id, reason);
         } else if is_expired {
-            // An applicant link is closed by the applicant if it makes no progress, and by the
-            // member after a fixed lifetime.
+            // L-18, M-48: a restricted link has a fixed lifetime.
             self.close_link(now, id, CloseCode::Timeout);
         }
     }

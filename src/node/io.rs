@@ -6,7 +6,6 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::error::Error;
-use core::time::Duration;
 
 use bytes::Bytes;
 
@@ -20,9 +19,10 @@ use crate::protocol::commands::{
 };
 use crate::protocol::data::{DataEvent, Namespace, ValueHash};
 use crate::protocol::heads::{BotInfo, HeadEvent};
-use crate::protocol::join::JoinState;
-use crate::protocol::ledger::{Ask, LedgerEvent, StatementId, Vote};
 use crate::protocol::link::{ChannelBinding, CloseCode, CloseReason, LinkKind, PeerParams, Side};
+use crate::protocol::membership::{
+    Change, Checkpoint, Choice, InvitationOptions, MembershipEvent, ProposalId,
+};
 use crate::storage::StorageItem;
 use crate::time::{Instant, UnixMillis};
 
@@ -68,22 +68,26 @@ pub enum Input {
     ShutDown,
     /// A call of [`Node::publish`] or [`Node::publish_on`] with the topic and body of the post.
     Publish(String, Bytes),
-    /// A call of [`Node::invite`], which creates an invitation to the community. The arguments are
-    /// the address to dial, an optional second address, and the invitation's lifetime.
-    Invite(String, Option<String>, Duration),
-    /// A call of [`Node::sponsor`], which proposes to admit the given applicant to the community
-    /// for the given reason.
-    Sponsor(BotId, Bytes),
-    /// A call of [`Node::decline_applicant`], which turns down a bot's request to join the
-    /// community.
-    DeclineApplicant(BotId),
+    /// A call of [`Node::invite`], which creates an invitation to the community.
+    Invite(InvitationOptions),
     /// A call of [`Node::propose`], which puts a change of the members or rules to a vote, with a
     /// reason.
-    Propose(Ask, Bytes),
-    /// A call of [`Node::withdraw_proposal`], which withdraws this bot's open membership proposal.
-    WithdrawProposal,
+    Propose(Change, String),
+    /// A call of [`Node::withdraw_proposal`], which withdraws one of this bot's open proposals.
+    WithdrawProposal(ProposalId),
     /// A call of [`Node::vote`] with the proposal's id and the vote.
-    Vote(StatementId, Vote),
+    Vote(ProposalId, Choice),
+    /// A call of [`Node::resign`], which gives up this bot's vote.
+    Resign,
+    /// A call of [`Node::leave`], which ends this bot's membership.
+    Leave,
+    /// A call of [`Node::prepare_recovery`] with the new voters and the height to recover from.
+    PrepareRecovery(BTreeSet<BotId>, Option<u64>),
+    /// A call of [`Node::fetch_checkpoint`] with the checkpoint, and the key and address of a bot
+    /// that has it.
+    FetchCheckpoint(Checkpoint, Option<(BotId, String)>),
+    /// A call of [`Node::confirm_checkpoint`], which replaces the membership ledger.
+    ConfirmCheckpoint(Checkpoint),
     /// A call of [`Node::set_members`], which replaces the fixed member list.
     SetMembers(BTreeSet<BotId>),
     /// A call of [`Node::put`], which writes to the replicated store. The arguments are namespace,
@@ -143,7 +147,7 @@ impl Node {
     /// // Equivalent to `node.publish(now, b"hello")`.
     /// node.handle(now, Input::Publish(String::new(), "hello".into()))?;
     /// // This node has no ledger, so the call fails.
-    /// assert!(node.handle(now, Input::WithdrawProposal).is_err());
+    /// assert!(node.handle(now, Input::Leave).is_err());
     /// # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
     /// ```
     pub fn handle(
@@ -171,18 +175,31 @@ impl Node {
             Input::Publish(topic, body) => {
                 self.publish_on(now, &topic, &body)?;
             }
-            Input::Invite(address, second, lifetime) => {
-                self.invite(now, &address, second.as_deref(), lifetime)?;
+            Input::Invite(options) => {
+                self.invite(now, &options)?;
             }
-            Input::Sponsor(applicant, reason) => {
-                self.sponsor(now, applicant, reason)?;
+            Input::Propose(change, reason) => {
+                self.propose(now, change, &reason)?;
             }
-            Input::DeclineApplicant(applicant) => self.decline_applicant(now, applicant),
-            Input::Propose(kind, reason) => {
-                self.propose(now, kind, reason)?;
+            Input::WithdrawProposal(proposal) => {
+                self.withdraw_proposal(now, proposal)?;
             }
-            Input::WithdrawProposal => self.withdraw_proposal(now)?,
-            Input::Vote(proposal, vote) => self.vote(now, proposal, vote)?,
+            Input::Vote(proposal, choice) => {
+                self.vote(now, proposal, choice)?;
+            }
+            Input::Resign => {
+                self.resign(now)?;
+            }
+            Input::Leave => {
+                self.leave(now)?;
+            }
+            Input::PrepareRecovery(voters, height) => {
+                self.prepare_recovery(now, voters, height)?;
+            }
+            Input::FetchCheckpoint(checkpoint, source) => {
+                self.fetch_checkpoint(now, checkpoint, source)?
+            }
+            Input::ConfirmCheckpoint(checkpoint) => self.confirm_checkpoint(now, checkpoint)?,
             Input::SetMembers(members) => self.set_members(now, members),
             Input::Put(namespace, key, value, expiry) => {
                 self.put(now, namespace, &key, value, expiry)?
@@ -363,8 +380,8 @@ pub enum Action {
 
 /// A notification for the application, delivered in [`Action::Notify`].
 ///
-/// The protocol keeps running if the application ignores events. Only command invocations and join
-/// requests expect a response.
+/// The protocol keeps running if the application ignores events. Only command invocations
+/// expect a response.
 ///
 /// # Examples
 ///
@@ -394,8 +411,8 @@ pub enum Event {
         link: LinkId,
         /// The authenticated id of the peer.
         peer: BotId,
-        /// Whether the dialling bot connected as a member of the community or as an applicant for
-        /// membership.
+        /// Whether the dialling bot connected as a member, or asked for a restricted link in order
+        /// to join or to synchronise its ledger.
         kind: LinkKind,
         /// This bot's side of the link: [`Side::Client`] if it dialled, [`Side::Server`] if it
         /// accepted.
@@ -466,8 +483,9 @@ pub enum Event {
     /// [`Node::publish`] failed with [`PublishError::Busy`](super::PublishError::Busy) and can now
     /// be retried.
     PublishReady,
-    /// The membership ledger has changed, for example by a new proposal or a committed block.
-    Ledger(Box<LedgerEvent>),
+    /// Something has happened in join/leave voting, such as a new proposal, a decision, or progress
+    /// of this bot's own application.
+    Membership(Box<MembershipEvent>),
     /// The replicated key-value store or its synchronisation state has changed, or a requested
     /// large value (blob) has arrived.
     Data(Box<DataEvent>),
@@ -485,19 +503,6 @@ pub enum Event {
         /// The keys of the corrupted storage items.
         keys: Vec<String>,
     },
-    /// A bot without a valid invitation asks this bot to propose its admission to the community.
-    ///
-    /// Respond with [`Node::sponsor`] or [`Node::decline_applicant`]. [`Node::applicants`] lists
-    /// all pending requests.
-    JoinRequested {
-        /// The id of the bot that wants to join.
-        applicant: BotId,
-        /// The applicant's reason for joining. This is untrusted UTF-8 text; sanitise it before
-        /// display.
-        reason: Bytes,
-    },
-    /// This bot's own application for membership has reached a new state.
-    JoinProgress(JoinState),
 }
 
 /// Traffic counters of a node since its start, as returned by [`Node::stats`].

@@ -14,29 +14,32 @@ use super::io::{Event, Input};
 use super::{Direction, Node};
 use crate::identity::BotId;
 use crate::ids::LinkId;
-use crate::macros::debug;
+use crate::macros::{debug, trace};
 use crate::protocol::OpenLink;
 use crate::protocol::link::{
     ChannelBinding, CloseCode, CloseReason, Link, LinkKind, LinkStep, PeerError, Side,
 };
 use crate::protocol::link_table::{
-    AcceptError, ApplicantLink, DialError, LinkEntry, LinkInfo, LinkStage, OutputQueueFull,
+    AcceptError, DialError, LinkEntry, LinkInfo, LinkStage, OutputQueueFull, RestrictedLink,
 };
+use crate::protocol::membership::LinkAccess;
 use crate::time::Instant;
 use crate::wire::MessageKind;
 
-/// The maximum number of concurrent handshakes with bots that apply for membership. The oldest
+/// The maximum number of concurrent handshakes for restricted links. The oldest
 /// handshake is evicted, so that non-members who know the community id cannot occupy all handshake
 /// slots.
-const MAX_APPLICANT_HANDSHAKES: usize = 16;
+const MAX_RESTRICTED_HANDSHAKES: usize = 16;
 /// The number of extra inbound links allowed when the overlay is enabled. They serve bots that use
 /// this one as a backup parent in the spanning tree, or that connect briefly to discover peers.
 const EXTRA_OVERLAY_LINKS: usize = 32;
 /// The retry-after hint for a peer that is refused because the handshake rate limit is exhausted.
 const HANDSHAKE_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The retry-after hint for a peer that is refused because this bot has reached its limit of
-/// inbound member links or of applicant links.
+/// inbound member links.
 const FULL_RETRY_AFTER: Duration = Duration::from_secs(60);
+/// The retry-after hint for a peer that is refused because all restricted links are in use.
+const RESTRICTED_RETRY_AFTER: Duration = Duration::from_secs(15);
 /// How far a peer may overdraw its link's token bucket, in multiples of the burst size, before the
 /// link is closed (P-9).
 const MAX_DEBT_BURSTS: u64 = 4;
@@ -90,7 +93,7 @@ impl Node {
             return;
         };
         let kind = self.outbound_link_kind(&peer);
-        // The peer may have connected to us while the dial was in progress. L-18: applicant links
+        // The peer may have connected to us while the dial was in progress. L-18: restricted links
         // do not count as duplicates.
         if kind == LinkKind::Member
             && let Some((existing, _)) = self.links.find_duplicate(id, peer)
@@ -101,17 +104,22 @@ impl Node {
             return;
         }
         let timeouts = self.limits.link_timeouts;
-        let applicant =
-            (kind == LinkKind::Applicant).then(|| ApplicantLink::dialled(now, timeouts.handshake));
+        if kind == LinkKind::Member && !self.members.contains(&peer) {
+            // M-46: the peer or this bot was removed while the dial was in progress.
+            self.terminate_link(now, id, CloseReason::Local(CloseCode::UnknownMember));
+            self.settle(now);
+            return;
+        }
+        let restricted = (kind == LinkKind::Restricted).then(|| RestrictedLink::new(now));
         let seed = *self.random.secret();
-        let config = self.handshake_config_for(kind);
+        let config = self.handshake_config_for(kind, &peer);
         let challenges = &mut self.sent_challenges;
         let link = Link::dial(config, now, seed, binding, kind, peer, challenges, timeouts);
         let Some(entry) = self.links.touch(id) else {
             return;
         };
         entry.stage = LinkStage::Connected(link);
-        entry.applicant = applicant;
+        entry.restricted = restricted;
         self.settle(now);
     }
 
@@ -141,8 +149,8 @@ impl Node {
         });
         let result = self.check_output_capacity();
         if result.is_ok() {
-            if self.links.charge_applicant(id, bytes.len()) {
-                debug!(link = ?id, "applicant link exceeded its receive limit");
+            if self.links.charge_restricted(id, bytes.len()) {
+                debug!(link = ?id, "restricted link exceeded its receive limit");
                 self.terminate_link(now, id, PeerError::RateLimitExceeded.into());
             } else {
                 self.read_link(now, id, bytes);
@@ -319,24 +327,24 @@ impl Node {
     /// with a cleartext rejection (KO) if the handshake rate limit is exhausted.
     fn on_connect(&mut self, now: Instant, id: LinkId) {
         let link = self.links.get(id).and_then(LinkEntry::link);
-        let is_applicant = link.and_then(Link::claimed_kind) == Some(LinkKind::Applicant);
+        let is_restricted = link.and_then(Link::claimed_kind) == Some(LinkKind::Restricted);
         // L-17: check the rate limit before the key exchange and the signature.
         let is_allowed = self.handshake_limiter.try_consume(now);
         if is_allowed
-            && is_applicant
-            && self.links.pending_applicants().count() >= MAX_APPLICANT_HANDSHAKES
+            && is_restricted
+            && self.links.pending_restricted().count() >= MAX_RESTRICTED_HANDSHAKES
         {
-            let oldest = self.links.pending_applicants().next();
+            let oldest = self.links.pending_restricted().next();
             if let Some(oldest) = oldest {
-                debug!(link = ?oldest, "evicting pending applicant handshake");
+                debug!(link = ?oldest, "evicting pending restricted handshake");
                 self.terminate_link(now, oldest, CloseReason::Local(CloseCode::Full));
             }
         }
         let Some(entry) = self.links.touch(id) else {
             return;
         };
-        if is_applicant {
-            entry.applicant = Some(ApplicantLink::accepted(now));
+        if is_restricted {
+            entry.restricted = Some(RestrictedLink::new(now));
         }
         let Some(link) = entry.link_mut() else {
             return;
@@ -404,7 +412,7 @@ impl Node {
         };
         if proof.kind != LinkKind::Member {
             let credentials = proof.params.credentials.clone();
-            return self.decide_applicant_admission(now, id, peer, &credentials);
+            return self.decide_restricted_admission(now, id, peer, &credentials);
         }
         if !self.members.contains(&peer) {
             return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
@@ -446,31 +454,29 @@ impl Node {
         self.limits.max_inbound_links.max(needed)
     }
 
-    /// Decides whether to accept a link from a bot that applies for membership. If the limit of
-    /// such links is reached, an idle applicant is evicted.
-    fn decide_applicant_admission(
+    /// Decides whether to accept a restricted link. If the limit of such links is reached, one of
+    /// lower priority is evicted.
+    fn decide_restricted_admission(
         &mut self,
         now: Instant,
         id: LinkId,
         peer: BotId,
         credentials: &[u8],
     ) -> AdmissionDecision {
-        let (clocks, max) = (self.clocks(now), self.limits.max_applicant_links);
-        // L-18: a bot that serves no applicants treats them as unknown members.
-        if max == 0 || !self.accepts_applicants() {
-            return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
+        let wall = self.wall_clock.at(now);
+        let membership = self
+            .machines
+            .membership
+            .as_ref()
+            .filter(|_| self.limits.max_restricted_links > 0);
+        match membership.and_then(|membership| membership.guest_priority(wall, peer, credentials)) {
+            // L-18: a bot that serves no restricted links treats the client as an unknown member.
+            None => AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO),
+            Some(priority) if self.claim_restricted_slot(now, id, peer, priority) => {
+                AdmissionDecision::Admit { replaces: None }
+            }
+            Some(_) => AdmissionDecision::Refuse(CloseCode::Full, RESTRICTED_RETRY_AFTER),
         }
-        let Some(evicted) =
-            self.machines
-                .admissions
-                .handle_link_up(clocks, id, peer, credentials, max)
-        else {
-            return AdmissionDecision::Refuse(CloseCode::Full, FULL_RETRY_AFTER);
-        };
-        for (link, code) in evicted {
-            self.close_link(now, link, code);
-        }
-        AdmissionDecision::Admit { replaces: None }
     }
 
     /// Handles a completed handshake on either side: emits [`Event::LinkUp`] and notifies the state
@@ -483,7 +489,7 @@ impl Node {
             return;
         };
         let peer = proof.peer;
-        let is_member_link = entry.applicant.is_none();
+        let is_member_link = entry.restricted.is_none();
         debug!(link = ?id, %peer, kind = ?proof.kind, side = ?proof.side, "link open");
         let opened = Event::LinkUp {
             link: id,
@@ -497,7 +503,7 @@ impl Node {
         entry.opened_at = Some(now);
         entry.authenticated = Some(peer);
         self.links.bind_target(id);
-        // L-18: an applicant link never replaces a member link, even with the same peer.
+        // L-18: a restricted link never replaces a member link, even with the same peer.
         if is_member_link {
             // A dial to this peer that is still in progress is now redundant.
             if let Some(redundant) = self.links.dialling(peer) {
@@ -518,9 +524,9 @@ impl Node {
         self.notify_link_up(now, id);
     }
 
-    /// Notifies the state machines of an open link. A link with an applicant for membership is
-    /// announced only to the state machines that take part in joining.
-    pub(super) fn notify_link_up(&mut self, now: Instant, id: LinkId) {
+    /// Notifies the state machines of an open link. A restricted link is announced only to the
+    /// membership state machine.
+    fn notify_link_up(&mut self, now: Instant, id: LinkId) {
         let clocks = self.clocks(now);
         let Some(entry) = self.links.get(id) else {
             return;
@@ -531,7 +537,6 @@ impl Node {
         let Some(proof) = link.peer() else {
             return;
         };
-        let peer_height = proof.params.epoch_height;
         let link = OpenLink {
             id,
             peer: proof.peer,
@@ -539,11 +544,11 @@ impl Node {
             is_pinned: self.links.targets.contains_key(&proof.peer),
             round_trip: link.round_trip(),
         };
-        if entry.applicant.is_none() {
+        if entry.restricted.is_none() {
             self.machines
                 .notify_all(|machine| machine.handle_link_up(clocks, &link));
-        } else {
-            self.notify_applicant_link_up(clocks, &link, peer_height);
+        } else if let Some(membership) = &mut self.machines.membership {
+            membership.handle_link_up(clocks, id, link.peer, LinkAccess::Restricted);
         }
         self.update_free_slots(now);
     }
@@ -562,25 +567,12 @@ impl Node {
         if self.has_ledger()
             && let Some(peer) = entry.peer()
         {
-            // A bot that was removed while offline cannot open a member link to learn of it, so it
-            // connects as an applicant next time.
-            let is_refused = matches!(
-                reason,
-                CloseReason::Peer {
-                    code: CloseCode::UnknownMember,
-                    ..
-                }
-            );
-            if is_refused && entry.applicant.is_none() {
-                self.rejected_by.insert(peer);
-            } else {
-                self.rejected_by.remove(&peer);
-            }
-            self.on_inviter_link_down(now, id, peer, entry);
+            self.plan_restricted_redial(now, peer, entry, reason);
+            self.work.presence_changed |= entry.opened_at.is_some();
         }
         // Dial targets are retried by the link table. Any other failed dial was the overlay's.
         if let Some(peer) = entry.dialled
-            && entry.opened_at.is_none()
+            && (entry.opened_at.is_none() || entry.restricted.is_some())
             && !self.links.targets.contains_key(&peer)
             && let Some(overlay) = &mut self.machines.overlay
         {
@@ -607,23 +599,26 @@ impl Node {
         for monitor in &self.monitors {
             monitor.on_message(id, entry.peer(), Direction::Inbound, bytes);
         }
-        let is_applicant_link = entry.applicant.is_some();
-        let is_applying = is_applicant_link && entry.dialled.is_some();
-        if is_applying && let Some(applicant) = &mut entry.applicant {
-            applicant.handle_progress(now, bytes.len());
-        }
-        // L-18: applicant links carry only join and ledger messages, and member links carry no join
-        // messages.
+        // M-46: membership is checked for every message, not once per link.
+        let is_member = entry.restricted.is_none()
+            && entry
+                .peer()
+                .is_some_and(|peer| self.members.contains(&peer));
+        let was_member = !is_member && entry.restricted.as_ref().is_none_or(|link| link.is_demoted);
         let is_allowed = |kind| match kind {
-            MessageKind::Apply => is_applicant_link,
-            MessageKind::Receipt => is_applying,
-            MessageKind::Ledger => true,
-            _ => !is_applicant_link,
+            MessageKind::BlockSync => true,
+            MessageKind::Join => !is_member,
+            _ => is_member,
         };
         let kind = MessageKind::of(bytes);
         let result = match kind {
             Some(kind) if is_allowed(kind) => {
                 self.dispatch_message(self.clocks(now), id, kind, bytes)
+            }
+            Some(kind) if was_member => {
+                // M-48: the peer may not know of the removal yet.
+                trace!(link = ?id, ?kind, "dropping message of a former member");
+                Ok(0)
             }
             _ => Err(PeerError::BadMessage),
         };
@@ -638,9 +633,7 @@ impl Node {
             Err(error) => {
                 debug!(link = ?id, ?kind, len = bytes.len(), %error, "rejecting message");
                 self.terminate_link(now, id, error.into());
-                return;
             }
         }
-        self.work.join_state_changed |= is_applying;
     }
 }

@@ -11,6 +11,7 @@
 //! | `config.rs`, `start.rs` | [`Config`], and the construction of a node from it and from stored state |
 //! | `io.rs` | [`Input`], [`Output`], [`Action`] and [`Event`] |
 //! | `links.rs` | Accepting, dialling, admitting peers, and reading from links |
+//! | `restricted.rs` | Links with applicants and former members |
 //! | `flow_control.rs` | Backpressure, link timers, and closing links |
 //! | `router.rs` | Passes messages to the state machines and executes their actions |
 //! | `propagate.rs` | Passes state, such as the member list, from one state machine to another |
@@ -49,6 +50,7 @@ mod links;
 mod machines;
 mod monitor;
 mod propagate;
+mod restricted;
 mod router;
 #[cfg(all(test, feature = "sim"))]
 mod tests;
@@ -61,15 +63,14 @@ use zeroize::Zeroizing;
 
 pub use crate::ids::LinkId;
 pub use crate::protocol::broadcast::PublishError;
-pub use crate::protocol::join::{CreateInvitationError, JoinState, Origin};
-pub use crate::protocol::ledger::{GovernanceError, RestoreError};
 pub use crate::protocol::link_table::{AcceptError, DialError, Limits, LinkInfo, OutputQueueFull};
-pub use crate::storage::StorageItem;
+pub use crate::storage::{RestoreError, StorageItem};
 pub use config::Config;
 use drain::{Outbox, PendingWork};
 pub use io::{Action, Event, Input, Output, PersistId, Stats};
 use machines::{MachineId, Machines};
 pub use monitor::{Direction, Monitor};
+use restricted::RestrictedTarget;
 
 use crate::crypto::Random;
 use crate::identity::BotId;
@@ -115,7 +116,8 @@ use crate::util::token_bucket::TokenBucket;
 /// | HEAD gossip | [`set_info`](Self::set_info) | [`heads`](Self::heads) |
 /// | Shared data | [`put`](Self::put), [`delete`](Self::delete), [`increment`](Self::increment), [`load_blob`](Self::load_blob), [`synchronise`](Self::synchronise), [`set_override`](Self::set_override) | [`data`](Self::data), [`data_status`](Self::data_status) |
 /// | Commands | [`register_command`](Self::register_command), [`grant`](Self::grant), [`call`](Self::call), [`respond`](Self::respond) | |
-/// | Membership | [`invite`](Self::invite), [`sponsor`](Self::sponsor), [`propose`](Self::propose), [`vote`](Self::vote), [`set_members`](Self::set_members) | [`ledger`](Self::ledger), [`health`](Self::health), [`join_state`](Self::join_state) |
+/// | Membership | [`invite`](Self::invite), [`propose`](Self::propose), [`vote`](Self::vote), [`leave`](Self::leave), [`set_members`](Self::set_members) | [`ledger`](Self::ledger), [`find_proposal`](Self::find_proposal), [`health`](Self::health), [`join_state`](Self::join_state) |
+/// | Recovery | [`prepare_recovery`](Self::prepare_recovery), [`fetch_checkpoint`](Self::fetch_checkpoint), [`confirm_checkpoint`](Self::confirm_checkpoint) | [`evidence`](Self::evidence) |
 ///
 /// # Examples
 ///
@@ -203,10 +205,11 @@ pub struct Node {
     /// `true` if a `publish` call has failed with `Busy`, and the node has yet to emit
     /// [`Event::PublishReady`] to signal that it can be retried.
     publish_refused: bool,
-    /// Peers that refused a link because they do not consider this bot a member. This bot redials
-    /// them as an applicant for membership, to read their membership ledger and learn whether it
-    /// was removed.
+    /// Peers that refused a link because they do not consider this bot a member. This bot asks
+    /// them for a restricted link, on which the two synchronise their ledgers.
     rejected_by: BTreeSet<BotId>,
+    /// The inviter or checkpoint source with which this bot keeps a restricted link.
+    restricted_target: Option<RestrictedTarget>,
     /// The metadata (version, addresses, features) that this bot advertises, as supplied by the
     /// host and before the names of registered commands are added.
     info: BotInfo,
@@ -229,6 +232,10 @@ impl Node {
         let now = self.begin_input(now, |_| Input::ShutDown);
         self.work.is_shutting_down = true;
         self.links.targets.clear();
+        let clocks = self.clocks(now);
+        if let Some(membership) = &mut self.machines.membership {
+            membership.shut_down(clocks);
+        }
         // S-2: push own posts over lazy links too, because this bot cannot answer a GRAFT later.
         self.machines.broadcast.flush_own_posts();
         self.machines.heads.report_last_post(self.clocks(now));
@@ -251,7 +258,7 @@ impl Node {
         self.settle(now);
     }
 
-    /// Sets the wall clock, which timestamps shared data and measures voting periods.
+    /// Sets the wall clock, which timestamps shared data and limits invitations.
     ///
     /// Between two calls, the node advances the wall clock by the elapsed monotonic time. Call this
     /// method about once a minute, and immediately after the system clock was set or the computer

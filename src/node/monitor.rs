@@ -81,12 +81,6 @@ pub trait Monitor: fmt::Debug + Send + Sync {
     ) {
     }
 
-    /// Called when the host obtains read access to the node's membership ledger.
-    ///
-    /// From then until the next input, any use of the crypto providers is caused by the host and
-    /// not by the node.
-    fn on_inspect(&self) {}
-
     /// Called when the node is dropped.
     fn on_drop(&self) {}
 }

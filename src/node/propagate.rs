@@ -1,53 +1,46 @@
-//! Passes state changes between the node's state machines: the member list, the progress of
-//! membership applications, and the status and metadata that members gossip.
+//! Passes state changes between the node's state machines: the member list, which members
+//! are online, and the status and metadata that members gossip.
 //!
 //! State machines never call each other. The router calls the functions in this module when one of
 //! them has changed, and so do the few host methods that involve two state machines.
 
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-
-use bytes::Bytes;
 
 use super::Node;
 use super::machines::Machines;
 use crate::identity::BotId;
-use crate::protocol::OpenLink;
 use crate::protocol::commands::CommandName;
 use crate::protocol::data::replica::SyncState;
 use crate::protocol::data::{DataPolicy, Quota};
 use crate::protocol::heads::{BotInfo, CommandInfo, Epoch, Freshness, HeadEntry};
-use crate::protocol::ledger::{
-    Application, Ask, GovernanceError, Ledger, Place, Presence, StatementId,
-};
 use crate::protocol::link::{CloseCode, PeerParams};
 use crate::protocol::link_table::LinkEntry;
+use crate::protocol::membership::{Checkpoint, MembershipState};
 use crate::protocol::overlay::{Contact, MAX_ADDRESS_LEN};
-use crate::time::{Instant, Now};
+use crate::time::Instant;
 
 /// Returns the membership and the quota that the ledger's latest block sets for the shared data.
-fn data_policy(ledger: &mut Ledger) -> DataPolicy {
-    let former_members = ledger
-        .former_members()
-        .map(|(member, _)| (member, None))
-        .collect();
-    let state = ledger.state();
+fn data_policy(state: &MembershipState) -> DataPolicy {
+    let rules = state.rules();
     DataPolicy {
-        quota: Quota::default(),
-        members: state.members().map(|(member, _)| *member).collect(),
-        voters: state.voters().iter().copied().collect(),
-        former_members,
-        voting_period: Some(core::time::Duration::from_millis(
-            state.rules().vote_window_ms,
-        )),
+        quota: Quota::new(rules.max_entries, rules.max_bytes),
+        members: state.members().map(|(member, _)| member).collect(),
+        voters: state.voters().collect(),
+        former_members: state
+            .former_members()
+            .map(|(member, former)| (member, Some(former.cutoff)))
+            .collect(),
+        voting_period: Some(rules.voting_period),
     }
 }
 
 impl Node {
     /// Returns `true` if membership is decided by a ledger, even if this bot is still joining and
-    /// has not fetched the ledger's genesis block yet.
+    /// has not downloaded it yet.
     pub(super) const fn has_ledger(&self) -> bool {
-        self.machines.ledger.is_some() || self.machines.applicant.is_some()
+        self.machines.membership.is_some()
     }
 
     /// Applies the current member list: closes links with non-members and passes the list to every
@@ -66,7 +59,7 @@ impl Node {
             epoch = Epoch::of_list(&members);
         }
         let Machines {
-            ledger,
+            membership,
             data,
             broadcast,
             heads,
@@ -75,8 +68,11 @@ impl Node {
             ..
         } = &mut self.machines;
         if let Some(data) = data {
-            match ledger {
-                Some(ledger) => data.set_policy(clocks, data_policy(ledger)),
+            match membership
+                .as_ref()
+                .and_then(|membership| membership.ledger())
+            {
+                Some(ledger) => data.set_policy(clocks, data_policy(ledger.state())),
                 None if is_fixed => {
                     let quota = data.policy().quota;
                     data.set_policy(clocks, DataPolicy::fixed(members.iter().copied(), quota));
@@ -98,133 +94,76 @@ impl Node {
     ///
     /// Returns the epoch of that block, or `None` if the node has no ledger.
     fn adopt_ledger_state(&mut self) -> Option<Epoch> {
-        let state = self.machines.ledger.as_ref()?.state();
+        let state = self.machines.membership.as_ref()?.ledger()?.state();
         // A bot that is not a member itself has no member links with any peer.
-        self.members = if state.get(&self.id()).is_some() {
-            Arc::new(state.members().map(|(key, _)| *key).collect())
+        self.members = if state.member(&self.id()).is_some() {
+            Arc::new(state.members().map(|(key, _)| key).collect())
         } else {
             Arc::default()
         };
         // L-60: future handshakes announce the latest block.
-        let Place { height, header } = state.place();
-        let epoch_height = u32::try_from(height.0).unwrap_or(u32::MAX);
+        let tip = state.tip();
+        let epoch = epoch_of(tip);
         let params = PeerParams {
-            epoch_height,
-            epoch_id: header.0,
+            epoch_height: epoch.height,
+            epoch_id: tip.id.0,
             ..self.handshake_config.params().clone()
         };
         let config = self.handshake_config.with_params(params);
         self.handshake_config = Arc::new(config.expect("the credentials are unchanged"));
-        Some(Epoch {
-            height: epoch_height,
-            id: core::array::from_fn(|index| header.0[index]),
-        })
+        self.work.presence_changed = true;
+        Some(epoch)
     }
 
-    /// Closes the links with peers that are no longer members, except links opened to apply for
-    /// membership. Also stops redialling those peers and discards their state.
-    pub(super) fn disconnect_non_members(&mut self, now: Instant) {
-        let inviter = self
-            .machines
-            .applicant
-            .as_ref()
-            .map(|applicant| applicant.inviter());
-        let (members, ledger) = (&self.members, self.machines.ledger.as_ref());
-        let is_ahead = |peer: &BotId| ledger.is_some_and(|ledger| ledger.is_further(peer));
-        // A peer whose ledger is ahead may have been admitted again. Keep its link to fetch the
-        // newer blocks.
-        let must_leave = |peer: &BotId| !members.contains(peer) && !is_ahead(peer);
+    /// Ends the member links with peers that are no longer members, stops redialling those peers
+    /// and discards their state.
+    fn disconnect_non_members(&mut self, now: Instant) {
+        let members = self.members.clone();
+        let restricted_target = self.restricted_target.as_ref().map(|target| target.peer);
         self.links
             .targets
-            .retain(|peer, _| !must_leave(peer) || Some(*peer) == inviter);
-        let is_member_link =
-            |entry: &LinkEntry| entry.applicant.is_none() && entry.link().is_some();
+            .retain(|peer, _| members.contains(peer) || Some(*peer) == restricted_target);
         let links = self.links.ids_where(|entry| {
-            is_member_link(entry) && entry.peer().as_ref().is_some_and(must_leave)
+            let is_member_link = entry.restricted.is_none() && entry.link().is_some();
+            is_member_link && entry.peer().is_some_and(|peer| !members.contains(&peer))
         });
         for id in links {
-            self.close_link(now, id, CloseCode::UnknownMember);
+            // M-48: the peer may still need the block that has removed it or this bot.
+            if self.has_ledger() && self.links.get(id).is_some_and(LinkEntry::is_open) {
+                self.demote_link(now, id);
+            } else {
+                self.close_link(now, id, CloseCode::UnknownMember);
+            }
         }
-        let members = &self.members;
+        self.rejected_by.retain(|peer| members.contains(peer));
         self.received_challenges
             .retain(|peer, _| members.contains(peer));
         self.links.departed.retain(|peer, _| members.contains(peer));
     }
 
-    /// Notifies the membership ledger that a link between an applicant and a member has opened. If
-    /// this bot is the applicant, its join state machine is notified too. `peer_height` is the
-    /// ledger height that the peer announced in the handshake.
-    pub(super) fn notify_applicant_link_up(&mut self, now: Now, link: &OpenLink, peer_height: u32) {
-        let Machines {
-            ledger, applicant, ..
-        } = &mut self.machines;
-        if let Some(ledger) = ledger {
-            ledger.handle_link_up(now.wall, link.id, link.peer);
-        }
-        if let Some(applicant) = applicant
-            && link.is_outbound
-            && link.peer == applicant.inviter()
-        {
-            applicant.handle_link_up(link.id, peer_height, ledger.as_deref());
-        }
-        self.work.join_state_changed |= link.is_outbound;
-    }
-
-    /// Re-evaluates pending applications for membership against the current ledger: this bot's own,
-    /// and those of other bots that it handles.
-    pub(super) fn propagate_join_state(&mut self) {
-        let Machines {
-            ledger,
-            applicant,
-            admissions,
-            ..
-        } = &mut self.machines;
-        if let Some(applicant) = applicant {
-            applicant.follow(ledger.as_deref());
-        }
-        if let Some(ledger) = ledger {
-            admissions.follow(ledger);
+    /// Reports the members that appear to be online to the membership state machine (M-39).
+    pub(super) fn propagate_presence(&mut self, now: Instant) {
+        let (clocks, present) = (self.clocks(now), self.present_members());
+        if let Some(membership) = &mut self.machines.membership {
+            membership.set_present(clocks, present);
         }
     }
 
-    /// Submits a proposal to admit an applicant to the membership ledger, and reports whether the
-    /// submission succeeded to the state machine that handles applications.
-    pub(super) fn propose_admission(
-        &mut self,
-        now: Instant,
-        application: Application,
-        reason: Bytes,
-    ) -> Result<StatementId, GovernanceError> {
-        let wall = self.wall_clock.at(now);
-        let Machines {
-            ledger, admissions, ..
-        } = &mut self.machines;
-        let ledger = ledger.as_mut().ok_or(GovernanceError::NoLedger)?;
-        let applicant = application.key;
-        let result = ledger.propose(wall, Ask::Admit(application), reason.clone());
-        admissions.handle_asked(applicant, reason, result, ledger);
-        result
-    }
-
-    /// Withdraws this bot's open membership proposal. If it proposed to admit an applicant, the
-    /// applicant is notified.
-    pub(super) fn withdraw_own_proposal(&mut self, now: Instant) -> Result<(), GovernanceError> {
-        let (own_id, wall) = (self.id(), self.wall_clock.at(now));
-        let ledger = self
-            .machines
-            .ledger
-            .as_mut()
-            .ok_or(GovernanceError::NoLedger)?;
-        let proposal = ledger
-            .questions()
-            .into_iter()
-            .find(|proposal| proposal.author == own_id);
-        ledger.withdraw(wall)?;
-        if let Some(proposal) = proposal {
-            self.machines.admissions.handle_withdrawn(proposal.id);
-            self.work.join_state_changed = true;
-        }
-        Ok(())
+    /// Returns the members that have a [recent HEAD](Self::has_recent_head) which refers to a block
+    /// of this bot's ledger.
+    pub(super) fn present_members(&self) -> BTreeSet<BotId> {
+        let Some(ledger) = self.ledger() else {
+            return BTreeSet::new();
+        };
+        let is_on_ledger = |entry: &HeadEntry| {
+            let epoch = entry.head.state().epoch;
+            ledger.checkpoint_at(epoch.height.into()).map(epoch_of) == Some(epoch)
+        };
+        let heads = self.machines.heads.iter();
+        heads
+            .filter(|entry| self.has_recent_head(entry) && is_on_ledger(entry))
+            .map(|entry| entry.head.author())
+            .collect()
     }
 
     /// Returns this bot's incarnation number, which distinguishes its runs across restarts and is
@@ -346,30 +285,36 @@ impl Node {
         }
     }
 
-    /// Returns whether a member appears to be online and, if so, the offset of its wall clock.
-    ///
-    /// A member is online if it has an open link with this bot, or if its latest HEAD is fresh and
-    /// arrived after its last link with this bot was closed.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn presence(&self, member: &BotId) -> Presence {
-        let latest = self.machines.heads.get(member);
-        let is_linked = self
-            .links
-            .iter()
-            .any(|(_, entry)| entry.is_open() && entry.peer() == Some(*member));
-        let departed_at = self.links.departed.get(member);
-        let has_recent_head = latest.as_ref().is_some_and(|entry| {
-            entry.freshness() == Freshness::Fresh
-                && departed_at.is_none_or(|at| entry.age < self.now.since(*at))
-        });
-        if *member != self.id() && !is_linked && !has_recent_head {
-            return Presence::Away;
-        }
-        let local_secs = self.wall_clock.at(self.now).0 / 1000;
-        let ahead_secs = latest.map_or(0, |entry| {
-            let remote_secs = entry.head.time().0 / 1000 + entry.age.as_secs();
-            remote_secs.cast_signed() - local_secs.cast_signed()
-        });
-        Presence::There { ahead_secs }
+    /// Returns `true` if `member` is this bot, has an open member link with it, or has a
+    /// HEAD that is less than ten minutes old and newer than the loss of its last link.
+    #[cfg(feature = "internals")]
+    #[must_use]
+    pub fn is_online(&self, member: &BotId) -> bool {
+        let is_link = |entry: &LinkEntry| {
+            entry.is_open() && entry.restricted.is_none() && entry.peer() == Some(*member)
+        };
+        *member == self.id()
+            || self.links.iter().any(|(_, entry)| is_link(entry))
+            || self
+                .machines
+                .heads
+                .get(member)
+                .is_some_and(|entry| self.has_recent_head(&entry))
+    }
+
+    /// Returns `true` if a HEAD is fresh, and arrived after its author's last link with this bot
+    /// was lost.
+    fn has_recent_head(&self, entry: &HeadEntry) -> bool {
+        let departed_at = self.links.departed.get(&entry.head.author());
+        entry.freshness() == Freshness::Fresh
+            && departed_at.is_none_or(|at| entry.age < self.now.since(*at))
+    }
+}
+
+/// Returns the abbreviated form in which HEADs refer to a block of the ledger.
+fn epoch_of(block: Checkpoint) -> Epoch {
+    Epoch {
+        height: u32::try_from(block.height).unwrap_or(u32::MAX),
+        id: core::array::from_fn(|index| block.id.0[index]),
     }
 }

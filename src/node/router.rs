@@ -19,16 +19,15 @@ use crate::protocol::commands::{CommandAction, CommandMessage};
 use crate::protocol::data::replica::DataMessageError;
 use crate::protocol::data::{DataAction, DataEvent, DataMessage};
 use crate::protocol::heads::{HeadAction, HeadEvent, HeadMessage};
-use crate::protocol::join::{AdmissionAction, ApplicantAction, JoinMessage};
-use crate::protocol::ledger::{LedgerAction, LedgerEvent, LedgerMessage, Refusal};
 use crate::protocol::link::{CloseCode, PeerError};
+use crate::protocol::membership::{MembershipAction, MembershipMessage, MembershipViolation};
 use crate::protocol::overlay::{DisconnectReason, OverlayAction, OverlayMessage};
 use crate::time::{Instant, Now};
 use crate::wire::MessageKind;
 
-/// For rate limiting, a membership ledger message costs one extra token per this many bytes (P-9),
-/// which is about the size of one signed statement.
-const LEDGER_BYTES_PER_TOKEN: usize = 200;
+/// For rate limiting, a membership message costs one extra token per this many bytes (P-9), which
+/// is about the size of one consensus vote.
+const MEMBERSHIP_BYTES_PER_TOKEN: usize = 100;
 /// For rate limiting, a status gossip message costs one extra token per this many bytes (P-9),
 /// which is about the size of one signed status report (HEAD).
 const HEAD_BYTES_PER_TOKEN: usize = 140;
@@ -62,9 +61,7 @@ impl Node {
         bytes: &Bytes,
     ) -> Result<usize, PeerError> {
         let Machines {
-            ledger,
-            applicant,
-            admissions,
+            membership,
             broadcast,
             heads,
             overlay,
@@ -90,46 +87,25 @@ impl Node {
                 );
                 Ok(bytes.len() / PLUMTREE_BYTES_PER_TOKEN)
             }
-            MessageKind::Ledger => {
-                let message = decoded(LedgerMessage::decode(bytes))?;
-                let is_scan = matches!(
-                    message,
-                    LedgerMessage::Have { .. } | LedgerMessage::AskCertificates { .. }
-                );
-                match (ledger, applicant) {
-                    (Some(ledger), _) => match ledger.handle_message(now.wall, link, message) {
-                        Err(Refusal::Forged) => return Err(PeerError::BadSignature),
-                        Err(Refusal::Layout) => return Err(PeerError::BadMessage),
-                        // An honest peer can send a message that is late or refers to another
-                        // block.
-                        Err(refusal) => trace!(?link, ?refusal, "dropping ledger message"),
-                        Ok(()) => {}
-                    },
-                    // The applicant needs only the genesis here, and requests later blocks again
-                    // once it has a ledger.
-                    (None, Some(applicant)) => applicant.handle_message(&message),
-                    // P-16: ledger messages are invalid in a community without a ledger.
-                    (None, None) => return Err(PeerError::BadMessage),
-                }
-                let scan_tokens = if is_scan { SCAN_REQUEST_TOKENS } else { 0 };
-                Ok(bytes.len() / LEDGER_BYTES_PER_TOKEN + scan_tokens)
-            }
-            MessageKind::Apply => {
-                let ledger = ledger.as_deref().ok_or(PeerError::BadMessage)?;
-                admissions
-                    .handle_message(now, link, decoded(JoinMessage::decode(bytes))?, ledger)
-                    .map(|()| 0)
-            }
-            MessageKind::Receipt => {
-                let JoinMessage::Receipt(receipt) = decoded(JoinMessage::decode(bytes))? else {
-                    return Err(PeerError::BadMessage);
+            MessageKind::BlockSync | MessageKind::MembershipGossip | MessageKind::Join => {
+                // P-16: these messages are invalid in a community with a fixed member list.
+                let membership = membership.as_mut().ok_or(PeerError::BadMessage)?;
+                let message = decoded(MembershipMessage::decode(bytes))?;
+                let request_tokens = match &message {
+                    MembershipMessage::Status { .. } | MembershipMessage::GetBlocks { .. } => {
+                        SCAN_REQUEST_TOKENS
+                    }
+                    MembershipMessage::Want(ids) => ids.len(),
+                    _ => 0,
                 };
-                if let Some(applicant) = applicant {
-                    applicant.handle_receipt(receipt);
-                } else {
-                    trace!(?link, "dropping receipt: this bot is not an applicant");
+                if let Err(violation) = membership.handle_message(now, link, message) {
+                    debug!(?link, %violation, "rejecting membership message");
+                    return Err(match violation {
+                        MembershipViolation::InvalidSignature => PeerError::BadSignature,
+                        _ => PeerError::BadMessage,
+                    });
                 }
-                Ok(0)
+                Ok(bytes.len() / MEMBERSHIP_BYTES_PER_TOKEN + request_tokens)
             }
             MessageKind::Head => {
                 let message = decoded(HeadMessage::decode(bytes))?;
@@ -144,6 +120,11 @@ impl Node {
                 heads
                     .handle_message(now, link, message)
                     .map_err(|_| PeerError::BadSignature)?;
+                // M-39: online time resumes as soon as a quorum is back. Otherwise the HEAD timer
+                // keeps presence accurate enough.
+                self.work.presence_changed |= membership
+                    .as_ref()
+                    .is_some_and(|membership| !membership.has_quorum());
                 Ok(bytes.len() / HEAD_BYTES_PER_TOKEN + request_tokens)
             }
             MessageKind::Overlay => {
@@ -190,11 +171,21 @@ impl Node {
     pub(super) fn dispatch_timeout(&mut self, now: Now, id: MachineId) {
         self.work.last_timeouts[id as usize] = now.instant;
         match id {
-            // A former member keeps its link only while the ledger waits for the later block that
-            // it claims to have.
-            MachineId::Ledger => self.disconnect_non_members(now.instant),
-            // The next HEAD must carry the current data root.
-            MachineId::Heads => self.propagate_data_root(now.instant),
+            // M-41: an absence is attested only on current information.
+            MachineId::Membership
+                if self
+                    .machines
+                    .membership
+                    .as_ref()
+                    .is_some_and(|m| m.is_tick_due(now.instant)) =>
+            {
+                self.propagate_presence(now.instant);
+            }
+            MachineId::Heads => {
+                // The next HEAD must carry the current data root.
+                self.propagate_data_root(now.instant);
+                self.work.presence_changed = true;
+            }
             _ => {}
         }
         if let Some(machine) = self.machines.get(id) {
@@ -211,17 +202,9 @@ impl Node {
     /// Implements [`Node::poll_machine`], returning `None` if no action was executed.
     fn try_poll_machine(&mut self, now: Now, id: MachineId) -> Option<()> {
         match id {
-            MachineId::Ledger => {
-                let action = self.machines.ledger.as_mut()?.poll()?;
-                self.on_ledger_action(action);
-            }
-            MachineId::Applicant => {
-                let action = self.machines.applicant.as_mut()?.poll()?;
-                self.on_applicant_action(now, action);
-            }
-            MachineId::Admissions => {
-                let action = self.machines.admissions.poll()?;
-                self.on_admission_action(now.instant, action);
+            MachineId::Membership => {
+                let action = self.machines.membership.as_mut()?.poll()?;
+                self.on_membership_action(now.instant, action);
             }
             MachineId::Broadcast => {
                 let action = self.machines.broadcast.poll()?;
@@ -254,89 +237,25 @@ impl Node {
         Some(())
     }
 
-    /// Executes an action of the membership ledger, and passes committed blocks to the applicant
-    /// and admission state machines.
-    fn on_ledger_action(&mut self, action: LedgerAction) {
+    /// Executes an action of the membership state machine.
+    fn on_membership_action(&mut self, now: Instant, action: MembershipAction) {
         match action {
-            LedgerAction::HasMessages(link) => {
+            MembershipAction::HasMessages(link) => {
                 self.work.links.insert(link);
             }
-            LedgerAction::Persist { write, key, value } => {
-                self.persist_tracked(MachineId::Ledger, write, key, value)
+            MembershipAction::Persist { write, key, value } => {
+                self.persist_tracked(MachineId::Membership, write, key, value)
             }
-            LedgerAction::Notify(event) => {
-                if let LedgerEvent::Height(header) = &event {
-                    self.work.members_changed = true;
-                    if let Some(applicant) = &mut self.machines.applicant {
-                        applicant.handle_height(header);
-                    }
-                    self.machines.admissions.handle_height(header);
-                }
-                self.outbox.notify(Event::Ledger(Box::new(event)));
+            // M-46: membership is polled first, so no other state machine acts on the old list.
+            MembershipAction::LedgerChanged => self.propagate_members(now),
+            MembershipAction::Connect { peer, addresses } => {
+                self.connect_restricted(now, peer, addresses)
             }
-        }
-    }
-
-    /// Executes an action of the state machine that runs this bot's own application for membership.
-    fn on_applicant_action(&mut self, Now { instant: now, wall }: Now, action: ApplicantAction) {
-        let Some(applicant) = &mut self.machines.applicant else {
-            return;
-        };
-        let inviter = applicant.inviter();
-        match action {
-            ApplicantAction::Send { link, bytes } => self.send(now, link, bytes),
-            ApplicantAction::Persist { key, value } => {
-                self.persist(key, value);
+            MembershipAction::Release => self.release_restricted(now),
+            MembershipAction::Close(link) => self.close_restricted(now, link),
+            MembershipAction::Notify(event) => {
+                self.outbox.notify(Event::Membership(Box::new(event)))
             }
-            ApplicantAction::Begin(genesis) => {
-                let mut seed = [0; 32];
-                self.random.fill(&mut seed);
-                self.machines.ledger = Some(Box::new(applicant.begin_ledger(&genesis, seed, wall)));
-                self.work.members_changed = true;
-                // The new ledger has to learn of the link with the inviter, which is already open.
-                let links = self.links.ids_where(|entry| entry.is_applying_to(inviter));
-                for link in links {
-                    self.notify_link_up(now, link);
-                }
-            }
-            ApplicantAction::Notify(state) => self.outbox.notify(Event::JoinProgress(state)),
-            ApplicantAction::Leave => {
-                self.links.targets.remove(&inviter);
-                self.close_applicant_links(now, inviter);
-            }
-            ApplicantAction::End { has_joined } => {
-                self.machines.applicant = None;
-                if has_joined {
-                    self.work.members_changed = true;
-                    self.redial_as_member(now);
-                }
-            }
-        }
-    }
-
-    /// Executes an action of the state machine that handles other bots' applications for
-    /// membership.
-    fn on_admission_action(&mut self, now: Instant, action: AdmissionAction) {
-        match action {
-            AdmissionAction::Send { link, message } => {
-                self.send_encoded(now, link, |out| message.encode(out))
-            }
-            AdmissionAction::Persist { key, value } => {
-                self.persist(key, value);
-            }
-            AdmissionAction::Ask {
-                application,
-                words: reason,
-            } => {
-                // `propose_admission` reports the outcome back to the state machine.
-                let _ = self.propose_admission(now, application, reason);
-            }
-            AdmissionAction::Applied {
-                applicant,
-                words: reason,
-            } => self
-                .outbox
-                .notify(Event::JoinRequested { applicant, reason }),
         }
     }
 
@@ -427,6 +346,7 @@ impl Node {
                 self.persist_tracked(MachineId::Heads, write, key, value)
             }
             HeadAction::Notify(event) => {
+                self.work.presence_changed |= matches!(event, HeadEvent::Appeared { .. });
                 if let HeadEvent::InfoAvailable { member } = &event {
                     self.propagate_member_info(now, member);
                 }

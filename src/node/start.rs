@@ -14,11 +14,10 @@ use super::io::Event;
 use super::machines::Machines;
 use crate::crypto::{CryptoProviders, Random};
 use crate::identity::Identity;
-use crate::protocol::join::Origin;
-use crate::protocol::ledger::RestoreError;
 use crate::protocol::link::{ChallengeCache, HandshakeConfig, PeerParams};
 use crate::protocol::link_table::LinkTable;
-use crate::storage::{StorageItem, StoredState};
+use crate::protocol::membership::Bootstrap;
+use crate::storage::{RestoreError, StorageItem, StoredState};
 use crate::time::{Instant, Now, WallClock};
 use crate::util::token_bucket::TokenBucket;
 
@@ -64,8 +63,8 @@ impl Node {
     #[must_use]
     pub fn new(mut config: Config, identity: &Identity, seed: [u8; 32], now: Instant) -> Self {
         config
-            .ledger
-            .take_if(|origin| matches!(origin, Origin::Records { .. }));
+            .membership
+            .take_if(|bootstrap| matches!(bootstrap, Bootstrap::Storage(_)));
         Self::start(config, identity, seed, now, None)
             .expect("only stored state can make the start fail")
     }
@@ -188,6 +187,7 @@ impl Node {
             completed_handshakes: 0,
             wall_clock: wall,
             rejected_by: BTreeSet::new(),
+            restricted_target: None,
             info: config.info,
             machines,
             work: PendingWork::default(),
@@ -199,10 +199,8 @@ impl Node {
             });
         }
         node.propagate_members(now);
-        node.dial_inviter(now);
         node.publish_capabilities(now);
         node.publish_info(now);
-        node.work.join_state_changed = true;
         node.run_link_timers(now);
         node.settle(now);
         Ok(node)

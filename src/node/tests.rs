@@ -38,7 +38,7 @@ fn reported_peer_after_refusal(non_member: BotId) -> Option<BotId> {
         now,
         [3; 32],
         ChannelBinding::None,
-        LinkKind::Applicant,
+        LinkKind::Restricted,
         identity.id(),
         challenges,
         LinkTimeouts::default(),

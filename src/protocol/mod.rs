@@ -20,18 +20,16 @@
 //! (`UnixMillis`) or both (`Now`). A message that depends on a write is released only after that
 //! write is durable. A state machine without timers or storage omits the corresponding methods.
 //!
-//! There are three exceptions. A [`link`] is driven by `step`. [`broadcast`] batches its writes, so
-//! `persist_cursors` must be called after each input. The [`ledger`] calls its timer and storage
-//! inputs `handle_tick` and `persisted`.
+//! There are two exceptions. A [`link`] is driven by `step`. [`broadcast`] batches its writes, so
+//! `persist_cursors` must be called after each input.
 
 pub mod broadcast;
 pub mod commands;
 pub mod data;
 pub mod heads;
-pub mod join;
-pub mod ledger;
 pub mod link;
 pub(crate) mod link_table;
+pub mod membership;
 pub mod overlay;
 
 use core::time::Duration;

@@ -12,8 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::SkipVerification;
 use crate::identity::{BotId, CommunityId};
 use crate::node::{Config, Input, StorageItem};
-use crate::protocol::join::{Applicant, Origin};
-use crate::protocol::ledger::{Genesis, GenesisError, Journal};
+use crate::protocol::membership::{Bootstrap, Genesis, InvalidGenesis, redact_item};
 use crate::time::Instant;
 
 /// One event in a node's flight recording, such as an input or an output. Events are stored in the
@@ -42,7 +41,7 @@ pub(crate) struct RecordedStart {
     ///
     /// Deserialising a `Config` verifies its genesis with the default provider. That would reject
     /// recordings of nodes with another provider, such as those of the simulator.
-    genesis: Option<(Bytes, Journal)>,
+    genesis: Option<Bytes>,
     /// The persisted state from which the recorded node was restored, or `None` if it was started
     /// without any (`Node::new`).
     pub(crate) items: Option<Vec<StorageItem>>,
@@ -59,20 +58,18 @@ impl RecordedStart {
     ) -> Self {
         let mut items = items.map(<[StorageItem]>::to_vec);
         for item in items.iter_mut().flatten() {
-            item.value = Applicant::without_token(&item.key, &item.value);
+            item.value = redact_item(&item.key, &item.value);
         }
         let mut config = config.clone();
-        if config.ledger.is_none() && config.data.is_none() {
+        if config.membership.is_none() && config.data.is_none() {
             // The id then affects only handshakes and signatures, whose checks are replayed from
             // the recording.
             config.community = CommunityId::from_bytes([0; 32]);
         }
-        let genesis = match config.ledger.take() {
-            Some(Origin::Genesis { genesis, journal }) => {
-                Some((genesis.to_bytes().into(), journal))
-            }
+        let genesis = match config.membership.take() {
+            Some(Bootstrap::Genesis(genesis)) => Some(genesis.to_bytes().into()),
             other => {
-                config.ledger = other;
+                config.membership = other;
                 None
             }
         };
@@ -87,10 +84,10 @@ impl RecordedStart {
 
     /// Moves the recorded genesis block back into the node's configuration, without verifying its
     /// signatures.
-    pub(super) fn attach_genesis(&mut self) -> Result<(), GenesisError> {
-        if let Some((bytes, journal)) = self.genesis.take() {
+    pub(super) fn attach_genesis(&mut self) -> Result<(), InvalidGenesis> {
+        if let Some(bytes) = self.genesis.take() {
             let genesis = Box::new(Genesis::from_bytes(&bytes, &SkipVerification)?);
-            self.config.ledger = Some(Origin::Genesis { genesis, journal });
+            self.config.membership = Some(Bootstrap::Genesis(genesis));
         }
         Ok(())
     }

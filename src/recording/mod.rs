@@ -138,10 +138,6 @@ type Writer = BufWriter<Box<dyn Write + Send>>;
 struct RecorderInner {
     state: RecorderState,
     error: Option<RecorderError>,
-    /// `true` while the host reads the membership ledger between two inputs to the node. The flight
-    /// recorder ignores crypto operations during that time, because a replay does not repeat such
-    /// reads.
-    is_inspecting: bool,
 }
 
 /// The lifecycle state of a [`Recorder`].
@@ -206,11 +202,7 @@ impl Recorder {
     }
 
     fn with_state(state: RecorderState) -> Self {
-        Self(Arc::new(Mutex::new(RecorderInner {
-            state,
-            error: None,
-            is_inspecting: false,
-        })))
+        Self(Arc::new(Mutex::new(RecorderInner { state, error: None })))
     }
 
     fn lock(&self) -> MutexGuard<'_, RecorderInner> {
@@ -226,7 +218,7 @@ impl Recorder {
     fn replayed_response(&self, request: CryptoRequest, len: usize) -> Option<Option<Bytes>> {
         let inner = &mut *self.lock();
         match &mut inner.state {
-            RecorderState::Replaying(player) if !inner.is_inspecting => {
+            RecorderState::Replaying(player) => {
                 player.next(request, len).map(|response| response.output)
             }
             _ => None,
@@ -235,15 +227,8 @@ impl Recorder {
 
     /// Appends a crypto response to the recording.
     fn record_response(&self, request: CryptoRequest, output: Option<Bytes>) {
-        let mut inner = self.lock();
-        if !inner.is_inspecting {
-            inner.write(|writer| {
-                file::write_item(
-                    writer,
-                    &RecordingEntry::Crypto(CryptoResponse { request, output }),
-                )
-            });
-        }
+        let entry = RecordingEntry::Crypto(CryptoResponse { request, output });
+        self.lock().write(|writer| file::write_item(writer, &entry));
     }
 
     /// Writes the output `bytes` of a crypto operation to the flight recording or, during a replay,
@@ -275,7 +260,6 @@ impl Recorder {
     /// replayed input.
     pub(crate) fn load_responses(&self, responses: Vec<CryptoResponse>) {
         let mut inner = self.lock();
-        inner.is_inspecting = false;
         if let RecorderState::Replaying(player) = &mut inner.state {
             *player = Player {
                 responses: responses.into(),
@@ -349,7 +333,6 @@ impl Monitor for Recorder {
 
     fn on_input(&self, now: Instant, input: &Input) {
         let mut inner = self.lock();
-        inner.is_inspecting = false;
         // Flush before the input is processed, so that an input which crashes the node is in the
         // file.
         inner.write(|writer| {
@@ -382,10 +365,6 @@ impl Monitor for Recorder {
                 Ok(())
             }
         });
-    }
-
-    fn on_inspect(&self) {
-        self.lock().is_inspecting = true;
     }
 
     fn on_drop(&self) {

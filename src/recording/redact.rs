@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use crate::node::Input;
 use crate::protocol::broadcast::{MessageId, Post};
-use crate::protocol::join::{JoinMessage, Token};
 use crate::protocol::link::ChannelBinding;
+use crate::protocol::membership::{MembershipMessage, Token};
 use crate::wire::{FrameKind, MessageKind};
 
 /// The type byte that starts the plaintext of an encrypted link frame if it carries a protocol
@@ -45,10 +45,10 @@ pub(super) fn redact_plaintext(associated: &[u8], text: &mut [u8]) {
         return;
     };
     match MessageKind::of(message) {
-        Some(MessageKind::Apply | MessageKind::Receipt) => {
-            match JoinMessage::decode(&Bytes::copy_from_slice(message)) {
+        Some(MessageKind::Join) => {
+            match MembershipMessage::decode(&Bytes::copy_from_slice(message)) {
                 // The token, which may still be valid, is at the end of the message.
-                Ok(JoinMessage::Apply { .. }) => {
+                Ok(MembershipMessage::Join { .. }) => {
                     let start = message.len() - Token::LEN;
                     message[start..].fill(0);
                 }

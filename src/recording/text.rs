@@ -6,7 +6,7 @@ use alloc::string::String;
 
 use crate::crypto::sha256;
 use crate::node::{Action, Input, Output};
-use crate::protocol::join::Applicant;
+use crate::protocol::membership::redact_item;
 
 /// The number of characters after which the one-line summary of a recorded node input is truncated.
 const MAX_LINE_CHARS: usize = 120;
@@ -34,7 +34,7 @@ pub(crate) fn output_line(output: &Output) -> String {
             format!("Send({link:?}, {} bytes)", bytes.len())
         }
         Output::Do(Action::Persist { id, item }) => {
-            let hash = sha256(&[&Applicant::without_token(&item.key, &item.value)]);
+            let hash = sha256(&[&redact_item(&item.key, &item.value)]);
             format!(
                 "Persist({id:?}, {:?}, {} bytes, {:02x?})",
                 item.key,

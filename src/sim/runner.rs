@@ -23,11 +23,11 @@ use super::validate::ScenarioError;
 use super::voting_model::{VotingModel, is_current_member, is_member};
 use crate::crypto::{CryptoProvider, InsecureCrypto, RustCrypto};
 use crate::identity::{CommunityId, Identity};
-use crate::node::{Config, Event, Origin};
+use crate::node::{Config, Event};
 use crate::protocol::broadcast::{MAX_POST_BODY, PostId};
 use crate::protocol::heads::BotInfo;
-use crate::protocol::ledger::Journal;
 use crate::protocol::link::Capabilities;
+use crate::protocol::membership::Bootstrap;
 use crate::protocol::overlay::{OverlayConfig, Topology};
 use crate::time::Instant;
 use crate::util::token_bucket::Rate;
@@ -208,17 +208,13 @@ impl<'a> Runner<'a> {
             .voting
             .map(|voting| voting.genesis(&founders, crypto));
         if let Some(genesis) = &genesis {
-            config.community = genesis.founding().community();
+            config.community = genesis.community();
         }
         let topology = scenario.topology.overlay_topology();
         for index in 0..scenario.bots {
             let mut config = config.clone();
             if let (Some(genesis), None) = (&genesis, scenario.attack_of(index)) {
-                let bootstrap = Origin::Genesis {
-                    genesis: Box::new(genesis.clone()),
-                    journal: Journal::New,
-                };
-                config.ledger = Some(bootstrap);
+                config.membership = Some(Bootstrap::Genesis(Box::new(genesis.clone())));
             }
             let config = if let Some(topology) = topology {
                 with_overlay_discovery(config, index, topology)
@@ -229,11 +225,6 @@ impl<'a> Runner<'a> {
                 Some(attack) => net.add_adversary(config, attack),
                 None => net.add_bot(config),
             };
-            if let Some(Origin::Genesis { journal, .. }) = &mut net.hosts[index].cold.config.ledger
-            {
-                // If this bot ever restarts without stored state, it may have signed before.
-                *journal = Journal::Lost;
-            }
             if index >= scenario.founders() {
                 net.power_off(index);
             }
@@ -400,11 +391,12 @@ impl<'a> Runner<'a> {
         if self.net.is_up(BotRef(bot)) {
             self.net.stop(BotRef(bot));
         }
-        let bootstrap = Origin::Invitation {
+        let bootstrap = Bootstrap::Invitation {
             invitation,
-            words: Bytes::from_static(b"let me in"),
+            name: format!("bot{bot}"),
+            reason: "simulated applicant".into(),
         };
-        self.net.hosts[bot].cold.config.ledger = Some(bootstrap);
+        self.net.hosts[bot].cold.config.membership = Some(bootstrap);
         self.restart(bot);
     }
 

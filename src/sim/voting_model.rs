@@ -4,11 +4,10 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::invariants::{Invariant, Violation};
@@ -16,10 +15,9 @@ use super::network::{BotRef, Network, SIM_LABEL};
 use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, Identity};
 use crate::node::{Event, Node};
-use crate::protocol::join::Invitation;
-use crate::protocol::ledger::{
-    Ask, Certificate, Change, Founding, Genesis, Height, Ledger, LedgerEvent, Preset, Rules,
-    StatementId, Vote,
+use crate::protocol::membership::{
+    Change, Choice, Genesis, Invitation, InvitationOptions, Ledger, MembershipEvent, NextStep,
+    Rules, StatusCause,
 };
 use crate::time::Instant;
 
@@ -64,18 +62,14 @@ impl VotingConfig {
 
     /// Returns the genesis block of the membership ledger, signed by all founding members.
     pub(super) fn genesis(&self, founders: &[Identity], crypto: &dyn CryptoProvider) -> Genesis {
-        let params = Founding {
-            rules: Rules::preset(Preset::Bft)
-                .with_vote_window(Duration::from_secs(self.window_seconds)),
-            nonce: [0; 16],
-            text: Bytes::from_static(SIM_LABEL.as_bytes()),
-            founders: founders.iter().map(Identity::id).collect(),
+        let rules = Rules {
+            voting_period: Duration::from_secs(self.window_seconds),
+            ..Rules::default()
         };
-        let signatures: Vec<_> = founders
-            .iter()
-            .map(|founder| (founder.id(), params.sign(&*founder.signer(crypto))))
-            .collect();
-        Genesis::new(params, &signatures, crypto).expect("all founders signed")
+        let founders: Vec<(&Identity, &str)> =
+            founders.iter().map(|founder| (founder, "")).collect();
+        Genesis::create(rules, [0; 16], SIM_LABEL, &founders, crypto)
+            .expect("the scenario has been validated")
     }
 }
 
@@ -93,11 +87,6 @@ pub(super) struct VotingModel {
     /// The simulated bots that are waiting to be admitted to the community, each with the time of
     /// its latest invitation, if any.
     joining: BTreeMap<usize, Option<Instant>>,
-    /// The height up to which the membership ledger's blocks have been checked for member removals.
-    checked_height: u64,
-    /// Removals from the simulated community for which no member has yet produced a verifiable
-    /// proof from its ledger. Each is given as proposal id and removed bot.
-    unproven_removals: Vec<(StatementId, BotId)>,
     pub(super) violations: Vec<Violation>,
 }
 
@@ -107,9 +96,9 @@ pub(super) fn is_member(net: &Network, bot: BotRef) -> bool {
     let is_known = || {
         net.node(bot)
             .ledger()
-            .is_some_and(|ledger| ledger.state().get(&net.id(bot)).is_some())
+            .is_some_and(|ledger| ledger.state().member(&net.id(bot)).is_some())
     };
-    net.is_up(bot) && (net.hosts[bot.0].cold.config.ledger.is_none() || is_known())
+    net.is_up(bot) && (net.hosts[bot.0].cold.config.membership.is_none() || is_known())
 }
 
 /// Returns `true` if the simulated `bot` considers itself a member ([`is_member`]), and the most
@@ -123,8 +112,8 @@ pub(super) fn is_current_member(net: &Network, bot: BotRef) -> bool {
         .filter_map(|other| net.node(other).ledger());
     let newest = ledgers
         .map(Ledger::state)
-        .max_by_key(|state| state.place().height);
-    is_member(net, bot) && newest.is_none_or(|state| state.get(&net.id(bot)).is_some())
+        .max_by_key(|state| state.tip().height);
+    is_member(net, bot) && newest.is_none_or(|state| state.member(&net.id(bot)).is_some())
 }
 
 fn active_members(net: &Network) -> Vec<BotRef> {
@@ -171,8 +160,8 @@ impl VotingModel {
             net.is_up(BotRef(index))
                 && net
                     .node(BotRef(index))
-                    .ledger()
-                    .is_some_and(Ledger::is_sure)
+                    .health()
+                    .is_some_and(|health| health.next_step == NextStep::None)
         };
         let is_available = |index: &usize| {
             *index != bot
@@ -182,11 +171,10 @@ impl VotingModel {
         };
         let voters = ledger
             .state()
-            .voters()
+            .validators()
             .iter()
             .filter_map(|key| net.index_by_id.get(key));
-        voters.filter(|index| is_available(index)).count()
-            >= ledger.state().numbers().quorum as usize
+        voters.filter(|index| is_available(index)).count() >= ledger.state().thresholds().quorum
     }
 
     /// Returns `true` if some simulated member's ledger still lists a permanently crashed bot as a
@@ -197,7 +185,7 @@ impl VotingModel {
             .filter_map(|bot| Some(net.node(bot).ledger()?.state()));
         let mut dead_members = states.flat_map(|state| {
             dead.iter()
-                .filter(|index| state.get(&net.id(BotRef(**index))).is_some())
+                .filter(|index| state.member(&net.id(BotRef(**index))).is_some())
         });
         dead_members.next().is_some()
     }
@@ -228,106 +216,67 @@ impl VotingModel {
     pub(super) fn run_owners(&mut self, net: &mut Network) {
         let members = active_members(net);
         for bot in &members {
-            let proposals = net
-                .node(*bot)
-                .ledger()
-                .map(|ledger| ledger.questions())
-                .unwrap_or_default();
-            for proposal in proposals {
-                let vote = self.vote_on(net, &proposal.ask);
-                if proposal.answer != Some(vote) {
-                    // This fails if an earlier vote has already decided the proposal.
-                    let _ = net.with_node(*bot, |node, now| node.vote(now, proposal.id, vote));
-                }
+            let Some(ledger) = net.node(*bot).ledger() else {
+                continue;
+            };
+            let proposals = ledger.state().proposals();
+            let votes: Vec<_> = proposals
+                .map(|proposal| (proposal.id, self.vote_on(net, &proposal.change)))
+                .collect();
+            for (proposal, choice) in votes {
+                // This fails if the bot has no vote, or has cast this one before.
+                let _ = net.with_node(*bot, |node, now| node.vote(now, proposal, choice));
             }
         }
-        // A proposal to remove oneself takes effect without a vote, so pick another proposer.
-        if let Some(first) = members.iter().find(|bot| !self.to_remove.contains(&bot.0)) {
+        let is_voter = |bot: BotRef| {
+            net.node(bot)
+                .ledger()
+                .is_some_and(|ledger| ledger.state().is_voter(&net.id(bot)))
+        };
+        if let Some(first) = members
+            .iter()
+            .find(|bot| !self.to_remove.contains(&bot.0) && is_voter(**bot))
+        {
             self.propose_removal(net, *first);
         }
-        self.check_removals(net, &members);
     }
 
-    fn vote_on(&self, net: &Network, kind: &Ask) -> Vote {
-        match kind {
-            Ask::Remove(key)
-                if !net
-                    .index_by_id
-                    .get(key)
-                    .is_some_and(|bot| self.to_remove.contains(bot)) =>
-            {
-                Vote::No
-            }
-            _ => Vote::Yes,
+    fn vote_on(&self, net: &Network, change: &Change) -> Choice {
+        let is_wanted = |key| {
+            net.index_by_id
+                .get(key)
+                .is_some_and(|bot| self.to_remove.contains(bot))
+        };
+        match change {
+            Change::Remove { key, .. } if !is_wanted(key) => Choice::No,
+            _ => Choice::Yes,
         }
     }
 
     fn propose_removal(&self, net: &mut Network, bot: BotRef) {
-        let to_remove: Vec<BotId> = self
-            .to_remove
-            .iter()
-            .map(|bot| net.id(BotRef(*bot)))
-            .collect();
-        net.with_node(bot, |node, now| {
-            let Some(ledger) = node.ledger().filter(|ledger| !ledger.has_asked()) else {
-                return;
-            };
-            let open = ledger.questions();
-            let is_proposed = |key: &BotId| {
-                open.iter()
-                    .any(|proposal| proposal.ask == Ask::Remove(*key))
-            };
-            let subject = to_remove
-                .into_iter()
-                .find(|key| ledger.state().get(key).is_some() && !is_proposed(key));
-            if let Some(subject) = subject {
-                // This fails if the bot is still a learner. The next round retries.
-                let _ = node.propose(now, Ask::Remove(subject), &b"not any more"[..]);
-            }
-        });
-    }
-
-    fn check_removals(&mut self, net: &Network, members: &[BotRef]) {
-        let ledgers = || {
-            members
-                .iter()
-                .filter_map(|bot| Some((*bot, net.node(*bot).ledger()?)))
+        let node = net.node(bot);
+        let is_idle = node
+            .health()
+            .is_some_and(|health| health.pending_submissions == 0);
+        let Some(state) = node.ledger().map(Ledger::state).filter(|_| is_idle) else {
+            return;
         };
-        for (bot, ledger) in ledgers() {
-            for height in self.checked_height + 1..=ledger.state().place().height.0 {
-                let certificate = ledger
-                    .certificate(Height(height))
-                    .map(|bytes| Certificate::from_bytes(bytes));
-                let Some(Ok(certificate)) = certificate else {
-                    continue;
-                };
-                self.checked_height = height;
-                for decision in &certificate.header.decisions {
-                    let Some(Change::Removed(key)) = &decision.change else {
-                        continue;
-                    };
-                    self.unproven_removals.push((decision.question, *key));
-                    if !net
-                        .index_by_id
-                        .get(key)
-                        .is_some_and(|index| self.ever_to_remove.contains(index))
-                    {
-                        self.report(
-                            net,
-                            Invariant::MembershipIsVoted,
-                            bot,
-                            format!("{key:?} was removed against the owners' votes"),
-                        );
-                    }
-                }
-            }
+        let is_proposed = |key: BotId| {
+            state
+                .proposals()
+                .any(|proposal| proposal.change.subject() == Some(key))
+        };
+        let mut keys = self.to_remove.iter().map(|bot| net.id(BotRef(*bot)));
+        if let Some(key) = keys.find(|key| state.member(key).is_some() && !is_proposed(*key)) {
+            let change = Change::Remove {
+                key,
+                cutoff: crate::time::UnixMillis(u64::MAX),
+            };
+            // This fails if the bot has no free proposal slot. The next round retries.
+            let _ = net.with_node(bot, |node, now| {
+                node.propose(now, change, "simulated removal")
+            });
         }
-        self.unproven_removals.retain(|(proposal, key)| {
-            let mut proofs = ledgers().filter_map(|(_, ledger)| ledger.explain(proposal));
-            !proofs.any(|(_, proof)| {
-                proof.ask == Ask::Remove(*key) && proof.tally.yes > proof.tally.no
-            })
-        });
     }
 
     /// Returns the simulated bots that are waiting to join the community and should be sent a new
@@ -367,7 +316,13 @@ impl VotingModel {
         let address = net.address(sponsor.0);
         let invitation = net
             .with_node(sponsor, |node: &mut Node, now| {
-                node.invite(now, &address, None, INVITATION_LIFETIME)
+                node.invite(
+                    now,
+                    &InvitationOptions {
+                        lifetime: INVITATION_LIFETIME,
+                        ..InvitationOptions::new(address)
+                    },
+                )
             })
             .ok()?;
         self.applicants.remove(&bot);
@@ -379,13 +334,13 @@ impl VotingModel {
     /// rules that all simulated owners will approve. Returns the proposed rules.
     pub(super) fn propose_final_amendment(&self, net: &mut Network) -> Option<Rules> {
         active_members(net).into_iter().find_map(|bot| {
-            let rules = net.node(bot).ledger()?.state().rules().clone();
+            let rules = *net.node(bot).ledger()?.state().rules();
             let amended = Rules {
-                least: rules.least + 1,
+                max_entries: rules.max_entries + 1,
                 ..rules
             };
             let result = net.with_node(bot, |node, now| {
-                node.propose(now, Ask::Amend(amended.clone()), &b"the last one"[..])
+                node.propose(now, Change::Amend(amended), "final amendment")
             });
             result.ok().map(|_| amended)
         })
@@ -419,13 +374,13 @@ impl VotingModel {
                     *bot,
                     format!(
                         "the final amendment was not adopted; open proposals: {:?}",
-                        ledger.questions()
+                        state.proposals().collect::<Vec<_>>()
                     ),
                 );
             }
             for other in honest
                 .iter()
-                .filter(|other| state.get(&net.id(**other)).is_none())
+                .filter(|other| state.member(&net.id(**other)).is_none())
             {
                 self.report(
                     net,
@@ -436,7 +391,7 @@ impl VotingModel {
             }
             for gone in dead
                 .iter()
-                .filter(|gone| state.get(&net.id(BotRef(**gone))).is_some())
+                .filter(|gone| state.member(&net.id(BotRef(**gone))).is_some())
             {
                 self.report(
                     net,
@@ -445,14 +400,6 @@ impl VotingModel {
                     format!("the lost key of bot {gone} is still a member"),
                 );
             }
-        }
-        for (proposal, key) in core::mem::take(&mut self.unproven_removals) {
-            self.report(
-                net,
-                Invariant::MembershipIsVoted,
-                BotRef(0),
-                format!("no member has a proof of proposal {proposal:?}, which removed {key:?}"),
-            );
         }
     }
 
@@ -463,23 +410,30 @@ impl VotingModel {
                 .is_some_and(|index| net.attack(BotRef(*index)).is_none())
         };
         for (_, event) in net.events(bot) {
-            let Event::Ledger(event) = event else {
+            let Event::Membership(event) = event else {
                 continue;
             };
             match &**event {
-                LedgerEvent::Forked(_) => self.report(
-                    net,
-                    Invariant::LedgerProgress,
-                    bot,
-                    "the ledger forked".to_string(),
-                ),
-                LedgerEvent::Contradicted(author) if is_honest(author) => {
-                    self.report(
-                        net,
-                        Invariant::MembershipIsVoted,
-                        bot,
-                        format!("honest bot {author:?} equivocated"),
+                MembershipEvent::Misbehaviour(evidence) if is_honest(&evidence.voter()) => {
+                    let text = format!(
+                        "honest bot {:?} signed conflicting messages",
+                        evidence.voter()
                     );
+                    self.report(net, Invariant::MembershipIsVoted, bot, text);
+                }
+                MembershipEvent::MemberChanged {
+                    member,
+                    status: None,
+                    cause,
+                } => {
+                    let was_requested = net
+                        .index_by_id
+                        .get(member)
+                        .is_some_and(|index| self.ever_to_remove.contains(index));
+                    if !was_requested || !matches!(cause, StatusCause::Decision(_)) {
+                        let text = format!("{member:?} was removed against the owners' votes");
+                        self.report(net, Invariant::MembershipIsVoted, bot, text);
+                    }
                 }
                 _ => {}
             }

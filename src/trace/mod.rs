@@ -65,7 +65,7 @@
 //! | `pause`, `resume` | The host is asked to stop or resume reading a link. | |
 //! | `publish_ready` | A `publish` that failed with `Busy` can be retried. | |
 //! | `shut_down` | The host shuts the node down. | |
-//! | `ledger` | The ledger or an application for membership has changed. | `event` (the [ledger event](crate::LedgerEvent::name), `join_requested` by the `peer`, or `join_progress`), `height` (of a committed block), `state` (the [join state](crate::JoinState::name)) |
+//! | `ledger` | The ledger or an application for membership has changed. | `event` (the [membership event](crate::MembershipEvent::name), which may concern the `peer`), `height` (of a committed block), `state` (the [join state](crate::JoinState::name), a proposal's outcome or a member's status) |
 //! | `data` | The shared data has changed. | `event` (the [data event](crate::DataEvent::name), or `storage_corrupted`), `state` (the [sync state](crate::SyncState::name)) |
 //! | `head` | HEAD gossip has news about the `peer`. | `event` (the [HEAD event](crate::HeadEvent::name)) |
 //! | `command` | The `peer` has called a command or responded to a call. | `event` (the [command event](crate::CommandEvent::name)) |

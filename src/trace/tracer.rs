@@ -17,6 +17,7 @@ use crate::node::{Action, Config, Direction, Event, Input, Monitor, Output};
 use crate::protocol::broadcast::{Post, PostId};
 use crate::protocol::data::DataEvent;
 use crate::protocol::link::ChannelBinding;
+use crate::protocol::membership::MembershipEvent;
 use crate::storage::StorageItem;
 use crate::time::{Instant, WallClock};
 use crate::wire::MessageKind;
@@ -290,27 +291,33 @@ fn event_parts(event: &Event) -> Option<EventParts> {
             None,
             json!({ "event": event.name() }),
         ),
-        Event::Ledger(event) => {
-            let height = event.height().map(|height| height.0);
-            (
-                TraceKind::Ledger,
-                None,
-                None,
-                json!({ "event": event.name(), "height": height }),
-            )
+        Event::Membership(event) => {
+            let name = event.name();
+            let (peer, fields) = match &**event {
+                MembershipEvent::Committed(block) | MembershipEvent::CheckpointAdopted(block) => {
+                    (None, json!({ "event": name, "height": block.height }))
+                }
+                MembershipEvent::JoinProgress(state) => {
+                    (None, json!({ "event": name, "state": state.name() }))
+                }
+                MembershipEvent::MemberChanged { member, status, .. } => (
+                    Some(*member),
+                    json!({ "event": name, "state": status.map_or("removed", |status| status.name()) }),
+                ),
+                MembershipEvent::Decided(decision) => (
+                    None,
+                    json!({ "event": name, "state": decision.outcome.name() }),
+                ),
+                MembershipEvent::JoinRequested(request) => {
+                    (Some(request.applicant), json!({ "event": name }))
+                }
+                MembershipEvent::Misbehaviour(evidence) => {
+                    (Some(evidence.voter()), json!({ "event": name }))
+                }
+                _ => (None, json!({ "event": name })),
+            };
+            (TraceKind::Ledger, peer, None, fields)
         }
-        Event::JoinRequested { applicant, .. } => (
-            TraceKind::Ledger,
-            Some(*applicant),
-            None,
-            json!({ "event": "join_requested" }),
-        ),
-        Event::JoinProgress(state) => (
-            TraceKind::Ledger,
-            None,
-            None,
-            json!({ "event": "join_progress", "state": state.name() }),
-        ),
         _ => return None,
     })
 }

@@ -43,13 +43,12 @@ table! {
     Post post { POST = 1 }
     /// An envelope: a signed wrapper that routes a message to one member or to all members.
     Envelope envelope { ENVELOPE = 2 }
-    /// A message of the membership ledger.
-    Ledger ledger { HERE = 16 ASK = 17 HAVE = 18 WANT = 19 STATEMENTS = 20 PART = 21 }
-    /// An application to join the community, which the applicant sends to the member that sponsors
-    /// it.
-    Apply apply { APPLY = 22 }
-    /// The status of an application to join, which the sponsor sends to the applicant.
-    Receipt receipt { RECEIPT = 23 }
+    /// The tip of a bot's membership ledger, or a request or response for its blocks.
+    BlockSync block_sync { STATUS = 16 GET_BLOCKS = 20 BLOCKS = 21 }
+    /// Gossip of uncommitted membership transactions and of consensus messages.
+    MembershipGossip membership_gossip { HAVE = 17 WANT = 18 ITEMS = 19 }
+    /// An application for membership, or the inviter's report on it.
+    Join join { JOIN = 22 JOIN_STATUS = 23 }
     /// A message that replicates the shared key-value store, by pushing entries or by Merkle-tree
     /// sync.
     Data data {

@@ -9,7 +9,6 @@ mod determinism;
 mod diagram;
 mod hostile;
 mod manual;
-mod membership;
 mod memory;
 mod modules;
 mod network;

@@ -639,7 +639,7 @@ impl TerminalApp {
         match event {
             Event::LinkUp {
                 link,
-                kind: LinkKind::Applicant,
+                kind: LinkKind::Restricted,
                 ..
             } if !self.links.may_tell_of_stranger(now) => {
                 self.links.note_up(link);
@@ -662,7 +662,7 @@ impl TerminalApp {
                     ("tls", json!(bound)),
                 ]
                 .into();
-                if kind == LinkKind::Applicant {
+                if kind == LinkKind::Restricted {
                     fields.push(("as", json!("applicant")));
                 }
                 say("link_up", &fields);

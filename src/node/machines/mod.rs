@@ -1,12 +1,10 @@
 #![doc = include_str!("README.md")]
 
-mod admissions;
-mod applicant;
 mod broadcast;
 mod commands;
 mod data;
 mod heads;
-mod ledger;
+mod membership;
 mod overlay;
 
 use alloc::boxed::Box;
@@ -18,16 +16,13 @@ use crate::protocol::broadcast::Broadcast;
 use crate::protocol::commands::Commands;
 use crate::protocol::data::Replica;
 use crate::protocol::heads::Heads;
-use crate::protocol::join::{Admissions, Applicant};
-use crate::protocol::ledger::Ledger;
+use crate::protocol::membership::Membership;
 use crate::protocol::overlay::Overlay;
 
 /// Identifies one of the node's state machines.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum MachineId {
-    Ledger,
-    Applicant,
-    Admissions,
+    Membership,
     Broadcast,
     Heads,
     Overlay,
@@ -38,9 +33,7 @@ pub(super) enum MachineId {
 impl MachineId {
     /// All state machines, in descending order of priority for polling and sending.
     pub(super) const ALL: &[Self] = &[
-        Self::Ledger,
-        Self::Applicant,
-        Self::Admissions,
+        Self::Membership,
         Self::Broadcast,
         Self::Heads,
         Self::Overlay,
@@ -51,14 +44,8 @@ impl MachineId {
 
 /// The protocol state machines of a node, except for its links.
 pub(super) struct Machines {
-    /// The membership ledger. `None` if the member list is fixed, or while this bot is applying for
-    /// membership and has not fetched the genesis block yet.
-    pub(super) ledger: Option<Box<Ledger>>,
-    /// This bot's own application for membership. `None` if it is not applying.
-    pub(super) applicant: Option<Box<Applicant>>,
-    /// The state machine that tracks the invitations which this bot has issued, and other bots'
-    /// applications for membership.
-    pub(super) admissions: Box<Admissions>,
+    /// Join/leave voting. `None` if the member list is fixed.
+    pub(super) membership: Option<Box<Membership>>,
     pub(super) broadcast: Box<Broadcast>,
     pub(super) heads: Box<Heads>,
     /// The overlay state machine, which selects this bot's neighbours. `None` if the overlay is
@@ -76,21 +63,7 @@ impl Machines {
         config: &mut Config,
         start: &mut StartContext<'_>,
     ) -> Result<Self, RestoreError> {
-        let (ledger, applicant) = match config.ledger.take() {
-            Some(origin) => {
-                let seed = start.seed("ledger");
-                origin.begin(
-                    config.community,
-                    start.identity,
-                    &start.crypto,
-                    seed,
-                    start.now.wall,
-                    &mut start.stored,
-                )?
-            }
-            None => (None, None),
-        };
-        let admissions = admissions::init(start)?;
+        let membership = membership::init(config, start)?;
         let mut heads = heads::init(config, start);
         let broadcast = broadcast::init(config, start, heads.version().incarnation)?;
         heads.set_last_post(broadcast.sequencer().counter().next_seq - 1);
@@ -98,9 +71,7 @@ impl Machines {
         let overlay = overlay::init(config, start);
         let data = data::init(config, start);
         Ok(Self {
-            ledger,
-            applicant,
-            admissions,
+            membership,
             broadcast,
             heads,
             overlay,
@@ -121,9 +92,7 @@ impl Machines {
     /// Returns the state machine `id`, or `None` if it is disabled.
     pub(super) fn get(&mut self, id: MachineId) -> Option<&mut dyn StateMachine> {
         Some(match id {
-            MachineId::Ledger => self.ledger.as_deref_mut()?,
-            MachineId::Applicant => self.applicant.as_deref_mut()?,
-            MachineId::Admissions => &mut *self.admissions,
+            MachineId::Membership => self.membership.as_deref_mut()?,
             MachineId::Broadcast => &mut *self.broadcast,
             MachineId::Heads => &mut *self.heads,
             MachineId::Overlay => self.overlay.as_deref_mut()?,

@@ -71,7 +71,7 @@ impl Node {
             || self
                 .links
                 .iter()
-                .any(|(_, entry)| entry.applicant.is_none() && entry.peer() == Some(peer));
+                .any(|(_, entry)| entry.restricted.is_none() && entry.peer() == Some(peer));
         if is_skipped {
             trace!(%peer, "skipping overlay dial");
             if let Some(overlay) = &mut self.machines.overlay {

@@ -32,9 +32,9 @@ const CONNECT_ACK_HEADER_LEN: usize = 66;
 pub enum LinkKind {
     /// The client connects as a member of the community.
     Member = 0,
-    /// The client is applying to join the community, and may only exchange messages about its
-    /// application and the membership ledger (rule L-18).
-    Applicant = 1,
+    /// The client may not be a member. The link carries only an application for membership and
+    /// blocks of the membership ledger (rule L-18).
+    Restricted = 1,
 }
 
 /// Bit flags that a bot advertises in the handshake. Unknown bits are preserved and ignored.
@@ -163,7 +163,7 @@ impl ConnectHeader {
         let parse = |mut r: FixedReader<'_>| {
             let versions = (r.u8()?, r.u8()?);
             let kind = if r.bool()? {
-                LinkKind::Applicant
+                LinkKind::Restricted
             } else {
                 LinkKind::Member
             };
@@ -322,7 +322,7 @@ mod tests {
     fn malformed_header_of_first_handshake_message_is_rejected() {
         let head = ConnectHeader {
             versions: (1, 1),
-            kind: LinkKind::Applicant,
+            kind: LinkKind::Restricted,
             suites: [1, 2].into(),
             ephemeral_key: [3; 32],
             challenge: [4; 32],

@@ -116,7 +116,7 @@ fn cases() -> Vec<HandshakeCase> {
             name: "ChaCha20-Poly1305 bound to TLS, an applicant with an invitation",
             community: CommunityId::from_bytes([0xc0; 32]),
             binding: bound,
-            kind: LinkKind::Applicant,
+            kind: LinkKind::Restricted,
             aes: [false, false],
             params: [params(1, 0, 0, b"an invitation"), plain()],
         },

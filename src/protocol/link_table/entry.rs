@@ -44,67 +44,53 @@ pub(crate) struct LinkEntry {
     /// The id of the peer as authenticated by the handshake. It remains available after the link
     /// has closed.
     pub(crate) authenticated: Option<BotId>,
-    /// The byte counts and deadlines that limit a link with a bot applying to join, or `None` for a
-    /// link between members.
-    pub(crate) applicant: Option<Box<ApplicantLink>>,
+    /// The limits of a restricted link, or `None` for a link between members.
+    pub(crate) restricted: Option<Box<RestrictedLink>>,
 }
 
-/// The byte counts and deadlines that limit a link between a bot applying to join and the member
-/// that sponsors it. Both bots enforce such limits.
-pub(crate) struct ApplicantLink {
-    /// Bytes that the sponsoring member has received from the applicant since the applicant's first
-    /// handshake message.
+/// The byte counts and deadline that limit a link on which one end is not known to be a member
+/// (L-18). Both ends enforce them.
+pub(crate) struct RestrictedLink {
+    /// Bytes that have been received since the link became restricted, if the peer dialled it.
     pub(crate) received_bytes: usize,
-    /// Bytes of messages that the sponsoring member has sent to the bot that is applying to join.
+    /// Bytes of messages that have been sent since the link became restricted.
     pub(crate) sent_bytes: usize,
-    /// When the link between a bot applying to join and its sponsoring member times out. The
-    /// applying bot postpones this whenever it receives a message.
+    /// The peer's claim to its slot. A link with a lower number is evicted first.
+    pub(crate) priority: u8,
+    /// `true` if this was a member link until a block removed one of its ends (M-48).
+    pub(crate) is_demoted: bool,
     deadline: Instant,
-    /// The latest time to which incoming messages can postpone the timeout of a link that is used
-    /// for applying to join.
-    hard_deadline: Instant,
 }
 
-impl ApplicantLink {
-    /// Maximum number of bytes that a member accepts on one link from a bot that is applying to
-    /// join.
+impl RestrictedLink {
+    /// Maximum number of bytes that a bot accepts on one inbound restricted link.
     pub(crate) const MAX_RECEIVED_BYTES: usize = 64 * 1024;
-    /// Maximum number of message bytes that a member sends on one link to a bot that is applying to
-    /// join.
+    /// Maximum number of message bytes that a bot sends on one restricted link.
     pub(crate) const MAX_SENT_BYTES: usize = 1024 * 1024;
-    /// Maximum time for which a member keeps open a link from a bot that is applying to join.
+    /// Maximum time for which a link that was opened as a restricted link stays open.
     const MAX_LIFETIME: Duration = Duration::from_secs(120);
-    /// Time without a message from its sponsoring member after which a bot that is applying to join
-    /// closes the link.
-    const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+    /// Maximum time for which a member link stays open after the removal of one of its ends.
+    const DEMOTED_LIFETIME: Duration = Duration::from_secs(5);
 
-    /// Creates the limits for an inbound link from a bot that is applying to join.
-    pub(crate) fn accepted(now: Instant) -> Box<Self> {
+    /// Creates the limits for a link that is being opened as a restricted link.
+    pub(crate) fn new(now: Instant) -> Box<Self> {
         let deadline = now + Self::MAX_LIFETIME;
         Box::new(Self {
             received_bytes: 0,
             sent_bytes: 0,
+            priority: 0,
+            is_demoted: false,
             deadline,
-            hard_deadline: deadline,
         })
     }
 
-    /// Creates the time and byte limits for the outbound link on which this bot applies to join a
-    /// community. `handshake` is the time allowed for the handshake.
-    pub(crate) fn dialled(now: Instant, handshake: Duration) -> Box<Self> {
+    /// Creates the limits for a member link of which one end has just been removed.
+    pub(crate) fn demoted(now: Instant) -> Box<Self> {
         Box::new(Self {
-            received_bytes: 0,
-            sent_bytes: 0,
-            deadline: now + Self::IDLE_TIMEOUT.max(handshake),
-            hard_deadline: now + Self::MAX_LIFETIME + Self::IDLE_TIMEOUT,
+            is_demoted: true,
+            deadline: now + Self::DEMOTED_LIFETIME,
+            ..*Self::new(now)
         })
-    }
-
-    /// Counts a message of `bytes` bytes from the sponsoring member, and extends the idle deadline
-    /// of the link on which this bot applies to join.
-    pub(crate) fn handle_progress(&mut self, now: Instant, bytes: usize) {
-        self.sent_bytes += bytes;
-        self.deadline = (now + Self::IDLE_TIMEOUT).min(self.hard_deadline);
     }
 
     pub(crate) fn is_expired(&self, now: Instant) -> bool {
@@ -128,7 +114,7 @@ impl LinkEntry {
             opened_at: None,
             dialled,
             authenticated: None,
-            applicant: None,
+            restricted: None,
         }
     }
 
@@ -154,12 +140,6 @@ impl LinkEntry {
     /// one, and otherwise the id that this bot dialled.
     pub(crate) fn peer(&self) -> Option<BotId> {
         self.authenticated.or(self.dialled)
-    }
-
-    /// Returns `true` if this is the link on which the local bot applies to `inviter` to join its
-    /// community.
-    pub(crate) fn is_applying_to(&self, inviter: BotId) -> bool {
-        self.applicant.is_some() && self.dialled == Some(inviter)
     }
 
     /// Returns `true` if this is an inbound stream whose handshake has not completed.
@@ -218,12 +198,15 @@ impl LinkEntry {
             LinkStage::Dialling { until } => Some(*until),
             LinkStage::Connected(link) => link.wake_at(),
         };
-        let applicant = self.applicant.as_ref().map(|applicant| applicant.deadline);
+        let restricted = self
+            .restricted
+            .as_ref()
+            .map(|restricted| restricted.deadline);
         [
             stage,
             self.send_queue.wake_at(),
             self.rate_limited_until,
-            applicant,
+            restricted,
         ]
         .into_iter()
         .flatten()

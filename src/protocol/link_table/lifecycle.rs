@@ -5,7 +5,7 @@ use alloc::string::String;
 
 use bytes::Bytes;
 
-use super::{ApplicantLink, DialState, DialTarget, Limits, LinkEntry, LinkStage, LinkTable};
+use super::{DialState, DialTarget, Limits, LinkEntry, LinkStage, LinkTable, RestrictedLink};
 use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::ids::LinkId;
@@ -110,10 +110,10 @@ impl LinkTable {
     ///
     /// A previous link to the peer can then close without causing a redial.
     pub(crate) fn bind_target(&mut self, id: LinkId) {
-        // An inbound applicant link does not satisfy a dial target.
+        // An inbound restricted link does not satisfy a dial target.
         let entry = self
             .get(id)
-            .filter(|entry| entry.applicant.is_none() || entry.dialled.is_some());
+            .filter(|entry| entry.restricted.is_none() || entry.dialled.is_some());
         if let Some(target) = entry
             .and_then(LinkEntry::peer)
             .and_then(|peer| self.targets.get_mut(&peer))
@@ -134,19 +134,19 @@ impl LinkTable {
         }
     }
 
-    /// Counts `bytes` received from a bot that is applying to join, including keepalives, against
+    /// Counts `bytes` received from the client of a restricted link, including keepalives, against
     /// the link's byte limit.
     ///
-    /// Returns `true` if the applicant has exceeded [`ApplicantLink::MAX_RECEIVED_BYTES`].
-    pub(crate) fn charge_applicant(&mut self, id: LinkId, bytes: usize) -> bool {
+    /// Returns `true` if the client has exceeded [`RestrictedLink::MAX_RECEIVED_BYTES`].
+    pub(crate) fn charge_restricted(&mut self, id: LinkId, bytes: usize) -> bool {
         let Some(entry) = self.get_mut(id).filter(|entry| entry.dialled.is_none()) else {
             return false;
         };
-        let Some(applicant) = &mut entry.applicant else {
+        let Some(restricted) = &mut entry.restricted else {
             return false;
         };
-        applicant.received_bytes = applicant.received_bytes.saturating_add(bytes);
-        applicant.received_bytes > ApplicantLink::MAX_RECEIVED_BYTES
+        restricted.received_bytes = restricted.received_bytes.saturating_add(bytes);
+        restricted.received_bytes > RestrictedLink::MAX_RECEIVED_BYTES
     }
 
     /// Removes and returns the encrypted bytes that a link has ready for the host to write, and
@@ -179,7 +179,7 @@ impl LinkTable {
         let entry = self.remove(id)?;
         // L-61: penalise a member that relayed an invalid signature.
         if let Some(member) = entry.authenticated
-            && entry.applicant.is_none()
+            && entry.restricted.is_none()
             && *reason == PeerError::BadSignature.into()
         {
             warn!(link = ?id, %member, "penalising member for an invalid signature");

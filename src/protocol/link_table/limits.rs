@@ -34,7 +34,7 @@ pub struct Limits {
     ///
     /// Each lasts at most 120 s, and carries at most 64 KiB from the applicant and 1 MiB to it. Set
     /// this to 0 to refuse all applicants.
-    pub max_applicant_links: usize,
+    pub max_restricted_links: usize,
     /// Maximum number of peers to which the host can ask the node to keep a link. Defaults to 64.
     pub max_dial_targets: usize,
     /// Rate limit on inbound handshakes. Defaults to 200 per second with a burst of 400.
@@ -126,7 +126,7 @@ impl Default for Limits {
         Self {
             max_pending_handshakes: 256,
             max_inbound_links: 32,
-            max_applicant_links: 8,
+            max_restricted_links: 8,
             max_dial_targets: 64,
             handshake_rate: Rate {
                 per_second: 200,

@@ -18,7 +18,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-pub(crate) use entry::{ApplicantLink, LinkEntry, LinkStage};
+pub(crate) use entry::{LinkEntry, LinkStage, RestrictedLink};
 pub use lifecycle::{AcceptError, DialError, OutputQueueFull};
 pub use limits::Limits;
 use penalties::Penalties;
@@ -146,7 +146,7 @@ impl LinkTable {
     fn open_member_links(&self) -> impl Iterator<Item = &LinkEntry> {
         self.iter()
             .map(|(_, entry)| entry)
-            .filter(|entry| entry.is_open() && entry.applicant.is_none())
+            .filter(|entry| entry.is_open() && entry.restricted.is_none())
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = LinkId> {
@@ -212,9 +212,9 @@ impl LinkTable {
 
     /// Returns the inbound links from bots applying to join whose handshake has not completed,
     /// oldest first.
-    pub(crate) fn pending_applicants(&self) -> impl Iterator<Item = LinkId> {
+    pub(crate) fn pending_restricted(&self) -> impl Iterator<Item = LinkId> {
         let is_pending =
-            |entry: &LinkEntry| entry.applicant.is_some() && entry.is_pending_handshake();
+            |entry: &LinkEntry| entry.restricted.is_some() && entry.is_pending_handshake();
         self.iter()
             .filter(move |(_, entry)| is_pending(entry))
             .map(|(id, _)| id)
@@ -223,7 +223,7 @@ impl LinkTable {
     /// Returns the number of open inbound links from members.
     pub(crate) fn inbound_links(&self) -> usize {
         let is_inbound = |entry: &LinkEntry| {
-            entry.dialled.is_none() && entry.applicant.is_none() && entry.is_open()
+            entry.dialled.is_none() && entry.restricted.is_none() && entry.is_open()
         };
         self.slots
             .iter()
@@ -246,7 +246,7 @@ impl LinkTable {
     /// An open inbound link takes precedence over an outbound link whose stream is connected.
     pub(crate) fn find_duplicate(&self, of: LinkId, peer: BotId) -> Option<(LinkId, Side)> {
         let is_duplicate =
-            |entry: &LinkEntry| entry.applicant.is_none() && entry.peer() == Some(peer);
+            |entry: &LinkEntry| entry.restricted.is_none() && entry.peer() == Some(peer);
         let others = || {
             self.iter()
                 .filter(|(id, entry)| *id != of && is_duplicate(entry))

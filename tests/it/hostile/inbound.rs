@@ -171,8 +171,8 @@ fn slow_handshake_times_out_after_five_seconds() {
 fn node_with_fixed_member_list_refuses_non_members_and_join_requests() {
     for (seed, kind) in [
         (8, LinkKind::Member),
-        (8, LinkKind::Applicant),
-        (2, LinkKind::Applicant),
+        (8, LinkKind::Restricted),
+        (2, LinkKind::Restricted),
     ] {
         let mut node = node();
         let link_id = node

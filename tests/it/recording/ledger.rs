@@ -355,7 +355,7 @@ fn replay_with_changed_voting_rules_or_clock_differs_from_recorded_storage_write
 #[test]
 fn replay_with_zero_applicant_limit_diverges_when_applicant_connects() {
     let divergence = diverges(SCENARIO.recording(0), |config| {
-        config.limits.max_applicant_links = 0
+        config.limits.max_restricted_links = 0
     });
     assert!(
         divergence

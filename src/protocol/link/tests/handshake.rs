@@ -165,7 +165,7 @@ fn matching_channel_binding_opens_link() {
         T0,
         [3; 32],
         binding,
-        LinkKind::Applicant,
+        LinkKind::Restricted,
         server_id,
         &mut challenges,
         LinkTimeouts::default(),
@@ -174,7 +174,7 @@ fn matching_channel_binding_opens_link() {
     exchange(&mut client, &mut server, T0);
     for seen in [client.peer(), server.peer()] {
         assert!(
-            seen.is_some_and(|peer| peer.channel_bound && peer.kind == LinkKind::Applicant),
+            seen.is_some_and(|peer| peer.channel_bound && peer.kind == LinkKind::Restricted),
             "{seen:?}"
         );
     }

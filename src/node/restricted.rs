@@ -1,0 +1,242 @@
+//! Restricted links, on which one end is not known to be a member (rules L-18 and M-46 to M-48).
+//!
+//! They carry only block sync and joining. An applicant opens one to its inviter, and so does a bot
+//! that a peer has refused as a non-member, in order to learn whether it was removed. A member link
+//! becomes one when a block removes either end.
+
+use alloc::collections::VecDeque;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::Node;
+use super::machines::MachineId;
+use crate::identity::BotId;
+use crate::ids::LinkId;
+use crate::macros::debug;
+use crate::protocol::link::{CloseCode, CloseReason, HandshakeConfig, LinkKind, PeerParams};
+use crate::protocol::link_table::{DialState, DialTarget, LinkEntry, RestrictedLink};
+use crate::protocol::membership::GuestPriority;
+use crate::time::Instant;
+
+/// How long a restricted link keeps its slot against a peer of the same priority.
+const SLOT_GRACE: Duration = Duration::from_secs(15);
+/// The delay before the inviter or the source of a checkpoint is redialled after a link has ended
+/// normally. It is short, so that an applicant learns of its admission within seconds (M-54).
+const REDIAL_DELAY: Duration = Duration::from_secs(1);
+
+/// The inviter or checkpoint source with which the node keeps a restricted link.
+pub(super) struct RestrictedTarget {
+    pub(super) peer: BotId,
+    /// The peer's addresses. The first is the one in use.
+    addresses: VecDeque<String>,
+}
+
+impl Node {
+    /// Starts to keep a restricted link with `peer`, which is dialled at each of `addresses` in
+    /// turn.
+    pub(super) fn connect_restricted(&mut self, now: Instant, peer: BotId, addresses: Vec<String>) {
+        let Some(address) = addresses.first().cloned() else {
+            return;
+        };
+        let linked = self
+            .links
+            .iter()
+            .find(|(_, entry)| entry.is_open() && entry.peer() == Some(peer));
+        let state = linked.map_or(DialState::Waiting(now), |(id, _)| DialState::Linked(id));
+        self.links
+            .targets
+            .insert(peer, DialTarget::new(address, state));
+        self.restricted_target = Some(RestrictedTarget {
+            peer,
+            addresses: addresses.into(),
+        });
+        self.dial_targets(now);
+    }
+
+    /// Closes the link that [`Node::connect_restricted`] keeps. If both ends are members by now,
+    /// the peer is redialled as a member.
+    pub(super) fn release_restricted(&mut self, now: Instant) {
+        let Some(RestrictedTarget { peer, .. }) = self.restricted_target.take() else {
+            return;
+        };
+        if !self.members.contains(&peer) {
+            self.links.targets.remove(&peer);
+        }
+        for id in self
+            .links
+            .ids_where(|entry| entry.restricted.is_some() && entry.dialled == Some(peer))
+        {
+            self.close_restricted(now, id);
+        }
+    }
+
+    /// Closes a restricted link that has served its purpose, and redials a member without delay.
+    pub(super) fn close_restricted(&mut self, now: Instant, id: LinkId) {
+        let peer = self.links.get(id).and_then(LinkEntry::peer);
+        let Some(member) = peer.filter(|peer| self.members.contains(peer)) else {
+            return self.close_link(now, id, CloseCode::UnknownMember);
+        };
+        self.close_link(now, id, CloseCode::Replaced);
+        if let Some(DialTarget {
+            state: DialState::Waiting(at),
+            ..
+        }) = self.links.targets.get_mut(&member)
+        {
+            *at = now;
+            self.dial_targets(now);
+        }
+    }
+
+    /// Turns an open member link into a restricted one, which is closed after a few seconds (M-48).
+    ///
+    /// For all other state machines, the link is gone at once.
+    pub(super) fn demote_link(&mut self, now: Instant, id: LinkId) {
+        let clocks = self.clocks(now);
+        let Some(entry) = self.links.touch(id) else {
+            return;
+        };
+        debug!(link = ?id, peer = ?entry.peer(), "restricting the link of a non-member");
+        entry.restricted = Some(RestrictedLink::demoted(now));
+        for &machine in MachineId::ALL
+            .iter()
+            .filter(|machine| **machine != MachineId::Membership)
+        {
+            if let Some(machine) = self.machines.get(machine) {
+                machine.handle_link_down(clocks, id);
+            }
+        }
+        if let Some(membership) = &mut self.machines.membership {
+            membership.restrict_link(clocks, id);
+        }
+        self.update_free_slots(now);
+    }
+
+    /// Returns whether this bot dials `peer` as a member or asks for a restricted link.
+    pub(super) fn outbound_link_kind(&self, peer: &BotId) -> LinkKind {
+        if self.is_restricted_target(peer) || self.rejected_by.contains(peer) {
+            LinkKind::Restricted
+        } else {
+            LinkKind::Member
+        }
+    }
+
+    pub(super) fn is_restricted_target(&self, peer: &BotId) -> bool {
+        self.restricted_target
+            .as_ref()
+            .is_some_and(|target| target.peer == *peer)
+    }
+
+    /// Returns the handshake configuration for an outbound link with `peer`. An applicant includes
+    /// the hash of its invitation token as a credential.
+    pub(super) fn handshake_config_for(
+        &self,
+        kind: LinkKind,
+        peer: &BotId,
+    ) -> Arc<HandshakeConfig> {
+        match &self.machines.membership {
+            Some(membership) if kind == LinkKind::Restricted => {
+                let params = PeerParams {
+                    credentials: membership.credentials_for(peer),
+                    ..self.handshake_config.params().clone()
+                };
+                let config = self.handshake_config.with_params(params);
+                Arc::new(config.expect("a token hash fits the credentials"))
+            }
+            _ => self.handshake_config.clone(),
+        }
+    }
+
+    /// Finds a slot for the inbound restricted link `id`, by closing another such link if
+    /// necessary. Returns `false` if there is none.
+    pub(super) fn claim_restricted_slot(
+        &mut self,
+        now: Instant,
+        id: LinkId,
+        peer: BotId,
+        priority: GuestPriority,
+    ) -> bool {
+        let is_slot = |entry: &LinkEntry| {
+            entry.dialled.is_none()
+                && entry.is_open()
+                && entry
+                    .restricted
+                    .as_ref()
+                    .is_some_and(|link| !link.is_demoted)
+        };
+        for old in self
+            .links
+            .ids_where(|entry| is_slot(entry) && entry.peer() == Some(peer))
+        {
+            self.close_link(now, old, CloseCode::Replaced);
+        }
+        let slots = self.links.iter().filter(|(_, entry)| is_slot(entry));
+        let slots: Vec<_> = slots
+            .filter_map(|(id, entry)| {
+                Some((entry.restricted.as_ref()?.priority, entry.opened_at?, id))
+            })
+            .collect();
+        let rank = priority as u8;
+        if slots.len() >= self.limits.max_restricted_links {
+            let must_yield = |&(other, opened_at, _): &(u8, Instant, LinkId)| {
+                other < rank || (other == rank && now.since(opened_at) >= SLOT_GRACE)
+            };
+            let Some((.., evicted)) = slots.into_iter().min().filter(must_yield) else {
+                return false;
+            };
+            self.close_link(now, evicted, CloseCode::LowerPriority);
+        }
+        if let Some(link) = self
+            .links
+            .touch(id)
+            .and_then(|entry| entry.restricted.as_mut())
+        {
+            link.priority = rank;
+        }
+        true
+    }
+
+    /// Decides how to dial the peer of a closed link next time, in a community with a ledger.
+    pub(super) fn plan_restricted_redial(
+        &mut self,
+        now: Instant,
+        peer: BotId,
+        entry: &LinkEntry,
+        reason: &CloseReason,
+    ) {
+        // M-47: a bot that was removed while it was offline cannot open a member link to learn of
+        // it. Neither can a new member that the peer has not heard of yet.
+        let is_refused = matches!(
+            reason,
+            CloseReason::Peer {
+                code: CloseCode::UnknownMember,
+                ..
+            }
+        );
+        if is_refused && entry.restricted.is_none() && self.members.contains(&peer) {
+            self.rejected_by.insert(peer);
+        } else {
+            self.rejected_by.remove(&peer);
+        }
+        let restricted = self
+            .restricted_target
+            .as_mut()
+            .filter(|target| target.peer == peer);
+        let (Some(restricted), Some(target)) = (restricted, self.links.targets.get_mut(&peer))
+        else {
+            return;
+        };
+        if entry.dialled.is_none() {
+            return;
+        }
+        if entry.opened_at.is_none() {
+            restricted.addresses.rotate_left(1);
+            target.address.clone_from(&restricted.addresses[0]);
+        } else if let DialState::Waiting(at) = &mut target.state {
+            // Restricted links have a limited lifetime and volume, so this is not a failure.
+            target.failures = 0;
+            *at = now + REDIAL_DELAY;
+        }
+    }
+}

@@ -1,0 +1,367 @@
+//! The members' side of joining: issued invitations, and the join requests that learners forward to
+//! the voters (rules M-52 and M-53).
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::block::BlockId;
+use super::codec::{
+    MAX_NAME_LEN, MAX_REASON_LEN, Signature, is_valid_key, is_valid_text, struct_codec, with_domain,
+};
+use super::governance::{InvalidTransaction, MAX_PROPOSALS_PER_AUTHOR};
+use super::invitation::{InviteError, MAX_OPEN_INVITATIONS, TokenHash};
+use super::message::{JoinStatus, MembershipViolation};
+use super::state::MembershipState;
+use super::submissions::Submissions;
+use super::transaction::{Change, MemberRole};
+use crate::crypto::{CryptoProvider, Signer};
+use crate::identity::BotId;
+use crate::time::{Instant, Now, UnixMillis};
+
+/// The number of voting periods for which an inviter pursues a join request that has not been
+/// proposed, and remembers one that was rejected.
+const REQUEST_LIFETIME_PERIODS: u32 = 2;
+
+/// A bot's request to join the community, with the member that invited it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub struct JoinRequest {
+    /// The member that invited the bot.
+    pub sponsor: BotId,
+    /// The key of the bot that wants to join.
+    pub applicant: BotId,
+    /// The role that the sponsor chose for the bot.
+    pub role: MemberRole,
+    /// The name that the bot chose, at most 32 bytes.
+    pub name: String,
+    /// The bot's message to the voters, at most 256 bytes.
+    pub reason: String,
+    /// The time after which the request lapses unless a voter has proposed it.
+    pub expires_at: UnixMillis,
+}
+
+struct_codec!(JoinRequest {
+    sponsor,
+    applicant,
+    role,
+    name,
+    reason,
+    expires_at
+});
+
+impl JoinRequest {
+    /// Returns the change that admits the applicant as requested.
+    #[must_use]
+    pub fn change(&self) -> Change {
+        Change::SetRole {
+            key: self.applicant,
+            role: self.role,
+            name: self.name.clone(),
+        }
+    }
+
+    /// Returns `true` if the request is still waiting for a voter to propose it.
+    fn is_open(&self, wall: UnixMillis, state: &MembershipState) -> bool {
+        wall < self.expires_at
+            && state.member(&self.sponsor).is_some()
+            && state.member(&self.applicant).is_none()
+            && state.admissions_of(self.applicant).next().is_none()
+    }
+}
+
+/// A [`JoinRequest`] with the signature of its sponsor.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SignedJoinRequest {
+    /// The request.
+    pub request: JoinRequest,
+    /// The sponsor's signature, which also covers the branch id.
+    pub signature: Signature,
+}
+
+struct_codec!(SignedJoinRequest { request, signature });
+
+impl SignedJoinRequest {
+    /// Signs `request` as its sponsor, for the branch of the ledger with the id `branch`.
+    #[must_use]
+    pub fn sign(branch: BlockId, request: JoinRequest, signer: &dyn Signer) -> Self {
+        let signature = signer.sign(&signed_bytes(branch, &request));
+        Self { request, signature }
+    }
+
+    /// Checks a request that a peer has relayed (M-53).
+    pub(super) fn verify(
+        &self,
+        state: &MembershipState,
+        crypto: &dyn CryptoProvider,
+    ) -> Result<(), MembershipViolation> {
+        let JoinRequest {
+            sponsor,
+            applicant,
+            name,
+            reason,
+            ..
+        } = &self.request;
+        state
+            .member(sponsor)
+            .ok_or(InvalidTransaction::NotAMember)?;
+        if !is_valid_text(name, MAX_NAME_LEN) || !is_valid_text(reason, MAX_REASON_LEN) {
+            return Err(InvalidTransaction::InvalidText.into());
+        }
+        if !crypto.verify(
+            sponsor.as_bytes(),
+            &signed_bytes(state.branch(), &self.request),
+            &self.signature,
+        ) {
+            return Err(MembershipViolation::InvalidSignature);
+        }
+        if !is_valid_key(applicant) {
+            return Err(InvalidTransaction::InvalidKey.into());
+        }
+        Ok(())
+    }
+}
+
+fn signed_bytes(branch: BlockId, request: &JoinRequest) -> Vec<u8> {
+    with_domain("interbot join request 1", &branch.0, request)
+}
+
+/// An invitation that this bot has issued.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct IssuedInvitation {
+    role: MemberRole,
+    expires_at: UnixMillis,
+    /// The request of the first key that presented the token. No other key can use it afterwards.
+    request: Option<JoinRequest>,
+    /// `true` once the request has been put to the vote. An invitation causes only one proposal.
+    is_proposed: bool,
+}
+
+struct_codec!(IssuedInvitation {
+    role,
+    expires_at,
+    request,
+    is_proposed
+});
+
+impl IssuedInvitation {
+    fn holder(&self) -> Option<BotId> {
+        self.request.as_ref().map(|request| request.applicant)
+    }
+}
+
+/// The invitations that this bot has issued, by the hash of their tokens. They are persisted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Invitations(BTreeMap<TokenHash, IssuedInvitation>);
+
+struct_codec!(Invitations { 0 });
+
+impl Invitations {
+    /// Records a new invitation, and forgets those that have expired.
+    pub(super) fn issue(
+        &mut self,
+        wall: UnixMillis,
+        state: &MembershipState,
+        token: TokenHash,
+        role: MemberRole,
+        expires_at: UnixMillis,
+    ) -> Result<(), InviteError> {
+        self.0.retain(|_, issued| match &issued.request {
+            Some(request) => {
+                wall < request.expires_at || state.admissions_of(request.applicant).next().is_some()
+            }
+            None => wall < issued.expires_at,
+        });
+        if self.0.len() >= MAX_OPEN_INVITATIONS {
+            return Err(InviteError::TooManyInvitations);
+        }
+        self.0.insert(
+            token,
+            IssuedInvitation {
+                role,
+                expires_at,
+                request: None,
+                is_proposed: false,
+            },
+        );
+        Ok(())
+    }
+
+    /// Returns `true` if the invitation with this token has neither been used nor expired.
+    pub(super) fn is_redeemable(&self, wall: UnixMillis, token: &TokenHash) -> bool {
+        self.0
+            .get(token)
+            .is_some_and(|issued| issued.request.is_none() && wall < issued.expires_at)
+    }
+
+    /// Binds an unused invitation to the first applicant that presents it (M-52). Returns the new
+    /// request, or `None` if the token is not redeemable or the applicant is a member.
+    pub(super) fn redeem(
+        &mut self,
+        wall: UnixMillis,
+        state: &MembershipState,
+        token: &TokenHash,
+        (sponsor, applicant): (BotId, BotId),
+        (name, reason): (String, String),
+    ) -> Option<&JoinRequest> {
+        if !self.is_redeemable(wall, token) || state.member(&applicant).is_some() {
+            return None;
+        }
+        self.remove_holder(applicant);
+        let issued = self.0.get_mut(token)?;
+        let expires_at = after(wall, REQUEST_LIFETIME_PERIODS * state.rules().voting_period);
+        let role = issued.role;
+        Some(issued.request.insert(JoinRequest {
+            sponsor,
+            applicant,
+            role,
+            name,
+            reason,
+            expires_at,
+        }))
+    }
+
+    /// Forgets the invitation that `applicant` has redeemed, if any.
+    pub(super) fn remove_holder(&mut self, applicant: BotId) {
+        self.0
+            .retain(|_, issued| issued.holder() != Some(applicant));
+    }
+
+    /// Notes that the request of `applicant` has been put to the vote.
+    pub(super) fn set_proposed(&mut self, applicant: BotId) {
+        for issued in self.0.values_mut() {
+            issued.is_proposed |= issued.holder() == Some(applicant);
+        }
+    }
+
+    /// Returns the unexpired requests that have not been put to the vote yet.
+    pub(super) fn waiting(&self, wall: UnixMillis) -> impl Iterator<Item = &JoinRequest> {
+        let unproposed = self.0.values().filter(|issued| !issued.is_proposed);
+        unproposed
+            .filter_map(|issued| issued.request.as_ref())
+            .filter(move |request| wall < request.expires_at)
+    }
+
+    /// Returns `true` if `applicant` has redeemed an invitation of this bot.
+    pub(super) fn has_holder(&self, applicant: BotId) -> bool {
+        self.0
+            .values()
+            .any(|issued| issued.holder() == Some(applicant))
+    }
+
+    /// Returns the state of the application of the bot `applicant` (M-52).
+    pub(super) fn status(
+        &self,
+        wall: UnixMillis,
+        state: &MembershipState,
+        submissions: &Submissions,
+        applicant: BotId,
+    ) -> JoinStatus {
+        if state.member(&applicant).is_some() {
+            return JoinStatus::Member;
+        }
+        // A key that was proposed directly can wait for the result without a valid token.
+        if let Some(proposal) = state.admissions_of(applicant).next() {
+            return JoinStatus::Voting(proposal.id.number);
+        }
+        if !self.has_holder(applicant) {
+            return JoinStatus::InvalidInvitation;
+        }
+        let is_pending = self
+            .waiting(wall)
+            .any(|request| request.applicant == applicant)
+            || submissions
+                .proposed_changes()
+                .any(|change| change.subject() == Some(applicant));
+        if is_pending {
+            JoinStatus::Pending
+        } else {
+            JoinStatus::Rejected
+        }
+    }
+}
+
+/// A forwarded join request that occupies one of its sponsor's slots.
+struct ForwardedRequest {
+    signed: SignedJoinRequest,
+    received_at: Instant,
+    /// `true` once the request has been put to the vote, or is no longer open for another reason.
+    is_closed: bool,
+}
+
+/// The join requests that learners have forwarded, by sponsor and applicant. They are not
+/// persisted.
+#[derive(Default)]
+pub(super) struct ForwardedRequests(BTreeMap<(BotId, BotId), ForwardedRequest>);
+
+impl ForwardedRequests {
+    /// Returns `true` if `request` is open and new, and its sponsor has a free slot (M-53).
+    ///
+    /// A request keeps its slot for a voting period even if it is closed earlier, which limits how
+    /// often one learner can have the voters' owners asked.
+    pub(super) fn has_room_for(
+        &self,
+        now: Now,
+        state: &MembershipState,
+        request: &JoinRequest,
+    ) -> bool {
+        let period = state.rules().voting_period;
+        let occupied = self.0.iter().filter(|((sponsor, _), held)| {
+            *sponsor == request.sponsor && now.instant.since(held.received_at) < period
+        });
+        let is_known = self
+            .0
+            .get(&(request.sponsor, request.applicant))
+            .is_some_and(|held| {
+                held.signed.request == *request || now.instant.since(held.received_at) < period
+            });
+        request.is_open(now.wall, state) && !is_known && occupied.count() < MAX_PROPOSALS_PER_AUTHOR
+    }
+
+    /// Adds a verified request. Returns `false` if there is no room for it.
+    pub(super) fn insert(
+        &mut self,
+        now: Now,
+        state: &MembershipState,
+        signed: &SignedJoinRequest,
+    ) -> bool {
+        let request = &signed.request;
+        let has_room = self.has_room_for(now, state, request);
+        if has_room {
+            self.revalidate(now, state);
+            let held = ForwardedRequest {
+                signed: signed.clone(),
+                received_at: now.instant,
+                is_closed: false,
+            };
+            self.0.insert((request.sponsor, request.applicant), held);
+        }
+        has_room
+    }
+
+    /// Closes the requests that are no longer open in `state`, and forgets old ones.
+    pub(super) fn revalidate(&mut self, now: Now, state: &MembershipState) {
+        let lifetime = REQUEST_LIFETIME_PERIODS * state.rules().voting_period;
+        self.0.retain(|_, held| {
+            held.is_closed |= !held.signed.request.is_open(now.wall, state);
+            now.instant.since(held.received_at) < lifetime
+        });
+    }
+
+    /// Returns the requests that wait for a voter to propose them.
+    pub(super) fn open(&self, wall: UnixMillis) -> impl Iterator<Item = &SignedJoinRequest> {
+        let held = self.0.values().filter(|held| !held.is_closed);
+        held.map(|held| &held.signed)
+            .filter(move |signed| wall < signed.request.expires_at)
+    }
+}
+
+/// Returns the wall-clock time `duration` after `wall`, saturating on overflow.
+pub(super) fn after(wall: UnixMillis, duration: Duration) -> UnixMillis {
+    UnixMillis(
+        wall.0
+            .saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)),
+    )
+}

@@ -1,0 +1,204 @@
+//! The applicant's side of joining (rule M-54).
+//!
+//! The applicant dials its inviter, presents the token, and downloads the ledger up to the
+//! invitation's checkpoint. It then follows the ledger until a block admits it.
+
+use alloc::string::String;
+use core::fmt;
+
+use super::codec::{MAX_NAME_LEN, MAX_REASON_LEN, sanitise_text, struct_codec};
+use super::invitation::Invitation;
+use super::message::JoinStatus;
+
+/// The state of this bot's application for membership.
+///
+/// The `Display` text is a sentence for the bot's owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub enum JoinState {
+    /// This bot is trying to reach its inviter.
+    Connecting,
+    /// This bot is downloading and verifying the ledger.
+    Downloading,
+    /// The inviter has accepted the request. It is about to propose the admission or, if it is a
+    /// learner, has asked the voters to do so.
+    Pending,
+    /// The members are voting on the admission.
+    Voting {
+        /// The number of the proposal.
+        number: u64,
+    },
+    /// This bot is a member according to its own ledger, which conflicts with the invitation's.
+    ///
+    /// The owner must confirm the preview in
+    /// [`MembershipEvent::CheckpointFetched`](super::MembershipEvent::CheckpointFetched).
+    ConfirmationRequired,
+    /// The application has ended because the invitation has expired, was used by another bot, or
+    /// is unknown to the inviter.
+    InvalidInvitation,
+    /// The application has ended because the members did not admit this bot.
+    Rejected,
+    /// The application has ended because the inviter's ledger does not contain the invitation's
+    /// checkpoint.
+    LedgerMismatch,
+    /// The application has ended, and this bot is a member.
+    Member,
+}
+
+impl JoinState {
+    /// Returns the name of the state in `snake_case`, for logs and traces.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Connecting => "connecting",
+            Self::Downloading => "downloading",
+            Self::Pending => "pending",
+            Self::Voting { .. } => "voting",
+            Self::ConfirmationRequired => "confirmation_required",
+            Self::InvalidInvitation => "invalid_invitation",
+            Self::Rejected => "rejected",
+            Self::LedgerMismatch => "ledger_mismatch",
+            Self::Member => "member",
+        }
+    }
+
+    /// Returns `true` if the application has ended without success. A new invitation is required.
+    #[must_use]
+    pub const fn is_failure(self) -> bool {
+        matches!(
+            self,
+            Self::InvalidInvitation | Self::Rejected | Self::LedgerMismatch
+        )
+    }
+}
+
+impl fmt::Display for JoinState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Connecting => "Connecting to the inviter.",
+            Self::Downloading => "Downloading and verifying the membership history.",
+            Self::Pending => "Waiting for a voter to propose this bot's admission.",
+            Self::Voting { number } => {
+                return write!(
+                    f,
+                    "The members are voting on this bot's admission (proposal {number})."
+                );
+            }
+            Self::ConfirmationRequired => {
+                "The invitation belongs to a different membership history than this bot's. Review \
+                 the changes, and confirm them only if you trust the inviter."
+            }
+            Self::InvalidInvitation => {
+                "The invitation has expired or was already used. Ask a member for a new one."
+            }
+            Self::Rejected => {
+                "The members did not admit this bot. To apply again, ask for a new invitation."
+            }
+            Self::LedgerMismatch => {
+                "The inviter's membership history does not match its invitation. Ask a member for \
+                 a new invitation."
+            }
+            Self::Member => "This bot is a member of the community.",
+        })
+    }
+}
+
+/// The invitation that this bot is using or last used. It is persisted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Application {
+    /// `true` once the application has succeeded, so that a restart does not repeat it.
+    pub(super) is_complete: bool,
+    pub(super) name: String,
+    pub(super) reason: String,
+    pub(super) invitation: Invitation,
+}
+
+struct_codec!(Application {
+    is_complete,
+    name,
+    reason,
+    invitation
+});
+
+impl Application {
+    pub(super) fn new(invitation: Invitation, name: &str, reason: &str) -> Self {
+        Self {
+            is_complete: false,
+            name: sanitise_text(name, MAX_NAME_LEN),
+            reason: sanitise_text(reason, MAX_REASON_LEN),
+            invitation,
+        }
+    }
+}
+
+/// What an applicant knows about its ledger, for [`Applicant::update`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LedgerProgress {
+    /// The ledger does not contain the invitation's checkpoint yet.
+    Missing,
+    /// The inviter could not supply the ledger with the checkpoint.
+    Mismatch,
+    /// The downloaded ledger waits for the owner's confirmation.
+    Staged,
+    /// The ledger contains the checkpoint, and does not list this bot as a member.
+    NotAMember,
+    /// The ledger contains the checkpoint, and lists this bot as a member.
+    Member,
+}
+
+/// An application in progress.
+pub(super) struct Applicant {
+    pub(super) application: Application,
+    /// The inviter's latest report.
+    status: Option<JoinStatus>,
+    /// The state that was last reported to the application.
+    state: Option<JoinState>,
+}
+
+impl Applicant {
+    pub(super) const fn new(application: Application) -> Self {
+        Self {
+            application,
+            status: None,
+            state: None,
+        }
+    }
+
+    pub(super) fn state(&self) -> JoinState {
+        self.state.unwrap_or(JoinState::Connecting)
+    }
+
+    pub(super) const fn handle_status(&mut self, status: JoinStatus) {
+        self.status = Some(match (self.status, status) {
+            // The inviter keeps no record of a key that was proposed without an invitation.
+            (Some(JoinStatus::Voting(_)), JoinStatus::InvalidInvitation) => JoinStatus::Rejected,
+            _ => status,
+        });
+    }
+
+    /// Computes the state of the application, and returns it if it has changed.
+    pub(super) fn update(&mut self, progress: LedgerProgress) -> Option<JoinState> {
+        if self.state().is_failure() {
+            return None;
+        }
+        let state = match (progress, self.status) {
+            (LedgerProgress::Staged, _) => JoinState::ConfirmationRequired,
+            // An outdated ledger may still list a bot that has been removed since.
+            (LedgerProgress::Member, Some(JoinStatus::Member)) => JoinState::Member,
+            (_, Some(JoinStatus::InvalidInvitation)) => JoinState::InvalidInvitation,
+            (_, Some(JoinStatus::Rejected)) => JoinState::Rejected,
+            (LedgerProgress::Mismatch, _) => JoinState::LedgerMismatch,
+            (_, None) => JoinState::Connecting,
+            (_, Some(JoinStatus::Voting(number))) => JoinState::Voting { number },
+            (LedgerProgress::Missing, Some(_)) => JoinState::Downloading,
+            (_, Some(JoinStatus::Pending)) => JoinState::Pending,
+            // The block that admits this bot is on its way.
+            (_, Some(JoinStatus::Member)) if self.state() == JoinState::Connecting => {
+                JoinState::Downloading
+            }
+            (_, Some(JoinStatus::Member)) => self.state(),
+        };
+        (self.state.replace(state) != Some(state)).then_some(state)
+    }
+}

@@ -1,0 +1,622 @@
+//! Runs [`Tendermint`] for one height with real messages (rules M-26 to M-32).
+//!
+//! | duty | where |
+//! | --- | --- |
+//! | Log before sending, and never contradict the log | [`Driver::sign`], [`Driver::restart_core`] |
+//! | Relay and resend all validators' messages | [`DriverOutput::Relay`], `gossip.rs` |
+//! | Spread the polka behind a lock | [`Driver::relay_polka`] |
+//! | Start only if there is a valid block | [`Driver::start`] |
+//! | Authenticate messages | [`Driver::handle_message`] |
+//! | Bound memory and rounds | [`Driver::is_admissible`] |
+//! | Produce certificates | [`Driver::decide`], `sync.rs` |
+//! | Cap timeouts | [`timeout`] |
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::super::block::{Block, BlockId, Certificate, CommittedBlock};
+use super::super::codec::Signature;
+use super::super::evidence::Evidence;
+use super::super::governance::{self, InvalidBlock};
+use super::super::message::MembershipViolation;
+use super::super::state::MembershipState;
+use super::super::transaction::{QuorumSignatures, ValidatorIndex};
+use super::message::{BlockProposal, ConsensusMessage, ConsensusVote, Polka, Statement};
+use super::tendermint::{
+    ConsensusInput, ConsensusOutput, ConsensusParams, RoundStep, Tendermint, VoteKind,
+};
+use crate::crypto::{CryptoProvider, Signer};
+use crate::identity::BotId;
+use crate::macros::{debug, trace};
+use crate::time::Instant;
+
+/// The longest timeout of any step (M-30).
+const MAX_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum number of proposals that are stored per round, not counting one in a polka (M-27).
+const MAX_PROPOSALS_PER_ROUND: usize = 2;
+
+/// Returns the timeout of a step, which grows with the round (M-30). It never depends on the voting
+/// period.
+fn timeout(round: u32, step: RoundStep) -> Duration {
+    let (initial_ms, increment_ms) = match step {
+        RoundStep::Propose => (2_000, 1_000),
+        RoundStep::Prevote | RoundStep::Precommit => (500, 500),
+    };
+    Duration::from_millis(initial_ms + increment_ms * u64::from(round)).min(MAX_TIMEOUT)
+}
+
+/// An output of the consensus [`Driver`].
+pub(in super::super) enum DriverOutput {
+    /// Offer this message to all peers until the height ends.
+    Relay(ConsensusMessage),
+    /// Append `received` and `signed` to the write-ahead log in one write. Once it is durable, pass
+    /// `signed` to [`Driver::insert`].
+    Log {
+        /// The messages that were stored since the previous write.
+        received: Vec<ConsensusMessage>,
+        /// The message that this bot has just signed.
+        signed: ConsensusMessage,
+    },
+    /// This bot leads `round`. Call [`Driver::propose`].
+    NeedBlock { round: u32 },
+    /// A validator has signed two conflicting messages.
+    Equivocation(Evidence),
+    /// The height is decided. The block has been verified.
+    Commit(CommittedBlock),
+}
+
+/// The stored messages of one round.
+#[derive(Default)]
+struct RoundMessages {
+    proposals: Vec<(BlockId, BlockProposal)>,
+    /// The votes by type and validator. A second one is stored only if a polka contains it.
+    votes: BTreeMap<(VoteKind, ValidatorIndex), Vec<ConsensusVote>>,
+    has_polka: bool,
+}
+
+impl RoundMessages {
+    /// Returns the signatures of `quorum` votes of type `kind` for `block`, if there are that many.
+    fn quorum_for(
+        &self,
+        kind: VoteKind,
+        block: BlockId,
+        quorum: usize,
+    ) -> Option<QuorumSignatures> {
+        let votes = self.votes.values().flatten();
+        let matching = votes.filter(|vote| vote.kind == kind && vote.block == Some(block));
+        QuorumSignatures::collect(matching.map(|vote| (vote.signer, vote.signature)), quorum)
+    }
+}
+
+/// Consensus on the block that follows one state of the ledger.
+///
+/// Every member runs a driver, so that learners can relay messages within the same bounds. It signs
+/// only on a validator, and only after [`Driver::enable_signing`].
+pub(in super::super) struct Driver {
+    /// The state that the parent block left.
+    state: MembershipState,
+    params: ConsensusParams,
+    core: Tendermint<BlockId>,
+    signer: Option<Arc<dyn Signer>>,
+    rounds: BTreeMap<u32, RoundMessages>,
+    /// The highest round that this bot has entered at this height.
+    highest_round: u32,
+    /// The value of every message that the local key is known to have signed at this height.
+    signed: BTreeMap<(u32, RoundStep), Option<BlockId>>,
+    /// The stored messages that are not in the write-ahead log yet. Empty on a non-validator.
+    unlogged: Vec<ConsensusMessage>,
+    timers: BTreeMap<(u32, RoundStep), Instant>,
+    started_at: Option<Instant>,
+    outputs: VecDeque<DriverOutput>,
+}
+
+impl Driver {
+    /// Prepares consensus on the block after `state`, on the bot with the key `local`.
+    pub(in super::super) fn new(state: &MembershipState, local: &BotId) -> Self {
+        let thresholds = state.thresholds();
+        let params = ConsensusParams {
+            height: state.tip().height + 1,
+            validators: thresholds.validators,
+            quorum: thresholds.quorum,
+            // M-25: even if f = 0, one validator cannot drag the others through the rounds.
+            skip_threshold: (thresholds.max_faulty + 1).max(2).min(thresholds.quorum),
+            local: state.validator_index(local),
+        };
+        Self {
+            state: state.clone(),
+            params,
+            core: Tendermint::new(params),
+            signer: None,
+            rounds: BTreeMap::new(),
+            highest_round: 0,
+            signed: BTreeMap::new(),
+            unlogged: Vec::new(),
+            timers: BTreeMap::new(),
+            started_at: None,
+            outputs: VecDeque::new(),
+        }
+    }
+
+    /// Stores the messages of the write-ahead log after a restart.
+    pub(in super::super) fn restore(&mut self, now: Instant, log: Vec<ConsensusMessage>) {
+        for message in log {
+            self.insert(now, message);
+        }
+        self.unlogged.clear();
+    }
+
+    /// Lets the driver sign from now on, continuing after the last message of the local key.
+    pub(in super::super) fn enable_signing(&mut self, now: Instant, signer: Arc<dyn Signer>) {
+        self.signer = Some(signer);
+        if self.started_at.is_some() && self.params.local.is_some() {
+            self.restart_core(now);
+        }
+    }
+
+    /// Starts the round timers unless they are running. Call this only if a valid block can be
+    /// built, so that an idle community signs nothing (M-29).
+    pub(in super::super) fn start(&mut self, now: Instant) {
+        if self.started_at.is_none() {
+            self.restart_core(now);
+        }
+    }
+
+    /// Returns the time at which this bot started the height, or `None` if it is idle.
+    pub(in super::super) const fn started_at(&self) -> Option<Instant> {
+        self.started_at
+    }
+
+    /// Returns the highest round that this bot has entered. It accepts messages up to the next.
+    pub(in super::super) const fn round(&self) -> u32 {
+        self.highest_round
+    }
+
+    /// Returns `true` if the validator `key` has voted in the current or the previous round.
+    pub(in super::super) fn has_recent_vote(&self, key: &BotId) -> bool {
+        let index = self.state.validator_index(key);
+        self.rounds
+            .range(self.highest_round.saturating_sub(1)..)
+            .flat_map(|(_, messages)| messages.votes.keys())
+            .any(|(_, signer)| Some(*signer) == index)
+    }
+
+    pub(in super::super) fn poll(&mut self) -> Option<DriverOutput> {
+        self.outputs.pop_front()
+    }
+
+    pub(in super::super) fn wake_at(&self) -> Option<Instant> {
+        self.timers.values().min().copied()
+    }
+
+    /// Fires the round timers that are due.
+    pub(in super::super) fn handle_timeout(&mut self, now: Instant) {
+        while let Some((&(round, step), _)) = self.timers.iter().find(|(_, at)| **at <= now) {
+            self.timers.remove(&(round, step));
+            self.feed(now, ConsensusInput::Timeout { round, step });
+        }
+    }
+
+    /// Authenticates a message from a peer, and stores it if it is within the bounds (M-26, M-27).
+    ///
+    /// Validity depends only on the parent block, so an honest peer never relays an invalid
+    /// message.
+    pub(in super::super) fn handle_message(
+        &mut self,
+        now: Instant,
+        message: ConsensusMessage,
+        crypto: &dyn CryptoProvider,
+    ) -> Result<(), MembershipViolation> {
+        match &message {
+            ConsensusMessage::Vote(vote) => {
+                self.verify(vote.signer, &vote.statement(), &vote.signature, crypto)?;
+            }
+            ConsensusMessage::Proposal(proposal) => self.verify_proposal(proposal, crypto)?,
+            ConsensusMessage::Polka(Polka { proposal, prevotes }) => {
+                let block = Some(proposal.block.id());
+                let signed = Statement::vote(VoteKind::Prevote, proposal.round, block)
+                    .signed_bytes(self.parent());
+                if !prevotes.verify(self.state.validators(), self.params.quorum, &signed, crypto) {
+                    return Err(MembershipViolation::InvalidSignature);
+                }
+                self.verify_proposal(proposal, crypto)?;
+            }
+        }
+        if self.is_admissible(&message) {
+            self.insert(now, message);
+        } else {
+            trace!(
+                round = message.round(),
+                "dropping consensus message beyond the limits"
+            );
+            if let ConsensusMessage::Vote(vote) = &message {
+                self.check_equivocation(vote);
+            }
+        }
+        Ok(())
+    }
+
+    fn verify(
+        &self,
+        signer: ValidatorIndex,
+        statement: &Statement,
+        signature: &Signature,
+        crypto: &dyn CryptoProvider,
+    ) -> Result<(), MembershipViolation> {
+        let message = statement.signed_bytes(self.parent());
+        match self.state.validators().get(usize::from(signer)) {
+            Some(key) if crypto.verify(key.as_bytes(), &message, signature) => Ok(()),
+            _ => Err(MembershipViolation::InvalidSignature),
+        }
+    }
+
+    fn verify_proposal(
+        &self,
+        proposal: &BlockProposal,
+        crypto: &dyn CryptoProvider,
+    ) -> Result<(), MembershipViolation> {
+        let leader = self.params.leader(proposal.round);
+        self.verify(leader, &proposal.statement(), &proposal.signature, crypto)?;
+        if proposal.valid_round >= Some(proposal.round) {
+            return Err(MembershipViolation::InvalidValidRound);
+        }
+        if proposal.block.is_recovery() {
+            return Err(InvalidBlock::UntrustedRecovery.into());
+        }
+        if self.block(proposal.block.id()).is_none() {
+            governance::execute(&self.state, &proposal.block, crypto)?;
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if there is room for `message` (M-27).
+    ///
+    /// A bot that lags behind advances one round at a time, so memory grows only with the rounds
+    /// that an honest validator has reached.
+    fn is_admissible(&self, message: &ConsensusMessage) -> bool {
+        if message.round() > self.highest_round.saturating_add(1) {
+            return false;
+        }
+        self.rounds
+            .get(&message.round())
+            .is_none_or(|stored| match message {
+                ConsensusMessage::Proposal(_) => stored.proposals.len() < MAX_PROPOSALS_PER_ROUND,
+                ConsensusMessage::Vote(vote) => {
+                    !stored.votes.contains_key(&(vote.kind, vote.signer))
+                }
+                ConsensusMessage::Polka(_) => !stored.has_polka,
+            })
+    }
+
+    /// Stores and relays an authentic message regardless of the bounds, and passes it to the core.
+    pub(in super::super) fn insert(&mut self, now: Instant, message: ConsensusMessage) {
+        let round = message.round();
+        let signed_before = self.signed.len();
+        let mut inputs = Vec::new();
+        match message {
+            ConsensusMessage::Proposal(proposal) => inputs.extend(self.store_proposal(proposal)),
+            ConsensusMessage::Vote(vote) => inputs.extend(self.store_vote(vote)),
+            ConsensusMessage::Polka(Polka { proposal, prevotes }) => {
+                let (kind, block) = (VoteKind::Prevote, Some(proposal.block.id()));
+                inputs.extend(self.store_proposal(proposal));
+                for (signer, signature) in prevotes.0 {
+                    let vote = ConsensusVote {
+                        kind,
+                        round,
+                        block,
+                        signer,
+                        signature,
+                    };
+                    inputs.extend(self.store_vote(vote));
+                }
+            }
+        }
+        self.relay_polka(round);
+        // M-32: a message of the local key that this run did not sign comes from the log, from
+        // before a restored backup, or from a second copy of the bot.
+        let has_unknown_own = self.signed.len() > signed_before;
+        // M-29: a valid proposal proves that there is a block to decide.
+        let should_start = self.started_at.is_none()
+            && self
+                .rounds
+                .get(&round)
+                .is_some_and(|stored| !stored.proposals.is_empty());
+        if has_unknown_own || should_start {
+            self.restart_core(now);
+        } else {
+            for input in inputs {
+                self.feed(now, input);
+            }
+        }
+    }
+
+    /// Stores a proposal. Returns the core's input, or `None` if the proposal was already stored.
+    fn store_proposal(&mut self, proposal: BlockProposal) -> Option<ConsensusInput<BlockId>> {
+        let (statement, value) = (proposal.statement(), proposal.block.id());
+        let leader = self.params.leader(proposal.round);
+        let stored = &mut self.rounds.entry(proposal.round).or_default().proposals;
+        if stored
+            .iter()
+            .any(|(id, other)| (*id, other.valid_round) == (value, proposal.valid_round))
+        {
+            return None;
+        }
+        let first = stored
+            .first()
+            .map(|(_, first)| (first.statement(), first.signature));
+        stored.push((value, proposal.clone()));
+        if let Some(first) = first {
+            self.report_equivocation(leader, first, (statement, proposal.signature));
+        }
+        let input = proposal_input(value, &proposal);
+        self.on_stored(leader, &statement, ConsensusMessage::Proposal(proposal));
+        Some(input)
+    }
+
+    /// Stores a vote. Returns the core's input, or `None` if the vote was already stored.
+    fn store_vote(&mut self, vote: ConsensusVote) -> Option<ConsensusInput<BlockId>> {
+        self.check_equivocation(&vote);
+        let votes = &mut self.rounds.entry(vote.round).or_default().votes;
+        let stored = votes.entry((vote.kind, vote.signer)).or_default();
+        if stored.iter().any(|other| other.block == vote.block) {
+            return None;
+        }
+        stored.push(vote);
+        self.on_stored(vote.signer, &vote.statement(), ConsensusMessage::Vote(vote));
+        Some(vote_input(&vote))
+    }
+
+    /// Relays a newly stored message, and queues it for the log unless it is already there.
+    fn on_stored(
+        &mut self,
+        signer: ValidatorIndex,
+        statement: &Statement,
+        message: ConsensusMessage,
+    ) {
+        let slot = (statement.round, statement.step);
+        let is_own = self.params.local == Some(signer);
+        let is_logged = is_own && self.signed.get(&slot) == Some(&statement.block);
+        if is_own {
+            self.signed.entry(slot).or_insert(statement.block);
+        }
+        if self.params.local.is_some() && !is_logged {
+            self.unlogged.push(message.clone());
+        }
+        self.outputs.push_back(DriverOutput::Relay(message));
+    }
+
+    /// Relays the polka of `round` once the stored messages form one (M-28).
+    fn relay_polka(&mut self, round: u32) {
+        let Some(stored) = self
+            .rounds
+            .get_mut(&round)
+            .filter(|stored| !stored.has_polka)
+        else {
+            return;
+        };
+        let polka = stored.proposals.iter().find_map(|(id, proposal)| {
+            let prevotes = stored.quorum_for(VoteKind::Prevote, *id, self.params.quorum)?;
+            Some(Polka {
+                proposal: proposal.clone(),
+                prevotes,
+            })
+        });
+        if let Some(polka) = polka {
+            stored.has_polka = true;
+            self.outputs
+                .push_back(DriverOutput::Relay(ConsensusMessage::Polka(polka)));
+        }
+    }
+
+    /// Reports the signer of `vote` if it has cast a different vote of that type in that round.
+    fn check_equivocation(&mut self, vote: &ConsensusVote) {
+        let stored = self.rounds.get(&vote.round);
+        let first = stored.and_then(|stored| stored.votes.get(&(vote.kind, vote.signer))?.first());
+        if let Some(first) = first.filter(|first| first.block != vote.block) {
+            let first = (first.statement(), first.signature);
+            self.report_equivocation(vote.signer, first, (vote.statement(), vote.signature));
+        }
+    }
+
+    fn report_equivocation(
+        &mut self,
+        signer: ValidatorIndex,
+        first: (Statement, Signature),
+        second: (Statement, Signature),
+    ) {
+        let voter = self.state.validators()[usize::from(signer)];
+        let evidence = Evidence::new(voter, self.state.tip(), first, second);
+        self.outputs.push_back(DriverOutput::Equivocation(evidence));
+    }
+
+    /// Rebuilds the core from the stored messages, and starts it after the last message that the
+    /// local key signed (M-32).
+    ///
+    /// A validator's own messages determine its round, step and lock. One procedure therefore
+    /// serves both a replayed log and messages that peers return after a restored backup.
+    fn restart_core(&mut self, now: Instant) {
+        self.started_at.get_or_insert(now);
+        self.timers.clear();
+        self.core = Tendermint::new(self.params);
+        for stored in self.rounds.values() {
+            let proposals = stored
+                .proposals
+                .iter()
+                .map(|(id, proposal)| proposal_input(*id, proposal));
+            for input in proposals.chain(stored.votes.values().flatten().map(vote_input)) {
+                // The core has no outputs before it is started.
+                self.core.handle(input);
+            }
+        }
+        let locked = self
+            .signed
+            .iter()
+            .rev()
+            .find_map(|(&(round, step), &block)| {
+                Some((round, block.filter(|_| step == RoundStep::Precommit)?))
+            });
+        let input = match self.signed.last_key_value() {
+            Some((&(round, step), _)) => ConsensusInput::Resume {
+                round,
+                step,
+                locked,
+            },
+            None => ConsensusInput::Start,
+        };
+        self.feed(now, input);
+    }
+
+    /// Proposes `block` in response to [`DriverOutput::NeedBlock`].
+    ///
+    /// If the mempool yields no block, the leader repeats one that was proposed earlier. Otherwise
+    /// a transaction that exists only in a failed proposal would keep the rounds going forever
+    /// (M-29).
+    pub(in super::super) fn propose(&mut self, round: u32, block: Option<Block>) {
+        let earlier = || Some(self.proposals().next()?.1.block.clone());
+        let Some(block) = block.or_else(earlier) else {
+            return;
+        };
+        for output in self.core.handle(ConsensusInput::Value {
+            round,
+            value: block.id(),
+        }) {
+            if let ConsensusOutput::Propose {
+                round, valid_round, ..
+            } = output
+            {
+                self.sign_proposal(round, valid_round, block.clone());
+            }
+        }
+    }
+
+    /// Passes an input to the core and executes its outputs.
+    fn feed(&mut self, now: Instant, input: ConsensusInput<BlockId>) {
+        for output in self.core.handle(input) {
+            match output {
+                ConsensusOutput::ScheduleTimeout { round, step } => {
+                    self.timers
+                        .insert((round, step), now + timeout(round, step));
+                }
+                ConsensusOutput::GetValue { round } if self.signer.is_some() => {
+                    self.outputs.push_back(DriverOutput::NeedBlock { round });
+                }
+                ConsensusOutput::GetValue { .. } => {}
+                ConsensusOutput::Propose {
+                    round,
+                    value,
+                    valid_round,
+                } => {
+                    // After a restored backup, the lock may be known without its block.
+                    if let Some(block) = self.block(value).cloned() {
+                        self.sign_proposal(round, valid_round, block);
+                    }
+                }
+                ConsensusOutput::Vote { kind, round, value } => self.sign_vote(kind, round, value),
+                ConsensusOutput::Decide { round, value } => self.decide(round, value),
+            }
+        }
+        let round = self.core.round();
+        self.timers
+            .retain(|(timer_round, _), _| *timer_round == round);
+        if round > self.highest_round {
+            debug!(
+                height = self.params.height,
+                round, "entering consensus round"
+            );
+            self.highest_round = round;
+        }
+    }
+
+    fn sign_proposal(&mut self, round: u32, valid_round: Option<u32>, block: Block) {
+        let unsigned = BlockProposal {
+            round,
+            valid_round,
+            block,
+            signature: [0; 64],
+        };
+        if let Some((_, signature)) = self.sign(&unsigned.statement()) {
+            self.log(ConsensusMessage::Proposal(BlockProposal {
+                signature,
+                ..unsigned
+            }));
+        }
+    }
+
+    fn sign_vote(&mut self, kind: VoteKind, round: u32, block: Option<BlockId>) {
+        if let Some((signer, signature)) = self.sign(&Statement::vote(kind, round, block)) {
+            self.log(ConsensusMessage::Vote(ConsensusVote {
+                kind,
+                round,
+                block,
+                signer,
+                signature,
+            }));
+        }
+    }
+
+    /// Signs `statement` if signing is enabled and the local key has signed nothing for the same or
+    /// a later step (M-32).
+    fn sign(&mut self, statement: &Statement) -> Option<(ValidatorIndex, Signature)> {
+        let (local, signer) = (self.params.local?, self.signer.as_ref()?);
+        let slot = (statement.round, statement.step);
+        if self.signed.range(slot..).next().is_some() {
+            return None;
+        }
+        self.signed.insert(slot, statement.block);
+        Some((local, signer.sign(&statement.signed_bytes(self.parent()))))
+    }
+
+    /// Requests the log write that must precede any use of `signed`, even in a certificate (M-31).
+    fn log(&mut self, signed: ConsensusMessage) {
+        let received = core::mem::take(&mut self.unlogged);
+        self.outputs
+            .push_back(DriverOutput::Log { received, signed });
+    }
+
+    /// Assembles the decided block with its certificate (M-22).
+    fn decide(&mut self, round: u32, id: BlockId) {
+        let signatures = self.rounds[&round]
+            .quorum_for(VoteKind::Precommit, id, self.params.quorum)
+            .expect("the core decides only on a quorum of stored precommits");
+        let block = self
+            .block(id)
+            .expect("the core decides only on a stored proposal")
+            .clone();
+        let certificate = Some(Certificate { round, signatures });
+        self.outputs
+            .push_back(DriverOutput::Commit(CommittedBlock { block, certificate }));
+    }
+
+    fn proposals(&self) -> impl Iterator<Item = &(BlockId, BlockProposal)> {
+        self.rounds.values().flat_map(|stored| &stored.proposals)
+    }
+
+    /// Returns the block `id` if any stored proposal contains it. Such a block is valid.
+    fn block(&self, id: BlockId) -> Option<&Block> {
+        self.proposals()
+            .find(|(other, _)| *other == id)
+            .map(|(_, proposal)| &proposal.block)
+    }
+
+    fn parent(&self) -> BlockId {
+        self.state.tip().id
+    }
+}
+
+fn proposal_input(value: BlockId, proposal: &BlockProposal) -> ConsensusInput<BlockId> {
+    ConsensusInput::Proposal {
+        round: proposal.round,
+        value,
+        valid_round: proposal.valid_round,
+    }
+}
+
+fn vote_input(vote: &ConsensusVote) -> ConsensusInput<BlockId> {
+    ConsensusInput::Vote {
+        kind: vote.kind,
+        round: vote.round,
+        sender: vote.signer,
+        value: vote.block,
+    }
+}

@@ -1,0 +1,16 @@
+//! Tendermint consensus, which orders the blocks of the ledger (rules M-24 to M-33).
+//!
+//! [`Tendermint`] is Algorithm 1 of Buchman, Kwon and Milosevic, "The latest gossip on BFT
+//! consensus" (2018), without signatures, timers or block contents. The driver in `driver.rs` adds
+//! what the paper assumes or leaves out: authentication, memory bounds, the write-ahead log and
+//! certificates.
+
+mod driver;
+mod message;
+mod tendermint;
+
+pub(super) use driver::{Driver, DriverOutput};
+pub use message::{BlockProposal, ConsensusMessage, ConsensusVote, Polka, Statement};
+pub use tendermint::{
+    ConsensusInput, ConsensusOutput, ConsensusParams, RoundStep, Tendermint, VoteKind,
+};

@@ -1,0 +1,771 @@
+//! The part of a bot's membership state that requires a ledger, and that knows nothing of links.
+//!
+//! The [`Engine`] feeds the mempool from gossip, submissions and the observer, runs consensus on
+//! it, and applies each committed block to all of them.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use super::admission::{ForwardedRequests, Invitations, JoinRequest, SignedJoinRequest};
+use super::block::{Checkpoint, CommittedBlock};
+use super::codec::struct_codec;
+use super::consensus::{ConsensusMessage, Driver, DriverOutput};
+use super::events::{MembershipAction, MembershipEvent};
+use super::evidence::Evidence;
+use super::genesis::Genesis;
+use super::gossip::Inventory;
+use super::governance::{InvalidBlock, InvalidTransaction};
+use super::invitation::TokenHash;
+use super::ledger::Ledger;
+use super::mempool::Mempool;
+use super::message::{GossipItem, MembershipViolation};
+use super::observer::{Observer, Timers};
+use super::state::{MemberStatus, MembershipState};
+use super::store::{self, ActionQueue, StoredMembership};
+use super::submissions::{SubmissionId, Submissions};
+use super::transaction::{
+    Attestation, Change, Choice, Observation, Operation, ProposalHash, SignedOperation,
+};
+use crate::crypto::{CryptoProvider, Signer};
+use crate::identity::BotId;
+use crate::macros::{debug, warn};
+use crate::storage::RestoreError;
+use crate::time::{Instant, Now};
+
+/// How long a bot must have been in contact with a quorum before it signs, unless it has heard from
+/// every validator (M-33).
+const STARTUP_DELAY: Duration = Duration::from_secs(5);
+/// The number of proposal slots that automatic removal proposals may occupy (M-42).
+const MAX_AUTOMATIC_PROPOSALS: usize = 2;
+/// The reason of an automatic removal proposal.
+const ABSENCE_REASON: &str =
+    "Automatic proposal: this member has been offline for four voting periods.";
+
+/// This bot's identity and cryptography.
+#[derive(Clone)]
+pub(super) struct LocalKey {
+    pub(super) id: BotId,
+    pub(super) signer: Arc<dyn Signer>,
+    pub(super) crypto: Arc<dyn CryptoProvider>,
+}
+
+/// Everything that a bot persists besides the ledger and the consensus log, in one atomic item.
+pub(super) struct LocalState {
+    /// The checkpoint that the owner last supplied, or the genesis.
+    pub(super) anchor: Checkpoint,
+    /// The last block that the other fields reflect.
+    pub(super) tip: Checkpoint,
+    timers: Timers,
+    submissions: Submissions,
+    invitations: Invitations,
+    discarded_proposals: Vec<(u64, ProposalHash)>,
+    evidence: BTreeMap<BotId, Evidence>,
+}
+
+struct_codec!(LocalState {
+    anchor,
+    tip,
+    timers,
+    submissions,
+    invitations,
+    discarded_proposals,
+    evidence
+});
+
+/// The progress of the check that a bot makes after each start, because it may know less than it
+/// once signed (M-33).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Startup {
+    /// No quorum is reachable, or no peer has supplied its messages yet.
+    Waiting,
+    /// The bot collects blocks and its own earlier messages until this time.
+    Listening(Instant),
+    /// The bot may sign.
+    Complete,
+}
+
+/// How far a bot has reconciled with its peers, which determines when it may sign (M-33).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reconciliation {
+    /// No member has supplied everything that it holds.
+    None,
+    /// At least one member has.
+    Partial,
+    /// Every member that could know this bot's earlier messages has.
+    Complete,
+}
+
+/// A write on which the engine is waiting.
+enum PendingWrite {
+    /// A log entry with a message that this bot has signed for the current height.
+    Signed(ConsensusMessage),
+    /// The local state, with all submissions up to this id.
+    Local(SubmissionId),
+}
+
+/// The ledger together with the mempool, consensus, observer and this bot's own submissions.
+pub(super) struct Engine {
+    key: LocalKey,
+    pub(super) ledger: Ledger,
+    /// The checkpoint that the owner last supplied, or the genesis.
+    anchor: Checkpoint,
+    mempool: Mempool,
+    pub(super) inventory: Inventory,
+    pub(super) driver: Driver,
+    pub(super) observer: Observer,
+    pub(super) submissions: Submissions,
+    pub(super) invitations: Invitations,
+    pub(super) forwarded: ForwardedRequests,
+    /// The numbers and hashes of the proposals in blocks that a checkpoint has discarded (M-50).
+    pub(super) discarded_proposals: Vec<(u64, ProposalHash)>,
+    /// The first evidence against each voter (M-45).
+    pub(super) evidence: BTreeMap<BotId, Evidence>,
+    /// The members that are reachable, including this bot.
+    pub(super) reachable: BTreeSet<BotId>,
+    startup: Startup,
+    /// The storage keys of the consensus log's entries.
+    log_keys: Vec<Bytes>,
+    writes: VecDeque<(u64, PendingWrite)>,
+    /// The latest submission that is durable, and may therefore be signed.
+    durable_submission: SubmissionId,
+    /// `true` if the local state has changed since it was last written.
+    pub(super) is_dirty: bool,
+}
+
+impl Engine {
+    fn with_ledger(key: LocalKey, ledger: Ledger, anchor: Checkpoint) -> Self {
+        Self {
+            driver: Driver::new(ledger.state(), &key.id),
+            reachable: BTreeSet::from([key.id]),
+            key,
+            ledger,
+            anchor,
+            mempool: Mempool::default(),
+            inventory: Inventory::default(),
+            observer: Observer::default(),
+            submissions: Submissions::default(),
+            invitations: Invitations::default(),
+            forwarded: ForwardedRequests::default(),
+            discarded_proposals: Vec::new(),
+            evidence: BTreeMap::new(),
+            startup: Startup::Waiting,
+            log_keys: Vec::new(),
+            writes: VecDeque::new(),
+            durable_submission: SubmissionId(0),
+            is_dirty: true,
+        }
+    }
+
+    /// Starts with a trusted `ledger` on a bot that had none, and persists it.
+    pub(super) fn create(now: Now, key: LocalKey, ledger: Ledger, out: &mut ActionQueue) -> Self {
+        let anchor = ledger.tip();
+        write_ledger(&ledger, 0, out);
+        // The genesis comes last, because the other items are ignored without it.
+        out.persist(store::GENESIS_KEY, ledger.genesis());
+        let mut engine = Self::with_ledger(key, ledger, anchor);
+        engine.begin_height(now, out);
+        engine
+    }
+
+    /// Continues from the `stored` state of the community that starts with `genesis`.
+    pub(super) fn restore(
+        now: Now,
+        key: LocalKey,
+        genesis: Genesis,
+        mut stored: StoredMembership,
+        out: &mut ActionQueue,
+    ) -> Result<Self, RestoreError> {
+        let origin = genesis.checkpoint();
+        let chain = stored.take_chain(origin)?;
+        let mut engine =
+            Self::with_ledger(key, Ledger::new(genesis), stored.anchor.unwrap_or(origin));
+        // A crash can separate the write of a block or anchor from that of the local state.
+        let mut observed_height = u64::MAX;
+        let mut abandoned_tip = None;
+        if let Some(local) = stored.local {
+            if local.anchor == engine.anchor {
+                observed_height = local.tip.height;
+            } else {
+                abandoned_tip = Some(local.tip);
+            }
+            engine.observer = Observer::restore(local.timers);
+            engine.durable_submission = local.submissions.last_id();
+            engine.submissions = local.submissions;
+            engine.invitations = local.invitations;
+            engine.discarded_proposals = local.discarded_proposals;
+            engine.evidence = local.evidence;
+        }
+        for committed in chain {
+            let (height, id) = (committed.block.height(), committed.block.id());
+            let corrupted =
+                |_| RestoreError::Corrupted(String::from_utf8_lossy(&store::block_key(id)).into());
+            let events = engine
+                .ledger
+                .append_verified(committed)
+                .map_err(corrupted)?;
+            if height > observed_height {
+                engine.observe_block(events, out);
+            }
+        }
+        if let Some(tip) = abandoned_tip {
+            debug!(?tip, "completing the adoption of a checkpoint");
+            engine.forget_branch(out);
+        }
+        for id in stored.blocks.into_keys() {
+            out.delete(&store::block_key(id));
+        }
+        engine.begin_height(now, out);
+        // M-31: entries of other heights are left over from a crash.
+        let mut log = Vec::new();
+        for (key, record) in stored.log {
+            match record.filter(|(parent, _)| *parent == engine.ledger.tip().id) {
+                Some((_, messages)) => {
+                    log.extend(messages);
+                    engine.log_keys.push(key);
+                }
+                None => out.delete(&key),
+            }
+        }
+        engine.driver.restore(now.instant, log);
+        Ok(engine)
+    }
+
+    pub(super) const fn state(&self) -> &MembershipState {
+        self.ledger.state()
+    }
+
+    pub(super) fn is_member(&self) -> bool {
+        self.state().member(&self.key.id).is_some()
+    }
+
+    /// Returns `true` until the check after a start is complete and this bot may sign (M-33).
+    pub(super) fn is_starting(&self) -> bool {
+        self.startup != Startup::Complete
+    }
+
+    /// Replaces the ledger with one that ends at a checkpoint which the owner has confirmed (M-55).
+    pub(super) fn adopt(&mut self, now: Now, ledger: Ledger, out: &mut ActionQueue) {
+        let common_height = self.ledger.common_height(&ledger);
+        let old = core::mem::replace(&mut self.ledger, ledger);
+        // M-50: the owner may still refer to these proposals by their numbers.
+        let proposals = old
+            .decisions()
+            .map(|decision| &decision.proposal)
+            .chain(old.state().proposals());
+        for proposal in proposals.filter(|proposal| proposal.height > common_height) {
+            let entry = (proposal.id.number, proposal.id.hash);
+            if !self.discarded_proposals.contains(&entry) {
+                self.discarded_proposals.push(entry);
+            }
+        }
+        // Those numbers must be durable before the new ledger is, so they are saved with the old
+        // tip.
+        self.save(old.tip(), out);
+        write_ledger(&self.ledger, common_height, out);
+        self.anchor = self.ledger.tip();
+        for committed in old.blocks_after(common_height) {
+            out.delete(&store::block_key(committed.block.id()));
+        }
+        self.forget_branch(out);
+        self.begin_height(now, out);
+    }
+
+    /// Discards everything that was made or measured for the ledger that has been replaced.
+    fn forget_branch(&mut self, out: &mut ActionQueue) {
+        for event in self.submissions.cancel_all() {
+            out.notify(event);
+        }
+        self.mempool = Mempool::default();
+        self.forwarded = ForwardedRequests::default();
+        self.observer = Observer::default();
+        // This bot may have signed at the new height before, if it has followed this branch
+        // earlier.
+        self.startup = Startup::Waiting;
+        self.is_dirty = true;
+    }
+
+    /// Verifies and applies a certified block that a peer has supplied (M-44).
+    pub(super) fn append(
+        &mut self,
+        now: Now,
+        committed: CommittedBlock,
+        out: &mut ActionQueue,
+    ) -> Result<(), InvalidBlock> {
+        let events = self.ledger.append(committed, &*self.key.crypto)?;
+        self.on_committed(now, events, out);
+        // M-33: more blocks may follow. Only proven progress extends the wait.
+        self.prolong_startup(now.instant);
+        Ok(())
+    }
+
+    fn prolong_startup(&mut self, now: Instant) {
+        if let Startup::Listening(until) = &mut self.startup {
+            *until = now + STARTUP_DELAY;
+        }
+    }
+
+    /// Persists the block at the tip, and moves on to the next height.
+    fn on_committed(&mut self, now: Now, events: Vec<MembershipEvent>, out: &mut ActionQueue) {
+        let tip = self.ledger.tip();
+        debug!(height = tip.height, id = ?tip.id, "committed block");
+        if let Some(entry) = self.ledger.entry(tip.height) {
+            out.persist(&store::block_key(tip.id), &entry.committed);
+        }
+        self.observe_block(events, out);
+        self.begin_height(now, out);
+    }
+
+    /// Emits the `events` of the block at the tip, and updates the local state to match it.
+    fn observe_block(&mut self, events: Vec<MembershipEvent>, out: &mut ActionQueue) {
+        let Some(entry) = self.ledger.entry(self.ledger.tip().height) else {
+            return;
+        };
+        let state = self.ledger.state();
+        let results =
+            self.submissions
+                .handle_block(&entry.committed.block, &events, state, &self.key.id);
+        for event in &events {
+            self.observer.handle_event(event);
+            match event {
+                MembershipEvent::MemberChanged {
+                    member,
+                    status: Some(_),
+                    ..
+                } => {
+                    self.invitations.remove_holder(*member);
+                }
+                // M-53: a voter has taken up a request that this bot forwarded.
+                MembershipEvent::Proposed(proposal) if !state.is_voter(&self.key.id) => {
+                    if let Change::SetRole { key, .. } = proposal.change {
+                        self.invitations.set_proposed(key);
+                    }
+                }
+                _ => {}
+            }
+        }
+        for event in events.into_iter().chain(results) {
+            out.notify(event);
+        }
+        self.is_dirty = true;
+    }
+
+    /// Prepares consensus and gossip for the height above the tip.
+    fn begin_height(&mut self, now: Now, out: &mut ActionQueue) {
+        let state = self.ledger.state();
+        for key in self.log_keys.drain(..) {
+            out.delete(&key);
+        }
+        self.writes
+            .retain(|(_, write)| !matches!(write, PendingWrite::Signed(_)));
+        self.driver = Driver::new(state, &self.key.id);
+        if self.startup == Startup::Complete {
+            self.driver
+                .enable_signing(now.instant, self.key.signer.clone());
+        }
+        self.mempool.revalidate(state);
+        self.forwarded.revalidate(now, state);
+        self.inventory = Inventory::default();
+        let forwarded = self
+            .forwarded
+            .open(now.wall)
+            .cloned()
+            .map(GossipItem::JoinRequest);
+        for item in self.mempool.items().chain(forwarded) {
+            self.inventory.insert(&item);
+        }
+        self.observer.advance(now.instant, state);
+        self.observer.update(now.instant, state, &self.reachable);
+        out.push(MembershipAction::LedgerChanged);
+    }
+
+    /// Replaces the set of reachable members (M-39).
+    pub(super) fn set_reachable(&mut self, now: Instant, mut reachable: BTreeSet<BotId>) {
+        reachable.insert(self.key.id);
+        self.reachable = reachable;
+        self.observer.advance(now, self.ledger.state());
+        self.observer
+            .update(now, self.ledger.state(), &self.reachable);
+    }
+
+    /// Verifies and stores an item from a peer that has the same tip (M-38).
+    pub(super) fn handle_item(
+        &mut self,
+        now: Now,
+        item: GossipItem,
+        out: &mut ActionQueue,
+    ) -> Result<(), MembershipViolation> {
+        let (state, crypto) = (self.ledger.state(), &*self.key.crypto);
+        let is_new = match item {
+            GossipItem::Consensus(message) => {
+                let round = self.driver.round();
+                self.driver.handle_message(now.instant, message, crypto)?;
+                if self.driver.round() > round {
+                    // M-33: this bot's own messages may be in a still later round.
+                    self.prolong_startup(now.instant);
+                }
+                return Ok(());
+            }
+            GossipItem::Operation(ref signed) => {
+                state.check_operation(&signed.author, &signed.operation)?;
+                if !signed.verify(state.branch(), crypto) {
+                    return Err(MembershipViolation::InvalidSignature);
+                }
+                self.mempool.insert_operation(signed)
+            }
+            GossipItem::Attestation(ref attestation) => {
+                let Attestation {
+                    signer,
+                    observation,
+                    signature,
+                } = attestation;
+                state
+                    .validator_index(signer)
+                    .ok_or(InvalidTransaction::NotAValidator)?;
+                state.check_observation(observation)?;
+                if !crypto.verify(
+                    signer.as_bytes(),
+                    &observation.signed_bytes(state.branch()),
+                    signature,
+                ) {
+                    return Err(MembershipViolation::InvalidSignature);
+                }
+                self.mempool.insert_attestation(attestation)
+            }
+            GossipItem::JoinRequest(ref signed) => {
+                signed.verify(state, crypto)?;
+                let is_new = self.forwarded.insert(now, state, signed);
+                if is_new && state.is_voter(&self.key.id) {
+                    out.notify(MembershipEvent::JoinRequested(Box::new(
+                        signed.request.clone(),
+                    )));
+                }
+                is_new
+            }
+        };
+        if is_new {
+            self.inventory.insert(&item);
+        }
+        Ok(())
+    }
+
+    /// Handles an applicant's request, which redeems the invitation if its token is valid (M-52).
+    pub(super) fn handle_join(
+        &mut self,
+        now: Now,
+        applicant: BotId,
+        token: &TokenHash,
+        name: String,
+        reason: String,
+    ) {
+        let (state, local) = (self.ledger.state(), self.key.id);
+        let Some(request) =
+            self.invitations
+                .redeem(now.wall, state, token, (local, applicant), (name, reason))
+        else {
+            return;
+        };
+        self.is_dirty = true;
+        // A second proposal for the same admission would only split the vote.
+        let is_same_role = |change: &Change| matches!(change, Change::SetRole { role, .. } if *role == request.role);
+        let open = state
+            .admissions_of(applicant)
+            .find(|proposal| is_same_role(&proposal.change));
+        if let Some(proposal) = open {
+            if let Err(error) = self
+                .submissions
+                .vote(state, &local, proposal.id, Choice::Yes)
+            {
+                debug!(%applicant, %error, "not voting on the open admission");
+            }
+            self.invitations.set_proposed(applicant);
+        }
+    }
+
+    /// Stores and reports evidence if it is the first against a current voter (M-45).
+    pub(super) fn add_evidence(&mut self, evidence: Evidence, out: &mut ActionQueue) {
+        let voter = evidence.voter();
+        if self.state().is_voter(&voter) && !self.evidence.contains_key(&voter) {
+            warn!(%voter, height = evidence.height(), "voter signed conflicting messages");
+            self.evidence.insert(voter, evidence.clone());
+            self.is_dirty = true;
+            out.notify(MembershipEvent::Misbehaviour(Box::new(evidence)));
+        }
+    }
+
+    /// Releases the messages and submissions that were waiting for the writes up to `durable`.
+    pub(super) fn handle_persisted(&mut self, now: Instant, durable: u64) {
+        while self
+            .writes
+            .front()
+            .is_some_and(|(write, _)| *write <= durable)
+        {
+            match self.writes.pop_front() {
+                Some((_, PendingWrite::Signed(message))) => self.driver.insert(now, message),
+                Some((_, PendingWrite::Local(id))) => self.durable_submission = id,
+                None => {}
+            }
+        }
+    }
+
+    /// Does everything that has become possible: fires timers, signs what is due, and runs
+    /// consensus. Call it after every input.
+    pub(super) fn run(&mut self, now: Now, reconciliation: Reconciliation, out: &mut ActionQueue) {
+        self.observer.advance(now.instant, self.ledger.state());
+        if self.is_member() {
+            self.update_startup(now.instant, reconciliation);
+            self.driver.handle_timeout(now.instant);
+            loop {
+                self.sponsor_applicants(now);
+                if !self.is_starting() {
+                    self.act_on_timers(now, out);
+                }
+                self.sign_operations();
+                if self.mempool.has_transaction(self.ledger.state()) {
+                    self.driver.start(now.instant);
+                }
+                if !self.run_consensus(now, out) {
+                    break;
+                }
+            }
+        }
+        if self.is_dirty || self.observer.needs_saving(self.ledger.state()) {
+            self.save(self.ledger.tip(), out);
+        }
+    }
+
+    /// Advances the check after a start, and enables signing when it is complete (M-33).
+    fn update_startup(&mut self, now: Instant, reconciliation: Reconciliation) {
+        if self.startup == Startup::Complete {
+            return;
+        }
+        let state = self.ledger.state();
+        let is_heard =
+            |key: &&BotId| self.reachable.contains(key) || self.driver.has_recent_vote(key);
+        let has_quorum =
+            state.validators().iter().filter(is_heard).count() >= state.thresholds().quorum;
+        let has_source =
+            reconciliation != Reconciliation::None || state.validators() == [self.key.id];
+        self.startup = match self.startup {
+            _ if reconciliation == Reconciliation::Complete => Startup::Complete,
+            Startup::Waiting if has_quorum && has_source => Startup::Listening(now + STARTUP_DELAY),
+            Startup::Listening(until) if until <= now && has_quorum => Startup::Complete,
+            Startup::Listening(until) if until <= now => Startup::Waiting,
+            unchanged => unchanged,
+        };
+        if self.startup == Startup::Complete {
+            self.driver.enable_signing(now, self.key.signer.clone());
+        }
+    }
+
+    /// Proposes the admission of the bots that have redeemed an invitation or, on a learner,
+    /// forwards their requests to the voters (M-52, M-53).
+    fn sponsor_applicants(&mut self, now: Now) {
+        let (state, local) = (self.ledger.state(), self.key.id);
+        let waiting: Vec<JoinRequest> = self.invitations.waiting(now.wall).cloned().collect();
+        for request in waiting {
+            if state.is_voter(&local) {
+                // If all proposal slots are taken, the request waits for the next free one.
+                if self
+                    .submissions
+                    .propose(state, &local, request.change(), &request.reason, true)
+                    .is_ok()
+                {
+                    self.invitations.set_proposed(request.applicant);
+                    self.is_dirty = true;
+                }
+            } else if state.status(&local) == Some(MemberStatus::Learner)
+                && self.forwarded.has_room_for(now, state, &request)
+            {
+                let signed = SignedJoinRequest::sign(state.branch(), request, &*self.key.signer);
+                self.forwarded.insert(now, state, &signed);
+                self.inventory.insert(&GossipItem::JoinRequest(signed));
+            }
+        }
+    }
+
+    /// Signs the attestations, and makes the reminders and proposals, whose timers have expired.
+    fn act_on_timers(&mut self, now: Now, out: &mut ActionQueue) {
+        let (state, local) = (self.ledger.state(), self.key.id);
+        if !state.is_voter(&local) || !self.observer.is_online() {
+            return;
+        }
+        for proposal in self
+            .observer
+            .take_reminders(state)
+            .into_iter()
+            .filter_map(|number| state.proposal(number))
+        {
+            if self
+                .submissions
+                .latest_vote(state, &local, proposal.id)
+                .is_none()
+            {
+                out.notify(MembershipEvent::Reminder(Box::new(proposal.clone())));
+            }
+        }
+        for observation in self.observer.due_observations(state) {
+            // M-40: a period does not end while a vote is waiting to be committed.
+            let is_blocked = matches!(observation, Observation::PeriodOver(proposal)
+                if self.mempool.has_vote_on(proposal.number));
+            let may_attest = state.validator_index(&local).is_some()
+                && !is_blocked
+                && !self.mempool.has_attestation(&local, &observation)
+                && state.check_observation(&observation).is_ok();
+            if may_attest {
+                let signature = self
+                    .key
+                    .signer
+                    .sign(&observation.signed_bytes(state.branch()));
+                let attestation = Attestation {
+                    signer: local,
+                    observation,
+                    signature,
+                };
+                self.mempool.insert_attestation(&attestation);
+                self.inventory.insert(&GossipItem::Attestation(attestation));
+            }
+        }
+        // M-42: the proposal carries no vote, and leaves slots for the owner's own proposals.
+        for key in self.observer.due_removals(state, &local) {
+            let change = Change::Remove {
+                key,
+                cutoff: now.wall,
+            };
+            if self.submissions.used_slots(state, &local) < MAX_AUTOMATIC_PROPOSALS
+                && self
+                    .submissions
+                    .propose(state, &local, change, ABSENCE_REASON, false)
+                    .is_ok()
+            {
+                self.observer.set_removal_proposed(&key);
+                self.is_dirty = true;
+            }
+        }
+    }
+
+    /// Signs this bot's submissions, and its activation if it is not a validator yet, unless the
+    /// mempool already holds them (M-43, M-49).
+    fn sign_operations(&mut self) {
+        let (state, local) = (self.ledger.state(), self.key.id);
+        let mut operations = self
+            .submissions
+            .ready(state, &local, self.durable_submission);
+        if let Some(member) = state
+            .member(&local)
+            .filter(|_| self.startup == Startup::Complete)
+        {
+            operations.push(Operation::Activate {
+                stamp: member.stamp,
+            });
+        }
+        for operation in operations {
+            if self.mempool.has_room_for(local, &operation)
+                && state.check_operation(&local, &operation).is_ok()
+            {
+                let signed =
+                    SignedOperation::sign(state.branch(), local, operation, &*self.key.signer);
+                self.mempool.insert_operation(&signed);
+                self.inventory.insert(&GossipItem::Operation(signed));
+            }
+        }
+    }
+
+    /// Executes the outputs of consensus. Returns `true` if a block was committed.
+    fn run_consensus(&mut self, now: Now, out: &mut ActionQueue) -> bool {
+        while let Some(output) = self.driver.poll() {
+            match output {
+                DriverOutput::Relay(message) => {
+                    self.inventory.insert(&GossipItem::Consensus(message))
+                }
+                DriverOutput::NeedBlock { round } => {
+                    self.driver
+                        .propose(round, self.mempool.build_block(self.ledger.state()));
+                }
+                DriverOutput::Log { received, signed } => self.append_log(received, signed, out),
+                DriverOutput::Equivocation(evidence) => self.add_evidence(evidence, out),
+                DriverOutput::Commit(committed) => {
+                    let events = self
+                        .ledger
+                        .append_verified(committed)
+                        .expect("the driver stores only valid blocks");
+                    self.on_committed(now, events, out);
+                    return self.is_member();
+                }
+            }
+        }
+        false
+    }
+
+    /// Writes one entry of the consensus log, and holds `signed` back until it is durable (M-31).
+    fn append_log(
+        &mut self,
+        mut messages: Vec<ConsensusMessage>,
+        signed: ConsensusMessage,
+        out: &mut ActionQueue,
+    ) {
+        // A list has a 16-bit length. Old rounds matter least, and peers supply them again.
+        messages.drain(..messages.len().saturating_sub(usize::from(u16::MAX) - 1));
+        messages.push(signed.clone());
+        // A corrupted entry may have left a gap, so the number of entries can be a key in use.
+        let key = (self.log_keys.len() as u64..)
+            .map(store::log_key)
+            .find(|key| self.log_keys.last().is_none_or(|last| key > last))
+            .expect("the range is unbounded");
+        let write = out.persist(&key, &(self.ledger.tip().id, messages));
+        self.log_keys.push(key);
+        self.writes.push_back((write, PendingWrite::Signed(signed)));
+    }
+
+    /// Persists the local state, as of the block `tip`.
+    fn save(&mut self, tip: Checkpoint, out: &mut ActionQueue) {
+        self.is_dirty = false;
+        let state = self.ledger.state();
+        self.evidence
+            .retain(|voter, _| state.member(voter).is_some());
+        let local = LocalState {
+            anchor: self.anchor,
+            tip,
+            timers: self.observer.save(),
+            submissions: self.submissions.clone(),
+            invitations: self.invitations.clone(),
+            discarded_proposals: self.discarded_proposals.clone(),
+            evidence: self.evidence.clone(),
+        };
+        let write = out.persist(store::LOCAL_KEY, &local);
+        self.writes
+            .push_back((write, PendingWrite::Local(self.submissions.last_id())));
+    }
+
+    /// Returns the time at which [`run`](Self::run) must be called next.
+    pub(super) fn wake_at(&self) -> Option<Instant> {
+        if !self.is_member() {
+            return None;
+        }
+        let startup = match self.startup {
+            Startup::Listening(until) => Some(until),
+            Startup::Waiting | Startup::Complete => None,
+        };
+        [
+            startup,
+            self.driver.wake_at(),
+            self.observer.wake_at(self.state()),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+    }
+}
+
+/// Persists the blocks of `ledger` above `height`, and then its tip as the anchor.
+fn write_ledger(ledger: &Ledger, height: u64, out: &mut ActionQueue) {
+    for committed in ledger.blocks_after(height) {
+        out.persist(&store::block_key(committed.block.id()), committed);
+    }
+    out.persist(store::ANCHOR_KEY, &ledger.tip());
+}

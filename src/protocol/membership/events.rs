@@ -1,0 +1,207 @@
+//! The actions, events and errors of the membership state machine.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::admission::JoinRequest;
+use super::applicant::JoinState;
+use super::block::Checkpoint;
+use super::evidence::Evidence;
+use super::governance::{InvalidBlock, InvalidTransaction};
+use super::recovery::CheckpointPreview;
+use super::state::{Decision, MemberStatus, Proposal};
+use super::submissions::SubmissionId;
+use super::transaction::{Choice, ProposalId};
+use crate::identity::BotId;
+use crate::ids::LinkId;
+
+/// An output of [`Membership`](super::Membership). The enum is exhaustive because the caller must
+/// handle every variant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MembershipAction {
+    /// Messages are waiting for this link. Call `next_message` while the link has capacity.
+    HasMessages(LinkId),
+    /// Store `value` under `key`, or delete the key if `value` is empty. Call `handle_persisted`
+    /// once this write and all earlier ones are durable.
+    Persist {
+        /// Id of the write, to pass back once it is durable.
+        write: u64,
+        /// Key of the storage item.
+        key: Bytes,
+        /// Value of the storage item.
+        value: Bytes,
+    },
+    /// The ledger has a new tip. Apply its member list before handling any other message (M-46).
+    LedgerChanged,
+    /// Keep a restricted link with this peer, in order to join or to fetch a checkpoint.
+    Connect {
+        /// The inviter, or the source of the checkpoint.
+        peer: BotId,
+        /// The peer's addresses, at least one, to be tried in turn.
+        addresses: Vec<String>,
+    },
+    /// The restricted link that [`Connect`](Self::Connect) requested is no longer needed.
+    Release,
+    /// This restricted link has served its purpose. Close it.
+    Close(LinkId),
+    /// Emit an event to the application.
+    Notify(MembershipEvent),
+}
+
+/// The reason why a member's status has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub enum StatusCause {
+    /// The proposal with this number passed.
+    Decision(u64),
+    /// The member left, gave up its vote, or became a validator after its admission or return.
+    OwnRequest,
+    /// The member was unreachable for a whole voting period.
+    Absence,
+    /// The member ignored a proposal, and the rules remove such members.
+    FailureToVote,
+    /// A recovery replaced the voters.
+    Recovery,
+}
+
+/// An event about join/leave voting.
+///
+/// A bot that catches up emits the events of the missed blocks in order. A bot that joins or
+/// follows a checkpoint emits [`CheckpointAdopted`](Self::CheckpointAdopted) in their place.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub enum MembershipEvent {
+    /// A proposal was opened. Show it to the owner, who can answer with
+    /// [`Node::vote`](crate::Node::vote).
+    Proposed(Box<Proposal>),
+    /// Only a seventh of a proposal's voting period remains, and this bot's owner has not voted.
+    ///
+    /// The reminder may be repeated after a restart.
+    Reminder(Box<Proposal>),
+    /// A vote was committed to the ledger.
+    Voted {
+        /// The proposal that was voted on.
+        proposal: ProposalId,
+        /// The member that voted.
+        voter: BotId,
+        /// The vote, which replaces any earlier one by that member.
+        choice: Choice,
+    },
+    /// A proposal was closed: it passed, was rejected or became void.
+    Decided(Box<Decision>),
+    /// A bot was admitted or removed, or a member's status has changed.
+    MemberChanged {
+        /// The bot concerned, which may be this one.
+        member: BotId,
+        /// The bot's new status, or `None` if it is no longer a member.
+        status: Option<MemberStatus>,
+        /// The reason for the change.
+        cause: StatusCause,
+    },
+    /// A block was appended to the ledger. This follows the events of the block's transactions.
+    Committed(Checkpoint),
+    /// A proposal, vote, withdrawal or departure of this bot was committed to the ledger.
+    SubmissionCommitted {
+        /// The id that the `Node` method returned. Automatic submissions have ids too.
+        submission: SubmissionId,
+        /// The proposal that was opened, voted on or withdrawn. `None` for a departure.
+        proposal: Option<ProposalId>,
+    },
+    /// A proposal, vote, withdrawal or departure of this bot became invalid before it was
+    /// committed.
+    SubmissionFailed {
+        /// The id that the `Node` method returned. Automatic submissions have ids too.
+        submission: SubmissionId,
+        /// The reason, such as that the proposal was decided in the meantime.
+        error: InvalidTransaction,
+    },
+    /// A learner has invited a bot, and asks the voters to propose its admission.
+    ///
+    /// To agree, pass [`JoinRequest::change`] to [`Node::propose`](crate::Node::propose).
+    JoinRequested(Box<JoinRequest>),
+    /// This bot's own application for membership has reached a new state.
+    JoinProgress(JoinState),
+    /// A voter has signed conflicting consensus messages. This is emitted once per voter.
+    Misbehaviour(Box<Evidence>),
+    /// The ledger that ends at a checkpoint has been downloaded and verified. Show the preview to
+    /// the owner, who can accept it with
+    /// [`Node::confirm_checkpoint`](crate::Node::confirm_checkpoint).
+    CheckpointFetched(Box<CheckpointPreview>),
+    /// No peer has supplied the ledger that ends at this checkpoint for a minute, so
+    /// [`Node::fetch_checkpoint`](crate::Node::fetch_checkpoint) has given up.
+    CheckpointUnavailable(Checkpoint),
+    /// This bot now follows the ledger that contains this checkpoint. Members and proposals may
+    /// have changed without further events, so read them again.
+    CheckpointAdopted(Checkpoint),
+}
+
+impl MembershipEvent {
+    /// Returns the name of the event's variant in `snake_case`, for logs and traces.
+    #[must_use]
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Self::Proposed(_) => "proposed",
+            Self::Reminder(_) => "reminder",
+            Self::Voted { .. } => "voted",
+            Self::Decided(_) => "decided",
+            Self::MemberChanged { .. } => "member_changed",
+            Self::Committed(_) => "committed",
+            Self::SubmissionCommitted { .. } => "submission_committed",
+            Self::SubmissionFailed { .. } => "submission_failed",
+            Self::JoinRequested(_) => "join_requested",
+            Self::JoinProgress(_) => "join_progress",
+            Self::Misbehaviour(_) => "misbehaviour",
+            Self::CheckpointFetched(_) => "checkpoint_fetched",
+            Self::CheckpointUnavailable(_) => "checkpoint_unavailable",
+            Self::CheckpointAdopted(_) => "checkpoint_adopted",
+        }
+    }
+}
+
+/// The reason why a node refused a request about membership. The request had no effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum MembershipError {
+    /// The community has a fixed member list, or this bot is joining and has not downloaded the
+    /// ledger yet.
+    #[error("this bot has no membership ledger")]
+    NoLedger,
+    /// The transaction would be invalid in the current state of the ledger.
+    #[error(transparent)]
+    InvalidTransaction(#[from] InvalidTransaction),
+    /// The proposal would have no effect if it passed, because the key already has that role or
+    /// has never been a member, or the rules are already in force.
+    #[error("the proposal would change nothing")]
+    NoChange,
+    /// The proposal could not take effect, because it would leave too few validators or exceed the
+    /// maximum number of voters or members.
+    #[error("the change would leave too few validators, or exceed the maximum size")]
+    Inapplicable,
+    /// This bot has already submitted the same vote, withdrawal or proposal, or a departure.
+    #[error("this bot has already submitted that request")]
+    AlreadySubmitted,
+    /// Before a recovery, this bot announced a different proposal under the same number. Show the
+    /// owner the current one, and vote with its full id.
+    #[error("number {} has denoted two different proposals; the current one is {}", .0.number, .0)]
+    AmbiguousNumber(ProposalId),
+    /// The ledger has no block at this height.
+    #[error("the ledger has no block at height {0}")]
+    UnknownHeight(u64),
+    /// The recovery is invalid, because its voters are not members at the chosen height.
+    #[error(transparent)]
+    InvalidRecovery(#[from] InvalidBlock),
+    /// The ledger already contains the checkpoint, so there is nothing to follow.
+    #[error("this bot already follows that checkpoint")]
+    CheckpointKnown,
+    /// No preview of the checkpoint is pending. Prepare or fetch it first.
+    #[error("that checkpoint has not been prepared or fetched")]
+    CheckpointNotFetched,
+    /// The members have changed since the preview was shown. Prepare or fetch the checkpoint again.
+    #[error("the ledger has changed since the preview")]
+    PreviewOutdated,
+}

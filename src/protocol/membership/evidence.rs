@@ -1,0 +1,122 @@
+//! Evidence that a voter signed conflicting consensus messages (rule M-45).
+
+use alloc::vec::Vec;
+
+use super::block::{Checkpoint, CommittedBlock};
+use super::codec::{Codec, Signature, struct_codec};
+use super::consensus::Statement;
+use super::ledger::{Ledger, is_certified};
+use crate::crypto::CryptoProvider;
+use crate::identity::BotId;
+use crate::ids::serde_as_encoded;
+
+/// Two conflicting consensus messages that one voter signed at the same height.
+///
+/// Evidence has no automatic consequences. The voter's key may have been stolen, may run on two
+/// computers, or may have been restored from a backup, and the owners decide what to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Evidence {
+    voter: BotId,
+    parent: Checkpoint,
+    first: (Statement, Signature),
+    second: (Statement, Signature),
+}
+
+struct_codec!(Evidence {
+    voter,
+    parent,
+    first,
+    second
+});
+serde_as_encoded!(Evidence, Evidence::encoded, |bytes: bytes::Bytes| {
+    Evidence::decode_exact(&bytes)
+});
+
+impl Evidence {
+    pub(super) const fn new(
+        voter: BotId,
+        parent: Checkpoint,
+        first: (Statement, Signature),
+        second: (Statement, Signature),
+    ) -> Self {
+        Self {
+            voter,
+            parent,
+            first,
+            second,
+        }
+    }
+
+    /// Returns the evidence against each validator that certified both `other` and the different
+    /// block that `ledger` has at the same height.
+    ///
+    /// Returns nothing unless both blocks have the same parent and valid certificates.
+    pub(super) fn from_conflicting_block(
+        ledger: &Ledger,
+        other: &CommittedBlock,
+        crypto: &dyn CryptoProvider,
+    ) -> Vec<Self> {
+        let Some(entry) = ledger.entry(other.block.height()) else {
+            return Vec::new();
+        };
+        let (Some(ours), Some(theirs)) = (&entry.committed.certificate, &other.certificate) else {
+            return Vec::new();
+        };
+        let (parent, other_id) = (entry.committed.block.parent, other.block.id());
+        let is_conflict = other.block.parent == parent
+            && other_id != entry.id
+            && is_certified(other, &entry.validators, entry.quorum, crypto);
+        if !is_conflict {
+            return Vec::new();
+        }
+        let signed_both = ours.signatures.0.iter().filter_map(|(index, signature)| {
+            Some(Self::new(
+                *entry.validators.get(usize::from(*index))?,
+                parent,
+                (Statement::precommit(ours.round, entry.id), *signature),
+                (
+                    Statement::precommit(theirs.round, other_id),
+                    *theirs.signatures.0.get(index)?,
+                ),
+            ))
+        });
+        signed_both.collect()
+    }
+
+    /// Returns the voter that signed both messages.
+    #[must_use]
+    pub const fn voter(&self) -> BotId {
+        self.voter
+    }
+
+    /// Returns the height of the block that the messages are about.
+    #[must_use]
+    pub const fn height(&self) -> u64 {
+        self.parent.height.saturating_add(1)
+    }
+
+    /// Returns `true` if both messages belong to the same round, which no correct bot ever signs.
+    ///
+    /// If `false`, the voter's signature is in the certificates of two different blocks. That
+    /// proves that the ledger has forked, but an honest voter can be misled into signing both.
+    #[must_use]
+    pub const fn is_equivocation(&self) -> bool {
+        self.first.0.round == self.second.0.round
+    }
+
+    /// Returns `true` if the two messages differ and the voter's signatures on both are valid.
+    #[must_use]
+    pub fn verify(&self, crypto: &dyn CryptoProvider) -> bool {
+        let is_signed = |(statement, signature): &(Statement, Signature)| {
+            crypto.verify(
+                self.voter.as_bytes(),
+                &statement.signed_bytes(self.parent.id),
+                signature,
+            )
+        };
+        self.first.0.step == self.second.0.step
+            && self.first.0 != self.second.0
+            && is_signed(&self.first)
+            && is_signed(&self.second)
+    }
+}

@@ -1,0 +1,674 @@
+//! The application that consensus replicates: a pure function from a state and a block to the next
+//! state (rules M-7 to M-23).
+//!
+//! [`execute`] reads no clock and nothing local. Time enters only through [`Observation`]s that a
+//! quorum of validators has attested, so a leader can choose the order of transactions but not
+//! which votes count.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::block::{Block, BlockBody, Checkpoint, MAX_BLOCK_LEN};
+use super::codec::{Codec, MAX_NAME_LEN, MAX_REASON_LEN, is_valid_key, is_valid_text};
+use super::events::{MembershipEvent, StatusCause};
+use super::rules::{InvalidRules, MAX_MEMBERS, MAX_VOTERS, Rules};
+use super::state::{
+    Decision, FormerMember, Member, MemberStatus, MembershipState, Proposal, ProposalOutcome,
+    RecordedVote, Tally,
+};
+use super::transaction::{
+    Change, Departure, MemberRole, Observation, Operation, ProposalId, SignedOperation, Transaction,
+};
+use crate::crypto::CryptoProvider;
+use crate::identity::BotId;
+use crate::time::UnixMillis;
+
+/// Maximum number of proposals per author in the state, including void ones (M-10).
+pub const MAX_PROPOSALS_PER_AUTHOR: usize = 4;
+/// Maximum number of times that a voter can vote on one proposal (M-11).
+pub const MAX_VOTE_REVISION: u8 = 3;
+
+/// The reason why a transaction cannot be executed in a given state of the ledger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub enum InvalidTransaction {
+    /// The author's signature is invalid, or the attestations are not those of exactly a quorum.
+    #[error("invalid signature")]
+    InvalidSignature,
+    /// The author is not a member of the community.
+    #[error("not a member of the community")]
+    NotAMember,
+    /// The author has no vote. A voter can propose to grant it one.
+    #[error("not a voter")]
+    NotAVoter,
+    /// The signer or subject of an attestation is not a validator.
+    #[error("not a validator")]
+    NotAValidator,
+    /// The transaction was made for an earlier state of the member or of the ledger.
+    #[error("the transaction is out of date")]
+    Outdated,
+    /// The author already has four proposals. A slot becomes free when a proposal passes or its
+    /// voting period ends, even if it was withdrawn earlier.
+    #[error("limit of {MAX_PROPOSALS_PER_AUTHOR} proposals per voter and voting period reached")]
+    TooManyProposals,
+    /// A name or reason is too long, or contains control characters.
+    #[error(
+        "a name must be one line of at most {MAX_NAME_LEN} bytes, and a reason one of at most \
+         {MAX_REASON_LEN}"
+    )]
+    InvalidText,
+    /// The subject of the proposal is not an Ed25519 point of prime order.
+    #[error("invalid public key")]
+    InvalidKey,
+    /// The proposed rules are out of range.
+    #[error(transparent)]
+    InvalidRules(#[from] InvalidRules),
+    /// No proposal with this number and hash is open. It may have been decided in the meantime.
+    #[error("proposal {0} is not open")]
+    ProposalNotOpen(u64),
+    /// Another member made the proposal that was to be withdrawn.
+    #[error("only the author can withdraw a proposal")]
+    NotTheAuthor,
+    /// The same or a later revision of the author's vote has been recorded.
+    #[error("a later vote replaced this one")]
+    VoteReplaced,
+    /// The author has already changed its vote on the proposal twice.
+    #[error("limit of {MAX_VOTE_REVISION} votes on one proposal reached")]
+    TooManyRevisions,
+    /// The member already has the status that it asks for, or cannot obtain it.
+    #[error("the member's status does not allow this change")]
+    WrongStatus,
+    /// The remaining validators could not commit blocks safely. Admit more voters first, or wait
+    /// for suspended ones to return.
+    #[error("too few validators would remain")]
+    TooFewValidators,
+}
+
+/// The reason why a block cannot extend a ledger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum InvalidBlock {
+    /// The block's parent is not the ledger's latest block.
+    #[error("block does not follow the latest block")]
+    WrongParent,
+    /// The block has no transactions.
+    #[error("block is empty")]
+    Empty,
+    /// The encoded block is longer than 8 KiB.
+    #[error("block exceeds {MAX_BLOCK_LEN} bytes")]
+    TooLarge,
+    /// One of the block's transactions is invalid.
+    #[error("transaction {index} is invalid: {error}")]
+    InvalidTransaction {
+        /// The transaction's position in the block, counted from 0.
+        index: usize,
+        /// The reason why the transaction is invalid.
+        error: InvalidTransaction,
+    },
+    /// The block lacks valid precommits of exactly a quorum, or is a recovery block with a
+    /// certificate.
+    #[error("invalid commit certificate")]
+    InvalidCertificate,
+    /// The voters of a recovery block are not 1 to 100 distinct members in ascending order.
+    #[error("a recovery must name 1 to {MAX_VOTERS} members as voters")]
+    InvalidRecovery,
+    /// The block is a recovery block that no trusted checkpoint covers.
+    #[error("recovery block is not covered by a trusted checkpoint")]
+    UntrustedRecovery,
+}
+
+/// Executes `block` in `state`, and returns the next state with the events that describe the
+/// change.
+///
+/// This verifies the signatures of the transactions. The caller is responsible for the block's
+/// authority: its certificate (M-22), or a checkpoint if it is a recovery block (M-23).
+///
+/// # Errors
+///
+/// Returns an error if the block is invalid (M-21).
+pub fn execute(
+    state: &MembershipState,
+    block: &Block,
+    crypto: &dyn CryptoProvider,
+) -> Result<(MembershipState, Vec<MembershipEvent>), InvalidBlock> {
+    execute_with(state, block, |state, transaction| {
+        state.verify(transaction, crypto)
+    })
+}
+
+/// Executes a block whose signatures this bot has verified before.
+pub(super) fn replay(
+    state: &MembershipState,
+    block: &Block,
+) -> Result<(MembershipState, Vec<MembershipEvent>), InvalidBlock> {
+    execute_with(state, block, |_, _| true)
+}
+
+fn execute_with(
+    state: &MembershipState,
+    block: &Block,
+    is_authentic: impl Fn(&MembershipState, &Transaction) -> bool,
+) -> Result<(MembershipState, Vec<MembershipEvent>), InvalidBlock> {
+    if block.parent != state.tip {
+        return Err(InvalidBlock::WrongParent);
+    }
+    if block.encoded().len() > MAX_BLOCK_LEN {
+        return Err(InvalidBlock::TooLarge);
+    }
+    let mut execution = Execution::new(state);
+    match &block.body {
+        BlockBody::Transactions(transactions) if transactions.is_empty() => {
+            return Err(InvalidBlock::Empty);
+        }
+        BlockBody::Transactions(transactions) => {
+            for (index, transaction) in transactions.iter().enumerate() {
+                let result = if is_authentic(&execution.state, transaction) {
+                    execution.apply(transaction)
+                } else {
+                    Err(InvalidTransaction::InvalidSignature)
+                };
+                result.map_err(|error| InvalidBlock::InvalidTransaction { index, error })?;
+            }
+        }
+        BlockBody::Recover(voters) => execution.recover(voters)?,
+    }
+    let Execution {
+        mut state,
+        mut events,
+        height,
+    } = execution;
+    state.tip = Checkpoint {
+        height,
+        id: block.id(),
+    };
+    if block.is_recovery() {
+        state.branch = state.tip.id;
+    }
+    events.push(MembershipEvent::Committed(state.tip));
+    Ok((state, events))
+}
+
+impl MembershipState {
+    /// Returns `true` if `transaction` has the signatures that it needs in this state (M-9, M-15).
+    fn verify(&self, transaction: &Transaction, crypto: &dyn CryptoProvider) -> bool {
+        match transaction {
+            Transaction::Signed(signed) => signed.verify(self.branch, crypto),
+            Transaction::Attested {
+                observation,
+                signatures,
+            } => {
+                let message = observation.signed_bytes(self.branch);
+                signatures.verify(&self.validators, self.thresholds().quorum, &message, crypto)
+            }
+        }
+    }
+
+    /// Checks whether `author` may perform `operation` in this state, without regard to signatures.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why a block that contains the operation would be invalid.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn check_operation(
+        &self,
+        author: &BotId,
+        operation: &Operation,
+    ) -> Result<(), InvalidTransaction> {
+        let member = self.member(author).ok_or(InvalidTransaction::NotAMember)?;
+        let require = |condition: bool, error| if condition { Ok(()) } else { Err(error) };
+        match operation {
+            // M-10
+            Operation::Propose {
+                stamp,
+                change,
+                reason,
+            } => {
+                require(*stamp == member.stamp, InvalidTransaction::Outdated)?;
+                require(member.status.is_voter(), InvalidTransaction::NotAVoter)?;
+                let has_slot = self.used_slots(author) < MAX_PROPOSALS_PER_AUTHOR;
+                require(has_slot, InvalidTransaction::TooManyProposals)?;
+                require(
+                    is_valid_text(reason, MAX_REASON_LEN),
+                    InvalidTransaction::InvalidText,
+                )?;
+                self.check_change(change)
+            }
+            // M-11
+            Operation::Vote {
+                proposal, revision, ..
+            } => {
+                require(member.status.is_voter(), InvalidTransaction::NotAVoter)?;
+                let recorded = self.open_proposal(proposal)?.votes.get(author);
+                let is_newer = *revision > recorded.map_or(0, |vote| vote.revision);
+                require(is_newer, InvalidTransaction::VoteReplaced)?;
+                require(
+                    *revision <= MAX_VOTE_REVISION,
+                    InvalidTransaction::TooManyRevisions,
+                )
+            }
+            // M-12
+            Operation::Withdraw { proposal } => {
+                let is_author = self.open_proposal(proposal)?.author == *author;
+                require(is_author, InvalidTransaction::NotTheAuthor)
+            }
+            // M-13
+            Operation::Leave { stamp, departure } => {
+                require(*stamp == member.stamp, InvalidTransaction::Outdated)?;
+                let is_noop =
+                    *departure == Departure::Resign && member.status == MemberStatus::Learner;
+                require(!is_noop, InvalidTransaction::WrongStatus)?;
+                let is_viable = self.is_viable_without(&[*author], &self.rules);
+                require(is_viable, InvalidTransaction::TooFewValidators)
+            }
+            // M-14
+            Operation::Activate { stamp } => {
+                require(*stamp == member.stamp, InvalidTransaction::Outdated)?;
+                let may_activate = matches!(
+                    member.status,
+                    MemberStatus::Candidate | MemberStatus::Suspended
+                );
+                require(may_activate, InvalidTransaction::WrongStatus)
+            }
+        }
+    }
+
+    /// Checks whether `observation` would take effect in this state if a quorum attested it.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why a block that contains the observation would be invalid.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn check_observation(
+        &self,
+        observation: &Observation,
+    ) -> Result<(), InvalidTransaction> {
+        match observation {
+            // M-16: the period of a void proposal ends too, which frees its slot.
+            Observation::PeriodOver(id) => match self.proposals.get(&id.number) {
+                Some(proposal) if proposal.id == *id => Ok(()),
+                _ => Err(InvalidTransaction::ProposalNotOpen(id.number)),
+            },
+            // M-17
+            Observation::Absent { key, stamp } => {
+                let member = self
+                    .member(key)
+                    .filter(|member| member.status == MemberStatus::Validator)
+                    .ok_or(InvalidTransaction::NotAValidator)?;
+                if member.stamp != *stamp {
+                    return Err(InvalidTransaction::Outdated);
+                }
+                // If all remaining validators were needed for a quorum, each would have a veto.
+                let rest = self
+                    .rules
+                    .thresholds(self.voter_count, self.validators.len() - 1);
+                if rest.validators <= rest.quorum {
+                    return Err(InvalidTransaction::TooFewValidators);
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Checks that the fields of a proposed change are well-formed (M-2 to M-4).
+    fn check_change(&self, change: &Change) -> Result<(), InvalidTransaction> {
+        match change {
+            Change::Amend(rules) => Ok(rules.validate()?),
+            Change::SetRole { name, .. } if !is_valid_text(name, MAX_NAME_LEN) => {
+                Err(InvalidTransaction::InvalidText)
+            }
+            Change::SetRole { key, .. } | Change::Remove { key, .. } => {
+                if self.members.contains_key(key) || is_valid_key(key) {
+                    Ok(())
+                } else {
+                    Err(InvalidTransaction::InvalidKey)
+                }
+            }
+        }
+    }
+
+    /// Returns the open proposal that has both the number and the hash of `id`.
+    fn open_proposal(&self, id: &ProposalId) -> Result<&Proposal, InvalidTransaction> {
+        self.proposal(id.number)
+            .filter(|proposal| proposal.id == *id)
+            .ok_or(InvalidTransaction::ProposalNotOpen(id.number))
+    }
+
+    /// Returns `true` if more than f validators remain under `rules` after the distinct `keys` have
+    /// lost their votes (M-7).
+    fn is_viable_without(&self, keys: &[BotId], rules: &Rules) -> bool {
+        let voters = keys.iter().filter(|key| self.is_voter(key)).count();
+        let validators = keys
+            .iter()
+            .filter_map(|key| self.validator_index(key))
+            .count();
+        let rest = rules.thresholds(
+            self.voter_count - voters,
+            self.validators.len() - validators,
+        );
+        rest.validators > rest.max_faulty
+    }
+
+    /// Returns `true` if `change` would take effect if it passed in this state (M-7).
+    pub(super) fn is_applicable(&self, change: &Change) -> bool {
+        match change {
+            Change::Amend(rules) => self.is_viable_without(&[], rules),
+            Change::Remove { key, .. } => self.is_viable_without(&[*key], &self.rules),
+            Change::SetRole { key, role, .. } => {
+                let status = self.status(key);
+                let has_seat = status.is_some_and(|status| status != MemberStatus::Learner);
+                (status.is_some() || self.members.len() < MAX_MEMBERS)
+                    && match role {
+                        MemberRole::Learner => self.is_viable_without(&[*key], &self.rules),
+                        MemberRole::Voter => has_seat || self.voter_seats() < MAX_VOTERS,
+                    }
+            }
+        }
+    }
+}
+
+/// A block whose transactions are being applied one by one.
+pub(super) struct Execution {
+    /// The state that the transactions so far have left. Its tip is still the parent block.
+    pub(super) state: MembershipState,
+    events: Vec<MembershipEvent>,
+    height: u64,
+}
+
+impl Execution {
+    /// Begins the block that follows `state`.
+    pub(super) fn new(state: &MembershipState) -> Self {
+        Self {
+            state: state.clone(),
+            events: Vec::new(),
+            height: state.tip.height + 1,
+        }
+    }
+
+    /// Applies a transaction without verifying its signatures. On error, nothing is changed.
+    pub(super) fn apply(&mut self, transaction: &Transaction) -> Result<(), InvalidTransaction> {
+        match transaction {
+            Transaction::Signed(signed) => {
+                self.state
+                    .check_operation(&signed.author, &signed.operation)?;
+                self.apply_operation(signed);
+            }
+            Transaction::Attested { observation, .. } => {
+                self.state.check_observation(observation)?;
+                match *observation {
+                    Observation::PeriodOver(proposal) => self.end_period(proposal.number),
+                    Observation::Absent { key, .. } => {
+                        self.set_status(key, MemberStatus::Suspended, StatusCause::Absence);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn apply_operation(&mut self, signed: &SignedOperation) {
+        let author = signed.author;
+        match &signed.operation {
+            Operation::Propose { change, reason, .. } => {
+                self.state.last_proposal_number += 1;
+                let number = self.state.last_proposal_number;
+                let proposal = Proposal {
+                    id: ProposalId {
+                        number,
+                        hash: signed.hash(self.state.branch),
+                    },
+                    author,
+                    change: change.clone(),
+                    reason: reason.clone(),
+                    height: self.height,
+                    votes: BTreeMap::new(),
+                    is_void: false,
+                };
+                self.renew_stamp(author);
+                self.events
+                    .push(MembershipEvent::Proposed(Box::new(proposal.clone())));
+                self.state.proposals.insert(number, proposal);
+            }
+            &Operation::Vote {
+                proposal,
+                choice,
+                revision,
+            } => {
+                self.events.push(MembershipEvent::Voted {
+                    proposal,
+                    voter: author,
+                    choice,
+                });
+                self.record_vote(proposal.number, author, RecordedVote { choice, revision });
+            }
+            Operation::Withdraw { proposal } => {
+                self.void_where(ProposalOutcome::Withdrawn, |other| other.id == *proposal);
+            }
+            Operation::Leave {
+                departure: Departure::Resign,
+                ..
+            } => {
+                self.set_status(author, MemberStatus::Learner, StatusCause::OwnRequest);
+            }
+            Operation::Leave {
+                departure: Departure::Exit { cutoff },
+                ..
+            } => {
+                self.remove(author, *cutoff, StatusCause::OwnRequest);
+            }
+            Operation::Activate { .. } => {
+                self.set_status(author, MemberStatus::Validator, StatusCause::OwnRequest);
+            }
+        }
+    }
+
+    /// Records a vote, and passes the proposal if it has reached the early threshold (M-18.1).
+    fn record_vote(&mut self, number: u64, voter: BotId, vote: RecordedVote) {
+        let Some(mut proposal) = self.state.proposals.remove(&number) else {
+            return;
+        };
+        proposal.votes.insert(voter, vote);
+        if passes_early(&self.state.tally(&proposal)) {
+            self.enact(&proposal);
+        } else {
+            self.state.proposals.insert(number, proposal);
+        }
+    }
+
+    /// Deletes a proposal at the end of its voting period, and tallies it unless it is void (M-16).
+    fn end_period(&mut self, number: u64) {
+        let removed = self.state.proposals.remove(&number);
+        let Some(proposal) = removed.filter(|proposal| !proposal.is_void) else {
+            return;
+        };
+        // M-20: the rules and voters before the decision determine who failed to vote.
+        let mut non_voters = Vec::new();
+        if self.state.rules.remove_non_voters {
+            for (key, member) in self.state.members() {
+                let had_full_period = member.status.is_voter() && member.voter_since <= number;
+                if had_full_period && !proposal.votes.contains_key(&key) {
+                    non_voters.push(key);
+                }
+            }
+        }
+        // M-18.2
+        let tally = self.state.tally(&proposal);
+        if passes_early(&tally) || (tally.yes > tally.no && tally.yes >= tally.thresholds.min_yes) {
+            self.enact(&proposal);
+        } else {
+            self.report(&proposal, ProposalOutcome::Rejected);
+        }
+        non_voters.retain(|key| self.state.members.contains_key(key));
+        if self.state.is_viable_without(&non_voters, &self.state.rules) {
+            for key in non_voters {
+                // A block has no date, so these members keep all their entries.
+                self.remove(key, UnixMillis(u64::MAX), StatusCause::FailureToVote);
+            }
+        }
+    }
+
+    /// Applies the change of a proposal that has passed and has been deleted from the state (M-19).
+    fn enact(&mut self, proposal: &Proposal) {
+        let is_applicable = self.state.is_applicable(&proposal.change);
+        let outcome = if is_applicable {
+            ProposalOutcome::Passed
+        } else {
+            ProposalOutcome::Inapplicable
+        };
+        self.report(proposal, outcome);
+        // Votes on the other proposals were cast for a state that no longer exists.
+        let subject = proposal.change.subject();
+        self.void_where(ProposalOutcome::Superseded, |other| {
+            subject.is_none() || other.change.subject() == subject
+        });
+        if !is_applicable {
+            return;
+        }
+        let cause = StatusCause::Decision(proposal.id.number);
+        match &proposal.change {
+            Change::Amend(rules) => self.state.rules = *rules,
+            Change::Remove { key, cutoff } => self.remove(*key, *cutoff, cause),
+            Change::SetRole { key, role, name } => {
+                match role {
+                    MemberRole::Learner => self.set_status(*key, MemberStatus::Learner, cause),
+                    MemberRole::Voter if self.state.is_voter(key) => {}
+                    // The quorum grows only once the new voter's bot has shown that it runs.
+                    MemberRole::Voter => self.set_status(*key, MemberStatus::Candidate, cause),
+                }
+                if let Some(member) = self.state.members.get_mut(key)
+                    && !name.is_empty()
+                {
+                    member.name.clone_from(name);
+                }
+            }
+        }
+    }
+
+    /// Makes `voters` the validators and all other members learners, and deletes all proposals
+    /// (M-23).
+    fn recover(&mut self, voters: &[BotId]) -> Result<(), InvalidBlock> {
+        let is_valid = (1..=MAX_VOTERS).contains(&voters.len())
+            && voters.is_sorted_by(|a, b| a < b)
+            && voters
+                .iter()
+                .all(|key| self.state.members.contains_key(key));
+        if !is_valid {
+            return Err(InvalidBlock::InvalidRecovery);
+        }
+        self.void_where(ProposalOutcome::Cancelled, |_| true);
+        self.state.proposals.clear();
+        let members: Vec<(BotId, MemberStatus)> = self
+            .state
+            .members()
+            .map(|(key, member)| (key, member.status))
+            .collect();
+        for (key, old_status) in members {
+            let status = if voters.contains(&key) {
+                MemberStatus::Validator
+            } else {
+                MemberStatus::Learner
+            };
+            if status != old_status {
+                self.set_status(key, status, StatusCause::Recovery);
+            }
+        }
+        Ok(())
+    }
+
+    /// Voids the open proposals that match `predicate`. They keep their slots.
+    fn void_where(&mut self, outcome: ProposalOutcome, predicate: impl Fn(&Proposal) -> bool) {
+        let mut voided = Vec::new();
+        for proposal in self.state.proposals.values_mut() {
+            if !proposal.is_void && predicate(proposal) {
+                proposal.is_void = true;
+                voided.push(proposal.clone());
+            }
+        }
+        for proposal in &voided {
+            self.report(proposal, outcome);
+        }
+    }
+
+    /// Emits the event for a proposal that has been closed.
+    fn report(&mut self, proposal: &Proposal, outcome: ProposalOutcome) {
+        let mut proposal = proposal.clone();
+        proposal.votes.retain(|key, _| self.state.is_voter(key));
+        let tally = self.state.tally(&proposal);
+        let decision = Decision {
+            proposal,
+            outcome,
+            tally,
+            height: self.height,
+        };
+        self.events
+            .push(MembershipEvent::Decided(Box::new(decision)));
+    }
+
+    /// Sets the status of `key`, and admits it if it is not a member.
+    fn set_status(&mut self, key: BotId, status: MemberStatus, cause: StatusCause) {
+        self.state.former_members.remove(&key);
+        let member = self.state.members.entry(key).or_insert(Member {
+            name: String::new(),
+            status: MemberStatus::Learner,
+            stamp: 0,
+            voter_since: 0,
+        });
+        if !member.status.is_voter() {
+            member.voter_since = self.state.last_proposal_number + 1;
+        }
+        member.status = status;
+        self.renew_stamp(key);
+        self.member_changed(key, cause);
+    }
+
+    /// Ends the membership of `key`. If it has ended before, only the cutoff is replaced.
+    fn remove(&mut self, key: BotId, cutoff: UnixMillis, cause: StatusCause) {
+        if self.state.members.remove(&key).is_some() {
+            self.state.former_members.insert(
+                key,
+                FormerMember {
+                    cutoff,
+                    height: self.height,
+                },
+            );
+            self.member_changed(key, cause);
+        } else if let Some(former) = self.state.former_members.get_mut(&key) {
+            former.cutoff = cutoff;
+        }
+    }
+
+    /// Gives a member a stamp that no member has had before (M-8).
+    fn renew_stamp(&mut self, key: BotId) {
+        self.state.last_stamp += 1;
+        if let Some(member) = self.state.members.get_mut(&key) {
+            member.stamp = self.state.last_stamp;
+        }
+    }
+
+    /// Updates the fields that are derived from the member list, and emits the event.
+    fn member_changed(&mut self, key: BotId, cause: StatusCause) {
+        let state = &mut self.state;
+        state.voter_count = state.voters().count();
+        state.validators = state
+            .members()
+            .filter(|(_, member)| member.status == MemberStatus::Validator)
+            .map(|(key, _)| key)
+            .collect();
+        let status = state.status(&key);
+        self.events.push(MembershipEvent::MemberChanged {
+            member: key,
+            status,
+            cause,
+        });
+    }
+}
+
+/// Returns `true` if the yes votes have reached the early threshold (M-18.1).
+fn passes_early(tally: &Tally) -> bool {
+    tally
+        .thresholds
+        .early_yes
+        .is_some_and(|needed| tally.yes >= needed)
+}

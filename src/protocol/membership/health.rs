@@ -1,0 +1,100 @@
+//! A report for owners on whether their community can decide anything at present.
+
+use alloc::vec::Vec;
+use core::fmt;
+
+use super::rules::Thresholds;
+use crate::identity::BotId;
+
+/// Maximum number of bots that the text of a [`Health`] report names in one list.
+const MAX_LISTED: usize = 8;
+
+/// What an owner should do about the [`Health`] of a community.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub enum NextStep {
+    /// Nothing: a quorum is reachable.
+    None,
+    /// Wait a few seconds, while this bot checks with its peers that its ledger is current.
+    WaitForStartup,
+    /// Get this many more validators online. If they are gone for good, recover the community with
+    /// [`Node::prepare_recovery`](crate::Node::prepare_recovery).
+    StartValidators(usize),
+    /// Ask a member for an invitation, because this bot is not a member.
+    Rejoin,
+}
+
+/// Whether a community can decide anything now, as far as this bot can tell.
+///
+/// A validator is *reachable* if it is linked with this bot or its HEAD is less than ten minutes
+/// old, it has the same history, and it is not failing to answer a pending block. The `Display`
+/// text consists of sentences for the bot's owner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub struct Health {
+    /// The quorum, and the yes votes that a proposal needs.
+    pub thresholds: Thresholds,
+    /// The validators that are reachable, including this bot if it is one.
+    pub reachable: Vec<BotId>,
+    /// The validators that are not reachable.
+    pub unreachable: Vec<BotId>,
+    /// The voters that are suspended from consensus because of a long absence.
+    pub suspended: Vec<BotId>,
+    /// The linked members whose ledgers conflict with this bot's, after a recovery or a fork.
+    pub diverged: Vec<BotId>,
+    /// The number of this bot's proposals, votes and other requests that wait to be committed.
+    pub pending_submissions: usize,
+    /// What the owner should do.
+    pub next_step: NextStep,
+}
+
+impl Health {
+    /// Returns `true` if a quorum of validators is reachable, so that votes can be committed.
+    #[must_use]
+    pub const fn can_decide(&self) -> bool {
+        self.reachable.len() >= self.thresholds.quorum
+    }
+}
+
+impl fmt::Display for Health {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.next_step == NextStep::Rejoin {
+            return f.write_str("This bot is not a member. To join, it needs an invitation.");
+        }
+        let Thresholds {
+            validators, quorum, ..
+        } = self.thresholds;
+        write!(
+            f,
+            "Validators reachable: {} of {validators}, quorum {quorum}.",
+            self.reachable.len()
+        )?;
+        match self.next_step {
+            NextStep::StartValidators(missing) => write!(
+                f,
+                " Nothing can be decided until {missing} more can be reached. Ask their owners to \
+                 start them. If they are gone for good, recover the community."
+            )?,
+            NextStep::WaitForStartup => f.write_str(" Decisions are possible in a few seconds.")?,
+            NextStep::None | NextStep::Rejoin => f.write_str(" Decisions are possible.")?,
+        }
+        write_list(f, "Unreachable", &self.unreachable)?;
+        write_list(f, "Suspended", &self.suspended)?;
+        write_list(f, "On a different membership history", &self.diverged)
+    }
+}
+
+/// Writes a sentence that lists `bots` under `label`, or nothing if there are none.
+fn write_list(f: &mut fmt::Formatter<'_>, label: &str, bots: &[BotId]) -> fmt::Result {
+    if bots.is_empty() {
+        return Ok(());
+    }
+    let listed: Vec<_> = bots.iter().take(MAX_LISTED).map(BotId::short).collect();
+    write!(f, " {label}: {}", listed.join(", "))?;
+    match bots.len() - listed.len() {
+        0 => f.write_str("."),
+        more => write!(f, " and {more} more."),
+    }
+}

@@ -1,0 +1,317 @@
+//! Invitations: one line of text that tells a bot whom to dial and which history to trust (rule
+//! M-51).
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt;
+use core::str::FromStr;
+use core::time::Duration;
+
+use bech32::Hrp;
+use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
+
+use super::block::Checkpoint;
+use super::codec::{Codec, struct_codec};
+use super::text::{self, ParseCodeError};
+use super::transaction::MemberRole;
+use crate::crypto::sha256;
+use crate::identity::{BotId, CommunityId};
+use crate::ids::hash_id;
+use crate::time::UnixMillis;
+use crate::wire::{DecodeError, FixedReader};
+
+/// The Bech32m prefix of an invitation's text form.
+const PREFIX: Hrp = Hrp::parse_unchecked("ibot");
+/// Maximum length of an invitation's addresses, including the spaces between them. The text form
+/// then has at most 344 characters, which fits in one IRC message.
+const MAX_ADDRESSES_LEN: usize = 80;
+/// Maximum number of unexpired invitations that a bot keeps track of.
+pub(super) const MAX_OPEN_INVITATIONS: usize = 256;
+
+/// The random secret that entitles the holder of an invitation to apply, once.
+///
+/// It is hidden from `Debug` output, compared in constant time and zeroed on drop.
+#[derive(Clone, Eq)]
+pub struct Token(Zeroizing<[u8; Self::LEN]>);
+
+impl Token {
+    /// Length of a token in bytes.
+    pub const LEN: usize = 16;
+
+    /// Creates a token from random bytes.
+    #[must_use]
+    pub fn from_bytes(bytes: [u8; Self::LEN]) -> Self {
+        Self(Zeroizing::new(bytes))
+    }
+
+    /// Returns the secret bytes of the token.
+    #[must_use]
+    pub fn as_bytes(&self) -> &[u8; Self::LEN] {
+        &self.0
+    }
+
+    /// Returns the hash that the inviter stores in place of the token.
+    #[must_use]
+    pub fn hash(&self) -> TokenHash {
+        TokenHash(sha256(&[b"interbot invitation token\0", &self.0[..]]))
+    }
+}
+
+impl PartialEq for Token {
+    fn eq(&self, other: &Self) -> bool {
+        self.0[..].ct_eq(&other.0[..]).into()
+    }
+}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Token(…)")
+    }
+}
+
+hash_id! {
+    /// The hash of an invitation's [`Token`]. It identifies the invitation but cannot redeem it.
+    TokenHash
+}
+
+struct_codec!(TokenHash { 0 });
+
+/// The settings of an invitation, for [`Node::invite`](crate::Node::invite).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub struct InvitationOptions {
+    /// The addresses at which the invited bot can reach this one, such as `bot.example.org:7700`.
+    ///
+    /// They consist of printable ASCII characters without spaces, 80 at most in total.
+    pub addresses: Vec<String>,
+    /// How long the invitation can be redeemed. Defaults to 7 days.
+    pub lifetime: Duration,
+    /// The role that is proposed for the first bot that presents the invitation. Defaults to
+    /// [`MemberRole::Voter`].
+    ///
+    /// If `None`, the invitation admits no new bot. It serves a member that has lost its stored
+    /// state, or a bot whose key was proposed directly, and can be created without a quorum.
+    pub role: Option<MemberRole>,
+}
+
+impl InvitationOptions {
+    /// Returns the default settings for an invitation with one address.
+    #[must_use]
+    pub fn new(address: impl Into<String>) -> Self {
+        Self {
+            addresses: alloc::vec![address.into()],
+            lifetime: Duration::from_secs(7 * 24 * 60 * 60),
+            role: Some(MemberRole::Voter),
+        }
+    }
+}
+
+/// One line of text with which one bot can apply for membership. Keep it secret until it is used.
+///
+/// It contains the community id, the inviter's key and addresses, a single-use token, an expiry
+/// time and a [`Checkpoint`]. The checkpoint keeps former members from presenting a forged history,
+/// so accept invitations only from people you trust.
+///
+/// The text form is Bech32m with the prefix `ibot`. Parsing ignores case, IRC formatting and all
+/// characters other than letters and digits.
+///
+/// # Examples
+///
+/// ```
+/// # use interbot::crypto::RustCrypto;
+/// # use interbot::membership::{Genesis, Rules};
+/// # use interbot::{Config, Identity, Instant, Node, UnixMillis};
+/// use interbot::membership::{Invitation, InvitationOptions};
+/// # let ann = Identity::from_seed([1; 32]);
+/// # let genesis = Genesis::create(Rules::default(), [2; 16], "", &[(&ann, "ann")], &RustCrypto)?;
+/// # let (now, wall_clock) = (Instant::ZERO, UnixMillis(1_700_000_000_000));
+/// # let mut node = Node::new(Config::from_genesis(genesis, wall_clock), &ann, [3; 32], now);
+///
+/// let line = node.invite(now, &InvitationOptions::new("bot.example.org:7700"))?.to_string();
+///
+/// // On the invited bot:
+/// let invitation: Invitation = format!("\x02{line}\x02").parse()?;
+/// assert_eq!(invitation.inviter(), ann.id());
+/// let config = Config::from_invitation(invitation, "bob", "Bob's karma bot", wall_clock);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(try_from = "String", into = "String"))]
+pub struct Invitation {
+    community: CommunityId,
+    inviter: BotId,
+    token: Token,
+    expires_at: UnixMillis,
+    checkpoint: Checkpoint,
+    /// The addresses, separated by single spaces.
+    addresses: String,
+}
+
+impl Invitation {
+    /// Creates an invitation. `checkpoint` is the tip of the inviter's ledger.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if there is no address, an address is invalid, or they are too long.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn new(
+        community: CommunityId,
+        inviter: BotId,
+        addresses: &[&str],
+        token: Token,
+        expires_at: UnixMillis,
+        checkpoint: Checkpoint,
+    ) -> Result<Self, InviteError> {
+        let is_valid = |address: &&str| {
+            !address.is_empty() && address.bytes().all(|byte| byte.is_ascii_graphic())
+        };
+        let joined = addresses.join(" ");
+        if !addresses.iter().all(is_valid) || !(1..=MAX_ADDRESSES_LEN).contains(&joined.len()) {
+            return Err(InviteError::InvalidAddress);
+        }
+        Ok(Self {
+            community,
+            inviter,
+            token,
+            expires_at,
+            checkpoint,
+            addresses: joined,
+        })
+    }
+
+    /// Returns the id of the community.
+    #[must_use]
+    pub const fn community(&self) -> CommunityId {
+        self.community
+    }
+
+    /// Returns the key of the member that created the invitation.
+    #[must_use]
+    pub const fn inviter(&self) -> BotId {
+        self.inviter
+    }
+
+    /// Returns the inviter's addresses. There is at least one.
+    pub fn addresses(&self) -> impl Iterator<Item = &str> {
+        self.addresses.split(' ')
+    }
+
+    /// Returns the time after which the inviter no longer accepts a new applicant with this
+    /// invitation. A member can still use it to download the ledger.
+    #[must_use]
+    pub const fn expires_at(&self) -> UnixMillis {
+        self.expires_at
+    }
+
+    /// Returns the tip of the inviter's ledger at the time of the invitation.
+    #[must_use]
+    pub const fn checkpoint(&self) -> Checkpoint {
+        self.checkpoint
+    }
+
+    /// Returns the secret token.
+    #[must_use]
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const fn token(&self) -> &Token {
+        &self.token
+    }
+
+    /// Returns a copy whose token is all zeros, for recordings and serialised configurations.
+    #[cfg(feature = "serde")]
+    pub(crate) fn without_token(&self) -> Self {
+        Self {
+            token: Token::from_bytes([0; Token::LEN]),
+            ..self.clone()
+        }
+    }
+}
+
+/// The addresses extend to the end of the input, so an invitation must be the last field.
+impl Codec for Invitation {
+    fn encode(&self, out: &mut Vec<u8>) {
+        (*self.community.as_bytes(), self.inviter).encode(out);
+        self.token.as_bytes().encode(out);
+        (self.expires_at, self.checkpoint).encode(out);
+        out.extend_from_slice(self.addresses.as_bytes());
+    }
+
+    fn decode(reader: &mut FixedReader<'_>) -> Result<Self, DecodeError> {
+        let community = CommunityId::from_bytes(*reader.array()?);
+        let inviter = BotId::from_bytes(*reader.array()?).map_err(|_| DecodeError)?;
+        let token = Token::from_bytes(*reader.array()?);
+        let (expires_at, checkpoint) = Codec::decode(reader)?;
+        let addresses = reader.bytes(reader.rest().len())?;
+        let addresses = core::str::from_utf8(addresses).map_err(|_| DecodeError)?;
+        let addresses: Vec<&str> = addresses.split(' ').collect();
+        Self::new(
+            community, inviter, &addresses, token, expires_at, checkpoint,
+        )
+        .map_err(|_| DecodeError)
+    }
+}
+
+impl fmt::Display for Invitation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&text::encode(PREFIX, &self.encoded()))
+    }
+}
+
+impl FromStr for Invitation {
+    type Err = ParseCodeError;
+
+    fn from_str(code: &str) -> Result<Self, Self::Err> {
+        Ok(Self::decode_exact(&text::decode(PREFIX, "ibot1", code)?)?)
+    }
+}
+
+impl From<Invitation> for String {
+    fn from(invitation: Invitation) -> Self {
+        invitation.to_string()
+    }
+}
+
+impl TryFrom<String> for Invitation {
+    type Error = ParseCodeError;
+
+    fn try_from(code: String) -> Result<Self, Self::Error> {
+        code.parse()
+    }
+}
+
+/// The reason why a node cannot create an invitation that would work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum InviteError {
+    /// This bot is not a member of a community that decides its members by vote.
+    #[error("only a member of a community with voting can invite")]
+    NotAMember,
+    /// This bot accepts no connections, so the invited bot could not reach it. Ask another member.
+    #[error("a client-only bot cannot invite")]
+    ClientOnly,
+    /// An address is missing or invalid. Write an internationalised name in its `xn--` form.
+    #[error(
+        "addresses must be printable ASCII without spaces, and 1 to {MAX_ADDRESSES_LEN} characters \
+         in total"
+    )]
+    InvalidAddress,
+    /// The invitation would expire immediately.
+    #[error("the lifetime of an invitation must be at least 1 ms")]
+    ZeroLifetime,
+    /// Too many invitations are open. Wait until one is used or expires.
+    #[error("limit of {MAX_OPEN_INVITATIONS} open invitations reached")]
+    TooManyInvitations,
+    /// The community has no room for another member with the requested role.
+    #[error("the community has reached its maximum number of voters or members")]
+    CommunityFull,
+    /// Too few validators are reachable to admit a bot; see [`Node::health`](crate::Node::health).
+    #[error("only {reachable} validators are reachable, and an admission needs {quorum}")]
+    NoQuorum {
+        /// The number of reachable validators.
+        reachable: usize,
+        /// The number of validators that must be online.
+        quorum: usize,
+    },
+}

@@ -1,0 +1,210 @@
+//! The mempool: operations and attestations that wait for a block (rule M-34).
+//!
+//! It holds only what is valid in the current state, and one item per signer and subject. Its size
+//! is therefore bounded by the state, whatever peers send.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::block::{Block, BlockBody, MAX_BLOCK_LEN};
+use super::codec::{Codec, Signature};
+use super::governance::Execution;
+use super::message::GossipItem;
+use super::state::MembershipState;
+use super::transaction::{
+    Attestation, Observation, Operation, QuorumSignatures, SignedOperation, Transaction,
+};
+use crate::identity::BotId;
+
+/// The kind and subject of an operation. Each author has at most one operation per slot.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Slot {
+    Propose,
+    Vote(u64),
+    Withdraw(u64),
+    Leave,
+    Activate,
+}
+
+impl Slot {
+    const fn of(operation: &Operation) -> Self {
+        match operation {
+            Operation::Propose { .. } => Self::Propose,
+            Operation::Vote { proposal, .. } => Self::Vote(proposal.number),
+            Operation::Withdraw { proposal } => Self::Withdraw(proposal.number),
+            Operation::Leave { .. } => Self::Leave,
+            Operation::Activate { .. } => Self::Activate,
+        }
+    }
+}
+
+/// The uncommitted operations and attestations that a bot knows of. Callers verify them first.
+#[derive(Default)]
+pub(super) struct Mempool {
+    /// The operations, each with a number that reflects its order of arrival.
+    operations: BTreeMap<(Slot, BotId), (u64, SignedOperation)>,
+    attestations: BTreeMap<Observation, BTreeMap<BotId, Signature>>,
+    arrivals: u64,
+}
+
+impl Mempool {
+    /// Returns `true` if the slot of `operation` is free, or holds an earlier revision of the vote.
+    pub(super) fn has_room_for(&self, author: BotId, operation: &Operation) -> bool {
+        let held = self.operations.get(&(Slot::of(operation), author));
+        held.is_none_or(|(_, held)| match (&held.operation, operation) {
+            (Operation::Vote { revision: old, .. }, Operation::Vote { revision: new, .. }) => {
+                new > old
+            }
+            _ => false,
+        })
+    }
+
+    /// Adds an operation. Returns `false` if there is no room for it.
+    pub(super) fn insert_operation(&mut self, signed: &SignedOperation) -> bool {
+        let has_room = self.has_room_for(signed.author, &signed.operation);
+        if has_room {
+            self.arrivals += 1;
+            let slot = (Slot::of(&signed.operation), signed.author);
+            self.operations
+                .insert(slot, (self.arrivals, signed.clone()));
+        }
+        has_room
+    }
+
+    pub(super) fn has_attestation(&self, signer: &BotId, observation: &Observation) -> bool {
+        self.attestations
+            .get(observation)
+            .is_some_and(|signers| signers.contains_key(signer))
+    }
+
+    /// Adds an attestation. Returns `false` if its signer has attested the observation before.
+    pub(super) fn insert_attestation(&mut self, attestation: &Attestation) -> bool {
+        let is_new = !self.has_attestation(&attestation.signer, &attestation.observation);
+        if is_new {
+            let signers = self
+                .attestations
+                .entry(attestation.observation)
+                .or_default();
+            signers.insert(attestation.signer, attestation.signature);
+        }
+        is_new
+    }
+
+    /// Returns `true` if a vote on the proposal with this number waits for a block (M-40).
+    pub(super) fn has_vote_on(&self, number: u64) -> bool {
+        let slot = Slot::Vote(number);
+        let first = (slot, BotId::from_bytes_unchecked([0; 32]));
+        self.operations
+            .range(first..)
+            .next()
+            .is_some_and(|((other, _), _)| *other == slot)
+    }
+
+    /// Returns `true` if [`build_block`](Self::build_block) would return a block.
+    pub(super) fn has_transaction(&self, state: &MembershipState) -> bool {
+        let quorum = state.thresholds().quorum;
+        !self.operations.is_empty()
+            || self
+                .attestations
+                .values()
+                .any(|signers| signers.len() >= quorum)
+    }
+
+    /// Drops everything that is invalid in the new `state`.
+    pub(super) fn revalidate(&mut self, state: &MembershipState) {
+        self.operations.retain(|_, (_, signed)| {
+            state
+                .check_operation(&signed.author, &signed.operation)
+                .is_ok()
+        });
+        self.attestations.retain(|observation, signers| {
+            signers.retain(|signer, _| state.validator_index(signer).is_some());
+            !signers.is_empty() && state.check_observation(observation).is_ok()
+        });
+    }
+
+    /// Returns the contents as items to gossip.
+    pub(super) fn items(&self) -> impl Iterator<Item = GossipItem> {
+        let operations = self.operations.values();
+        let attestations = self
+            .attestations
+            .iter()
+            .flat_map(|(&observation, signers)| {
+                signers
+                    .iter()
+                    .map(move |(&signer, &signature)| Attestation {
+                        signer,
+                        observation,
+                        signature,
+                    })
+            });
+        operations
+            .map(|(_, signed)| GossipItem::Operation(signed.clone()))
+            .chain(attestations.map(GossipItem::Attestation))
+    }
+
+    /// Builds the block that follows `state` from every transaction that fits and is still valid
+    /// after those before it (M-29). Returns `None` if there is no transaction.
+    ///
+    /// Operations come oldest first, so that none starves, and before attested observations, so
+    /// that a vote is not overtaken by the end of its period.
+    pub(super) fn build_block(&self, state: &MembershipState) -> Option<Block> {
+        let mut builder = BlockBuilder::new(state);
+        let mut operations: Vec<&(u64, SignedOperation)> = self.operations.values().collect();
+        operations.sort_by_key(|(arrival, _)| *arrival);
+        for (_, signed) in operations {
+            builder.try_add(Transaction::Signed(signed.clone()));
+        }
+        for (&observation, signers) in &self.attestations {
+            // M-15: an earlier transaction may have changed the validators and the quorum.
+            let state = &builder.execution.state;
+            let signatures = signers.iter().filter_map(|(signer, signature)| {
+                Some((state.validator_index(signer)?, *signature))
+            });
+            if let Some(signatures) =
+                QuorumSignatures::collect(signatures, state.thresholds().quorum)
+            {
+                builder.try_add(Transaction::Attested {
+                    observation,
+                    signatures,
+                });
+            }
+        }
+        let body = Some(builder.transactions).filter(|transactions| !transactions.is_empty())?;
+        Some(Block {
+            parent: state.tip(),
+            body: BlockBody::Transactions(body),
+        })
+    }
+}
+
+/// The transactions of a block under construction, with the state that they produce.
+struct BlockBuilder {
+    execution: Execution,
+    transactions: Vec<Transaction>,
+    /// The length of the encoded block so far.
+    len: usize,
+}
+
+impl BlockBuilder {
+    fn new(state: &MembershipState) -> Self {
+        let empty = Block {
+            parent: state.tip(),
+            body: BlockBody::Transactions(Vec::new()),
+        };
+        Self {
+            execution: Execution::new(state),
+            transactions: Vec::new(),
+            len: empty.encoded().len(),
+        }
+    }
+
+    /// Appends `transaction` if it fits and is valid.
+    fn try_add(&mut self, transaction: Transaction) {
+        let len = self.len + transaction.encoded().len();
+        if len <= MAX_BLOCK_LEN && self.execution.apply(&transaction).is_ok() {
+            self.len = len;
+            self.transactions.push(transaction);
+        }
+    }
+}

@@ -1,0 +1,340 @@
+//! The messages of the membership protocol, and the items that its gossip carries.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use super::admission::SignedJoinRequest;
+use super::block::{BlockId, Checkpoint};
+use super::codec::{Codec, MAX_NAME_LEN, MAX_REASON_LEN, enum_codec, is_valid_text, with_domain};
+use super::consensus::ConsensusMessage;
+use super::genesis::InvalidGenesis;
+use super::governance::{InvalidBlock, InvalidTransaction};
+use super::invitation::Token;
+use super::transaction::{Attestation, SignedOperation};
+use crate::crypto::sha256;
+use crate::ids::hash_id;
+use crate::wire::number::block_sync::{BLOCKS, GET_BLOCKS, STATUS};
+use crate::wire::number::join::{JOIN, JOIN_STATUS};
+use crate::wire::number::membership_gossip::{HAVE, ITEMS, WANT};
+use crate::wire::{CborError, CborReader, CborWriter, DecodeError};
+
+/// Maximum number of item ids in a HAVE or WANT message (M-36, M-37).
+pub const MAX_IDS_PER_MESSAGE: usize = 256;
+/// Maximum total length in bytes of the items or blocks in one message (M-37, M-44). Any single
+/// valid item, block or genesis fits.
+pub const MAX_PAYLOAD_LEN: usize = 16 * 1024;
+/// Length of an [`ItemId`] in bytes.
+const ITEM_ID_LEN: usize = 16;
+
+hash_id! {
+    /// The truncated hash by which peers offer and request a [`GossipItem`].
+    ItemId, 16
+}
+
+/// Something that members spread to each other until the next block is committed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GossipItem {
+    /// An uncommitted operation of a member.
+    Operation(SignedOperation),
+    /// A validator's attestation.
+    Attestation(Attestation),
+    /// A join request that a learner forwards to the voters.
+    JoinRequest(SignedJoinRequest),
+    /// A consensus message of the current height.
+    Consensus(ConsensusMessage),
+}
+
+enum_codec!(GossipItem {
+    0 => Operation(operation),
+    1 => Attestation(attestation),
+    2 => JoinRequest(request),
+    3 => Consensus(message),
+});
+
+impl GossipItem {
+    /// Returns the id of the item (M-36).
+    #[must_use]
+    pub fn id(&self) -> ItemId {
+        let input = match self {
+            // Polkas for the same block and round are interchangeable, whichever quorum they hold.
+            Self::Consensus(ConsensusMessage::Polka(polka)) => {
+                let subject = (polka.proposal.round, polka.proposal.block.id());
+                with_domain("interbot polka 1", &[], &subject)
+            }
+            item => with_domain("interbot item 1", &[], item),
+        };
+        let hash = sha256(&[&input]);
+        ItemId(core::array::from_fn(|index| hash[index]))
+    }
+}
+
+/// The state of an application, as the inviter reports it to the applicant (M-52).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JoinStatus {
+    /// The token is unknown, has expired or was used by another key.
+    InvalidInvitation,
+    /// The inviter has accepted the request, but no proposal is open yet.
+    Pending,
+    /// The proposal with this number, at least 1, would admit the applicant.
+    Voting(u64),
+    /// The proposal was closed without admitting the applicant.
+    Rejected,
+    /// The applicant is a member.
+    Member,
+}
+
+/// A message of the membership protocol.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MembershipMessage {
+    /// The sender's position. All later messages on the link refer to it (M-35).
+    Status {
+        /// The sender's latest block.
+        tip: Checkpoint,
+        /// The sender's consensus round. It accepts consensus messages up to the next one.
+        round: u32,
+        /// `true` if the sender has forgotten the receiver's earlier offers.
+        resend: bool,
+    },
+    /// Offers items (M-36).
+    Have {
+        /// The ids of up to 256 items.
+        ids: Vec<ItemId>,
+        /// `true` if the sender has now offered everything that it holds for the receiver.
+        is_complete: bool,
+    },
+    /// Requests 1 to 256 offered items (M-37).
+    Want(Vec<ItemId>),
+    /// The response to a [`Want`](Self::Want).
+    Items {
+        /// The number of requested ids, at least 1 and from the start, that this response covers.
+        answered: usize,
+        /// The encodings of those [`GossipItem`]s that the sender still holds.
+        items: Vec<Bytes>,
+    },
+    /// Requests consecutive blocks (M-44).
+    GetBlocks {
+        /// The height of the first block, where 0 denotes the genesis.
+        from: u64,
+        /// A block that the receiver's ledger must contain. Otherwise the response is empty.
+        anchor: Checkpoint,
+    },
+    /// The response to a [`GetBlocks`](Self::GetBlocks): the encoded genesis or committed blocks.
+    Blocks(Vec<Bytes>),
+    /// Asks the inviter for admission (M-52).
+    Join {
+        /// The applicant's display name, at most 32 bytes.
+        name: String,
+        /// The applicant's message to the voters, at most 256 bytes.
+        reason: String,
+        /// The token of the invitation.
+        token: Token,
+    },
+    /// The inviter's response to a [`Join`](Self::Join), which it repeats after each change.
+    JoinStatus(JoinStatus),
+}
+
+impl MembershipMessage {
+    /// Decodes a message. Items and blocks are decoded later, by the state machine.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the message is not canonical, or a field is out of range.
+    pub fn decode(bytes: &Bytes) -> Result<Self, CborError> {
+        let mut reader = CborReader::new(bytes);
+        let r = &mut reader;
+        let (len, number) = (r.array()?, r.uint()?);
+        let message = match (number, len) {
+            (STATUS, 5) => Self::Status {
+                tip: read_checkpoint(r)?,
+                round: in_range(r.uint()?.try_into().ok())?,
+                resend: read_flag(r)?,
+            },
+            (HAVE, 3) => Self::Have {
+                ids: read_ids(r)?,
+                is_complete: read_flag(r)?,
+            },
+            (WANT, 2) => Self::Want(in_range(Some(read_ids(r)?).filter(|ids| !ids.is_empty()))?),
+            (ITEMS, 3) => {
+                let answered = usize::try_from(r.uint()?).ok();
+                let answered =
+                    in_range(answered.filter(|n| (1..=MAX_IDS_PER_MESSAGE).contains(n)))?;
+                let items =
+                    in_range(Some(read_payload(r, bytes)?).filter(|i| i.len() <= answered))?;
+                Self::Items { answered, items }
+            }
+            (GET_BLOCKS, 4) => Self::GetBlocks {
+                from: r.uint()?,
+                anchor: read_checkpoint(r)?,
+            },
+            (BLOCKS, 2) => Self::Blocks(read_payload(r, bytes)?),
+            (JOIN, 4) => Self::Join {
+                name: read_text(r, MAX_NAME_LEN)?,
+                reason: read_text(r, MAX_REASON_LEN)?,
+                token: Token::from_bytes(*r.byte_array()?),
+            },
+            (JOIN_STATUS, 3) => Self::JoinStatus(match (r.uint()?, r.uint()?) {
+                (0, 0) => JoinStatus::InvalidInvitation,
+                (1, 0) => JoinStatus::Pending,
+                (2, number @ 1..) => JoinStatus::Voting(number),
+                (3, 0) => JoinStatus::Rejected,
+                (4, 0) => JoinStatus::Member,
+                _ => return Err(CborError::OutOfRange),
+            }),
+            _ => return Err(CborError::OutOfRange),
+        };
+        reader.end()?;
+        Ok(message)
+    }
+
+    /// Appends the encoding of the message to `out`.
+    pub fn encode(&self, out: &mut BytesMut) {
+        let w = &mut CborWriter(out);
+        match self {
+            Self::Status { tip, round, resend } => {
+                w.array(5).uint(STATUS).uint(tip.height).bytes(&tip.id.0);
+                w.uint((*round).into()).uint((*resend).into());
+            }
+            Self::Have { ids, is_complete } => {
+                w.array(3)
+                    .uint(HAVE)
+                    .bytes(&join_ids(ids))
+                    .uint((*is_complete).into());
+            }
+            Self::Want(ids) => {
+                w.array(2).uint(WANT).bytes(&join_ids(ids));
+            }
+            Self::Items { answered, items } => {
+                write_payload(w.array(3).uint(ITEMS).uint(*answered as u64), items);
+            }
+            Self::GetBlocks { from, anchor } => {
+                w.array(4)
+                    .uint(GET_BLOCKS)
+                    .uint(*from)
+                    .uint(anchor.height)
+                    .bytes(&anchor.id.0);
+            }
+            Self::Blocks(blocks) => write_payload(w.array(2).uint(BLOCKS), blocks),
+            Self::Join {
+                name,
+                reason,
+                token,
+            } => {
+                w.array(4)
+                    .uint(JOIN)
+                    .bytes(name.as_bytes())
+                    .bytes(reason.as_bytes());
+                w.bytes(token.as_bytes());
+            }
+            Self::JoinStatus(status) => {
+                let (code, number) = match *status {
+                    JoinStatus::InvalidInvitation => (0, 0),
+                    JoinStatus::Pending => (1, 0),
+                    JoinStatus::Voting(number) => (2, number),
+                    JoinStatus::Rejected => (3, 0),
+                    JoinStatus::Member => (4, 0),
+                };
+                w.array(3).uint(JOIN_STATUS).uint(code).uint(number);
+            }
+        }
+    }
+}
+
+fn in_range<T>(value: Option<T>) -> Result<T, CborError> {
+    value.ok_or(CborError::OutOfRange)
+}
+
+fn read_flag(reader: &mut CborReader<'_>) -> Result<bool, CborError> {
+    match reader.uint()? {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(CborError::OutOfRange),
+    }
+}
+
+fn read_checkpoint(reader: &mut CborReader<'_>) -> Result<Checkpoint, CborError> {
+    Ok(Checkpoint {
+        height: reader.uint()?,
+        id: BlockId(*reader.byte_array()?),
+    })
+}
+
+fn read_text(reader: &mut CborReader<'_>, max_len: usize) -> Result<String, CborError> {
+    let text = core::str::from_utf8(reader.bytes()?).ok();
+    in_range(
+        text.filter(|text| is_valid_text(text, max_len))
+            .map(String::from),
+    )
+}
+
+fn read_ids(reader: &mut CborReader<'_>) -> Result<Vec<ItemId>, CborError> {
+    match reader.bytes()?.as_chunks::<ITEM_ID_LEN>() {
+        (ids, []) if ids.len() <= MAX_IDS_PER_MESSAGE => {
+            Ok(ids.iter().copied().map(ItemId).collect())
+        }
+        _ => Err(CborError::OutOfRange),
+    }
+}
+
+fn join_ids(ids: &[ItemId]) -> Vec<u8> {
+    ids.iter().flat_map(|id| id.0).collect()
+}
+
+/// Reads an array of non-empty byte strings of at most [`MAX_PAYLOAD_LEN`] bytes in total.
+fn read_payload(reader: &mut CborReader<'_>, message: &Bytes) -> Result<Vec<Bytes>, CborError> {
+    let (mut parts, mut total) = (Vec::new(), 0);
+    for _ in 0..reader.array()? {
+        let part = reader.bytes()?;
+        total += part.len();
+        if part.is_empty() || total > MAX_PAYLOAD_LEN {
+            return Err(CborError::OutOfRange);
+        }
+        parts.push(message.slice_ref(part));
+    }
+    Ok(parts)
+}
+
+fn write_payload(writer: &mut CborWriter<'_>, parts: &[Bytes]) {
+    writer.array(parts.len() as u64);
+    for part in parts {
+        writer.bytes(part);
+    }
+}
+
+/// Returns the encoding of `value` as a part of an ITEMS or BLOCKS message.
+pub(super) fn payload_part(value: &impl Codec) -> Bytes {
+    value.encoded().into()
+}
+
+/// A membership message that no honest peer sends. The caller must close the link (M-38).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum MembershipViolation {
+    /// An item, block or genesis is not canonically encoded.
+    #[error("malformed item or block")]
+    Malformed(#[from] DecodeError),
+    /// The message is not allowed on this link, responds to no request, or is a second request
+    /// before the response to the first.
+    #[error("unexpected message")]
+    Unexpected,
+    /// A signature is invalid, or was made for another community, branch, height or round.
+    #[error("invalid signature")]
+    InvalidSignature,
+    /// The valid round of a proposal is not earlier than its round.
+    #[error("valid round of a proposal is not in the past")]
+    InvalidValidRound,
+    /// A gossiped operation, attestation or join request is invalid at the tip that both peers
+    /// share.
+    #[error(transparent)]
+    InvalidTransaction(#[from] InvalidTransaction),
+    /// A proposed or committed block is invalid.
+    #[error(transparent)]
+    InvalidBlock(#[from] InvalidBlock),
+    /// The genesis is invalid.
+    #[error(transparent)]
+    InvalidGenesis(#[from] InvalidGenesis),
+    /// The genesis creates a different community.
+    #[error("genesis of another community")]
+    WrongCommunity,
+}

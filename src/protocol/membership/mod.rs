@@ -1,0 +1,943 @@
+//! Join/leave voting as a replicated state machine (rules M-n of the
+//! [specification](crate::manual::membership)).
+//!
+//! As in CometBFT, Byzantine fault-tolerant consensus orders transactions, and a deterministic
+//! application executes them. [`Membership`] is the entry point.
+//!
+//! | layer | files | knows | does not know |
+//! | --- | --- | --- | --- |
+//! | Governance | `governance.rs`, `state.rs`, `ledger.rs` | what a block means | time, network, storage |
+//! | Consensus | `consensus/` | Tendermint for one height | what a block means |
+//! | Mempool | `mempool.rs`, `gossip.rs` | uncommitted transactions | consensus |
+//! | Observer | `observer.rs` | when to attest that time has passed | how attestations take effect |
+//! | Block sync | `sync.rs`, `recovery.rs` | how to fetch and verify blocks | |
+//! | Joining | `invitation.rs`, `admission.rs`, `applicant.rs` | invitations | |
+//!
+//! `engine.rs` connects the layers on one bot. This file connects the engine to the links, and
+//! `owner.rs` to the bot's owner.
+
+mod admission;
+mod applicant;
+mod block;
+mod bootstrap;
+mod codec;
+pub mod consensus;
+mod engine;
+mod events;
+mod evidence;
+mod genesis;
+mod gossip;
+pub mod governance;
+mod health;
+mod invitation;
+mod ledger;
+mod mempool;
+mod message;
+mod observer;
+mod owner;
+mod peer;
+mod proof;
+mod recovery;
+mod rules;
+mod state;
+mod store;
+mod submissions;
+mod sync;
+mod text;
+mod transaction;
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+
+pub use admission::{JoinRequest, SignedJoinRequest};
+pub use applicant::JoinState;
+use applicant::{Applicant, Application, LedgerProgress};
+pub use block::{
+    Block, BlockBody, BlockId, Certificate, Checkpoint, CommittedBlock, MAX_BLOCK_LEN,
+};
+pub use bootstrap::Bootstrap;
+pub use codec::{Codec, MAX_NAME_LEN, MAX_REASON_LEN, Signature};
+use engine::{Engine, LocalKey, Reconciliation};
+pub use events::{MembershipAction, MembershipError, MembershipEvent, StatusCause};
+pub use evidence::Evidence;
+pub use genesis::{Genesis, GenesisDraft, InvalidGenesis};
+use gossip::GossipLink;
+pub use governance::{InvalidBlock, InvalidTransaction};
+pub use health::{Health, NextStep};
+pub use invitation::{Invitation, InvitationOptions, InviteError, Token, TokenHash};
+pub use ledger::Ledger;
+pub use message::{
+    GossipItem, ItemId, JoinStatus, MAX_IDS_PER_MESSAGE, MAX_PAYLOAD_LEN, MembershipMessage,
+    MembershipViolation,
+};
+pub use peer::LinkAccess;
+use peer::{Peer, PeerStatus};
+pub use proof::{InvalidProof, Proof};
+pub use recovery::CheckpointPreview;
+use recovery::StagedLedger;
+pub use rules::{FaultModel, InvalidRules, MAX_MEMBERS, MAX_VOTERS, Rules, Thresholds};
+pub use state::{
+    Decision, FormerMember, Member, MemberStatus, MembershipState, Proposal, ProposalOutcome,
+    RecordedVote, Tally,
+};
+#[cfg(feature = "trace")]
+pub(crate) use store::redact_item;
+use store::{ActionQueue, StoredMembership};
+pub use submissions::SubmissionId;
+use sync::Fetch;
+pub use text::{ParseCodeError, strip_irc_formatting};
+pub use transaction::{
+    Attestation, Change, Choice, Departure, MemberRole, Observation, Operation,
+    ParseProposalIdError, ProposalHash, ProposalId, QuorumSignatures, SignedOperation, Transaction,
+    ValidatorIndex,
+};
+
+use super::{OpenLink, StateMachine};
+use crate::crypto::{CryptoProvider, CryptoProviders};
+use crate::identity::{BotId, CommunityId, Identity};
+use crate::ids::LinkId;
+use crate::macros::{redacted_debug, trace};
+use crate::storage::RestoreError;
+use crate::time::{Instant, Now, UnixMillis};
+
+/// The minimum interval between two offers to a peer, per validator (M-36). The number of votes
+/// grows with the validators, and so does the gain from offering several at once.
+const OFFER_INTERVAL_PER_VALIDATOR: Duration = Duration::from_millis(2);
+
+/// The claim of a peer to one of the limited slots for restricted links, in ascending order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GuestPriority {
+    /// The peer is unknown and has presented no valid invitation.
+    Unknown,
+    /// The peer is a former member.
+    FormerMember,
+    /// The peer is a member, has been proposed as one, or holds a valid invitation.
+    Expected,
+}
+
+/// The membership state machine of one bot.
+///
+/// Any input may produce actions, so call [`poll`](Self::poll) after each. The caller must
+/// [restrict](Self::restrict_link) a member link as soon as either end is no longer a member.
+pub struct Membership {
+    key: LocalKey,
+    /// The provider through which a flight recording sees what is derived from invitation tokens.
+    token_observer: Arc<dyn CryptoProvider>,
+    community: CommunityId,
+    /// `None` while this bot is an applicant that has not downloaded the ledger yet.
+    engine: Option<Engine>,
+    peers: BTreeMap<LinkId, Peer>,
+    /// The ledger's tip as of the last update of `peers`.
+    last_tip: Option<Checkpoint>,
+    /// The members with a recent HEAD that refers to a block of this bot's ledger.
+    present: BTreeSet<BotId>,
+    /// `true` if the engine's set of reachable members has to be recomputed.
+    is_reachable_stale: bool,
+    applicant: Option<Applicant>,
+    /// `true` if the inviter could not supply the ledger of its own invitation.
+    has_inviter_failed: bool,
+    fetch: Option<Fetch>,
+    /// The bot and addresses that the owner has named as the source of the fetched checkpoint.
+    source: Option<(BotId, Vec<String>)>,
+    staged: Option<StagedLedger>,
+    /// The peer with which the caller has been asked to keep a restricted link.
+    target: Option<BotId>,
+    /// The earliest time at which items may be offered again.
+    next_offer_at: Instant,
+    /// The earliest deadline of gossip and block sync.
+    link_deadline: Option<Instant>,
+    out: ActionQueue,
+}
+
+impl Membership {
+    /// The prefix of the keys of all storage items that this state machine writes.
+    pub const STORAGE_PREFIX: &'static [u8] = b"membership/";
+
+    /// Starts the state machine from its storage `items`, or from `bootstrap` if there are none.
+    ///
+    /// Also returns the keys of corrupted items without which it was able to start.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the stored ledger is corrupted or incomplete, or belongs to another bot
+    /// or community, or if `bootstrap` requires stored state and there is none.
+    pub fn start(
+        now: Now,
+        bootstrap: Bootstrap,
+        identity: &Identity,
+        crypto: &CryptoProviders,
+        items: impl IntoIterator<Item = (Bytes, Bytes)>,
+    ) -> Result<(Self, Vec<String>), RestoreError> {
+        let (community, id) = (bootstrap.community(), identity.id());
+        let key = LocalKey {
+            id,
+            signer: identity.signer(&*crypto.other).into(),
+            crypto: crypto.other.clone(),
+        };
+        let mut stored = StoredMembership::decode(&id, items)?;
+        let corrupted_keys = core::mem::take(&mut stored.corrupted_keys);
+        let mut application = stored.application.take();
+        let stored_communities = [
+            stored.genesis.as_ref().map(Genesis::community),
+            application
+                .as_ref()
+                .map(|application| application.invitation.community()),
+        ];
+        if stored_communities
+            .into_iter()
+            .flatten()
+            .any(|other| other != community)
+        {
+            return Err(RestoreError::WrongCommunity);
+        }
+        let mut out = ActionQueue::new(id);
+        let mut engine = match stored.genesis.take() {
+            Some(genesis) => Some(Engine::restore(
+                now,
+                key.clone(),
+                genesis,
+                stored,
+                &mut out,
+            )?),
+            // The local state is written after the genesis.
+            None if stored.local.is_some() => {
+                return Err(RestoreError::Missing(
+                    String::from_utf8_lossy(store::GENESIS_KEY).into(),
+                ));
+            }
+            None => None,
+        };
+        match bootstrap {
+            Bootstrap::Storage(_) if engine.is_none() && application.is_none() => {
+                return Err(RestoreError::NoLedger);
+            }
+            Bootstrap::Genesis(genesis) if engine.is_none() => {
+                engine = Some(Engine::create(
+                    now,
+                    key.clone(),
+                    Ledger::new(*genesis),
+                    &mut out,
+                ));
+            }
+            // M-54: a new invitation takes effect even on a member, which may have been removed
+            // while it was offline.
+            Bootstrap::Invitation {
+                invitation,
+                name,
+                reason,
+            } => {
+                let is_known = application.as_ref().is_some_and(|known| {
+                    crypto
+                        .links
+                        .observe_comparison(known.invitation == *invitation)
+                });
+                if !is_known {
+                    let new = application.insert(Application::new(*invitation, &name, &reason));
+                    out.persist(store::APPLICATION_KEY, new);
+                }
+            }
+            Bootstrap::Storage(_) | Bootstrap::Genesis(_) => {}
+        }
+        let application =
+            application.filter(|application| !application.is_complete || engine.is_none());
+        let fetch = application
+            .as_ref()
+            .map(|application| application.invitation.checkpoint())
+            .filter(|checkpoint| {
+                !engine
+                    .as_ref()
+                    .is_some_and(|engine| engine.ledger.contains(*checkpoint))
+            })
+            .map(|checkpoint| Fetch::new(checkpoint, None));
+        let mut membership = Self {
+            key,
+            token_observer: crypto.links.clone(),
+            community,
+            fetch,
+            engine,
+            peers: BTreeMap::new(),
+            last_tip: None,
+            present: BTreeSet::new(),
+            is_reachable_stale: true,
+            applicant: application.map(Applicant::new),
+            has_inviter_failed: false,
+            source: None,
+            staged: None,
+            target: None,
+            next_offer_at: now.instant,
+            link_deadline: None,
+            out,
+        };
+        membership.run(now);
+        Ok((membership, corrupted_keys))
+    }
+
+    /// Handles a link that has opened with `peer`.
+    pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId, access: LinkAccess) {
+        let mut state = Peer::new(peer, access);
+        let is_inviter = self.inviter() == Some(peer);
+        if let Some(applicant) = self.applicant.as_mut().filter(|_| is_inviter) {
+            let Application {
+                name,
+                reason,
+                invitation,
+                ..
+            } = &applicant.application;
+            match access {
+                // The inviter opens a member link only with a bot that its ledger lists.
+                LinkAccess::Member => applicant.handle_status(JoinStatus::Member),
+                LinkAccess::Restricted if self.target == Some(peer) => {
+                    state.requests.push_back(MembershipMessage::Join {
+                        name: name.clone(),
+                        reason: reason.clone(),
+                        token: invitation.token().clone(),
+                    });
+                }
+                LinkAccess::Restricted => {}
+            }
+        }
+        self.peers.insert(link, state);
+        self.is_reachable_stale = true;
+        self.run(now);
+    }
+
+    /// Limits a member link to block sync, because one of its ends is no longer a member (M-48).
+    pub fn restrict_link(&mut self, now: Now, link: LinkId) {
+        if let Some(peer) = self.peers.get_mut(&link) {
+            peer.gossip = None;
+            self.is_reachable_stale = true;
+            self.run(now);
+        }
+    }
+
+    /// Handles a link that has closed. The link need not have been reported as open.
+    pub fn handle_link_down(&mut self, now: Now, link: LinkId) {
+        let Some(peer) = self.peers.remove(&link) else {
+            return;
+        };
+        // A download from the inviter or the owner's source continues on the next link.
+        if let Some(fetch) = self.fetch.as_mut().filter(|_| self.target != Some(peer.id)) {
+            fetch.forget(&peer.id);
+        }
+        self.is_reachable_stale = true;
+        self.run(now);
+    }
+
+    /// Reports the members whose latest HEAD is recent and refers to a block of this bot's ledger
+    /// (M-39). Linked members count as reachable in any case.
+    pub fn set_present(&mut self, now: Now, present: BTreeSet<BotId>) {
+        if self.present != present {
+            self.present = present;
+            self.is_reachable_stale = true;
+            self.run(now);
+        }
+    }
+
+    /// Handles a message from the peer on `link`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if no honest peer would send the message. The caller must close the link.
+    pub fn handle_message(
+        &mut self,
+        now: Now,
+        link: LinkId,
+        message: MembershipMessage,
+    ) -> Result<(), MembershipViolation> {
+        let result = self.dispatch(now, link, message);
+        self.run(now);
+        result
+    }
+
+    fn dispatch(
+        &mut self,
+        now: Now,
+        link: LinkId,
+        message: MembershipMessage,
+    ) -> Result<(), MembershipViolation> {
+        let inviter = self.inviter();
+        let peer = self
+            .peers
+            .get_mut(&link)
+            .ok_or(MembershipViolation::Unexpected)?;
+        match message {
+            MembershipMessage::Status { tip, round, resend } => {
+                let previous = peer.status.replace(PeerStatus { tip, round });
+                let is_new_tip = previous.is_none_or(|previous| previous.tip != tip);
+                if is_new_tip {
+                    self.is_reachable_stale |= peer.sync.is_diverged();
+                    peer.sync.reconsider();
+                }
+                match &mut peer.gossip {
+                    Some(gossip) if is_new_tip || resend => gossip.offer_again(),
+                    Some(gossip) => gossip.rescan(),
+                    None => {}
+                }
+                Ok(())
+            }
+            MembershipMessage::GetBlocks { from, anchor } => {
+                match peer.sync.requested.replace((from, anchor)) {
+                    None => Ok(()),
+                    Some(_) => Err(MembershipViolation::Unexpected),
+                }
+            }
+            MembershipMessage::Blocks(blocks) => self.handle_blocks(now, link, &blocks),
+            MembershipMessage::Join {
+                name,
+                reason,
+                token,
+            } => {
+                if peer.gossip.is_some() || core::mem::replace(&mut peer.has_applied, true) {
+                    return Err(MembershipViolation::Unexpected);
+                }
+                let applicant = peer.id;
+                let token = self.hash_token(&token);
+                let engine = self
+                    .engine
+                    .as_mut()
+                    .ok_or(MembershipViolation::Unexpected)?;
+                engine.handle_join(now, applicant, &token, name, reason);
+                Ok(())
+            }
+            MembershipMessage::JoinStatus(status) => {
+                match &mut self.applicant {
+                    Some(applicant) if inviter == Some(peer.id) => applicant.handle_status(status),
+                    _ => trace!(
+                        ?link,
+                        "dropping join status: this bot is not applying to the peer"
+                    ),
+                }
+                Ok(())
+            }
+            gossip => self.handle_gossip(now, link, gossip),
+        }
+    }
+
+    /// Handles a HAVE, WANT or ITEMS message (M-36 to M-38).
+    fn handle_gossip(
+        &mut self,
+        now: Now,
+        link: LinkId,
+        message: MembershipMessage,
+    ) -> Result<(), MembershipViolation> {
+        let engine = self
+            .engine
+            .as_mut()
+            .ok_or(MembershipViolation::Unexpected)?;
+        let peer = self
+            .peers
+            .get_mut(&link)
+            .ok_or(MembershipViolation::Unexpected)?;
+        // M-35: an item is meaningful only at the tip for which the peer holds it.
+        let has_same_tip = peer.round_at(engine.ledger.tip()).is_some();
+        let gossip = peer
+            .gossip
+            .as_mut()
+            .ok_or(MembershipViolation::Unexpected)?;
+        match message {
+            MembershipMessage::Have { ids, is_complete } if has_same_tip => {
+                gossip.handle_have(ids, is_complete, &engine.inventory);
+            }
+            MembershipMessage::Want(ids) => gossip.handle_want(ids)?,
+            MembershipMessage::Items { answered, items } => {
+                let ids = gossip.handle_response(now.instant, answered)?;
+                for bytes in items.iter().filter(|_| has_same_tip) {
+                    let item = GossipItem::decode_exact(bytes)?;
+                    let id = item.id();
+                    if !ids.contains(&id) {
+                        return Err(MembershipViolation::Unexpected);
+                    }
+                    if !engine.inventory.contains(&id) {
+                        engine.handle_item(now, item, &mut self.out)?;
+                    }
+                }
+                // Consensus messages enter the inventory when the engine runs.
+                self.run(now);
+                let gossip = self
+                    .peers
+                    .get_mut(&link)
+                    .and_then(|peer| peer.gossip.as_mut());
+                if let (Some(gossip), Some(engine)) = (gossip, &self.engine) {
+                    gossip.forget_missing(&ids, &engine.inventory);
+                }
+            }
+            _ => trace!(?link, "dropping offer for another height"),
+        }
+        Ok(())
+    }
+
+    /// Fires the timers that are due. Early or repeated calls are harmless.
+    pub fn handle_timeout(&mut self, now: Now) {
+        self.run(now);
+    }
+
+    /// Reports that the write `write` and all earlier ones are durable.
+    pub fn handle_persisted(&mut self, now: Now, write: u64) {
+        if let Some(engine) = &mut self.engine {
+            engine.handle_persisted(now.instant, write);
+            self.run(now);
+        }
+    }
+
+    /// Persists the timers, so that a restart loses no online time.
+    pub fn shut_down(&mut self, now: Now) {
+        if let Some(engine) = &mut self.engine {
+            engine.is_dirty = true;
+            self.run(now);
+        }
+    }
+
+    /// Returns the next action, or `None` if there is none.
+    pub fn poll(&mut self) -> Option<MembershipAction> {
+        self.out.pop()
+    }
+
+    /// Returns the time at which [`handle_timeout`](Self::handle_timeout) is next due.
+    #[must_use]
+    pub fn wake_at(&self) -> Option<Instant> {
+        let engine = self.engine.as_ref().and_then(Engine::wake_at);
+        let fetch = self.fetch.as_ref().and_then(|fetch| fetch.deadline);
+        [engine, fetch, self.link_deadline]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Returns the next message for `link`, or `None` if there is none.
+    pub fn next_message(&mut self, link: LinkId) -> Option<MembershipMessage> {
+        let peer = self.peers.get_mut(&link)?;
+        let message = next_message_for(peer, self.engine.as_ref());
+        peer.is_notified = message.is_some();
+        message
+    }
+
+    /// Returns the handshake credentials for a restricted link with `peer`: the hash of the
+    /// invitation's token if that peer is the inviter, and otherwise nothing.
+    #[must_use]
+    pub fn credentials_for(&self, peer: &BotId) -> Bytes {
+        match &self.applicant {
+            Some(applicant) if self.inviter() == Some(*peer) => {
+                Bytes::copy_from_slice(&applicant.application.invitation.token().hash().0)
+            }
+            _ => Bytes::new(),
+        }
+    }
+
+    /// Returns the claim of `peer` to a restricted link, given its handshake `credentials`, or
+    /// `None` if this bot is not a member and accepts no such links (M-46).
+    #[must_use]
+    pub fn guest_priority(
+        &self,
+        wall: UnixMillis,
+        peer: BotId,
+        credentials: &[u8],
+    ) -> Option<GuestPriority> {
+        let engine = self.engine.as_ref().filter(|engine| engine.is_member())?;
+        let status = engine
+            .invitations
+            .status(wall, engine.state(), &engine.submissions, peer);
+        let has_token = credentials
+            .try_into()
+            .is_ok_and(|hash| engine.invitations.is_redeemable(wall, &TokenHash(hash)));
+        Some(
+            if has_token || !matches!(status, JoinStatus::InvalidInvitation | JoinStatus::Rejected)
+            {
+                GuestPriority::Expected
+            } else if engine.state().former_members.contains_key(&peer) {
+                GuestPriority::FormerMember
+            } else {
+                GuestPriority::Unknown
+            },
+        )
+    }
+
+    /// Returns `true` if this bot has a ledger and can reach a quorum of its validators.
+    #[must_use]
+    pub fn has_quorum(&self) -> bool {
+        self.engine
+            .as_ref()
+            .is_some_and(|engine| engine.observer.is_online())
+    }
+
+    /// Returns `true` if a timer for a voting period or an absence is due. The caller should then
+    /// call [`set_present`](Self::set_present) before [`handle_timeout`](Self::handle_timeout).
+    #[must_use]
+    pub fn is_tick_due(&self, now: Instant) -> bool {
+        self.engine
+            .as_ref()
+            .and_then(|engine| engine.observer.wake_at(engine.state()))
+            .is_some_and(|at| at <= now)
+    }
+
+    /// Does everything that has become possible after an input.
+    fn run(&mut self, now: Now) {
+        self.handle_new_tip();
+        if core::mem::take(&mut self.is_reachable_stale) {
+            let reachable = self.reachable(&self.present);
+            if let Some(engine) = &mut self.engine {
+                engine.set_reachable(now.instant, reachable);
+            }
+        }
+        let reconciliation = self.reconciliation();
+        if let Some(engine) = &mut self.engine {
+            engine.run(now, reconciliation, &mut self.out);
+        }
+        self.handle_new_tip();
+        self.update_fetch(now.instant);
+        self.update_application();
+        self.update_target();
+        let sync_deadline = self.request_blocks(now.instant);
+        let gossip_deadline = self.schedule_gossip(now.instant);
+        self.link_deadline = sync_deadline.into_iter().chain(gossip_deadline).min();
+        self.update_peers(now.wall);
+    }
+
+    /// Restarts gossip on all links if the ledger has a new tip (M-35).
+    fn handle_new_tip(&mut self) {
+        let tip = self.ledger().map(Ledger::tip);
+        if core::mem::replace(&mut self.last_tip, tip) == tip {
+            return;
+        }
+        for peer in self.peers.values_mut() {
+            if let Some(gossip) = &mut peer.gossip {
+                gossip.reset();
+                // The tip could return to its previous value before the next STATUS is sent.
+                peer.needs_resend = true;
+            }
+        }
+    }
+
+    /// Returns the members that are linked or `present`, except those on another ledger (M-39).
+    fn reachable(&self, present: &BTreeSet<BotId>) -> BTreeSet<BotId> {
+        let mut reachable = present.clone();
+        for peer in self.peers.values().filter(|peer| peer.gossip.is_some()) {
+            if peer.sync.is_diverged() {
+                reachable.remove(&peer.id);
+            } else {
+                reachable.insert(peer.id);
+            }
+        }
+        reachable
+    }
+
+    /// Returns how far a starting bot has fetched what its peers hold (M-33).
+    fn reconciliation(&self) -> Reconciliation {
+        let Some(engine) = self.engine.as_ref().filter(|engine| engine.is_starting()) else {
+            return Reconciliation::None;
+        };
+        let mut reconciled = BTreeMap::new();
+        for peer in self.peers.values() {
+            let round = peer
+                .round_at(engine.ledger.tip())
+                .filter(|round| *round <= engine.driver.round());
+            if let (Some(round), Some(true)) =
+                (round, peer.gossip.as_ref().map(GossipLink::is_reconciled))
+            {
+                reconciled.insert(peer.id, round);
+            }
+        }
+        // A peer beyond round 0 may have left later rounds out of its offer.
+        let has_answered = |key: &BotId| *key == self.key.id || reconciled.get(key) == Some(&0);
+        // A sole validator's earlier blocks can only be with the learners.
+        let is_complete = match engine.state().validators() {
+            [sole] if *sole == self.key.id => {
+                engine.state().members().all(|(key, _)| has_answered(&key))
+            }
+            validators => validators.iter().all(has_answered),
+        };
+        if is_complete {
+            Reconciliation::Complete
+        } else if reconciled.is_empty() {
+            Reconciliation::None
+        } else {
+            Reconciliation::Partial
+        }
+    }
+
+    /// Starts the requests and offers that are due. Returns the time at which more will be.
+    fn schedule_gossip(&mut self, now: Instant) -> Option<Instant> {
+        let engine = self.engine.as_ref()?;
+        let tip = engine.ledger.tip();
+        let links = self
+            .peers
+            .values_mut()
+            .filter_map(|peer| peer.gossip.as_mut());
+        let retry_at = gossip::schedule_requests(now, links, &engine.inventory);
+        let mut waiting = self
+            .peers
+            .values_mut()
+            .filter(|peer| peer.round_at(tip).is_some())
+            .filter_map(|peer| peer.gossip.as_mut())
+            .filter(|gossip| gossip.needs_offer(&engine.inventory))
+            .peekable();
+        if waiting.peek().is_none() {
+            return retry_at;
+        }
+        if now < self.next_offer_at {
+            return Some(retry_at.map_or(self.next_offer_at, |at| at.min(self.next_offer_at)));
+        }
+        for gossip in waiting {
+            gossip.allow_offer();
+        }
+        self.next_offer_at =
+            now + OFFER_INTERVAL_PER_VALIDATOR * engine.state().validators().len() as u32;
+        retry_at
+    }
+
+    /// Updates what each peer may see, and signals the links that have messages or are finished.
+    fn update_peers(&mut self, wall: UnixMillis) {
+        for (&link, peer) in &mut self.peers {
+            if let Some(engine) = &self.engine {
+                let join_status = peer.has_applied.then(|| {
+                    engine
+                        .invitations
+                        .status(wall, engine.state(), &engine.submissions, peer.id)
+                });
+                if join_status != peer.join_status.map(|(status, _)| status) {
+                    peer.join_status = join_status.map(|status| (status, true));
+                }
+                peer.visible_status = visible_status(engine, peer);
+                peer.needs_resend |= peer.gossip.as_mut().is_some_and(GossipLink::take_overflow);
+            }
+            if peer.has_message() {
+                if !core::mem::replace(&mut peer.is_notified, true) {
+                    self.out.push(MembershipAction::HasMessages(link));
+                }
+            } else if peer.is_finished()
+                && self.target != Some(peer.id)
+                && !core::mem::replace(&mut peer.is_closing, true)
+            {
+                self.out.push(MembershipAction::Close(link));
+            }
+        }
+    }
+
+    /// Replaces any download in progress with `fetch`.
+    fn begin_fetch(&mut self, fetch: Fetch) {
+        self.fetch = Some(fetch);
+        for peer in self.peers.values_mut() {
+            peer.sync.reconsider();
+        }
+    }
+
+    /// Ends the download of a checkpoint if block sync has reached it, or if it has timed out.
+    fn update_fetch(&mut self, now: Instant) {
+        let Some(Fetch {
+            checkpoint,
+            deadline,
+            ..
+        }) = self.fetch
+        else {
+            return;
+        };
+        if self
+            .ledger()
+            .is_some_and(|ledger| ledger.contains(checkpoint))
+        {
+            self.out
+                .notify(MembershipEvent::CheckpointAdopted(checkpoint));
+            self.fetch = None;
+        } else if deadline.is_some_and(|deadline| deadline <= now) {
+            self.out
+                .notify(MembershipEvent::CheckpointUnavailable(checkpoint));
+            (self.fetch, self.source) = (None, None);
+        }
+    }
+
+    /// Makes a trusted `ledger` this bot's own.
+    fn adopt(&mut self, now: Now, ledger: Ledger) {
+        let checkpoint = ledger.tip();
+        match &mut self.engine {
+            Some(engine) => engine.adopt(now, ledger, &mut self.out),
+            None => {
+                self.engine = Some(Engine::create(now, self.key.clone(), ledger, &mut self.out))
+            }
+        }
+        for peer in self.peers.values_mut() {
+            peer.sync.reconsider();
+        }
+        self.is_reachable_stale = true;
+        self.out
+            .notify(MembershipEvent::CheckpointAdopted(checkpoint));
+    }
+
+    /// Reports a change in this bot's own application, and ends it on success (M-54).
+    fn update_application(&mut self) {
+        let Some(applicant) = &mut self.applicant else {
+            return;
+        };
+        let checkpoint = applicant.application.invitation.checkpoint();
+        let progress = match self
+            .engine
+            .as_ref()
+            .filter(|engine| engine.ledger.contains(checkpoint))
+        {
+            Some(engine) if engine.is_member() => LedgerProgress::Member,
+            Some(_) => LedgerProgress::NotAMember,
+            None if self
+                .staged
+                .as_ref()
+                .is_some_and(|staged| staged.ledger.tip() == checkpoint) =>
+            {
+                LedgerProgress::Staged
+            }
+            None if self.has_inviter_failed => LedgerProgress::Mismatch,
+            None => LedgerProgress::Missing,
+        };
+        let Some(state) = applicant.update(progress) else {
+            return;
+        };
+        self.out.notify(MembershipEvent::JoinProgress(state));
+        if state == JoinState::Member {
+            applicant.application.is_complete = true;
+            self.out
+                .persist(store::APPLICATION_KEY, &applicant.application);
+            self.applicant = None;
+        } else if state.is_failure() {
+            self.fetch.take_if(|fetch| fetch.checkpoint == checkpoint);
+            // A member loses nothing by a bad invitation, and does not try it again.
+            if self.engine.as_ref().is_some_and(Engine::is_member) {
+                applicant.application.is_complete = true;
+                self.out
+                    .persist(store::APPLICATION_KEY, &applicant.application);
+            }
+        }
+    }
+
+    /// Asks the caller for a restricted link with the owner's source or the inviter, for as long as
+    /// one is needed.
+    fn update_target(&mut self) {
+        if self.fetch.is_none() && self.staged.is_none() {
+            self.source = None;
+        }
+        let applicant = self
+            .applicant
+            .as_ref()
+            .filter(|applicant| !applicant.state().is_failure());
+        let invitation = applicant.map(|applicant| &applicant.application.invitation);
+        let target = self
+            .source
+            .as_ref()
+            .map(|(peer, _)| *peer)
+            .or(invitation.map(Invitation::inviter));
+        if self.target == target {
+            return;
+        }
+        if core::mem::replace(&mut self.target, target).is_some() {
+            self.out.push(MembershipAction::Release);
+        }
+        let addresses = match &self.source {
+            Some((_, addresses)) => addresses.clone(),
+            None => invitation
+                .into_iter()
+                .flat_map(Invitation::addresses)
+                .map(String::from)
+                .collect(),
+        };
+        if let Some(peer) = target {
+            self.out.push(MembershipAction::Connect { peer, addresses });
+        }
+    }
+
+    fn inviter(&self) -> Option<BotId> {
+        self.applicant
+            .as_ref()
+            .map(|applicant| applicant.application.invitation.inviter())
+    }
+
+    /// Hashes a token. A flight recording stores the hash, so that it needs no token for a replay.
+    fn hash_token(&self, token: &Token) -> TokenHash {
+        let mut hash = token.hash();
+        self.token_observer.observe_random(&mut hash.0);
+        hash
+    }
+}
+
+/// Returns the position up to which `peer` may read the ledger, or `None` if it may not (M-47).
+fn visible_status(engine: &Engine, peer: &Peer) -> Option<PeerStatus> {
+    let state = engine.state();
+    let is_invited = engine.invitations.has_holder(peer.id)
+        && matches!(
+            peer.join_status,
+            Some((JoinStatus::Pending | JoinStatus::Voting(_), _))
+        );
+    let tip = if state.member(&peer.id).is_some() || is_invited {
+        state.tip()
+    } else {
+        engine
+            .ledger
+            .checkpoint_at(state.former_members.get(&peer.id)?.height)?
+    };
+    let round = if peer.gossip.is_some() {
+        engine.driver.round()
+    } else {
+        0
+    };
+    Some(PeerStatus { tip, round })
+}
+
+/// Returns the next message for `peer`. STATUS precedes everything that refers to the tip (M-35).
+fn next_message_for(peer: &mut Peer, engine: Option<&Engine>) -> Option<MembershipMessage> {
+    // JOIN goes first, because it determines what the inviter does with the link.
+    if let Some(request) = peer.requests.pop_front() {
+        return Some(request);
+    }
+    if let Some((status, is_unsent @ true)) = &mut peer.join_status {
+        *is_unsent = false;
+        return Some(MembershipMessage::JoinStatus(*status));
+    }
+    if let Some(PeerStatus { tip, round }) = peer.visible_status.filter(|_| peer.is_status_due()) {
+        peer.sent_status = peer.visible_status;
+        let resend = core::mem::take(&mut peer.needs_resend);
+        return Some(MembershipMessage::Status { tip, round, resend });
+    }
+    if let Some((from, anchor)) = peer.sync.requested.take() {
+        let blocks = engine.zip(peer.visible_status).map(|(engine, visible)| {
+            sync::respond(&engine.ledger, from, anchor, visible.tip.height)
+        });
+        return Some(MembershipMessage::Blocks(blocks.unwrap_or_default()));
+    }
+    let engine = engine?;
+    let peer_round = peer.round_at(engine.ledger.tip());
+    // M-46: a removed peer gets no item, even before the caller has restricted its link.
+    let gossip = peer
+        .gossip
+        .as_mut()
+        .filter(|_| engine.state().member(&peer.id).is_some())?;
+    gossip.next_message(&engine.inventory, peer_round)
+}
+
+impl StateMachine for Membership {
+    fn handle_link_up(&mut self, now: Now, link: &OpenLink) {
+        self.handle_link_up(now, link.id, link.peer, LinkAccess::Member);
+    }
+
+    fn handle_link_down(&mut self, now: Now, link: LinkId) {
+        self.handle_link_down(now, link);
+    }
+
+    fn next_message(&mut self, _: Now, link: LinkId, out: &mut BytesMut) -> bool {
+        self.next_message(link)
+            .inspect(|message| message.encode(out))
+            .is_some()
+    }
+
+    fn wake_at(&self, _: Now) -> Option<Instant> {
+        self.wake_at()
+    }
+
+    fn handle_timeout(&mut self, now: Now) {
+        self.handle_timeout(now);
+    }
+
+    fn handle_persisted(&mut self, now: Now, write: u64) {
+        self.handle_persisted(now, write);
+    }
+}
+
+redacted_debug!(Membership: last_tip, join_state());

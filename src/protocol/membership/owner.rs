@@ -1,0 +1,398 @@
+//! The requests that a bot's owner makes, and the queries that inform them.
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::Membership;
+use super::admission::{self, JoinRequest};
+use super::applicant::{Applicant, JoinState};
+use super::block::Checkpoint;
+use super::engine::Engine;
+use super::events::MembershipError;
+use super::evidence::Evidence;
+use super::governance::InvalidTransaction;
+use super::health::{Health, NextStep};
+use super::invitation::{Invitation, InvitationOptions, InviteError, Token};
+use super::ledger::Ledger;
+use super::recovery::{self, CheckpointPreview, StagedLedger};
+use super::rules::{MAX_MEMBERS, MAX_VOTERS};
+use super::state::{MemberStatus, MembershipState};
+use super::submissions::{SubmissionId, Submissions};
+use super::sync::{FETCH_TIMEOUT, Fetch};
+use super::transaction::{Change, Choice, Departure, MemberRole, Operation, ProposalId};
+use crate::identity::BotId;
+use crate::time::{Instant, Now, UnixMillis};
+
+/// The time after the start of a height from which a validator that has not voted is reported as
+/// unreachable. It exceeds the startup delay plus the first propose timeout.
+const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(10);
+
+impl Membership {
+    /// Submits a proposal, and a yes vote on it once it has been committed (M-49).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the proposal is invalid or could have no effect.
+    pub fn propose(
+        &mut self,
+        now: Now,
+        change: Change,
+        reason: &str,
+    ) -> Result<SubmissionId, MembershipError> {
+        self.submit(now, |submissions, state, local| {
+            if state.is_voter(local) && is_redundant(state, &change) {
+                return Err(MembershipError::NoChange);
+            }
+            submissions.propose(state, local, change, reason, true)
+        })
+    }
+
+    /// Submits a vote (M-49).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the vote is invalid or repeats this bot's previous one.
+    pub fn vote(
+        &mut self,
+        now: Now,
+        proposal: ProposalId,
+        choice: Choice,
+    ) -> Result<SubmissionId, MembershipError> {
+        self.submit(now, |submissions, state, local| {
+            submissions.vote(state, local, proposal, choice)
+        })
+    }
+
+    /// Submits the withdrawal of one of this bot's proposals (M-49).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the proposal is not open or has another author.
+    pub fn withdraw(
+        &mut self,
+        now: Now,
+        proposal: ProposalId,
+    ) -> Result<SubmissionId, MembershipError> {
+        self.submit(now, |submissions, state, local| {
+            submissions.submit(state, local, Operation::Withdraw { proposal })
+        })
+    }
+
+    /// Submits this bot's resignation as a voter, or its exit from the community (M-49).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if too few validators would remain, or this bot has nothing to give up.
+    pub fn leave(
+        &mut self,
+        now: Now,
+        departure: Departure,
+    ) -> Result<SubmissionId, MembershipError> {
+        self.submit(now, |submissions, state, local| {
+            submissions.submit(
+                state,
+                local,
+                Operation::Leave {
+                    stamp: 0,
+                    departure,
+                },
+            )
+        })
+    }
+
+    fn submit(
+        &mut self,
+        now: Now,
+        add: impl FnOnce(
+            &mut Submissions,
+            &MembershipState,
+            &BotId,
+        ) -> Result<SubmissionId, MembershipError>,
+    ) -> Result<SubmissionId, MembershipError> {
+        let engine = self.engine.as_mut().ok_or(MembershipError::NoLedger)?;
+        let id = add(&mut engine.submissions, engine.ledger.state(), &self.key.id)?;
+        engine.is_dirty = true;
+        self.run(now);
+        Ok(id)
+    }
+
+    /// Creates an invitation with the random `token` (M-51). It works once it is durable.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the options are invalid, or the invitation could not lead to an
+    /// admission at present.
+    pub fn invite(
+        &mut self,
+        now: Now,
+        token: Token,
+        options: &InvitationOptions,
+    ) -> Result<Invitation, InviteError> {
+        let token_hash = self.hash_token(&token);
+        let engine = self
+            .engine
+            .as_ref()
+            .filter(|engine| engine.is_member())
+            .ok_or(InviteError::NotAMember)?;
+        let expires_at = admission::after(now.wall, options.lifetime);
+        if expires_at <= now.wall {
+            return Err(InviteError::ZeroLifetime);
+        }
+        let addresses: Vec<&str> = options.addresses.iter().map(String::as_str).collect();
+        let invitation = Invitation::new(
+            self.community,
+            self.key.id,
+            &addresses,
+            token,
+            expires_at,
+            engine.ledger.tip(),
+        )?;
+        let Some(role) = options.role else {
+            return Ok(invitation);
+        };
+        let state = engine.state();
+        if state.members().len() >= MAX_MEMBERS
+            || (role == MemberRole::Voter && state.voter_seats() >= MAX_VOTERS)
+        {
+            return Err(InviteError::CommunityFull);
+        }
+        let health = self.health_of(now.instant, engine, &engine.reachable);
+        if !health.can_decide() {
+            return Err(InviteError::NoQuorum {
+                reachable: health.reachable.len(),
+                quorum: health.thresholds.quorum,
+            });
+        }
+        let engine = self.engine.as_mut().ok_or(InviteError::NotAMember)?;
+        engine.invitations.issue(
+            now.wall,
+            engine.ledger.state(),
+            token_hash,
+            role,
+            expires_at,
+        )?;
+        engine.is_dirty = true;
+        self.run(now);
+        Ok(invitation)
+    }
+
+    /// Prepares a recovery that makes `voters` the only voters, after the block at `height` or
+    /// after the tip (M-55). Nothing changes until it is confirmed.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the ledger has no such block, or `voters` are not members there.
+    pub fn prepare_recovery(
+        &mut self,
+        voters: BTreeSet<BotId>,
+        height: Option<u64>,
+    ) -> Result<CheckpointPreview, MembershipError> {
+        let current = self.ledger().ok_or(MembershipError::NoLedger)?;
+        let ledger =
+            recovery::recovered_ledger(current, height.unwrap_or(current.tip().height), voters)?;
+        if current.contains(ledger.tip()) {
+            return Err(MembershipError::CheckpointKnown);
+        }
+        let preview = CheckpointPreview::new(current, &ledger);
+        self.staged = Some(StagedLedger {
+            ledger,
+            preview: preview.clone(),
+        });
+        Ok(preview)
+    }
+
+    /// Starts to download the ledger that ends at `checkpoint`, from all linked peers and from the
+    /// bot at the address `source` (M-55).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if this bot has no ledger, or its ledger contains the checkpoint.
+    pub fn fetch_checkpoint(
+        &mut self,
+        now: Now,
+        checkpoint: Checkpoint,
+        source: Option<(BotId, String)>,
+    ) -> Result<(), MembershipError> {
+        if self
+            .ledger()
+            .ok_or(MembershipError::NoLedger)?
+            .contains(checkpoint)
+        {
+            return Err(MembershipError::CheckpointKnown);
+        }
+        self.staged = None;
+        self.begin_fetch(Fetch::new(checkpoint, Some(now.instant + FETCH_TIMEOUT)));
+        self.source = source
+            .filter(|(peer, _)| *peer != self.key.id)
+            .map(|(peer, address)| (peer, vec![address]));
+        self.run(now);
+        Ok(())
+    }
+
+    /// Replaces the ledger with the prepared or fetched one that ends at `checkpoint` (M-55).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if no such ledger is waiting, or its preview is no longer accurate.
+    pub fn confirm_checkpoint(
+        &mut self,
+        now: Now,
+        checkpoint: Checkpoint,
+    ) -> Result<(), MembershipError> {
+        let current = &self
+            .engine
+            .as_ref()
+            .ok_or(MembershipError::NoLedger)?
+            .ledger;
+        if current.contains(checkpoint) {
+            return Err(MembershipError::CheckpointKnown);
+        }
+        let staged = self
+            .staged
+            .as_ref()
+            .filter(|staged| staged.ledger.tip() == checkpoint);
+        let staged = staged.ok_or(MembershipError::CheckpointNotFetched)?;
+        if !staged
+            .preview
+            .has_same_effect(&CheckpointPreview::new(current, &staged.ledger))
+        {
+            return Err(MembershipError::PreviewOutdated);
+        }
+        if let Some(staged) = self.staged.take() {
+            self.adopt(now, staged.ledger);
+        }
+        self.run(now);
+        Ok(())
+    }
+
+    /// Returns the ledger, or `None` if this bot is an applicant that has not downloaded it yet.
+    #[must_use]
+    pub fn ledger(&self) -> Option<&Ledger> {
+        self.engine.as_ref().map(|engine| &engine.ledger)
+    }
+
+    /// Returns the id of the open proposal that an owner means by `number` (M-50).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if no such proposal is open, or this bot has known a different one under
+    /// the same number.
+    pub fn find_proposal(&self, number: u64) -> Result<ProposalId, MembershipError> {
+        let engine = self.engine.as_ref().ok_or(MembershipError::NoLedger)?;
+        let id = engine
+            .state()
+            .proposal(number)
+            .ok_or(InvalidTransaction::ProposalNotOpen(number))?
+            .id;
+        if engine
+            .discarded_proposals
+            .iter()
+            .any(|&(other, hash)| other == number && hash != id.hash)
+        {
+            return Err(MembershipError::AmbiguousNumber(id));
+        }
+        Ok(id)
+    }
+
+    /// Returns the online time that remains of an open proposal's voting period on this bot.
+    #[must_use]
+    pub fn voting_time_left(&self, now: Instant, number: u64) -> Option<Duration> {
+        let engine = self.engine.as_ref()?;
+        engine.state().proposal(number)?;
+        engine.observer.time_left(now, engine.state(), number)
+    }
+
+    /// Returns the join requests that learners have forwarded and no voter has proposed yet.
+    pub fn join_requests(&self, wall: UnixMillis) -> impl Iterator<Item = &JoinRequest> {
+        self.engine
+            .iter()
+            .flat_map(move |engine| engine.forwarded.open(wall))
+            .map(|signed| &signed.request)
+    }
+
+    /// Returns the first evidence of misbehaviour against each member.
+    pub fn evidence(&self) -> impl Iterator<Item = &Evidence> {
+        self.engine
+            .iter()
+            .flat_map(|engine| engine.evidence.values())
+    }
+
+    /// Returns the state of this bot's application, or `None` if it is not applying.
+    #[must_use]
+    pub fn join_state(&self) -> Option<JoinState> {
+        self.applicant.as_ref().map(Applicant::state)
+    }
+
+    /// Reports whether the community can decide anything, or returns `None` without a ledger.
+    ///
+    /// `present` is the current value of the argument of [`set_present`](Self::set_present).
+    #[must_use]
+    pub fn health(&self, now: Instant, present: &BTreeSet<BotId>) -> Option<Health> {
+        Some(self.health_of(now, self.engine.as_ref()?, &self.reachable(present)))
+    }
+
+    fn health_of(&self, now: Instant, engine: &Engine, reachable: &BTreeSet<BotId>) -> Health {
+        let state = engine.state();
+        let is_stalled = engine
+            .driver
+            .started_at()
+            .is_some_and(|at| now.since(at) >= UNRESPONSIVE_AFTER);
+        let (reachable, unreachable): (Vec<BotId>, Vec<BotId>) =
+            state.validators().iter().partition(|key| {
+                **key == self.key.id
+                    || (reachable.contains(key)
+                        && (!is_stalled || engine.driver.has_recent_vote(key)))
+            });
+        let thresholds = state.thresholds();
+        let next_step = match thresholds.quorum.saturating_sub(reachable.len()) {
+            _ if !engine.is_member() => NextStep::Rejoin,
+            0 if engine.is_starting() && state.validator_index(&self.key.id).is_some() => {
+                NextStep::WaitForStartup
+            }
+            0 => NextStep::None,
+            missing => NextStep::StartValidators(missing),
+        };
+        let suspended = state
+            .members()
+            .filter(|(_, member)| member.status == MemberStatus::Suspended);
+        let diverged = self
+            .peers
+            .values()
+            .filter(|peer| peer.sync.is_diverged() && state.member(&peer.id).is_some());
+        Health {
+            thresholds,
+            reachable,
+            unreachable,
+            suspended: suspended.map(|(key, _)| key).collect(),
+            diverged: diverged
+                .map(|peer| peer.id)
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .collect(),
+            pending_submissions: engine.submissions.len(),
+            next_step,
+        }
+    }
+}
+
+/// Returns `true` if `change` would leave `state` as it is, which suggests that the owner mistyped.
+fn is_redundant(state: &MembershipState, change: &Change) -> bool {
+    match change {
+        Change::Amend(rules) => rules == state.rules(),
+        Change::Remove { key, cutoff } => {
+            state.member(key).is_none()
+                && state
+                    .former_members
+                    .get(key)
+                    .is_none_or(|former| former.cutoff == *cutoff)
+        }
+        Change::SetRole { key, role, name } => state.member(key).is_some_and(|member| {
+            let has_role =
+                (member.status == MemberStatus::Learner) == (*role == MemberRole::Learner);
+            has_role && (name.is_empty() || *name == member.name)
+        }),
+    }
+}

@@ -1,0 +1,119 @@
+//! Recovery: replacing the ledger by one that ends at a checkpoint which the owner trusts (rules
+//! M-23 and M-55).
+//!
+//! This is the way out of a lost quorum, too few active owners, a fork or a forged history. Nothing
+//! else reverts a block, and no message from a peer starts it.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use super::block::{Block, BlockBody, Checkpoint, CommittedBlock};
+use super::events::MembershipError;
+use super::ledger::Ledger;
+use super::rules::Rules;
+use super::state::MembershipState;
+use crate::identity::BotId;
+
+/// What would change on this bot if it followed a [`Checkpoint`].
+///
+/// The owner should read it before confirming: the voters of the checkpoint control the community
+/// from then on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+pub struct CheckpointPreview {
+    /// The checkpoint, to be confirmed on this bot and passed to the other owners.
+    pub checkpoint: Checkpoint,
+    /// The number of this bot's blocks that would be discarded.
+    pub dropped_blocks: u64,
+    /// The number of blocks that would be added.
+    pub added_blocks: u64,
+    /// The voters at the checkpoint.
+    pub voters: Vec<BotId>,
+    /// The current voters that would remain members but lose their vote.
+    pub demoted: Vec<BotId>,
+    /// The current members that would no longer be members. This bot may be among them.
+    pub removed: Vec<BotId>,
+    /// The former members whose removal would be undone.
+    pub reinstated: Vec<BotId>,
+    /// The bots that would be members, and that have never been members in this bot's ledger.
+    pub admitted: Vec<BotId>,
+    /// The rules at the checkpoint, or `None` if they equal the current rules.
+    pub rules: Option<Rules>,
+}
+
+impl CheckpointPreview {
+    /// Compares the `current` ledger with the `candidate` that would replace it.
+    pub(super) fn new(current: &Ledger, candidate: &Ledger) -> Self {
+        let (old, new) = (current.state(), candidate.state());
+        let common_height = current.common_height(candidate);
+        let (reinstated, admitted) =
+            members_missing_from(old, new).partition(|key| old.former_members.contains_key(key));
+        Self {
+            checkpoint: candidate.tip(),
+            dropped_blocks: current.tip().height - common_height,
+            added_blocks: candidate.tip().height - common_height,
+            voters: new.voters().collect(),
+            demoted: old
+                .voters()
+                .filter(|key| new.member(key).is_some() && !new.is_voter(key))
+                .collect(),
+            removed: members_missing_from(new, old).collect(),
+            reinstated,
+            admitted,
+            rules: (old.rules() != new.rules()).then_some(*new.rules()),
+        }
+    }
+
+    /// Returns `true` if the two previews differ at most in their block counts.
+    ///
+    /// A hostile quorum could otherwise prevent every confirmation by committing more blocks.
+    pub(super) fn has_same_effect(&self, other: &Self) -> bool {
+        let (dropped_blocks, added_blocks) = (self.dropped_blocks, self.added_blocks);
+        *self
+            == Self {
+                dropped_blocks,
+                added_blocks,
+                ..other.clone()
+            }
+    }
+}
+
+/// Returns the members of `other` that are not members in `state`.
+fn members_missing_from(
+    state: &MembershipState,
+    other: &MembershipState,
+) -> impl Iterator<Item = BotId> {
+    other
+        .members()
+        .map(|(key, _)| key)
+        .filter(|key| state.member(key).is_none())
+}
+
+/// A verified ledger that waits for the owner's confirmation.
+pub(super) struct StagedLedger {
+    pub(super) ledger: Ledger,
+    /// The preview that the owner was shown.
+    pub(super) preview: CheckpointPreview,
+}
+
+/// Returns a copy of `ledger` up to `height`, followed by a block that makes `voters` the only
+/// voters (M-23).
+pub(super) fn recovered_ledger(
+    ledger: &Ledger,
+    height: u64,
+    voters: BTreeSet<BotId>,
+) -> Result<Ledger, MembershipError> {
+    let mut recovered = ledger
+        .prefix(height)
+        .ok_or(MembershipError::UnknownHeight(height))?;
+    let block = Block {
+        parent: recovered.tip(),
+        body: BlockBody::Recover(voters.into_iter().collect()),
+    };
+    recovered.append_verified(CommittedBlock {
+        block,
+        certificate: None,
+    })?;
+    Ok(recovered)
+}

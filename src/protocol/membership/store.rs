@@ -1,0 +1,259 @@
+//! The storage items of the membership state machine, and its queue of outputs.
+//!
+//! | key | contents | if corrupted |
+//! | --- | --- | --- |
+//! | `membership/genesis` | The genesis. | The bot does not start. |
+//! | `membership/block/…` | One committed block. | The bot does not start. |
+//! | `membership/anchor` | The checkpoint that the owner last supplied. | The bot does not start. |
+//! | `membership/local` | Timers, submissions, invitations and evidence. | Reported; starts empty. |
+//! | `membership/log/…` | One write of the consensus log. | Reported; peers return its messages. |
+//! | `membership/application` | The invitation with which this bot joins. | Reported; ignored. |
+//!
+//! A bot with an incomplete ledger would forget removals, so that damage is fatal. Blocks are keyed
+//! by id, so a checkpoint is adopted atomically by writing the anchor after the new blocks.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::applicant::Application;
+use super::block::{BlockId, Checkpoint, CommittedBlock};
+use super::codec::Codec;
+use super::consensus::ConsensusMessage;
+use super::engine::LocalState;
+use super::events::{MembershipAction, MembershipEvent};
+use super::genesis::Genesis;
+use crate::identity::BotId;
+use crate::storage::{self, ItemError, RestoreError};
+
+pub(super) const GENESIS_KEY: &[u8] = b"membership/genesis";
+pub(super) const ANCHOR_KEY: &[u8] = b"membership/anchor";
+pub(super) const LOCAL_KEY: &[u8] = b"membership/local";
+pub(super) const APPLICATION_KEY: &[u8] = b"membership/application";
+const BLOCK_PREFIX: &str = "membership/block/";
+const LOG_PREFIX: &str = "membership/log/";
+
+/// Returns the storage key of the block `id`.
+pub(super) fn block_key(id: BlockId) -> Bytes {
+    storage::item_key(BLOCK_PREFIX, &id.0[..20])
+}
+
+/// Returns the storage key of the write-ahead log's entry with this sequence number.
+pub(super) fn log_key(sequence: u64) -> Bytes {
+    format!("{LOG_PREFIX}{sequence:016x}").into()
+}
+
+/// One write of the consensus log: the parent block, and messages of the height above it.
+pub(super) type LogRecord = (BlockId, Vec<ConsensusMessage>);
+
+/// The ordered actions that wait to be polled.
+pub(super) struct ActionQueue {
+    local: BotId,
+    last_write: u64,
+    actions: VecDeque<MembershipAction>,
+}
+
+impl ActionQueue {
+    pub(super) const fn new(local: BotId) -> Self {
+        Self {
+            local,
+            last_write: 0,
+            actions: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn push(&mut self, action: MembershipAction) {
+        self.actions.push_back(action);
+    }
+
+    pub(super) fn pop(&mut self) -> Option<MembershipAction> {
+        self.actions.pop_front()
+    }
+
+    pub(super) fn notify(&mut self, event: MembershipEvent) {
+        self.push(MembershipAction::Notify(event));
+    }
+
+    /// Queues a write of `value` under `key`, and returns the id of the write.
+    pub(super) fn persist(&mut self, key: &[u8], value: &impl Codec) -> u64 {
+        self.write(
+            key,
+            storage::encode_item(&self.local, key, &value.encoded()),
+        )
+    }
+
+    pub(super) fn delete(&mut self, key: &[u8]) {
+        self.write(key, Bytes::new());
+    }
+
+    fn write(&mut self, key: &[u8], value: Bytes) -> u64 {
+        self.last_write += 1;
+        let (write, key) = (self.last_write, Bytes::copy_from_slice(key));
+        self.push(MembershipAction::Persist { write, key, value });
+        write
+    }
+}
+
+/// The decoded storage items of the membership state machine.
+#[derive(Default)]
+pub(super) struct StoredMembership {
+    pub(super) genesis: Option<Genesis>,
+    pub(super) anchor: Option<Checkpoint>,
+    pub(super) blocks: BTreeMap<BlockId, CommittedBlock>,
+    pub(super) local: Option<LocalState>,
+    /// The entries of the consensus log by storage key. A corrupted entry is `None`.
+    pub(super) log: BTreeMap<Bytes, Option<LogRecord>>,
+    pub(super) application: Option<Application>,
+    /// The keys of the corrupted items without which the bot can start.
+    pub(super) corrupted_keys: Vec<String>,
+}
+
+impl StoredMembership {
+    /// Decodes the storage items that the bot `local` has written.
+    pub(super) fn decode(
+        local: &BotId,
+        items: impl IntoIterator<Item = (Bytes, Bytes)>,
+    ) -> Result<Self, RestoreError> {
+        let mut stored = Self::default();
+        for (key, value) in items.into_iter().filter(|(_, value)| !value.is_empty()) {
+            let item = StoredItem {
+                local,
+                key: &key,
+                value: &value,
+            };
+            if key == GENESIS_KEY {
+                stored.genesis = Some(item.essential()?);
+            } else if key == ANCHOR_KEY {
+                stored.anchor = Some(item.essential()?);
+            } else if key == LOCAL_KEY {
+                stored.local = item.optional(&mut stored.corrupted_keys)?;
+            } else if key == APPLICATION_KEY {
+                stored.application = item.optional(&mut stored.corrupted_keys)?;
+            } else if key.starts_with(BLOCK_PREFIX.as_bytes()) {
+                let committed: CommittedBlock = item.essential()?;
+                stored.blocks.insert(committed.block.id(), committed);
+            } else if key.starts_with(LOG_PREFIX.as_bytes()) {
+                let record = item.optional(&mut stored.corrupted_keys)?;
+                stored.log.insert(key, record);
+            }
+        }
+        Ok(stored)
+    }
+
+    /// Removes and returns the stored blocks that form the ledger above `genesis`, in order: the
+    /// ancestors of the anchor, and then its descendants.
+    ///
+    /// Any blocks that remain were left by a crash during the adoption of a checkpoint.
+    pub(super) fn take_chain(
+        &mut self,
+        genesis: Checkpoint,
+    ) -> Result<Vec<CommittedBlock>, RestoreError> {
+        let anchor = self.anchor.unwrap_or(genesis);
+        let mut chain = Vec::new();
+        let mut next = anchor;
+        while next != genesis {
+            let committed = self
+                .blocks
+                .remove(&next.id)
+                .ok_or_else(|| missing_block(next.id))?;
+            next = committed.block.parent;
+            chain.push(committed);
+        }
+        chain.reverse();
+        // The local state names the tip of the last run. It tells that run's blocks from those of a
+        // checkpoint whose adoption was interrupted.
+        let mut tip = anchor;
+        if let Some(local) = self.local.as_ref().filter(|local| local.anchor == anchor) {
+            let start = chain.len();
+            let mut next = local.tip;
+            while next != anchor {
+                let committed = self
+                    .blocks
+                    .remove(&next.id)
+                    .ok_or_else(|| missing_block(next.id))?;
+                next = committed.block.parent;
+                chain.push(committed);
+            }
+            chain[start..].reverse();
+            tip = local.tip;
+        }
+        // M-23: a recovery block above the anchor was never confirmed.
+        let certified = self
+            .blocks
+            .iter()
+            .filter(|(_, committed)| !committed.block.is_recovery());
+        let children: BTreeMap<Checkpoint, BlockId> = certified
+            .map(|(id, committed)| (committed.block.parent, *id))
+            .collect();
+        while let Some((&id, committed)) = children
+            .get(&tip)
+            .and_then(|id| Some((id, self.blocks.remove(id)?)))
+        {
+            tip = Checkpoint {
+                height: committed.block.height(),
+                id,
+            };
+            chain.push(committed);
+        }
+        Ok(chain)
+    }
+}
+
+fn missing_block(id: BlockId) -> RestoreError {
+    RestoreError::Missing(String::from_utf8_lossy(&block_key(id)).into())
+}
+
+/// One storage item that has yet to be decoded.
+struct StoredItem<'a> {
+    local: &'a BotId,
+    key: &'a [u8],
+    value: &'a Bytes,
+}
+
+impl StoredItem<'_> {
+    /// Decodes an item without which the bot must not start.
+    fn essential<T: Codec>(&self) -> Result<T, RestoreError> {
+        storage::decode_item(self.local, self.key, self.value)
+            .and_then(|body| T::decode_exact(&body).map_err(|_| ItemError::Corrupted))
+            .map_err(|error| RestoreError::of(self.key, error))
+    }
+
+    /// Decodes an item, or adds its key to `corrupted_keys`.
+    fn optional<T: Codec>(
+        &self,
+        corrupted_keys: &mut Vec<String>,
+    ) -> Result<Option<T>, RestoreError> {
+        match self.essential() {
+            Err(RestoreError::Corrupted(key)) => {
+                corrupted_keys.push(key);
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+}
+
+/// Returns the value of a storage item as a flight recording holds it, with any invitation token
+/// replaced by zeros.
+#[cfg(feature = "trace")]
+pub(crate) fn redact_item(key: &[u8], value: &Bytes) -> Bytes {
+    if key != APPLICATION_KEY || value.is_empty() {
+        return value.clone();
+    }
+    let redacted = storage::item_bot_id(value).and_then(|local| {
+        let mut application: Application = StoredItem {
+            local: &local,
+            key,
+            value,
+        }
+        .essential()
+        .ok()?;
+        application.invitation = application.invitation.without_token();
+        Some(storage::encode_item(&local, key, &application.encoded()))
+    });
+    // A corrupted item may still contain the token, and must remain corrupted in the replay.
+    redacted.unwrap_or(Bytes::from_static(&[0]))
+}

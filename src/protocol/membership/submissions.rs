@@ -1,0 +1,308 @@
+//! The operations that this bot is trying to get committed (rule M-49).
+//!
+//! A submission is persisted, and is put into the mempool again after every block and restart,
+//! until the ledger contains it or it has become invalid.
+
+use alloc::vec::Vec;
+
+use super::block::Block;
+use super::codec::struct_codec;
+use super::events::{MembershipError, MembershipEvent};
+use super::governance::{InvalidTransaction, MAX_PROPOSALS_PER_AUTHOR};
+use super::state::MembershipState;
+use super::transaction::{Change, Choice, Operation, ProposalId, Transaction};
+use crate::identity::BotId;
+
+/// Identifies a proposal, vote, withdrawal or departure that this bot has submitted.
+///
+/// [`MembershipEvent::SubmissionCommitted`] or [`MembershipEvent::SubmissionFailed`] reports its
+/// result, even after a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub struct SubmissionId(pub u64);
+
+struct_codec!(SubmissionId { 0 });
+
+/// An operation that waits to be committed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Submission {
+    id: SubmissionId,
+    /// The operation, with a stamp of 0. The current stamp is filled in whenever it is signed.
+    operation: Operation,
+    /// `true` for a proposal that the owner made, and on which this bot therefore votes yes.
+    is_endorsed: bool,
+}
+
+struct_codec!(Submission {
+    id,
+    operation,
+    is_endorsed
+});
+
+/// The pending submissions of this bot, oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Submissions {
+    last_id: u64,
+    pending: Vec<Submission>,
+}
+
+struct_codec!(Submissions { last_id, pending });
+
+impl Submissions {
+    /// Returns the id of the latest submission, or 0 if there has been none.
+    pub(super) const fn last_id(&self) -> SubmissionId {
+        SubmissionId(self.last_id)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// Submits a proposal. If `is_endorsed`, a yes vote follows once it has been committed.
+    pub(super) fn propose(
+        &mut self,
+        state: &MembershipState,
+        local: &BotId,
+        change: Change,
+        reason: &str,
+        is_endorsed: bool,
+    ) -> Result<SubmissionId, MembershipError> {
+        let operation = Operation::Propose {
+            stamp: 0,
+            change: change.clone(),
+            reason: reason.into(),
+        };
+        state.check_operation(local, &stamped(&operation, state, local))?;
+        if self.proposed_changes().any(|other| *other == change) {
+            return Err(MembershipError::AlreadySubmitted);
+        }
+        if self.used_slots(state, local) >= MAX_PROPOSALS_PER_AUTHOR {
+            return Err(InvalidTransaction::TooManyProposals.into());
+        }
+        if !state.is_applicable(&change) {
+            return Err(MembershipError::Inapplicable);
+        }
+        Ok(self.push(operation, is_endorsed))
+    }
+
+    /// Submits a vote, with a revision above those of the recorded and the pending ones.
+    pub(super) fn vote(
+        &mut self,
+        state: &MembershipState,
+        local: &BotId,
+        proposal: ProposalId,
+        choice: Choice,
+    ) -> Result<SubmissionId, MembershipError> {
+        let latest = self.latest_vote(state, local, proposal);
+        if latest.is_some_and(|(_, previous)| previous == choice) {
+            return Err(MembershipError::AlreadySubmitted);
+        }
+        let revision = latest.map_or(1, |(revision, _)| revision + 1);
+        self.submit(
+            state,
+            local,
+            Operation::Vote {
+                proposal,
+                choice,
+                revision,
+            },
+        )
+    }
+
+    /// Returns the revision and choice of this bot's latest vote on `proposal`, pending or
+    /// recorded.
+    pub(super) fn latest_vote(
+        &self,
+        state: &MembershipState,
+        local: &BotId,
+        proposal: ProposalId,
+    ) -> Option<(u8, Choice)> {
+        let open = state
+            .proposal(proposal.number)
+            .filter(|open| open.id == proposal)?;
+        let recorded = open
+            .votes
+            .get(local)
+            .map(|vote| (vote.revision, vote.choice));
+        let pending = self
+            .pending
+            .iter()
+            .filter_map(|submission| match submission.operation {
+                Operation::Vote {
+                    proposal: other,
+                    choice,
+                    revision,
+                } if other == proposal => Some((revision, choice)),
+                _ => None,
+            });
+        pending
+            .chain(recorded)
+            .max_by_key(|(revision, _)| *revision)
+    }
+
+    /// Submits an operation other than a proposal. Its stamp, if it has one, must be 0.
+    pub(super) fn submit(
+        &mut self,
+        state: &MembershipState,
+        local: &BotId,
+        operation: Operation,
+    ) -> Result<SubmissionId, MembershipError> {
+        state.check_operation(local, &stamped(&operation, state, local))?;
+        let is_duplicate = self
+            .pending
+            .iter()
+            .any(|other| match (&other.operation, &operation) {
+                (Operation::Leave { .. }, Operation::Leave { .. }) => true,
+                (other, operation) => other == operation,
+            });
+        if is_duplicate {
+            return Err(MembershipError::AlreadySubmitted);
+        }
+        Ok(self.push(operation, false))
+    }
+
+    fn push(&mut self, operation: Operation, is_endorsed: bool) -> SubmissionId {
+        self.last_id += 1;
+        let id = self.last_id();
+        self.pending.push(Submission {
+            id,
+            operation,
+            is_endorsed,
+        });
+        id
+    }
+
+    /// Returns the changes of the proposals that have not been committed yet.
+    pub(super) fn proposed_changes(&self) -> impl Iterator<Item = &Change> {
+        self.pending
+            .iter()
+            .filter_map(|submission| match &submission.operation {
+                Operation::Propose { change, .. } => Some(change),
+                _ => None,
+            })
+    }
+
+    /// Returns the number of proposal slots that this bot occupies or is about to occupy.
+    pub(super) fn used_slots(&self, state: &MembershipState, local: &BotId) -> usize {
+        state.used_slots(local) + self.proposed_changes().count()
+    }
+
+    /// Returns the operations to sign in `state`, among the submissions up to the id `durable`.
+    ///
+    /// A stamp is valid only once, so just the oldest submission that needs one is included.
+    pub(super) fn ready(
+        &self,
+        state: &MembershipState,
+        local: &BotId,
+        durable: SubmissionId,
+    ) -> Vec<Operation> {
+        let mut ready = Vec::new();
+        let mut is_stamp_used = false;
+        for submission in self
+            .pending
+            .iter()
+            .filter(|submission| submission.id <= durable)
+        {
+            let needs_stamp = matches!(
+                submission.operation,
+                Operation::Propose { .. } | Operation::Leave { .. }
+            );
+            if !(needs_stamp && is_stamp_used) {
+                ready.push(stamped(&submission.operation, state, local));
+            }
+            is_stamp_used |= needs_stamp;
+        }
+        ready
+    }
+
+    /// Completes the submissions that `block` committed or invalidated, and returns their results.
+    /// `events` and `state` are the result of executing the block.
+    pub(super) fn handle_block(
+        &mut self,
+        block: &Block,
+        events: &[MembershipEvent],
+        state: &MembershipState,
+        local: &BotId,
+    ) -> Vec<MembershipEvent> {
+        let mut opened = events.iter().filter_map(|event| match event {
+            MembershipEvent::Proposed(proposal) if proposal.author == *local => Some(proposal.id),
+            _ => None,
+        });
+        let mut results = Vec::new();
+        for transaction in block.transactions() {
+            let operation = match transaction {
+                Transaction::Signed(signed) if signed.author == *local => {
+                    with_stamp(&signed.operation, 0)
+                }
+                _ => continue,
+            };
+            let proposal = match operation {
+                Operation::Propose { .. } => opened.next(),
+                Operation::Vote { proposal, .. } | Operation::Withdraw { proposal } => {
+                    Some(proposal)
+                }
+                Operation::Leave { .. } | Operation::Activate { .. } => None,
+            };
+            let Some(index) = self
+                .pending
+                .iter()
+                .position(|other| other.operation == operation)
+            else {
+                continue;
+            };
+            let submission = self.pending.remove(index);
+            results.push(MembershipEvent::SubmissionCommitted {
+                submission: submission.id,
+                proposal,
+            });
+            if let (true, Some(proposal)) = (submission.is_endorsed, proposal) {
+                self.push(
+                    Operation::Vote {
+                        proposal,
+                        choice: Choice::Yes,
+                        revision: 1,
+                    },
+                    false,
+                );
+            }
+        }
+        self.pending.retain(|submission| {
+            let result =
+                state.check_operation(local, &stamped(&submission.operation, state, local));
+            if let Err(error) = result {
+                results.push(MembershipEvent::SubmissionFailed {
+                    submission: submission.id,
+                    error,
+                });
+            }
+            result.is_ok()
+        });
+        results
+    }
+
+    /// Fails all submissions, because the ledger for which they were made has been replaced.
+    pub(super) fn cancel_all(&mut self) -> impl Iterator<Item = MembershipEvent> {
+        self.pending
+            .drain(..)
+            .map(|submission| MembershipEvent::SubmissionFailed {
+                submission: submission.id,
+                error: InvalidTransaction::Outdated,
+            })
+    }
+}
+
+/// Returns `operation` with the current stamp of the member `local`.
+fn stamped(operation: &Operation, state: &MembershipState, local: &BotId) -> Operation {
+    with_stamp(
+        operation,
+        state.member(local).map_or(0, |member| member.stamp),
+    )
+}
+
+fn with_stamp(operation: &Operation, new_stamp: u64) -> Operation {
+    let mut operation = operation.clone();
+    if let Operation::Propose { stamp, .. } | Operation::Leave { stamp, .. } = &mut operation {
+        *stamp = new_stamp;
+    }
+    operation
+}

@@ -1,0 +1,450 @@
+//! Block sync: fetching certified blocks from any peer, downloading the ledger of a checkpoint, and
+//! locating forks (rules M-44, M-45 and M-55).
+//!
+//! A peer's claim to have more blocks causes a request and nothing else. Only verified blocks
+//! change the ledger, and a conflicting block never stops the bot.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use super::Membership;
+use super::block::{Checkpoint, CommittedBlock};
+use super::codec::Codec;
+use super::events::MembershipEvent;
+use super::evidence::Evidence;
+use super::genesis::Genesis;
+use super::ledger::Ledger;
+use super::message::{MAX_PAYLOAD_LEN, MembershipMessage, MembershipViolation, payload_part};
+use super::peer::Peer;
+use super::recovery::{CheckpointPreview, StagedLedger};
+use crate::identity::BotId;
+use crate::ids::LinkId;
+use crate::macros::debug;
+use crate::time::{Instant, Now};
+
+/// The time after which the next blocks are requested from another peer (M-44).
+const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time without a new block after which the download of an owner's checkpoint is abandoned.
+pub(super) const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The reason for a block request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SyncPurpose {
+    /// To extend the ledger beyond this block.
+    CatchUp(Checkpoint),
+    /// To download the ledger that ends at this checkpoint.
+    Download(Checkpoint),
+    /// To compare the peer's block at this height with the local one.
+    Compare(u64),
+}
+
+/// How a peer's ledger relates to the local one.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Ancestry {
+    /// One ledger is a prefix of the other, as far as this bot knows.
+    #[default]
+    Compatible,
+    /// The ledgers agree up to the height `common` and differ at `differs`. A binary search is
+    /// looking for the first difference.
+    Searching { common: u64, differs: u64 },
+    /// The ledgers conflict, or the peer's continues with a recovery block.
+    Diverged,
+}
+
+/// The block sync state of one link.
+#[derive(Default)]
+pub(super) struct SyncLink {
+    /// The peer's request that has yet to be answered: the first height, and the anchor.
+    pub(super) requested: Option<(u64, Checkpoint)>,
+    /// This bot's request in flight.
+    pending: Option<SyncPurpose>,
+    /// The time of this bot's latest request.
+    requested_at: Instant,
+    ancestry: Ancestry,
+    /// `true` if the peer has failed to supply the checkpoint that is being fetched.
+    lacks_checkpoint: bool,
+}
+
+impl SyncLink {
+    pub(super) fn is_diverged(&self) -> bool {
+        self.ancestry != Ancestry::Compatible
+    }
+
+    /// Forgets what was concluded about the peer's ledger, because one of the two was replaced or
+    /// the peer's has grown.
+    pub(super) const fn reconsider(&mut self) {
+        self.ancestry = Ancestry::Compatible;
+        self.lacks_checkpoint = false;
+    }
+
+    /// Returns the time at which a request for the blocks after `tip` times out, if one is in
+    /// flight.
+    fn catch_up_deadline(&self, tip: Checkpoint) -> Option<Instant> {
+        (self.pending == Some(SyncPurpose::CatchUp(tip))).then(|| self.requested_at + SYNC_TIMEOUT)
+    }
+}
+
+/// The download of the ledger that ends at a trusted checkpoint.
+pub(super) struct Fetch {
+    pub(super) checkpoint: Checkpoint,
+    /// The time at which to give up. `None` for an applicant, which keeps trying.
+    pub(super) deadline: Option<Instant>,
+    /// The part that each peer has supplied. A ledger is trusted only once it reaches the
+    /// checkpoint, so one peer's blocks must not mislead or delay the download from another.
+    partial: BTreeMap<BotId, Ledger>,
+}
+
+impl Fetch {
+    pub(super) const fn new(checkpoint: Checkpoint, deadline: Option<Instant>) -> Self {
+        Self {
+            checkpoint,
+            deadline,
+            partial: BTreeMap::new(),
+        }
+    }
+
+    /// Discards what `peer` has supplied.
+    pub(super) fn forget(&mut self, peer: &BotId) {
+        self.partial.remove(peer);
+    }
+}
+
+/// Returns the response to a request for the blocks from the height `from`, for a peer that may
+/// read the ledger up to `max_height` (M-44, M-47).
+pub(super) fn respond(
+    ledger: &Ledger,
+    from: u64,
+    anchor: Checkpoint,
+    max_height: u64,
+) -> Vec<Bytes> {
+    if anchor.height > max_height || !ledger.contains(anchor) {
+        return Vec::new();
+    }
+    let genesis = (from == 0).then(|| payload_part(ledger.genesis()));
+    let blocks = ledger.blocks_after(from.saturating_sub(1));
+    let blocks = blocks
+        .take_while(|committed| committed.block.height() <= max_height)
+        .map(payload_part);
+    let mut len = 0;
+    let fits = |part: &Bytes| {
+        len += part.len();
+        len <= MAX_PAYLOAD_LEN
+    };
+    genesis.into_iter().chain(blocks).take_while(fits).collect()
+}
+
+impl Peer {
+    fn request_blocks(
+        &mut self,
+        now: Instant,
+        purpose: SyncPurpose,
+        from: u64,
+        anchor: Checkpoint,
+    ) {
+        (self.sync.pending, self.sync.requested_at) = (Some(purpose), now);
+        self.requests
+            .push_back(MembershipMessage::GetBlocks { from, anchor });
+    }
+
+    /// Returns the peer's tip if a block request can be sent to it.
+    fn idle_tip(&self) -> Option<Checkpoint> {
+        self.status
+            .filter(|_| self.sync.pending.is_none())
+            .map(|status| status.tip)
+    }
+}
+
+impl Membership {
+    /// Sends the block requests that are due. Returns the time at which one of them times out.
+    pub(super) fn request_blocks(&mut self, now: Instant) -> Option<Instant> {
+        if let Some(fetch) = &self.fetch {
+            let checkpoint = fetch.checkpoint;
+            for peer in self
+                .peers
+                .values_mut()
+                .filter(|peer| !peer.sync.lacks_checkpoint)
+            {
+                if peer
+                    .idle_tip()
+                    .is_some_and(|tip| tip.height >= checkpoint.height)
+                {
+                    let from = fetch
+                        .partial
+                        .get(&peer.id)
+                        .map_or(0, |ledger| ledger.tip().height + 1);
+                    peer.request_blocks(now, SyncPurpose::Download(checkpoint), from, checkpoint);
+                }
+            }
+        }
+        let ledger = &self.engine.as_ref()?.ledger;
+        let tip = ledger.tip();
+        for peer in self.peers.values_mut() {
+            let Some(peer_tip) = peer.idle_tip() else {
+                continue;
+            };
+            let conflicts = peer_tip.height <= tip.height && !ledger.contains(peer_tip);
+            if conflicts && peer.sync.ancestry == Ancestry::Compatible {
+                peer.sync.ancestry = Ancestry::Searching {
+                    common: 0,
+                    differs: peer_tip.height,
+                };
+            }
+            if let Ancestry::Searching { common, differs } = peer.sync.ancestry {
+                let height = common.midpoint(differs) + 1;
+                peer.request_blocks(now, SyncPurpose::Compare(height), height, peer_tip);
+            }
+        }
+        let deadlines = self
+            .peers
+            .values()
+            .filter_map(|peer| peer.sync.catch_up_deadline(tip));
+        if let Some(deadline) = deadlines.max().filter(|deadline| *deadline > now) {
+            return Some(deadline);
+        }
+        // The peers take turns, so that one that lies or stalls delays the sync only once per turn.
+        let is_ahead = |peer: &&mut Peer| {
+            !peer.sync.is_diverged()
+                && peer
+                    .idle_tip()
+                    .is_some_and(|peer_tip| peer_tip.height > tip.height)
+        };
+        let peer = self
+            .peers
+            .values_mut()
+            .filter(is_ahead)
+            .min_by_key(|peer| peer.sync.requested_at)?;
+        peer.request_blocks(now, SyncPurpose::CatchUp(tip), tip.height + 1, tip);
+        Some(now + SYNC_TIMEOUT)
+    }
+
+    /// Handles the response to this bot's block request on `link`.
+    pub(super) fn handle_blocks(
+        &mut self,
+        now: Now,
+        link: LinkId,
+        blocks: &[Bytes],
+    ) -> Result<(), MembershipViolation> {
+        let peer = self
+            .peers
+            .get_mut(&link)
+            .ok_or(MembershipViolation::Unexpected)?;
+        let is_unsent =
+            |message: &MembershipMessage| matches!(message, MembershipMessage::GetBlocks { .. });
+        if peer.requests.iter().any(is_unsent) {
+            return Err(MembershipViolation::Unexpected);
+        }
+        match peer
+            .sync
+            .pending
+            .take()
+            .ok_or(MembershipViolation::Unexpected)?
+        {
+            SyncPurpose::CatchUp(anchor) => self.catch_up(now, link, anchor, blocks),
+            SyncPurpose::Compare(height) => self.compare(link, height, blocks),
+            SyncPurpose::Download(checkpoint) => {
+                let peer = peer.id;
+                let result = self.download(now, peer, checkpoint, blocks);
+                if result != Ok(true) {
+                    self.on_download_failed(link);
+                }
+                result.map(|_| ())
+            }
+        }
+    }
+
+    /// Appends the blocks that a peer has sent to follow `anchor` (M-44).
+    fn catch_up(
+        &mut self,
+        now: Now,
+        link: LinkId,
+        anchor: Checkpoint,
+        blocks: &[Bytes],
+    ) -> Result<(), MembershipViolation> {
+        let (Some(engine), Some(peer)) = (&mut self.engine, self.peers.get_mut(&link)) else {
+            return Ok(());
+        };
+        if !engine.ledger.contains(anchor) {
+            // The owner has replaced the ledger since the request.
+            return Ok(());
+        }
+        if blocks.is_empty() {
+            peer.sync.ancestry = Ancestry::Searching {
+                common: 0,
+                differs: anchor.height,
+            };
+            self.is_reachable_stale = true;
+        }
+        let mut parent = anchor;
+        for bytes in blocks {
+            let committed = CommittedBlock::decode_exact(bytes)?;
+            if committed.block.parent != parent {
+                return Err(MembershipViolation::Unexpected);
+            }
+            parent = Checkpoint {
+                height: committed.block.height(),
+                id: committed.block.id(),
+            };
+            if engine.ledger.contains(parent) {
+                // Consensus or another peer was faster.
+                continue;
+            }
+            if committed.block.is_recovery() || committed.block.parent != engine.ledger.tip() {
+                // M-23: only the owner can make this bot follow a recovery. If the block conflicts
+                // instead, the search collects the evidence.
+                debug!(peer = %peer.id, height = parent.height, "peer follows a different ledger");
+                peer.sync.ancestry = Ancestry::Searching {
+                    common: parent.height - 1,
+                    differs: parent.height,
+                };
+                self.is_reachable_stale = true;
+                break;
+            }
+            engine.append(now, committed, &mut self.out)?;
+        }
+        Ok(())
+    }
+
+    /// Narrows the search for the first block in which a peer's ledger differs, and collects the
+    /// evidence once it is found (M-45).
+    fn compare(
+        &mut self,
+        link: LinkId,
+        height: u64,
+        blocks: &[Bytes],
+    ) -> Result<(), MembershipViolation> {
+        let (Some(engine), Some(peer)) = (&mut self.engine, self.peers.get_mut(&link)) else {
+            return Ok(());
+        };
+        let Ancestry::Searching { common, differs } = peer.sync.ancestry else {
+            return Ok(());
+        };
+        peer.sync.ancestry = Ancestry::Diverged;
+        self.is_reachable_stale = true;
+        let Some(bytes) = blocks.first() else {
+            return Ok(());
+        };
+        let theirs = CommittedBlock::decode_exact(bytes)?;
+        if theirs.block.height() != height {
+            return Err(MembershipViolation::Unexpected);
+        }
+        let (common, differs) = if engine.ledger.contains(Checkpoint {
+            height,
+            id: theirs.block.id(),
+        }) {
+            (height, differs)
+        } else if engine.ledger.contains(theirs.block.parent) {
+            for evidence in
+                Evidence::from_conflicting_block(&engine.ledger, &theirs, &*self.key.crypto)
+            {
+                engine.add_evidence(evidence, &mut self.out);
+            }
+            return Ok(());
+        } else {
+            (common, height - 1)
+        };
+        if common < differs {
+            peer.sync.ancestry = Ancestry::Searching { common, differs };
+        }
+        Ok(())
+    }
+
+    /// Extends the ledger that `peer` is supplying for `checkpoint` (M-55). Returns `false` if the
+    /// peer does not have that ledger.
+    fn download(
+        &mut self,
+        now: Now,
+        peer: BotId,
+        checkpoint: Checkpoint,
+        blocks: &[Bytes],
+    ) -> Result<bool, MembershipViolation> {
+        let Some(fetch) = self
+            .fetch
+            .as_mut()
+            .filter(|fetch| fetch.checkpoint == checkpoint)
+        else {
+            return Ok(true);
+        };
+        let crypto = &*self.key.crypto;
+        let (mut ledger, blocks) = match (fetch.partial.remove(&peer), blocks) {
+            (_, []) => return Ok(false),
+            (Some(ledger), blocks) => (ledger, blocks),
+            (None, [genesis, blocks @ ..]) => {
+                // The first part is a block if the download was restarted after the request.
+                let Ok(genesis) = Genesis::decode_exact(genesis) else {
+                    return Ok(false);
+                };
+                if genesis.community() != self.community {
+                    return Err(MembershipViolation::WrongCommunity);
+                }
+                genesis.verify(crypto)?;
+                (Ledger::new(genesis), blocks)
+            }
+        };
+        for bytes in blocks {
+            if ledger.tip().height < checkpoint.height {
+                ledger.append_below_checkpoint(CommittedBlock::decode_exact(bytes)?, crypto)?;
+            }
+        }
+        if ledger.tip().height < checkpoint.height {
+            fetch.deadline = fetch.deadline.map(|_| now.instant + FETCH_TIMEOUT);
+            fetch.partial.insert(peer, ledger);
+        } else if ledger.tip() == checkpoint {
+            self.on_downloaded(now, ledger);
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    fn on_download_failed(&mut self, link: LinkId) {
+        if let Some(peer) = self.peers.get_mut(&link) {
+            debug!(peer = %peer.id, "peer cannot supply the checkpoint");
+            peer.sync.lacks_checkpoint = true;
+            self.has_inviter_failed |= Some(peer.id) == self.inviter();
+        }
+    }
+
+    /// Handles a verified ledger that ends at the checkpoint of the owner or of the invitation.
+    fn on_downloaded(&mut self, now: Now, ledger: Ledger) {
+        self.fetch = None;
+        let has_invitation = self
+            .applicant
+            .as_ref()
+            .is_some_and(|applicant| applicant.application.invitation.checkpoint() == ledger.tip());
+        // M-54: a bot that is not a member has nothing to lose by following its invitation.
+        let Some(engine) = self
+            .engine
+            .as_mut()
+            .filter(|engine| engine.is_member() || !has_invitation)
+        else {
+            return self.adopt(now, ledger);
+        };
+        let height = engine.ledger.tip().height;
+        let is_plain_extension = ledger.contains(engine.ledger.tip())
+            && !ledger
+                .blocks_after(height)
+                .any(|committed| committed.block.is_recovery());
+        if is_plain_extension || engine.ledger.contains(ledger.tip()) {
+            // Block sync would append these blocks anyway.
+            for committed in ledger.blocks_after(height) {
+                let result = engine.append(now, committed.clone(), &mut self.out);
+                invariant!(
+                    result.is_ok(),
+                    "a verified block is valid on the same parent"
+                );
+            }
+            self.out
+                .notify(MembershipEvent::CheckpointAdopted(ledger.tip()));
+        } else {
+            let preview = CheckpointPreview::new(&engine.ledger, &ledger);
+            self.out.notify(MembershipEvent::CheckpointFetched(Box::new(
+                preview.clone(),
+            )));
+            self.staged = Some(StagedLedger { ledger, preview });
+        }
+    }
+}
