@@ -1,0 +1,4 @@
+//! Tests of join/leave voting.
+
+mod harness;
+mod rounds;
