@@ -6,6 +6,7 @@ use core::fmt;
 use core::str::FromStr;
 
 use bech32::{Bech32m, Hrp};
+use ed25519_dalek::pkcs8::{DecodePrivateKey, DecodePublicKey};
 use ed25519_dalek::{SigningKey, VerifyingKey};
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
@@ -73,6 +74,13 @@ pub enum IdError {
     /// signer. Normal key generation never produces such a key; do not admit it as a member.
     #[error("Ed25519 public key has small or mixed order")]
     WeakKey,
+    /// The text is not an unencrypted Ed25519 key of the expected kind in PEM format. Keys of other
+    /// algorithms, such as RSA, cannot be used.
+    #[error("expected an Ed25519 key in PEM format that starts with `-----BEGIN {label}-----`")]
+    InvalidPem {
+        /// The required PEM label: `PUBLIC KEY` or `PRIVATE KEY`.
+        label: &'static str,
+    },
 }
 
 impl BotId {
@@ -94,6 +102,21 @@ impl BotId {
             return Err(IdError::WeakKey);
         }
         Ok(Self(bytes))
+    }
+
+    /// Parses an Ed25519 public key in PEM format (RFC 8410), as written by
+    /// `openssl pkey -pubout`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the text is not such a key, or the key is not valid by
+    /// [`from_bytes`](Self::from_bytes).
+    pub fn from_pem(pem: &str) -> Result<Self, IdError> {
+        let key =
+            VerifyingKey::from_public_key_pem(pem.trim()).map_err(|_| IdError::InvalidPem {
+                label: "PUBLIC KEY",
+            })?;
+        Self::from_bytes(key.to_bytes())
     }
 
     /// Creates a bot id without validating the key.
@@ -256,6 +279,19 @@ impl Identity {
             SECRET_PREFIX,
             "botsecret",
         )?))
+    }
+
+    /// Parses an unencrypted Ed25519 private key in PKCS #8 PEM format (RFC 8410), as written by
+    /// `openssl genpkey -algorithm ed25519`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the text is not such a key.
+    pub fn from_pem(pem: &str) -> Result<Self, IdError> {
+        let key = SigningKey::from_pkcs8_pem(pem.trim()).map_err(|_| IdError::InvalidPem {
+            label: "PRIVATE KEY",
+        })?;
+        Ok(Self::from_seed(key.to_bytes()))
     }
 
     /// Returns the secret key as Bech32m text with the prefix `botsecret`, for storing in a key
@@ -449,6 +485,51 @@ mod tests {
         assert!(
             shown.contains(&identity.id().short()) && !shown.contains("seed"),
             "{shown}"
+        );
+    }
+
+    /// A key pair that OpenSSL 3 generated for this test.
+    const PRIVATE_PEM: &str = "\
+-----BEGIN PRIVATE KEY-----
+MC4CAQAwBQYDK2VwBCIEIEq3IrZtSKa/ogn+8jm21q3ArSzj0Z6iUnFPUFpAgsyC
+-----END PRIVATE KEY-----
+";
+    const PUBLIC_PEM: &str = "\
+-----BEGIN PUBLIC KEY-----
+MCowBQYDK2VwAyEAm6mJgtEuzOSyITn6VS/ocSAbUES6oW1C4UFSHUMNe8c=
+-----END PUBLIC KEY-----
+";
+    const X25519_PEM: &str = "\
+-----BEGIN PUBLIC KEY-----
+MCowBQYDK2VuAyEAjaBnDF2OFcLFiBU4pZ5DcgWRxZXlKS5FyAQJEEqFkVI=
+-----END PUBLIC KEY-----
+";
+
+    #[test]
+    fn openssl_key_pair_parses_to_matching_identity_and_id() {
+        let id = Identity::from_pem(PRIVATE_PEM)
+            .expect("the key is valid")
+            .id();
+        assert_eq!(BotId::from_pem(PUBLIC_PEM), Ok(id));
+        let pasted = alloc::format!("\n {}\n", PUBLIC_PEM.replace('\n', "\r\n"));
+        assert_eq!(BotId::from_pem(&pasted), Ok(id));
+    }
+
+    #[test]
+    fn pem_of_other_kind_or_algorithm_is_rejected() {
+        for pem in [PRIVATE_PEM, X25519_PEM, &PUBLIC_PEM[..60], ""] {
+            assert_eq!(
+                BotId::from_pem(pem),
+                Err(IdError::InvalidPem {
+                    label: "PUBLIC KEY"
+                })
+            );
+        }
+        assert_eq!(
+            Identity::from_pem(PUBLIC_PEM).err(),
+            Some(IdError::InvalidPem {
+                label: "PRIVATE KEY"
+            })
         );
     }
 
