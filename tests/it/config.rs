@@ -4,8 +4,7 @@
 use std::sync::Arc;
 
 use interbot::crypto::{CryptoProvider, RustCrypto};
-use interbot::node::Origin;
-use interbot::protocol::ledger::{Founding, Journal};
+use interbot::membership::{Bootstrap, Rules};
 use interbot::recording::{Recorder, Recording};
 use interbot::sim::InsecureCrypto;
 use interbot::sim::replay::{Replay, ReplayOutcome};
@@ -13,7 +12,6 @@ use interbot::{Config, Genesis, Identity, Instant, Node, Output, UnixMillis};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::membership::rules;
 use crate::recording::harness::MemoryFile;
 
 fn identity(seed: u8) -> Identity {
@@ -23,18 +21,12 @@ fn identity(seed: u8) -> Identity {
 /// Returns a test genesis block for a community with one founding member, signed with `crypto`.
 fn genesis(founder: u8, crypto: &dyn CryptoProvider) -> Genesis {
     let founder = identity(founder);
-    let params = Founding {
-        rules: rules(),
-        nonce: [7; 16],
-        text: "test".into(),
-        founders: vec![founder.id()],
-    };
-    let signature = params.sign(&*founder.signer(crypto));
-    Genesis::new(params, &[(founder.id(), signature)], crypto).expect("the founder has signed")
+    Genesis::create(Rules::default(), [7; 16], "test", &[(&founder, "")], crypto)
+        .expect("the genesis is valid")
 }
 
 fn config(genesis: Genesis) -> Config {
-    Config::from_genesis(genesis, Journal::New, UnixMillis(1_700_000_000_000))
+    Config::from_genesis(genesis, UnixMillis(1_700_000_000_000))
 }
 
 fn encode(value: &impl Serialize) -> Vec<u8> {
@@ -72,10 +64,10 @@ fn config_with_valid_genesis_round_trips() {
 fn forged_genesis_signature_fails_to_deserialise() {
     let genesis = genesis(1, &RustCrypto);
     let config = config(genesis.clone());
-    let origin = config.ledger.as_ref().expect("the config has a ledger");
+    let bootstrap = config.membership.as_ref().expect("the config has a ledger");
     let errors = [
         decode::<Config>(&encode_with_forged_signature(&config, &genesis)).err(),
-        decode::<Origin>(&encode_with_forged_signature(origin, &genesis)).err(),
+        decode::<Bootstrap>(&encode_with_forged_signature(bootstrap, &genesis)).err(),
         decode::<Genesis>(&encode_with_forged_signature(&genesis, &genesis)).err(),
     ];
     for error in errors {

@@ -1,24 +1,19 @@
 //! Tests that the same seed and inputs produce the same bytes in every run and process, and that
 //! the sans-IO crates use no source of nondeterminism.
 
-use std::cell::RefCell;
 use std::path::Path;
 use std::process::Command;
-use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use interbot::crypto::RustCrypto;
-use interbot::protocol::ledger::Vote;
-use interbot::recording::Recorder;
 use interbot::sim::Network;
 use interbot::trace::{TraceEvent, Tracer};
 use interbot::{CommunityId, Config};
 use sha2::{Digest, Sha256};
 
-use crate::membership::{VotingNetwork, rules};
 use crate::modules::{SANS_IO_SOURCES, source_files};
-use crate::recording::harness::MemoryFile;
+use crate::voting_fixture::VotingFixture;
 
 /// Returns the hash of all outputs of a simulation with faults, real cryptography and randomly
 /// split reads.
@@ -91,37 +86,19 @@ fn traces() -> String {
 }
 
 /// Simulates three founding members admitting a fourth bot, for a determinism test. Returns a text
-/// summary, with hashes, of the bots' stored state, events and flight recordings.
+/// summary, with hashes, of the bots' events and flight recordings.
 fn admission() -> String {
-    let files = Rc::<RefCell<Vec<MemoryFile>>>::default();
-    let all_files = files.clone();
-    let attach_recorder = move |_, config: &mut Config| {
-        let file = MemoryFile::default();
-        config.monitors.push(Arc::new(Recorder::new(file.clone())));
-        all_files.borrow_mut().push(file);
-    };
-    let mut network = VotingNetwork::found_configured(rules(), 3, Box::new(attach_recorder));
-    network.set_default_vote(Vote::Yes);
-    let invitation = network.invite(1);
-    let applicant = network.invited(&invitation);
-    assert!(network.run_until(400, |network| {
-        (0..4).all(|index| network.is_member(index, applicant))
-    }));
+    let mut fixture = VotingFixture::new(3, |_, _| {});
+    let invitation = fixture.invite(fixture.bots[1]);
+    let applicant = fixture.join(&invitation);
+    fixture.run(15);
+    assert!(fixture.is_validator(fixture.bots[0], applicant));
     let mut lines = String::new();
-    for (index, bot) in network.bots.iter().enumerate() {
-        for (key, value) in &bot.disk {
-            lines += &format!(
-                "bot {index}, {}: {:x?}\n",
-                String::from_utf8_lossy(key),
-                Sha256::digest(value)
-            );
-        }
-        lines += &format!("bot {index} {:?}\n", bot.events);
+    for &bot in &fixture.bots {
+        lines += &format!("bot {} {:?}\n", bot.index(), fixture.net.events(bot));
     }
-    // Dropping the nodes flushes their recordings.
-    drop(network);
-    for file in files.borrow().iter() {
-        let bytes = file.bytes();
+    // A recording includes a hash of every storage item.
+    for bytes in fixture.finish().concat() {
         lines += &format!(
             "recording of {} bytes: {:x?}\n",
             bytes.len(),
@@ -154,8 +131,8 @@ fn two_processes_produce_identical_output() {
     }
     let expected = deterministic_output();
     assert!(
-        expected.contains("bot 3, ledger/self: "),
-        "the applicant has a ledger"
+        expected.contains("JoinProgress(Member)"),
+        "the applicant has joined"
     );
     assert!(
         expected.lines().count() > 300,

@@ -18,6 +18,7 @@ mod recording;
 mod sim;
 mod soak;
 mod trace;
+mod voting_fixture;
 
 /// The root of the repository.
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");

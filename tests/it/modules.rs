@@ -134,7 +134,7 @@ fn no_module_imports_from_higher_layer() {
         "protocol" => 1,
         _ => u8::from(protocol.join(module).is_dir()),
     };
-    assert_eq!(["wire", "ledger"].map(layer), [0, 1]);
+    assert_eq!(["wire", "membership"].map(layer), [0, 1]);
     for (module, used) in module_graph() {
         for other in used {
             assert!(layer(&other) <= layer(&module), "{module} imports {other}");
@@ -206,8 +206,7 @@ fn declared_types(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Checks that each source file in `node/machines` accesses only its own state machine. As an
-/// exception, the files that handle joining may also read the membership ledger.
+/// Checks that each source file in `node/machines` accesses only its own state machine.
 #[test]
 fn state_machines_interact_only_through_router() {
     let mut accesses = 0;
@@ -225,10 +224,8 @@ fn state_machines_interact_only_through_router() {
             "{machine} uses the whole set of state machines"
         );
         for rest in text.split("self.machines").skip(1) {
-            let reads_ledger = matches!(machine, "admissions" | "applicant")
-                && rest.starts_with(".ledger.as_deref()");
             assert!(
-                rest.starts_with(&format!(".{machine}")) || reads_ledger,
+                rest.starts_with(&format!(".{machine}")),
                 "{machine} accesses another state machine: {rest:.40}"
             );
             accesses += 1;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex};
 
 use bytes::Bytes;
+use interbot::membership::{Change, InvitationOptions, Rules};
 use interbot::protocol::commands::{CallTarget, CommandScope, HandlerResult, Principal};
 
-use interbot::protocol::ledger::{Ask, Vote};
 use interbot::trace::{self, TraceEvent, TraceKind, Tracer, UnixMillis};
 use interbot::util::token_bucket::Rate;
 use interbot::{
@@ -15,7 +15,7 @@ use interbot::{
     Identity, Instant, LinkId, Namespace, Node, Output, Quota, StorageItem,
 };
 
-use crate::membership::{VotingNetwork, rules};
+use crate::voting_fixture::VotingFixture;
 
 const SECRET: &[u8] = b"members-only content";
 
@@ -225,14 +225,25 @@ fn backpressure() -> Vec<TraceEvent> {
 /// filtered out, because other tests cover them.
 fn membership() -> Vec<TraceEvent> {
     static EVENTS: LazyLock<Vec<TraceEvent>> = LazyLock::new(|| {
-        let (all, mut events) = (Events::default(), Vec::new());
+        let all = Events::default();
         let watched = all.clone();
-        let mut network = VotingNetwork::found_configured(
-            rules(),
-            1,
-            Box::new(move |_, config| watched.attach(config)),
-        );
-        network.set_default_vote(Vote::Yes);
+        let mut fixture = VotingFixture::new(1, move |_, config| watched.attach(config));
+        let founder = fixture.bots[0];
+        fixture.net.with_node(founder, |node, now| {
+            let reason = std::str::from_utf8(SECRET).expect("the text is UTF-8");
+            let change = Change::Amend(Rules::fixed_threshold(60, 1));
+            node.propose(now, change, reason)
+                .expect("the bot is a voter");
+            assert!(
+                node.invite(now, &InvitationOptions::new("invalid address"))
+                    .is_err()
+            );
+        });
+        fixture.run(1);
+        let invitation = fixture.invite(founder);
+        let applicant = fixture.join(&invitation);
+        fixture.run(3);
+        assert!(fixture.is_validator(founder, applicant));
         let shown = [
             TraceKind::Started,
             TraceKind::Refused,
@@ -240,46 +251,8 @@ fn membership() -> Vec<TraceEvent> {
             TraceKind::LinkDown,
             TraceKind::Ledger,
         ];
-        let mut run =
-            |network: &mut VotingNetwork, seconds, stop: fn(&mut VotingNetwork) -> bool| {
-                for _ in 0..seconds {
-                    events.extend(
-                        all.take()
-                            .into_iter()
-                            .filter(|event| shown.contains(&event.kind)),
-                    );
-                    if stop(network) {
-                        return;
-                    }
-                    network.run(1);
-                }
-                panic!("the condition was never met");
-            };
-        let amended = rules().with_min_voters(2);
-        network
-            .do_at(0, |node, now| {
-                node.propose(now, Ask::Amend(amended), SECRET)
-            })
-            .expect("the request is accepted");
-        let lifetime = std::time::Duration::from_secs(60);
-        assert!(
-            network
-                .do_at(0, |node, now| node.invite(
-                    now,
-                    "invalid address",
-                    None,
-                    lifetime
-                ))
-                .is_err()
-        );
-        run(&mut network, 400, |network| network.height(0) == 1);
-        let line = network.invite(0);
-        network.invited(&line);
-        run(&mut network, 400, |network| {
-            (0..2).all(|bot| network.is_member(bot, 1))
-        });
-        network.run(2);
-        run(&mut network, 1, |_| true);
+        let mut events = all.take();
+        events.retain(|event| shown.contains(&event.kind));
         events
     });
     EVENTS.clone()

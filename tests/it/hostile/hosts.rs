@@ -129,7 +129,7 @@ fn invalid_host_requests_fail_without_side_effects() {
     let corrupted = Node::restore(config(&[1]), &identity(1), [1; 32], T0, [item]).err();
     assert_eq!(
         corrupted,
-        Some(RestoreError::Damaged("posts/counter".into()))
+        Some(RestoreError::Corrupted("posts/counter".into()))
     );
 }
 

@@ -10,7 +10,7 @@ use interbot::sim::replay::{Replay, ReplayOutcome};
 use interbot::{Instant, Node, StorageItem};
 
 use super::harness::{Harness, TLS, author, config, id, identity, message, seed};
-use super::ledger::founder_and_applicant;
+use super::membership::founder_and_applicant;
 
 const T0: Instant = Instant::from_millis(1_000);
 

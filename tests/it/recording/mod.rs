@@ -4,7 +4,7 @@
 mod corruption;
 mod golden;
 pub(crate) mod harness;
-mod ledger;
+mod membership;
 mod network;
 mod random;
 mod secrets;
