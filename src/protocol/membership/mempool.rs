@@ -18,7 +18,7 @@ use crate::identity::BotId;
 
 /// The kind and subject of an operation. Each author has at most one operation per slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Slot {
+enum OperationSlot {
     Propose,
     Vote(u64),
     Withdraw(u64),
@@ -26,7 +26,7 @@ enum Slot {
     Activate,
 }
 
-impl Slot {
+impl OperationSlot {
     const fn of(operation: &Operation) -> Self {
         match operation {
             Operation::Propose { .. } => Self::Propose,
@@ -42,7 +42,7 @@ impl Slot {
 #[derive(Default)]
 pub(super) struct Mempool {
     /// The operations, each with a number that reflects its order of arrival.
-    operations: BTreeMap<(Slot, BotId), (u64, SignedOperation)>,
+    operations: BTreeMap<(OperationSlot, BotId), (u64, SignedOperation)>,
     attestations: BTreeMap<Observation, BTreeMap<BotId, Signature>>,
     arrivals: u64,
 }
@@ -50,7 +50,7 @@ pub(super) struct Mempool {
 impl Mempool {
     /// Returns `true` if the slot of `operation` is free, or holds an earlier revision of the vote.
     pub(super) fn has_room_for(&self, author: BotId, operation: &Operation) -> bool {
-        let held = self.operations.get(&(Slot::of(operation), author));
+        let held = self.operations.get(&(OperationSlot::of(operation), author));
         held.is_none_or(|(_, held)| match (&held.operation, operation) {
             (Operation::Vote { revision: old, .. }, Operation::Vote { revision: new, .. }) => {
                 new > old
@@ -64,7 +64,7 @@ impl Mempool {
         let has_room = self.has_room_for(signed.author, &signed.operation);
         if has_room {
             self.arrivals += 1;
-            let slot = (Slot::of(&signed.operation), signed.author);
+            let slot = (OperationSlot::of(&signed.operation), signed.author);
             self.operations
                 .insert(slot, (self.arrivals, signed.clone()));
         }
@@ -92,7 +92,7 @@ impl Mempool {
 
     /// Returns `true` if a vote on the proposal with this number waits for a block (M-40).
     pub(super) fn has_vote_on(&self, number: u64) -> bool {
-        let slot = Slot::Vote(number);
+        let slot = OperationSlot::Vote(number);
         let first = (slot, BotId::from_bytes_unchecked([0; 32]));
         self.operations
             .range(first..)
