@@ -5,8 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
-use interbot::protocol::ledger::Ledger;
+use interbot::membership::Ledger;
 use interbot::{BotId, Config, Event, Identity, Instant, Node};
 use interbot_host::{self as host, Host, HostClock, MemoryStore, RecordStore, Then, Tls};
 use sha2::{Digest, Sha256};
@@ -258,15 +257,6 @@ impl Harness {
         Ok(result.ok_or_else(|| format!("{} has no ledger yet", bot.name()))?)
     }
 
-    /// Returns the value that a bot has written to its persistent storage under `key`, if any.
-    pub(crate) fn storage_item(&self, bot: Character, key: &str) -> Option<Bytes> {
-        self.bot(bot)
-            .storage
-            .clone()
-            .get(&Bytes::copy_from_slice(key.as_bytes()))
-            .ok()?
-    }
-
     /// Returns the number of key-value pairs in a bot's persistent storage.
     pub(crate) fn item_count(&self, bot: Character) -> usize {
         self.bot(bot)
@@ -388,14 +378,10 @@ impl Harness {
 /// links, and its progress in joining the community.
 fn describe(node: &mut Node) -> String {
     let state = if let Some(ledger) = node.ledger() {
-        let (view, is_sealing) = ledger.view();
+        let (height, proposals) = (ledger.tip().height, ledger.state().proposals().count());
         format!(
-            "height {}, {} voters, {} proposals, view {}, sealing: {is_sealing}, can sign: {}",
-            ledger.state().place().height.0,
-            ledger.state().voters().len(),
-            ledger.questions().len(),
-            view.0,
-            ledger.is_sure(),
+            "height {height}, {proposals} proposals, {:?}",
+            node.health()
         )
     } else if let Some(data) = node.data_status() {
         format!("{} entries, {:?}", data.entries, data.state)

@@ -19,8 +19,8 @@ use clap::{ArgGroup, Parser};
 #[derive(Parser)]
 #[command(group(ArgGroup::new("scenario").required(true)))]
 struct Options {
-    /// Run the voting scenario: create a community, admit and remove members, and detect
-    /// equivocation.
+    /// Run the voting scenario: create a community, admit and remove members, and recover
+    /// from a lost quorum.
     #[arg(long, group = "scenario")]
     votes: bool,
     /// Run the data sync scenario: download a store, heal a partition, and reject forged data.
