@@ -591,7 +591,7 @@ fuzz_target!(|steps: Vec<Step>| {
     };
     let mut adversary_store =
         EntryStore::new(Arc::new(HashCrypto), identity(HIGH_MEMBER), community());
-    adversary_store.set_policy(policy());
+    adversary_store.set_policy(now.wall, policy());
     let bot = Bot::new(NODE, now);
     let mut harness = Harness {
         bot,
