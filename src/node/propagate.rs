@@ -35,7 +35,9 @@ fn data_policy(ledger: &mut Ledger) -> DataPolicy {
     DataPolicy {
         quota: Quota::default(),
         members: state.members().map(|(member, _)| *member).collect(),
-        voters: state.voters().iter().copied().collect(),
+        // This ledger gives a newcomer its vote only after a voting period, and suspends absent
+        // voters. Neither should affect endorsements, so all members count.
+        voters: state.members().map(|(member, _)| *member).collect(),
         former_members,
         voting_period: Some(core::time::Duration::from_millis(
             state.rules().vote_window_ms,
