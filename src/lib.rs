@@ -280,8 +280,8 @@ pub mod data {
         DataEvent, DataStatus, MergeReport, ReplicaDivergence, SyncState,
     };
     pub use crate::protocol::data::store::{
-        Change, ChangeCause, CounterChange, EntryStore, Provenance, ResolvedValue, ScanCursor,
-        ScanItem, StoreEvent, ValueSource, WriteError,
+        ChangeCause, CounterChange, EntryStore, Provenance, ResolvedValue, ScanCursor, ScanItem,
+        StoreEvent, ValueChange, ValueSource, WriteError,
     };
     pub use crate::protocol::data::{
         InvalidNamespace, MAX_KEY_LEN, MAX_VALUE_LEN, MergeKind, Namespace, Quota, SignedEntry,

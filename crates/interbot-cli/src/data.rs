@@ -2,7 +2,7 @@
 
 use interbot::protocol::data::replica::SyncState;
 use interbot::protocol::data::store::{
-    Change, ChangeCause, ResolvedValue, StoreEvent, ValueSource,
+    ChangeCause, ResolvedValue, StoreEvent, ValueChange, ValueSource,
 };
 use interbot::protocol::data::{Namespace, SignedEntry, Value as Said, ValueHash};
 use interbot::{BotId, DataEvent, Instant, Node};
@@ -318,7 +318,7 @@ fn place(namespace: &str, key: &str, owner: Option<&BotId>) -> String {
 }
 
 /// Returns the output fields that describe the new value of a key.
-fn change_fields(change: &Change) -> Fields {
+fn change_fields(change: &ValueChange) -> Fields {
     let namespace = change.namespace.name();
     let owner = (namespace == OWN).then_some(&change.author);
     [

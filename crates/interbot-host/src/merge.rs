@@ -12,7 +12,7 @@ use super::clock::wall_clock;
 use interbot::BotId;
 use interbot::UnixMillis;
 use interbot::node::Node;
-use interbot::protocol::data::store::Change;
+use interbot::protocol::data::store::ValueChange;
 use interbot::protocol::ledger::Presence;
 
 /// Between bots that reach each other nothing takes as long, also on slow machines.
@@ -57,7 +57,7 @@ impl LateNews {
     }
 
     /// Looks at what another member wrote, and says whether it comes late.
-    pub(super) fn look(&mut self, node: &Node, change: &Change) -> bool {
+    pub(super) fn look(&mut self, node: &Node, change: &ValueChange) -> bool {
         let author = change.author;
         let ahead = if let Presence::There { ahead_secs } = node.presence(&author) {
             ahead_secs

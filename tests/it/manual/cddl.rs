@@ -59,7 +59,15 @@ const NOT_EXPRESSIBLE_IN_CDDL: [&str; 21] = [
 
 /// Integer fields that have no upper bound in the CDDL schema, each as message type number and
 /// index in the CBOR array.
-const UNBOUNDED_INTEGERS: [(u64, usize); 5] = [(16, 1), (17, 1), (18, 1), (52, 2), (70, 3)];
+const UNBOUNDED_INTEGERS: [(u64, usize); 7] = [
+    (16, 1),
+    (17, 1),
+    (18, 1),
+    (52, 2),
+    (70, 3),
+    (49, 1),
+    (49, 2),
+];
 
 pub(crate) fn manual() -> PathBuf {
     [crate::ROOT, "src/manual"].iter().collect()
@@ -148,7 +156,7 @@ fn test_vectors_match_cddl_schema_and_cover_every_message_type() {
         let message: Value = ciborium::from_reader(&bytes[..]).expect("valid CBOR");
         numbers.insert(number(message.as_array().expect("a message is an array")));
     }
-    let all = [1..=2, 16..=23, 41..=48, 51..=58, 60..=66, 70..=73];
+    let all = [1..=2, 16..=23, 41..=49, 51..=58, 60..=66, 70..=73];
     assert_eq!(numbers, all.into_iter().flatten().collect());
 }
 

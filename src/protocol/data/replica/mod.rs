@@ -41,7 +41,7 @@ pub use message::{BlobFragment, DataMessage, MAX_DATA_MESSAGE_LEN};
 use peers::DataPeer;
 use push::{Outgoing, PushQueue};
 use query_routing::QueryRouter;
-use receive::Origin;
+use receive::EntryOrigin;
 pub use root_query::{RootQuery, RootQueryId, RootReport, RootSummary};
 use round::SyncRound;
 use session::SyncSession;
@@ -621,7 +621,7 @@ impl Replica {
             return Err(DataMessageError::Dropped);
         }
         let value = Some(value).filter(|value| !value.is_empty());
-        self.receive_entry(link, &signed, value, Origin::Push)
+        self.receive_entry(link, &signed, value, EntryOrigin::Push)
     }
 
     /// Returns `true` if `author` has not exhausted its rate limit for pushed entries.

@@ -10,7 +10,7 @@ use super::DataMessageError;
 use super::blobs::{BlobFetcher, BlobServer};
 use super::message::DataMessage;
 use super::push::{Outgoing, PushQueue};
-use super::receive::Origin;
+use super::receive::EntryOrigin;
 use super::root_query::RootSummary;
 use crate::identity::BotId;
 use crate::ids::LinkId;
@@ -220,7 +220,7 @@ impl DataPeer {
     /// Returns `true` if the next queued request does not have to wait for earlier uploads.
     fn has_ready_request(&self) -> bool {
         self.requests.front().is_some_and(|queued| {
-            let is_complete = self.fetcher.count(Origin::Upload) == 0;
+            let is_complete = self.fetcher.count(EntryOrigin::Upload) == 0;
             queued.after_uploads <= self.merged_uploads
                 && (is_complete || queued.kind != RequestKind::CompareTree)
         })

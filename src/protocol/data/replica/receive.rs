@@ -11,7 +11,7 @@ use crate::protocol::data::store::MergeOutcome;
 
 /// The way in which an entry reached this bot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum EntryOrigin {
     /// A neighbour pushed the entry.
     Push,
     /// A sync session that this bot initiated delivered the entry.
@@ -22,7 +22,7 @@ pub(super) enum Origin {
     Repair,
 }
 
-impl Origin {
+impl EntryOrigin {
     /// Number of variants.
     pub(super) const COUNT: usize = 4;
 }
@@ -36,7 +36,7 @@ impl Replica {
         link: LinkId,
         signed: &SignedEntry,
         value: Option<&Bytes>,
-        origin: Origin,
+        origin: EntryOrigin,
     ) -> Result<(), DataMessageError> {
         let blob = signed.blob();
         if let Some(blob) = blob {
@@ -73,7 +73,7 @@ impl Replica {
         {
             self.store_blob(blob, value);
         }
-        if matches!(origin, Origin::Session | Origin::Upload) {
+        if matches!(origin, EntryOrigin::Session | EntryOrigin::Upload) {
             self.report.count(&outcome);
         }
         let author = signed.author();
@@ -104,36 +104,39 @@ impl Replica {
         link: LinkId,
         signed: &SignedEntry,
         value: Option<&Bytes>,
-        origin: Origin,
+        origin: EntryOrigin,
     ) {
         match origin {
-            Origin::Push => {
+            EntryOrigin::Push => {
                 let now = self.now.instant;
                 self.author_bucket(signed.author()).consume(now, 1);
                 let value = value.cloned().unwrap_or_default();
                 self.push_queue
                     .push(signed.clone(), &value, Some(link), self.last_own_write);
             }
-            Origin::Session => {
+            EntryOrigin::Session => {
                 self.count_accepted(link, signed);
                 self.push_synced_entry(signed.clone(), link);
             }
-            Origin::Upload => self.push_synced_entry(signed.clone(), link),
-            Origin::Repair => {}
+            EntryOrigin::Upload => self.push_synced_entry(signed.clone(), link),
+            EntryOrigin::Repair => {}
         }
     }
 
     /// Accounts for an entry from the neighbour on `link` that did not enter the tree, so that the
     /// two replicas still differ.
-    pub(super) fn drop_entry(&mut self, link: LinkId, signed: &SignedEntry, origin: Origin) {
-        if matches!(origin, Origin::Push | Origin::Repair) {
+    pub(super) fn drop_entry(&mut self, link: LinkId, signed: &SignedEntry, origin: EntryOrigin) {
+        if matches!(origin, EntryOrigin::Push | EntryOrigin::Repair) {
             return;
         }
         if let Some(peer) = self.peers.get_mut(&link) {
             peer.first_rejected
                 .get_or_insert_with(|| self.store.tree_entry(signed).key);
         }
-        if let Some(session) = self.session_on(link).filter(|_| origin == Origin::Session) {
+        if let Some(session) = self
+            .session_on(link)
+            .filter(|_| origin == EntryOrigin::Session)
+        {
             session.has_rejected = true;
         }
     }

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use super::events::DataEvent;
 use super::message::DataMessage;
 use super::peers::DataPeer;
-use super::receive::Origin;
+use super::receive::EntryOrigin;
 use super::{DataMessageError, Replica};
 use crate::identity::BotId;
 use crate::ids::LinkId;
@@ -248,7 +248,7 @@ impl Replica {
         while let Some(session) = &mut self.session
             && let Some(peer) = self.peers.get(&session.link)
         {
-            let (link, has_waiting) = (session.link, peer.fetcher.count(Origin::Session) > 0);
+            let (link, has_waiting) = (session.link, peer.fetcher.count(EntryOrigin::Session) > 0);
             match session.outcome {
                 None => {}
                 Some(_) if has_waiting => return,
@@ -293,7 +293,7 @@ impl Replica {
         link: LinkId,
         progress: &SyncProgress,
     ) -> Result<(), DataMessageError> {
-        self.merge_received(link, &progress.received, Origin::Session)?;
+        self.merge_received(link, &progress.received, EntryOrigin::Session)?;
         let Some(session) = &mut self.session else {
             return Ok(());
         };
@@ -316,7 +316,7 @@ impl Replica {
         &mut self,
         link: LinkId,
         received: &[ReceivedEntry],
-        origin: Origin,
+        origin: EntryOrigin,
     ) -> Result<(), DataMessageError> {
         for ReceivedEntry { payload, .. } in received {
             let signed =
@@ -449,7 +449,7 @@ impl Replica {
                 let result = match sync::respond(&mut self.store, &upload, &mut Vec::new()) {
                     Ok(received) => {
                         peer.charge_upload(now, received.len());
-                        self.merge_received(link, &received, Origin::Upload)
+                        self.merge_received(link, &received, EntryOrigin::Upload)
                     }
                     Err(_) => {
                         debug!(?link, "rejecting upload with a malformed entry");

@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 
 use super::index::key_path;
-use super::{Change, ChangeCause, CounterChange, EntryStore, ResolvedValue, StoreEvent};
+use super::{ChangeCause, CounterChange, EntryStore, ResolvedValue, StoreEvent, ValueChange};
 use crate::identity::BotId;
 use crate::protocol::data::{MergeKind, Namespace, SignedEntry};
 use crate::time::UnixMillis;
@@ -70,7 +70,7 @@ impl EntryStore {
                 }
                 Snapshot::Value(resolved) => {
                     let write = self.latest_write(&path).unwrap_or(&entry);
-                    StoreEvent::Changed(Change {
+                    StoreEvent::Changed(ValueChange {
                         namespace,
                         key,
                         value: resolved.map(|resolved| resolved.value),

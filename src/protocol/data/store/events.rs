@@ -136,7 +136,7 @@ pub enum StoreAction {
 #[non_exhaustive]
 pub enum StoreEvent {
     /// The value of a key has changed. A write that loses against a later one emits no event.
-    Changed(Change),
+    Changed(ValueChange),
     /// The total of a counter has changed.
     CounterChanged(CounterChange),
     /// The set of voters has changed, so any [endorsed](super::EntryStore::endorsed) value may
@@ -162,7 +162,7 @@ pub enum StoreEvent {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
-pub struct Change {
+pub struct ValueChange {
     /// The namespace of the changed key.
     pub namespace: Namespace,
     /// The key whose value has changed.

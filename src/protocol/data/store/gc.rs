@@ -18,7 +18,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::index::{Usage, key_path};
+use super::index::{QuotaUsage, key_path};
 use super::write::LocalWrite;
 use super::{ChangeCause, EntryStore, Removal};
 use crate::identity::BotId;
@@ -86,7 +86,7 @@ pub(super) struct GcSchedule {
     wants_confirmation: bool,
     /// For each author under pressure, the entries that it has added since it last caused a
     /// request.
-    added: BTreeMap<BotId, Usage>,
+    added: BTreeMap<BotId, QuotaUsage>,
 }
 
 impl EntryStore {
@@ -160,7 +160,7 @@ impl EntryStore {
                 .gc
                 .added
                 .get(&author)
-                .map(|added| *added + Usage::of(signed));
+                .map(|added| *added + QuotaUsage::of(signed));
             // Request a collection when the pressure begins, and then at regular steps.
             let added = added.filter(|added| !added.exceeds(self.policy.quota.scaled(1, 16)));
             self.gc.added.insert(author, added.unwrap_or_default());
@@ -284,7 +284,7 @@ impl EntryStore {
                 needed.push(signed);
                 continue;
             }
-            usage = usage - Usage::of(signed);
+            usage = usage - QuotaUsage::of(signed);
             if needed.is_empty() {
                 leading.push(signed.version());
                 continue;

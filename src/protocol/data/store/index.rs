@@ -24,12 +24,12 @@ use crate::time::UnixMillis;
 
 /// The number and total size of some entries, for comparison with a [`Quota`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Usage {
+pub(super) struct QuotaUsage {
     pub(super) entries: u64,
     pub(super) bytes: u64,
 }
 
-impl Usage {
+impl QuotaUsage {
     pub(super) fn of(signed: &SignedEntry) -> Self {
         Self {
             entries: 1,
@@ -42,7 +42,7 @@ impl Usage {
     }
 }
 
-impl Add for Usage {
+impl Add for QuotaUsage {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
@@ -53,7 +53,7 @@ impl Add for Usage {
     }
 }
 
-impl Sub for Usage {
+impl Sub for QuotaUsage {
     type Output = Self;
 
     fn sub(self, other: Self) -> Self {
@@ -114,29 +114,29 @@ pub(super) struct StoredEntry {
 }
 
 /// The position of an entry in [`EntryIndex::slots`]. It is reused after the entry is removed.
-type Slot = u32;
+type EntrySlot = u32;
 
-type PathMap = BTreeMap<Box<[u8]>, Slot>;
+type PathMap = BTreeMap<Box<[u8]>, EntrySlot>;
 
 /// The entries of one author. Its garbage collection marker counts towards no usage.
 #[derive(Default)]
 struct AuthorEntries {
     /// The version of each entry, and the first four bytes of its tree key.
-    by_version: BTreeSet<(EntryVersion, u32, Slot)>,
-    total: Usage,
-    visible: Usage,
+    by_version: BTreeSet<(EntryVersion, u32, EntrySlot)>,
+    total: QuotaUsage,
+    visible: QuotaUsage,
     marker: Option<Marker>,
 }
 
 pub(super) struct EntryIndex {
     pub(super) hasher: TreeKeyHasher,
     slots: Vec<Option<StoredEntry>>,
-    free: Vec<Slot>,
+    free: Vec<EntrySlot>,
     /// The first four bytes of each entry's tree key. The rest is recomputed when needed.
-    by_tree_key: BTreeSet<(u32, Slot)>,
+    by_tree_key: BTreeSet<(u32, EntrySlot)>,
     visible: PathMap,
     hidden: PathMap,
-    by_expiry: BTreeSet<(UnixMillis, Slot)>,
+    by_expiry: BTreeSet<(UnixMillis, EntrySlot)>,
     authors: BTreeMap<BotId, AuthorEntries>,
     /// The time at which the visibility of entries with an expiry is evaluated.
     clock: UnixMillis,
@@ -164,7 +164,7 @@ impl EntryIndex {
         self.unlink(tree_key);
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
-            Slot::try_from(self.slots.len() - 1).expect("slot count fits in a u32")
+            EntrySlot::try_from(self.slots.len() - 1).expect("slot count fits in a u32")
         });
         let signed = &stored.signed;
         self.by_tree_key.insert((key_prefix(tree_key), slot));
@@ -175,8 +175,8 @@ impl EntryIndex {
             author
                 .by_version
                 .insert((signed.version(), key_prefix(tree_key), slot));
-            author.total = author.total + Usage::of(signed);
-            author.visible = author.visible + Usage::of(signed);
+            author.total = author.total + QuotaUsage::of(signed);
+            author.visible = author.visible + QuotaUsage::of(signed);
             self.visible.insert(entry_path(signed).into(), slot);
             self.by_expiry
                 .extend(signed.expiry().map(|expiry| (expiry, slot)));
@@ -206,10 +206,10 @@ impl EntryIndex {
             author
                 .by_version
                 .remove(&(signed.version(), key_prefix(tree_key), slot));
-            author.total = author.total - Usage::of(signed);
+            author.total = author.total - QuotaUsage::of(signed);
             let path = entry_path(signed);
             if self.visible.remove(&path[..]).is_some() {
-                author.visible = author.visible - Usage::of(signed);
+                author.visible = author.visible - QuotaUsage::of(signed);
             } else {
                 self.hidden.remove(&path[..]);
             }
@@ -230,8 +230,8 @@ impl EntryIndex {
     /// Returns the entries that expire, or cease to be expired, if the clock is set to `now`.
     pub(super) fn expiring(&self, now: UnixMillis) -> Vec<SignedEntry> {
         let times = (
-            Bound::Excluded((self.clock.min(now), Slot::MAX)),
-            Bound::Included((self.clock.max(now), Slot::MAX)),
+            Bound::Excluded((self.clock.min(now), EntrySlot::MAX)),
+            Bound::Included((self.clock.max(now), EntrySlot::MAX)),
         );
         self.by_expiry
             .range(times)
@@ -249,7 +249,7 @@ impl EntryIndex {
     }
 
     /// Returns the entries whose visibility is wrong after `changed` was added, removed or expired.
-    fn misplaced(&self, changed: &SignedEntry) -> Vec<Slot> {
+    fn misplaced(&self, changed: &SignedEntry) -> Vec<EntrySlot> {
         let (namespace, key, author) = (changed.namespace(), changed.key(), changed.author());
         if namespace.kind() == MergeKind::Counter {
             // E-13: a base hides the entries that follow it in path order.
@@ -278,10 +278,11 @@ impl EntryIndex {
     }
 
     /// Moves each of these entries from the visible map to the hidden map, or the reverse.
-    fn move_entries(&mut self, slots: Vec<Slot>) {
+    fn move_entries(&mut self, slots: Vec<EntrySlot>) {
         for slot in slots {
             let signed = self.signed(slot);
-            let (path, author, usage) = (entry_path(signed), signed.author(), Usage::of(signed));
+            let (path, author, usage) =
+                (entry_path(signed), signed.author(), QuotaUsage::of(signed));
             let author = self.authors.entry(author).or_default();
             if self.visible.remove(&path[..]).is_some() {
                 author.visible = author.visible - usage;
@@ -295,19 +296,21 @@ impl EntryIndex {
 
     // ---- Lookup ----
 
-    fn get(&self, slot: Slot) -> &StoredEntry {
+    fn get(&self, slot: EntrySlot) -> &StoredEntry {
         self.slots[slot as usize]
             .as_ref()
             .expect("indices refer only to occupied slots")
     }
 
-    fn signed(&self, slot: Slot) -> &SignedEntry {
+    fn signed(&self, slot: EntrySlot) -> &SignedEntry {
         &self.get(slot).signed
     }
 
-    fn slot(&self, tree_key: &TreeKey) -> Option<Slot> {
+    fn slot(&self, tree_key: &TreeKey) -> Option<EntrySlot> {
         let prefix = key_prefix(tree_key);
-        let candidates = self.by_tree_key.range((prefix, 0)..=(prefix, Slot::MAX));
+        let candidates = self
+            .by_tree_key
+            .range((prefix, 0)..=(prefix, EntrySlot::MAX));
         candidates
             .map(|(_, slot)| *slot)
             .find(|slot| self.hasher.tree_key_of(self.signed(*slot)) == *tree_key)
@@ -377,7 +380,10 @@ impl EntryIndex {
 
     /// Returns the earliest expiry time that the clock has not reached.
     pub(super) fn next_expiry(&self) -> Option<UnixMillis> {
-        let later = (Bound::Excluded((self.clock, Slot::MAX)), Bound::Unbounded);
+        let later = (
+            Bound::Excluded((self.clock, EntrySlot::MAX)),
+            Bound::Unbounded,
+        );
         self.by_expiry
             .range(later)
             .next()
@@ -385,7 +391,7 @@ impl EntryIndex {
     }
 
     /// Returns the usage of all entries of `author`, including tombstones and hidden values.
-    pub(super) fn total_usage(&self, author: &BotId) -> Usage {
+    pub(super) fn total_usage(&self, author: &BotId) -> QuotaUsage {
         self.authors
             .get(author)
             .map(|author| author.total)
@@ -393,7 +399,7 @@ impl EntryIndex {
     }
 
     /// Returns the usage of the entries of `author` that supply a value.
-    pub(super) fn visible_usage(&self, author: &BotId) -> Usage {
+    pub(super) fn visible_usage(&self, author: &BotId) -> QuotaUsage {
         self.authors
             .get(author)
             .map(|author| author.visible)
@@ -414,7 +420,10 @@ impl EntryIndex {
     }
 }
 
-fn slots_under<'a>(map: &'a PathMap, path: &[u8]) -> impl Iterator<Item = Slot> + Clone + use<'a> {
+fn slots_under<'a>(
+    map: &'a PathMap,
+    path: &[u8],
+) -> impl Iterator<Item = EntrySlot> + Clone + use<'a> {
     slots_between(map, path, &path_end(path))
 }
 
@@ -422,7 +431,7 @@ fn slots_between<'a>(
     map: &'a PathMap,
     start: &[u8],
     end: &[u8],
-) -> impl Iterator<Item = Slot> + Clone + use<'a> {
+) -> impl Iterator<Item = EntrySlot> + Clone + use<'a> {
     let bounds = (Bound::Included(start), Bound::Included(end));
     let range = (start <= end).then(|| map.range::<[u8], _>(bounds));
     range.unwrap_or_default().map(|(_, slot)| *slot)

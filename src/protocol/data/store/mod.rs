@@ -33,8 +33,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 pub use events::{
-    Change, ChangeCause, CounterChange, MergeOutcome, Provenance, RejectReason, ResolvedValue,
-    ScanCursor, ScanItem, StoreAction, StoreEvent, ValueSource, WriteError,
+    ChangeCause, CounterChange, MergeOutcome, Provenance, RejectReason, ResolvedValue, ScanCursor,
+    ScanItem, StoreAction, StoreEvent, ValueChange, ValueSource, WriteError,
 };
 
 use self::blob_refs::BlobRefs;
@@ -42,7 +42,7 @@ use self::changes::PendingChange;
 use self::deferred::{DeferredEntries, DeferredEntry, deferred_id};
 use self::gc::{GcSchedule, Marker};
 use self::history::History;
-use self::index::{EntryIndex, StoredEntry, Usage};
+use self::index::{EntryIndex, QuotaUsage, StoredEntry};
 use self::read::Override;
 use self::undo_log::UndoLog;
 use super::clock::{VERSION_LIMIT, is_future};
@@ -396,8 +396,8 @@ impl EntryStore {
     /// evicted (E-4.2).
     fn fits_quota(&self, signed: &SignedEntry, tree_key: &TreeKey) -> bool {
         let replaced = self.index.find(tree_key);
-        let mut usage = self.index.total_usage(&signed.author()) + Usage::of(signed)
-            - replaced.map(Usage::of).unwrap_or_default();
+        let mut usage = self.index.total_usage(&signed.author()) + QuotaUsage::of(signed)
+            - replaced.map(QuotaUsage::of).unwrap_or_default();
         let is_older = |other: &&SignedEntry| {
             (other.version(), self.index.hasher.tree_key_of(other)) < (signed.version(), *tree_key)
         };
@@ -410,7 +410,7 @@ impl EntryStore {
             let Some(evicted) = older.next() else {
                 return false;
             };
-            usage = usage - Usage::of(evicted);
+            usage = usage - QuotaUsage::of(evicted);
         }
         true
     }

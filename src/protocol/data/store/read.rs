@@ -8,8 +8,8 @@ use core::ops::Bound;
 use super::index::{key_path, path_end, prefix_path};
 use super::write::check_value;
 use super::{
-    Change, ChangeCause, EntryStore, Provenance, ResolvedValue, ScanCursor, ScanItem, StoreEvent,
-    ValueSource, WriteError,
+    ChangeCause, EntryStore, Provenance, ResolvedValue, ScanCursor, ScanItem, StoreEvent,
+    ValueChange, ValueSource, WriteError,
 };
 use crate::identity::BotId;
 use crate::protocol::data::{MergeKind, Namespace, SignedEntry, Value, is_valid_key};
@@ -381,7 +381,7 @@ impl EntryStore {
             Some(local) => self.overrides.insert(path, local),
             None => self.overrides.remove(&path),
         };
-        self.notify(StoreEvent::Changed(Change {
+        self.notify(StoreEvent::Changed(ValueChange {
             namespace,
             key: key.into(),
             value: self

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::deferred::{DeferredEntry, DeferredId, deferred_id};
-use super::index::{Usage, key_path};
+use super::index::{QuotaUsage, key_path};
 use super::{ChangeCause, EntryStore, Removal, StoreAction, WriteError};
 use crate::protocol::data::clock::{is_future, next_version};
 use crate::protocol::data::entry::{
@@ -38,8 +38,8 @@ impl<'a> LocalWrite<'a> {
         }
     }
 
-    fn usage(&self) -> Usage {
-        Usage {
+    fn usage(&self) -> QuotaUsage {
+        QuotaUsage {
             entries: 1,
             bytes: entry_size(self.namespace, self.key, self.value.as_ref()),
         }
@@ -123,7 +123,9 @@ impl EntryStore {
     ) -> Result<SignedEntry, WriteError> {
         if write.value.is_some() {
             let old = self.index.find(&self.own_tree_key(write));
-            let old = old.filter(|old| self.index.is_visible(old)).map(Usage::of);
+            let old = old
+                .filter(|old| self.index.is_visible(old))
+                .map(QuotaUsage::of);
             let before = self.index.visible_usage(&self.local_id);
             let after = before + write.usage() - old.unwrap_or_default();
             // After the quota was lowered, a write that adds nothing still succeeds.
@@ -145,7 +147,10 @@ impl EntryStore {
 
     /// Returns `true` if `write` would evict none of this bot's entries (E-4.2).
     pub(super) fn has_room_for(&self, write: &LocalWrite<'_>) -> bool {
-        let old = self.index.find(&self.own_tree_key(write)).map(Usage::of);
+        let old = self
+            .index
+            .find(&self.own_tree_key(write))
+            .map(QuotaUsage::of);
         let after =
             self.index.total_usage(&self.local_id) + write.usage() - old.unwrap_or_default();
         !after.exceeds(self.author_limit())

@@ -16,7 +16,7 @@ use crate::protocol::data::entry::BlobRef;
 use crate::protocol::data::replica::message::{
     BlobFragment, DataMessage, MAX_BLOBS_PER_REQUEST, MAX_PAYLOAD_LEN,
 };
-use crate::protocol::data::replica::receive::Origin;
+use crate::protocol::data::replica::receive::EntryOrigin;
 use crate::protocol::data::replica::{DataMessageError, Replica};
 use crate::protocol::data::{EntryHash, SignedEntry, ValueHash};
 use crate::time::Instant;
@@ -51,9 +51,9 @@ fn ids_of(hash: &ValueHash) -> RangeInclusive<WaitingId> {
 #[derive(Debug, Default)]
 pub(in crate::protocol::data::replica) struct BlobFetcher {
     /// The waiting entries. Their signatures are verified when they are merged.
-    waiting: BTreeMap<WaitingId, (SignedEntry, Origin)>,
+    waiting: BTreeMap<WaitingId, (SignedEntry, EntryOrigin)>,
     /// Number of waiting entries of each origin.
-    counts: [usize; Origin::COUNT],
+    counts: [usize; EntryOrigin::COUNT],
     /// Blobs that have not been requested yet, in the order in which they were offered.
     queue: VecDeque<BlobRef>,
     /// Blobs that were skipped because another neighbour is sending them, each with the time of
@@ -89,7 +89,7 @@ impl BlobFetcher {
     }
 
     /// Returns the number of entries of the given origin that wait for their blobs.
-    pub(crate) const fn count(&self, origin: Origin) -> usize {
+    pub(crate) const fn count(&self, origin: EntryOrigin) -> usize {
         self.counts[origin as usize]
     }
 
@@ -110,11 +110,11 @@ impl BlobFetcher {
         id: EntryHash,
         signed: &SignedEntry,
         blob: BlobRef,
-        origin: Origin,
+        origin: EntryOrigin,
     ) -> bool {
         if let Some((_, old)) = self.waiting.get_mut(&(blob.hash, id)) {
             // A sync session must wait for the entry even if it was pushed before.
-            if matches!(origin, Origin::Session | Origin::Upload) {
+            if matches!(origin, EntryOrigin::Session | EntryOrigin::Upload) {
                 self.counts[*old as usize] -= 1;
                 self.counts[origin as usize] += 1;
                 *old = origin;
@@ -137,7 +137,7 @@ impl BlobFetcher {
     }
 
     /// Removes and returns the entries that wait for the blob `hash`, oldest first.
-    fn take_waiting(&mut self, hash: &ValueHash) -> Vec<(SignedEntry, Origin)> {
+    fn take_waiting(&mut self, hash: &ValueHash) -> Vec<(SignedEntry, EntryOrigin)> {
         let ids: Vec<WaitingId> = self
             .waiting
             .range(ids_of(hash))

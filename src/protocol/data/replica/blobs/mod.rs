@@ -19,7 +19,7 @@ use bytes::Bytes;
 pub(super) use self::fetch::BlobFetcher;
 pub(super) use self::serve::BlobServer;
 use super::message::DataMessage;
-use super::receive::Origin;
+use super::receive::EntryOrigin;
 use super::{DataAction, DataEvent, Replica};
 use crate::ids::LinkId;
 use crate::macros::debug;
@@ -315,7 +315,7 @@ impl Replica {
         for signed in self.store.discard_blobs(|lost| *lost == hash) {
             for link in &links {
                 // An entry that cannot wait for its blob is left to the next sync session.
-                let _ = self.receive_entry(*link, &signed, None, Origin::Repair);
+                let _ = self.receive_entry(*link, &signed, None, EntryOrigin::Repair);
             }
         }
         self.mark_unsynchronised();

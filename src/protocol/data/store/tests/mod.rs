@@ -257,7 +257,7 @@ pub(super) fn assert_consistent(store: &EntryStore) {
         "every change must have been reported"
     );
     for author in store.index.authors() {
-        let (mut total, mut visible) = (Usage::default(), Usage::default());
+        let (mut total, mut visible) = (QuotaUsage::default(), QuotaUsage::default());
         for signed in store.index.by_author(&author) {
             let (namespace, key) = (signed.namespace(), signed.key());
             let is_visible = if namespace == KARMA {
@@ -273,12 +273,12 @@ pub(super) fn assert_consistent(store: &EntryStore) {
                 })
             };
             assert_eq!(store.index.is_visible(signed), is_visible, "{signed:?}");
-            total = total + Usage::of(signed);
+            total = total + QuotaUsage::of(signed);
             visible = visible
                 + if is_visible {
-                    Usage::of(signed)
+                    QuotaUsage::of(signed)
                 } else {
-                    Usage::default()
+                    QuotaUsage::default()
                 };
         }
         assert_eq!(
