@@ -112,7 +112,7 @@ use crate::node::{Config, Input, Monitor, Output, StorageItem};
 use crate::time::Instant;
 
 /// The version of the recording file format.
-pub const SCHEMA: u16 = 9;
+pub const SCHEMA: u16 = 10;
 
 /// The reason why a [`Recorder`] has stopped. The node keeps running without it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
