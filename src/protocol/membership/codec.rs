@@ -152,7 +152,7 @@ impl Codec for Duration {
 }
 
 /// Decoding does not validate the key. M-2: a key counts only if it is found in the member list,
-/// and [`is_valid_key`] guards every way into that list.
+/// and `is_valid_key` guards every way into that list.
 impl Codec for BotId {
     fn encode(&self, out: &mut Vec<u8>) {
         self.as_bytes().encode(out);
