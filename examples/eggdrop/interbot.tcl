@@ -236,7 +236,7 @@ proc interbot::happened {event said} {
     variable problem
     switch -- $event {
         ready {
-            if {[dict get $said format] != 1} {
+            if {[dict get $said format] != 2} {
                 set problem "`interbot` and interbot.tcl are of different versions: install both anew"
                 return
             }
@@ -395,7 +395,10 @@ proc interbot::share {args} {
 
 # ---- start ----
 
-foreach word {community invite join questions vote why who learn what forget call remove ban bans help} {
+foreach word {
+    community invite join proposals rules vote propose remove withdraw resign leave recover follow confirm
+    why who learn what forget call ban bans help
+} {
     bind pub - $interbot(prefix)$word interbot::in_channel
     bind msg - $interbot(prefix)$word interbot::in_query
 }

@@ -1,19 +1,16 @@
 //! Files: the key and the list of members, which people edit, and decisions to be verified.
 
-use std::fs::{DirBuilder, File, OpenOptions};
+use std::fs::{DirBuilder, OpenOptions};
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use interbot::crypto::RustCrypto;
-use interbot::protocol::join::InvitationError;
-use interbot::protocol::ledger::{Certificate, Explanation, Height, Ledger, Proof};
-use interbot::{BotId, Genesis, Identity, Invitation};
-use interbot_host::{Hint, create_private, random_seed};
-use serde_json::{Value, json};
+use interbot::membership::{Checkpoint, ParseCodeError, Proof};
+use interbot::{BotId, CommunityId, Identity, Invitation};
+use interbot_host::{Hint, create_private, random_seed, voting};
 use zeroize::Zeroizing;
 
-use crate::{CliError, events, words};
+use crate::{CliError, words};
 
 /// What stands above a key, for whoever opens its file.
 const HEADING: &str = "# SECRET: whoever holds this key is the bot. Never show it, and never copy it to a second bot.\n";
@@ -99,6 +96,12 @@ fn make_key(file: &Path, heading: &str) -> Result<BotId, CliError> {
 /// Reads a key file.
 pub(crate) fn read_key(file: &Path) -> Result<Identity, CliError> {
     let text = Zeroizing::new(read(file, "make one with `interbot keygen FILE`")?);
+    if text.trim_start().starts_with("-----BEGIN") {
+        let identity = Identity::from_pem(&text)
+            .map_err(|error| CliError::Input(format!("{}: {error}", file.display())))?;
+        keep_private(file);
+        return Ok(identity);
+    }
     let mut keys = lines(&text);
     let Some((number, key)) = keys.next() else {
         return Err(CliError::Input(format!(
@@ -151,7 +154,7 @@ pub(crate) fn read_invitation(text: &str) -> Result<Invitation, String> {
                 if is_done
                     || !matches!(
                         line.trim().parse::<Invitation>(),
-                        Err(InvitationError::Checksum)
+                        Err(ParseCodeError::InvalidChecksum)
                     )
                 {
                     break line;
@@ -197,66 +200,24 @@ pub(crate) fn read_members(file: &Path) -> Result<Vec<BotId>, CliError> {
     }
 }
 
-/// Writes a decision down with everything that leads to it from the genesis, for anybody to verify.
-pub(crate) fn write_decision(file: &Path, ledger: &Ledger, proof: &Proof) -> std::io::Result<()> {
-    let heights = 1..proof.height().0;
-    let certificates = heights.filter_map(|height| ledger.certificate(Height(height)));
-    let text = json!({
-        "community": words::community(ledger.state().community()),
-        "genesis": words::hex(ledger.genesis()),
-        "certificates": certificates.map(|bytes| words::hex(bytes)).collect::<Vec<_>>(),
-        "proof": words::hex(&proof.to_bytes()),
-    });
-    // A slip of the fingers must not write over a key.
-    File::create_new(file)?.write_all(format!("{text:#}\n").as_bytes())
-}
-
-/// Verifies such a file, and says what was decided, by whom and why.
-pub(crate) fn verify(file: &Path, community: Option<&str>) -> Result<String, CliError> {
-    let text = read(
-        file,
-        "name a file that a bot wrote with `explain QUESTION FILE`",
-    )?;
-    let shown = file.display();
-    let wrong = |why: String| CliError::Input(format!("{shown} proves nothing: {why}"));
-    let (found, explanation) = read_decision(&text).map_err(wrong)?;
-    if community.is_some_and(|expected| !expected.eq_ignore_ascii_case(&found)) {
-        return Err(wrong(format!("it is of the community {found}")));
-    }
-    Ok(format!(
-        "community {found}\n{}",
-        events::explanation(&explanation).join("\n")
+/// Verifies a proof file, and returns the decision with its author and votes.
+pub(crate) fn verify(
+    file: &Path,
+    community: &str,
+    checkpoint: Option<Checkpoint>,
+) -> Result<String, CliError> {
+    let id = words::unhex(community)
+        .and_then(|bytes| bytes.try_into().ok())
+        .map(CommunityId::from_bytes)
+        .ok_or_else(|| CliError::Input("--community must have 64 hexadecimal digits".into()))?;
+    let bytes = std::fs::read(file)
+        .map_err(|error| CliError::Input(format!("{} cannot be read: {error}", file.display())))?;
+    let proof = Proof::verify(&bytes, id, checkpoint, &RustCrypto).map_err(|error| {
+        CliError::Input(format!("{} is not a valid proof: {error}", file.display()))
+    })?;
+    Ok(words::visible(
+        &voting::explain(proof.ledger().state(), proof.decision()).join("\n"),
     ))
-}
-
-fn read_decision(text: &str) -> Result<(String, Explanation), String> {
-    let cut = || "it was cut off or changed, or is of another kind: write it again".to_string();
-    let parts: Value = serde_json::from_str(text).map_err(|_| cut())?;
-    let bytes = |part: &Value| {
-        part.as_str()
-            .and_then(words::unhex)
-            .map(Bytes::from)
-            .ok_or_else(cut)
-    };
-    let genesis = Genesis::from_bytes(&bytes(&parts["genesis"])?, &RustCrypto)
-        .map_err(|error| error.to_string())?;
-    let certificates = parts["certificates"].as_array().ok_or_else(cut)?.iter();
-    let certificates: Vec<Certificate> = certificates
-        .map(|part| Certificate::from_bytes(&bytes(part)?).map_err(|_| cut()))
-        .collect::<Result<_, _>>()?;
-    let community = genesis.founding().community();
-    if parts["community"] != words::community(&community) {
-        let found = words::community(&community);
-        return Err(format!(
-            "it names the community {}, and its decision is of {found}",
-            parts["community"]
-        ));
-    }
-    let proof = Proof::from_bytes(&bytes(&parts["proof"])?).map_err(|_| cut())?;
-    let explanation = proof
-        .verify_from_genesis(&genesis, &certificates, &RustCrypto)
-        .map_err(|error| error.to_string())?;
-    Ok((words::community(&community), explanation))
 }
 
 fn read(file: &Path, advice: &str) -> Result<String, CliError> {

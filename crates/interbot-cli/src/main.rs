@@ -27,7 +27,6 @@ mod look;
 mod network;
 mod owner;
 mod records;
-mod rules;
 mod run;
 mod service;
 mod words;
@@ -38,10 +37,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::str::FromStr;
-use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand};
+use interbot::membership::Checkpoint;
 use interbot::{BotId, Invitation};
 use interbot_host::{Hint, check_address};
 
@@ -71,7 +70,7 @@ enum Command {
     },
     /// Print the id of a key.
     Id {
-        /// The key's file.
+        /// A key file from `keygen`, or an Ed25519 private key in OpenSSL's PEM format.
         file: PathBuf,
     },
     /// Found a community of one and run its first bot; it then invites others. A bot that knows a
@@ -102,7 +101,7 @@ enum Command {
         /// `{"method":"get","namespace":"all","key":"tea"}`.
         request: String,
     },
-    /// Look at the community of a running bot in the terminal: its members, questions, data and
+    /// Look at the community of a running bot in the terminal: its members, proposals, data and
     /// events.
     Watch {
         /// The folder of the bot, which runs with --json.
@@ -112,14 +111,17 @@ enum Command {
     /// Show the same in browsers: to read for all who reach the page, and to vote for whoever has
     /// its token.
     Page(PageArgs),
-    /// Check a decision that a bot wrote down with `explain QUESTION FILE`; takes no network and no
-    /// clock.
+    /// Verify the proof of a decision, offline.
     Verify {
-        /// The file with the decision and everything that leads to it.
+        /// The proof, as written by `explain NUMBER FILE`.
         file: PathBuf,
-        /// The id that the community must have; without it, compare the one that is printed.
+        /// The id of the community, as `members` shows it.
         #[arg(long, value_name = "ID")]
-        community: Option<String>,
+        community: String,
+        /// A checkpoint from a source that you trust, which the proof must contain. It is required
+        /// after a recovery. Without it, former voters can forge a proof.
+        #[arg(long, value_name = "CHECKPOINT")]
+        checkpoint: Option<Checkpoint>,
     },
 }
 
@@ -130,24 +132,26 @@ struct FoundArgs {
     /// Where to take links, such as `0.0.0.0:7700`; port 0 is any that is free.
     #[arg(long, value_name = "ADDR", value_parser = listen_address)]
     listen: SocketAddr,
-    /// The rules to begin with; a vote changes them.
-    #[arg(long, value_enum, default_value = "village")]
-    preset: PresetName,
-    /// How long a question waits for answers unless enough say yes before, such as `7d`, `10m` or
-    /// `60s`; by default 7d. A newcomer votes after as long.
-    #[arg(long, value_name = "SPAN", value_parser = words::read_span)]
-    window: Option<Duration>,
+    /// The initial rules. With `simple-majority`, the majority of the votes cast decides at the end
+    /// of the voting period, and voters that did not vote are removed. With `fixed-threshold`, a
+    /// proposal passes only if --threshold percent of all voters approve.
+    #[arg(long, default_value = "default", value_parser = ["default", "simple-majority", "fixed-threshold"])]
+    preset: String,
+    /// How long a proposal stays open, such as `3d` or `10m` [default: 7d].
+    #[arg(long, value_name = "DURATION")]
+    voting_period: Option<String>,
+    /// The percentage of all voters, 51 to 100, that passes a proposal immediately [default: 66].
+    #[arg(long, value_name = "PERCENT")]
+    threshold: Option<String>,
+    /// The number of validators that must be online for any decision [default: 1].
+    #[arg(long, value_name = "COUNT")]
+    min_available: Option<String>,
+    /// This bot's name in the member list, at most 32 bytes.
+    #[arg(long, default_value = "")]
+    name: String,
     /// What the community is for; everybody who joins can read it.
     #[arg(long, default_value = "", conflicts_with = "json")]
     text: String,
-}
-
-#[derive(Clone, Copy, ValueEnum)]
-enum PresetName {
-    /// Who is away for a whole question sleeps; a quorum bears traitors.
-    Village,
-    /// Who does not answer once is out; no traitors are expected.
-    Seed,
 }
 
 #[derive(Args)]
@@ -160,9 +164,12 @@ struct JoinArgs {
     bot: BotArgs,
     #[command(flatten)]
     listen: ListenArgs,
-    /// What the members' owners read about this bot before they vote.
+    /// This bot's name in the member list, at most 32 bytes.
+    #[arg(long, default_value = "")]
+    name: String,
+    /// A message for the voters, at most 256 bytes.
     #[arg(long, value_name = "TEXT", default_value = "")]
-    words: String,
+    reason: String,
 }
 
 #[derive(Args)]
@@ -339,8 +346,8 @@ fn carry_out(cli: Cli) -> Result<(), CliError> {
              them"
                 .to_string(),
         )),
-        Command::Verify { file, community } => {
-            files::verify(&file, community.as_deref()).map(|told| println!("{told}"))
+        Command::Verify { file, community, checkpoint } => {
+            files::verify(&file, &community, checkpoint).map(|told| println!("{told}"))
         }
     }
 }

@@ -96,7 +96,15 @@ pub(crate) fn members(node: &Node) -> (Vec<(BotId, Fields)>, usize) {
     };
     all.extend(silent.iter().map(not_heard));
     for (member, fields) in &mut all {
-        fields.extend(name_of(node, member).map(|name| ("name", json!(name))));
+        let registered = || {
+            let name = &node.ledger()?.state().member(member)?.name;
+            (!name.is_empty()).then(|| words::visible(name))
+        };
+        fields.extend(
+            name_of(node, member)
+                .or_else(registered)
+                .map(|name| ("name", json!(name))),
+        );
     }
     (all, silent.len())
 }

@@ -1,257 +1,155 @@
-//! What the owner of a bot in a community that votes may type.
+//! The typed commands of a bot whose community decides its members by vote.
 
-use std::path::Path;
-use std::time::Duration;
+use std::fs::File;
+use std::io::Write;
 
+use interbot::membership::{InvitationOptions, Ledger, MemberRole, MembershipError};
 use interbot::node::DialError;
-use interbot::protocol::ledger::{
-    Ask, Certificate, Decision, Height, InvalidStatement, Ledger, Numbers, Standing, StatementId,
-    Vote, WishError,
-};
 use interbot::{BotId, Instant, Node};
-use interbot_host::{Hint, check_address, question_number, wall_clock};
+use interbot_host::voting::{self, OpenProposal, OwnerCommand};
+use interbot_host::{Hint, check_address, parse_duration};
 use serde_json::json;
 
-use crate::run::{Fields, TerminalApp, name, say};
-use crate::{PeerAddress, calls, data, events, files, network, rules, words};
+use crate::run::{Fields, TerminalApp, say};
+use crate::{PeerAddress, calls, data, events, network, words};
 
-/// How long an invitation is good when nothing is said.
-const A_DAY: Duration = Duration::from_secs(86_400);
+/// The number of closed proposals that `explain` lists.
+const LISTED_DECISIONS: usize = 10;
 
-/// Everything that can be typed; the first word names the command.
-pub(crate) const HELP: [&str; 20] = [
-    "post TEXT: send a post to everybody",
-    "links, stats: what is linked, what was counted",
+/// One line of help per command. The first word is the command's name.
+const HELP: [&str; 23] = [
+    "post TEXT: send a post to all members",
+    "links, stats: show the links, or the traffic counters",
     "dial ID@HOST:PORT: keep a link with a member, also after a restart",
-    "invite [HOST:PORT [HOST:PORT]] [for 1d]: print a line with which one newcomer applies; this bot then asks the members, and says yes",
-    "applicants: who asks this bot to speak for it without an invitation",
-    "sponsor ID [WORDS]: ask the members to admit an applicant",
-    "dismiss ID: do not speak for an applicant",
-    "proposals: the open questions, and what happens if they pass",
-    "vote yes|no|abstain QUESTION...: answer; the newest answer counts",
-    "propose remove ID [WORDS]: ask the members to remove one",
-    "propose amend RULE=VALUE... [WORDS]: ask them to live by other rules",
-    "what-if ...: the same, but only show what would happen; also `what-if leave`",
-    "withdraw: take back what this bot asked; each bot has one question open, and a new one takes the old one back",
-    "explain [QUESTION [FILE]]: why it was decided so, and its proof for `interbot verify`; alone, the last decisions",
-    "members: who is in, who votes, and at which height",
-    "rules: the rules of the community",
-    "health: whether anything can be decided, and for whom it waits",
-    "leave: leave the community; nobody is asked",
+    "invite [voter|learner|rejoin] [HOST:PORT...] [for 7d]: create an invitation for one bot",
+    "requests: list the join requests that learners have forwarded",
+    "proposals: list the open proposals",
+    "vote NUMBER yes|no: vote on a proposal; a vote can be changed twice",
+    "propose admit ID|FILE.pem [role=learner] [name=NAME] [REASON]: admit a bot by its public key",
+    "propose promote|demote BOT [REASON]: grant or revoke a vote; BOT is a name or the start of an id",
+    "propose remove BOT [cutoff=now|all|3d] [REASON]: remove a member, and void its data after the cutoff",
+    "propose amend RULE=VALUE... [REASON]: change the rules that `rules` shows, or set a preset=NAME",
+    "withdraw NUMBER: withdraw one of this bot's proposals",
+    "explain [NUMBER [FILE]]: list the last decisions, or explain one and write its proof to a file",
+    "members: list the members and their status",
+    "rules: show the rules of the community",
+    "health: show whether anything can be decided, and what to do if not",
+    "resign: give up this bot's vote, and remain a member",
+    "leave: leave the community",
+    "recover BOT... [height=HEIGHT]: preview a recovery that makes these bots the only voters",
+    "follow CHECKPOINT [ID@HOST:PORT]: download and preview another owner's recovery",
+    "confirm CHECKPOINT: adopt the recovery that was just previewed",
+    "help: show this list",
     "quit: stop the bot",
-    "QUESTION and ID may be cut short, as long as they are clear",
 ];
 
-/// Carries out a command; the error says what to do instead.
+/// Executes a typed command and prints its result. An error is a message for the owner.
 pub(crate) fn command(
     app: &mut TerminalApp,
     node: &mut Node,
     now: Instant,
     line: &str,
 ) -> Result<(), String> {
-    let mut typed = line.split_whitespace();
-    let verb = typed.next().unwrap_or_default();
-    let rest: Vec<&str> = typed.collect();
-    match (verb, &rest[..]) {
-        ("help", _) => HELP
-            .iter()
-            .chain(&network::HELP)
-            .chain(&calls::HELP)
-            .chain(&data::HELP)
-            .for_each(|line| say("help", &[("type", json!(line))])),
-        ("dial", [peer]) => return dial(app, node, now, peer.parse()?),
-        ("dial", _) => return usage("dial ID@HOST:PORT"),
-        ("invite", _) => return invite(app, node, now, &rest),
-        ("applicants", []) => {
-            let waiting: Vec<_> = node
-                .applicants()
-                .map(|it| (it.key, it.text.clone()))
-                .collect();
-            say("applicants", &[("waiting", json!(waiting.len()))]);
-            for (key, text) in waiting {
-                applied(key, &text);
-            }
-        }
-        ("sponsor", [who, ..]) => {
-            let applicant = find_bot(node, who)?;
-            let (words, last) = (words_after(line, 2), own_question(node));
-            app.asked = Some(
-                node.sponsor(now, applicant, words.to_string())
-                    .map_err(told)?,
-            );
-            taken_back(app, last);
-        }
-        ("dismiss", [who]) => {
-            let applicant = find_bot(node, who)?;
-            if !node.applicants().any(|it| it.key == applicant) {
-                return Err(told(WishError::NoSuchApplicant(applicant)));
-            }
-            node.decline_applicant(now, applicant);
-            say("dismissed", &events::who(&applicant));
-        }
-        ("proposals", []) => {
-            let ledger = ledger(node)?;
-            let open = ledger.questions();
-            say("proposals", &[("open", json!(open.len()))]);
-            open.iter()
-                .for_each(|question| say("proposal", &events::about(node, ledger, question)));
-        }
-        ("vote", [answer, questions @ ..]) if !questions.is_empty() => {
-            let answer = match *answer {
-                "yes" => Vote::Yes,
-                "no" => Vote::No,
-                "abstain" => Vote::Abstain,
-                _ => return usage("vote yes|no|abstain QUESTION"),
-            };
-            let questions = questions
+    let typed: Vec<&str> = line.split_whitespace().collect();
+    match typed[..] {
+        ["help", ..] => {
+            for line in HELP
                 .iter()
-                .map(|text| find_open(node, text))
-                .collect::<Result<Vec<_>, _>>();
-            let questions =
-                questions.map_err(|why| format!("{why}: see `proposals` and `explain`"))?;
-            for question in questions {
-                node.vote(now, question, answer).map_err(told)?;
-                let fields = [
-                    ("question", json!(words::question(&question))),
-                    ("answer", json!(events::answer(answer))),
-                ];
-                app.say_when_durable("voted", fields.into());
+                .chain(&network::HELP)
+                .chain(&calls::HELP)
+                .chain(&data::HELP)
+            {
+                say("help", &[("type", json!(line))]);
             }
         }
-        ("vote", _) => return usage("vote yes|no|abstain QUESTION"),
-        ("withdraw", []) => {
-            let last = own_question(node);
-            node.withdraw_proposal(now).map_err(told)?;
-            app.asked = None;
-            taken_back(app, last);
-        }
-        ("withdraw", _) => {
-            return Err("a bot has one question open: write `withdraw` alone".to_string());
-        }
-        ("propose" | "what-if", ["leave"]) | ("leave", []) => {
-            let ask = Ask::Remove(node.id());
-            let effect = events::if_passed(ledger(node)?, what_if(node, &ask)?);
-            let mut fields: Fields = [("if_passed", effect)].into();
-            if verb == "what-if" {
-                say("what_if", &fields);
-                return Ok(());
-            }
-            node.propose(now, ask, "").map_err(told)?;
-            let says = "nobody is asked; this bot is out as soon as enough voters have signed it: keep it running until then";
-            fields.push(("says", json!(says)));
-            say("leaving", &fields);
-        }
-        ("propose", _) => {
-            let (ask, words) = ask(node, line, &rest)?;
-            if ask == Ask::Remove(node.id()) {
-                return Err("that is this bot: to leave the community, type `leave`".to_string());
-            }
-            let last = own_question(node);
-            app.asked = Some(node.propose(now, ask, words).map_err(told)?);
-            taken_back(app, last);
-        }
-        ("what-if", _) => {
-            let (ask, _) = ask(node, line, &rest)?;
-            say(
-                "what_if",
-                &[(
-                    "if_passed",
-                    events::if_passed(ledger(node)?, what_if(node, &ask)?),
-                )],
-            );
-        }
-        ("explain", []) => {
-            let (count, last) = decisions(ledger(node)?);
-            say("decisions", &[("decided", json!(count))]);
-            last.iter().for_each(|fields| say("decision", fields));
-        }
-        ("explain", [question]) => say("explanation", &explain(ledger(node)?, question, None)?),
-        ("explain", [question, file]) => say(
+        ["dial", peer] => dial(app, node, now, peer.parse()?)?,
+        ["invite", ref rest @ ..] => invite(app, node, now, rest)?,
+        ["requests"] => list("requests", "request", &join_requests(node)?),
+        ["proposals"] => list("proposals", "proposal", &proposals(node)),
+        ["explain"] => list("decisions", "decision", &decisions(ledger(node)?)),
+        ["explain", number] => say(
             "explanation",
-            &explain(ledger(node)?, question, Some(file))?,
+            &explain(ledger(node)?, read_number(number)?)?,
         ),
-        ("members", []) => return members(node),
-        ("rules", []) => {
-            let state = ledger(node)?.state();
-            let mut fields: Fields = rules::fields(state.rules())
-                .map(|(name, value)| (name, json!(value)))
-                .into();
-            fields.push((
-                "says",
-                json!(rules::explained(state.rules(), state.numbers())),
-            ));
-            say("rules", &fields);
+        ["explain", number, file] => {
+            let (ledger, number) = (ledger(node)?, read_number(number)?);
+            let mut fields = explain(ledger, number)?;
+            fields.extend(write_proof(ledger, number, file)?);
+            say("explanation", &fields);
         }
-        ("health", []) => say("health", &health(node)?),
+        ["members"] => members(node)?,
+        ["rules"] => say("rules", &rules(ledger(node)?)),
+        ["health"] => say("health", &health(node)?),
+        ["propose", "admit", file, ref rest @ ..] if !file.starts_with("bot1") => {
+            let pem = std::fs::read_to_string(file).map_err(|error| {
+                format!("`{file}` is not a bot id, and cannot be read as a PEM file: {error}")
+            })?;
+            let key = BotId::from_pem(&pem).map_err(|error| format!("{file}: {error}"))?;
+            execute(
+                app,
+                node,
+                now,
+                &format!("propose admit {key} {}", rest.join(" ")),
+            )?;
+        }
+        [verb, ..] if OwnerCommand::VERBS.contains(&verb) => execute(app, node, now, line)?,
         _ => {
-            let others = verbs(&network::HELP)
-                .chain(verbs(&calls::HELP))
-                .chain(verbs(&data::HELP));
-            let mut known: Vec<&str> = verbs(&HELP[..HELP.len() - 1]).chain(others).collect();
-            known.dedup();
-            return Err(format!(
-                "`{line}` is no command; there are: {}; type `help`",
-                known.join(", ")
-            ));
+            return Err(match help_for(line) {
+                Some(help) => format!("usage: {help}"),
+                None => format!("`{line}` is not a command; type `help`"),
+            });
         }
     }
     Ok(())
 }
 
-/// Whether a line is a command of communities that vote.
+/// Returns `true` if `line` starts with a command that requires voting.
 pub(crate) fn is_command(line: &str) -> bool {
+    help_for(line).is_some_and(|help| !help.starts_with("quit"))
+}
+
+fn help_for(line: &str) -> Option<&'static str> {
     let verb = line.split_whitespace().next();
-    verb != Some("quit") && verbs(&HELP[..HELP.len() - 1]).any(|known| verb == Some(known))
+    HELP.into_iter()
+        .find(|help| help.split([':', ' ', ',']).next() == verb)
 }
 
-/// The first word of each line of help names the command.
-fn verbs(help: &[&'static str]) -> impl Iterator<Item = &'static str> {
-    help.iter()
-        .filter_map(|line| line.split([':', ' ', ',']).next())
-}
-
-/// Tells who asks this bot to speak for it.
-pub(crate) fn applied(applicant: BotId, text: &[u8]) {
-    let mut fields = events::who(&applicant);
-    fields.push(("words", events::text(text)));
-    let short = applicant.short();
-    fields.push((
-        "answer_with",
-        json!(format!("sponsor {short}, dismiss {short}")),
-    ));
-    say("applied", &fields);
-}
-
-fn usage(form: &str) -> Result<(), String> {
-    Err(format!("write `{form}`"))
-}
-
-/// Why a wish is not carried out, and what its owner can type instead.
-pub(crate) fn told(error: WishError) -> String {
-    match error {
-        WishError::Question(InvalidStatement::Author) => {
-            "this bot has no vote yet, so it cannot ask: `members` says when it votes".to_string()
-        }
-        WishError::Question(InvalidStatement::LastVoter) => {
-            "nobody would be left who votes: to end this community just stop its bots".to_string()
-        }
-        WishError::Question(InvalidStatement::Subject) => {
-            "that bot is no member: see `members`".to_string()
-        }
-        error => error.to_string(),
+/// Prints an event `heading` with the number of `items`, and then one event for each.
+fn list(heading: &str, event: &str, items: &[Fields]) {
+    say(heading, &[("count", json!(items.len()))]);
+    for fields in items {
+        say(event, fields);
     }
 }
 
-pub(crate) fn ledger(node: &Node) -> Result<&Ledger, String> {
-    node.ledger().ok_or_else(|| told(WishError::NoLedger))
+fn execute(app: &mut TerminalApp, node: &mut Node, now: Instant, line: &str) -> Result<(), String> {
+    let command = OwnerCommand::parse(node, line)?;
+    let (event, source) = match &command {
+        OwnerCommand::Recover { .. } => ("preview", None),
+        OwnerCommand::Follow { source, .. } => ("fetching", source.clone()),
+        OwnerCommand::Confirm(_) => ("confirmed", None),
+        _ => ("submitted", None),
+    };
+    let receipt = command
+        .execute(node, now)
+        .map_err(|error| error.with_hint())?;
+    app.say_when_durable(event, events::receipt(&receipt));
+    // The source may be the only reachable member after the recovery.
+    match source.filter(|(id, _)| *id != node.id()) {
+        Some((id, address)) => app.remember(PeerAddress { id, address }),
+        None => Ok(()),
+    }
 }
 
-/// What follows so many words of a line, as it was typed.
-fn words_after(line: &str, count: usize) -> &str {
-    (0..count).fold(line.trim(), |rest, _| {
-        rest.split_once(char::is_whitespace)
-            .map_or("", |(_, rest)| rest.trim_start())
-    })
+/// Returns the node's ledger, or a message for the owner if it has none.
+pub(crate) fn ledger(node: &Node) -> Result<&Ledger, String> {
+    node.ledger()
+        .ok_or_else(|| MembershipError::NoLedger.with_hint())
+}
+
+fn read_number(text: &str) -> Result<u64, String> {
+    text.parse()
+        .map_err(|_| format!("`{text}` is not a proposal number"))
 }
 
 fn dial(
@@ -260,14 +158,11 @@ fn dial(
     now: Instant,
     peer: PeerAddress,
 ) -> Result<(), String> {
-    match node.dial(now, peer.id, &peer.address) {
-        Err(DialError::NotAMember(id)) => {
-            return Err(format!(
-                "{id} is not among the members: look at `members`, or wait until it is in"
-            ));
-        }
-        dialled => dialled.map_err(|error| error.to_string())?,
-    }
+    node.dial(now, peer.id, &peer.address)
+        .map_err(|error| match error {
+            DialError::NotAMember(id) => format!("{id} is not a member; see `members`"),
+            error => error.to_string(),
+        })?;
     app.remember(peer)
 }
 
@@ -277,338 +172,172 @@ fn invite(
     now: Instant,
     typed: &[&str],
 ) -> Result<(), String> {
-    let (addresses, lasts) = match typed {
-        [addresses @ .., "for", span] => (addresses, words::read_span(span)?),
-        addresses => (addresses, A_DAY),
+    let mut options = InvitationOptions::new("");
+    let (role, rest) = match typed {
+        ["learner", rest @ ..] => (Some(MemberRole::Learner), rest),
+        ["rejoin", rest @ ..] => (None, rest),
+        ["voter", rest @ ..] | rest => (Some(MemberRole::Voter), rest),
     };
-    if addresses.len() > 2 {
-        return usage("invite [HOST:PORT [HOST:PORT]] [for 1d]");
+    options.role = role;
+    let addresses = match rest {
+        [addresses @ .., "for", lifetime] => {
+            options.lifetime = parse_duration(lifetime)?;
+            addresses
+        }
+        addresses => addresses,
+    };
+    for address in addresses {
+        check_address(address).map_err(|error| error.to_string())?;
     }
-    addresses
-        .iter()
-        .try_for_each(|address| check_address(address))
-        .map_err(|error| error.to_string())?;
-    let first = addresses
-        .first()
-        .map(ToString::to_string)
-        .or_else(|| app.address.clone());
-    let first =
-        first.ok_or("at which address do newcomers reach this bot? write `invite HOST:PORT`")?;
+    options.addresses = addresses.iter().map(ToString::to_string).collect();
+    if addresses.is_empty() {
+        let own = app.address.clone();
+        options
+            .addresses
+            .push(own.ok_or("this bot's address is unknown; type `invite HOST:PORT`")?);
+    }
     let invitation = node
-        .invite(now, &first, addresses.get(1).copied(), lasts)
-        .map_err(|error| error.to_string())?;
-    let end = invitation.expires_at();
-    let mut fields: Fields = [
+        .invite(now, &options)
+        .map_err(|error| error.with_hint())?;
+    let mut says = String::from(
+        "Send this line privately. The other owner runs `interbot join -` and pastes it.",
+    );
+    if options
+        .addresses
+        .iter()
+        .all(|address| words::is_loopback(address) || words::is_private(address))
+    {
+        says += " Its address is not reachable from the internet; if necessary, type `invite HOST:PORT`.";
+    }
+    if role.is_some() && !ledger(node)?.state().is_voter(&node.id()) {
+        says += " This bot has no vote, so it will ask the voters to propose the admission.";
+    }
+    let fields = vec![
         ("line", json!(invitation.to_string())),
-        (
-            "for",
-            json!("one newcomer: send it where nobody else reads it"),
-        ),
-        ("expires", json!(words::utc(end))),
-        ("expires_is", json!(words::until(wall_clock(), end))),
-        (
-            "use_with",
-            json!("interbot join - --key FILE --listen ADDR: it asks for the line"),
-        ),
-    ]
-    .into();
-    let has_vote = node
-        .ledger()
-        .is_some_and(|ledger| ledger.state().voters().contains(&node.id()));
-    let says = if words::is_loopback(&first) {
-        Some("it leads to this machine only: for a newcomer elsewhere write `invite HOST:PORT`")
-    } else if words::is_private(&first) {
-        Some(
-            "it leads here from your own network only: for a newcomer elsewhere write `invite HOST:PORT`",
-        )
-    } else if !has_vote {
-        Some(
-            "this bot has no vote yet, and asks the members for the newcomer only then: better let one invite that votes",
-        )
-    } else {
-        None
-    };
-    fields.extend(says.map(|says| ("says", json!(says))));
+        ("expires", json!(words::utc(invitation.expires_at()))),
+        ("says", json!(says)),
+    ];
     app.say_when_durable("invitation", fields);
     Ok(())
 }
 
-/// What this bot has asked and is still open.
-fn own_question(node: &Node) -> Option<StatementId> {
-    let open = node
-        .ledger()?
-        .questions()
-        .into_iter()
-        .find(|open| open.author == node.id());
-    open.map(|open| open.id)
-}
-
-/// Tells that a question of this bot's is no longer open.
-fn taken_back(app: &mut TerminalApp, question: Option<StatementId>) {
-    if let Some(question) = question {
-        let says = "taken back, and nothing follows from it: each bot has one question open";
-        let fields = [
-            ("question", json!(words::question(&question))),
-            ("says", json!(says)),
-        ];
-        app.say_when_durable("withdrawn", fields.into());
-    }
-}
-
-fn what_if(node: &Node, ask: &Ask) -> Result<Numbers, String> {
-    ledger(node)?
-        .state()
-        .what_if(node.id(), ask)
-        .map_err(|why| told(why.into()))
-}
-
-/// Reads what is to be asked; the line's words behind it are the sponsor's.
-fn ask(node: &Node, line: &str, typed: &[&str]) -> Result<(Ask, String), String> {
-    let said = |count| words_after(line, count).to_string();
-    match typed {
-        ["remove", who, ..] => Ok((Ask::Remove(find_bot(node, who)?), said(3))),
-        ["amend", first, more @ ..] => {
-            let mut rules = ledger(node)?.state().rules().clone();
-            rules::set(&mut rules, first)?;
-            let changes = more.iter().take_while(|word| word.contains('=')).count();
-            more[..changes]
-                .iter()
-                .try_for_each(|change| rules::set(&mut rules, change))?;
-            Ok((Ask::Amend(rules), said(3 + changes)))
-        }
-        ["admit", ..] => Err(
-            "a newcomer applies by itself: `invite` it, or `sponsor` one of the `applicants`"
-                .to_string(),
-        ),
-        _ => Err(
-            "write `propose remove ID`, `propose amend RULE=VALUE` or `propose leave`".to_string(),
-        ),
-    }
-}
-
-/// Every decision that the history holds, the oldest first.
-fn decided(ledger: &Ledger) -> Vec<(Height, Decision)> {
-    let heights = (1..=ledger.state().place().height.0)
-        .filter_map(|height| ledger.certificate(Height(height)));
-    let headers = heights.filter_map(|bytes| Some(Certificate::from_bytes(bytes).ok()?.header));
-    headers
-        .flat_map(|header| {
-            header
-                .decisions
-                .into_iter()
-                .map(move |decision| (header.height, decision))
-        })
+/// Returns the fields of each open proposal.
+pub(crate) fn proposals(node: &Node) -> Vec<Fields> {
+    OpenProposal::all(node)
+        .iter()
+        .map(|open| events::open_proposal(node, open))
         .collect()
 }
 
-/// How many decisions there were, and the last ten.
-pub(crate) fn decisions(ledger: &Ledger) -> (usize, Vec<Fields>) {
-    let all = decided(ledger);
-    let about = |(height, decision): &(Height, Decision)| {
-        let mut fields = events::outcome(decision);
-        fields.push(("height", json!(height.0)));
-        fields.extend(decision.change.iter().flat_map(events::changed));
-        fields
-    };
-    (
-        all.len(),
-        all[all.len().saturating_sub(10)..]
-            .iter()
-            .map(about)
-            .collect(),
-    )
+/// Returns the fields of each join request that waits for a voter to propose it.
+pub(crate) fn join_requests(node: &Node) -> Result<Vec<Fields>, String> {
+    let state = ledger(node)?.state();
+    Ok(node
+        .join_requests()
+        .map(|request| events::join_request(state, request))
+        .collect())
 }
 
-/// Why it was decided so; with a file, the proof goes there.
-pub(crate) fn explain(
-    ledger: &Ledger,
-    question: &str,
-    file: Option<&str>,
-) -> Result<Fields, String> {
-    let (open, decided) = (ledger.questions(), decided(ledger));
-    let all = decided
-        .iter()
-        .map(|(_, decision)| decision.question)
-        .chain(open.iter().map(|question| question.id));
-    let id = find_question(&all.collect::<Vec<_>>(), question)?;
-    let short = words::question(&id);
-    let Some((height, decision)) = decided.iter().find(|(_, decision)| decision.question == id)
-    else {
-        return Err(format!("{short} is still open: see `proposals`"));
-    };
-    let (proof, why) = ledger.explain(&id).ok_or_else(|| {
-        let outcome = if decision.change.is_some() { "passed" } else { "was refused" };
-        let height = height.0;
-        format!("{short} {outcome} at height {height}; this bot has no proof of it: ask a member that took part")
-    })?;
-    let mut fields = events::outcome(decision);
-    fields.push(("height", json!(height.0)));
-    fields.push(("says", json!(events::explanation(&why))));
-    if let Some(file) = file {
-        let written = files::write_decision(Path::new(file), ledger, &proof);
-        written.map_err(|error| format!("{file} cannot be written: {error}; name another file"))?;
-        fields.push(("proof", json!(file)));
-        let community = words::community(ledger.state().community());
-        fields.push((
-            "verify_with",
-            json!(format!("interbot verify {file} --community {community}")),
-        ));
-    }
+/// Returns the fields of the ten closed proposals with the highest numbers, in ascending order.
+pub(crate) fn decisions(ledger: &Ledger) -> Vec<Fields> {
+    let latest = ledger.decisions().rev().take(LISTED_DECISIONS);
+    let mut fields: Vec<Fields> = latest.map(events::decision).collect();
+    fields.reverse();
+    fields
+}
+
+/// Returns the fields of a closed proposal, including who voted how.
+pub(crate) fn explain(ledger: &Ledger, number: u64) -> Result<Fields, String> {
+    let decision = ledger.decision(number).ok_or_else(|| not_decided(number))?;
+    let mut fields = events::decision(decision);
+    fields.push(("says", json!(voting::explain(ledger.state(), decision))));
     Ok(fields)
+}
+
+fn not_decided(number: u64) -> String {
+    format!("proposal {number} has not been decided; see `proposals`")
+}
+
+/// Writes the proof of a decision to a new file, and returns the fields that say how to verify it.
+fn write_proof(ledger: &Ledger, number: u64, file: &str) -> Result<Fields, String> {
+    let proof = ledger.proof(number).ok_or_else(|| not_decided(number))?;
+    // A mistyped name must not overwrite a key.
+    File::create_new(file)
+        .and_then(|mut out| out.write_all(&proof))
+        .map_err(|error| format!("cannot write {file}: {error}"))?;
+    let (community, checkpoint) = (
+        words::community(&ledger.genesis().community()),
+        ledger.tip(),
+    );
+    let command =
+        format!("interbot verify {file} --community {community} --checkpoint {checkpoint}");
+    Ok(vec![
+        ("proof", json!(file)),
+        ("verify_with", json!(command)),
+    ])
 }
 
 fn members(node: &Node) -> Result<(), String> {
     let ledger = ledger(node)?;
     let state = ledger.state();
-    let mut fields: Fields = [("community", json!(words::community(state.community())))].into();
-    fields.extend(events::place(Some(ledger)));
-    fields.push(("members", json!(state.members().count())));
-    fields.push(("voters", json!(state.voters().len())));
+    let mut fields: Fields = vec![(
+        "community",
+        json!(words::community(&ledger.genesis().community())),
+    )];
+    fields.extend(events::tip(ledger));
+    fields.push(("members", json!(state.members().len())));
+    fields.push(("voters", json!(state.thresholds().voters)));
     say("members", &fields);
-    let linked = |id: &BotId| {
-        let open =
-            |info: &interbot::node::LinkInfo| info.peer == Some(*id) && info.open_since.is_some();
-        if *id == node.id() {
-            json!("this bot")
-        } else {
-            json!(node.links().any(|info| open(&info)))
-        }
-    };
-    for (member, known) in state.members() {
-        let mut fields = events::who(member);
-        let (standing, says) = match known.standing {
-            Standing::New if events::is_pair(ledger) => (
-                "new",
-                Some("votes once there is a third member".to_string()),
+    for (key, member) in state.members() {
+        let is_linked = node
+            .links()
+            .any(|link| link.peer == Some(key) && link.open_since.is_some());
+        let mut fields = events::who(&key);
+        fields.extend([
+            ("name", events::text(member.name.as_bytes())),
+            ("status", json!(member.status.name())),
+            (
+                "linked",
+                if key == node.id() {
+                    json!("this bot")
+                } else {
+                    json!(is_linked)
+                },
             ),
-            Standing::New => {
-                let later =
-                    events::votes_from(Some(ledger), member).filter(|at| *at > wall_clock());
-                let when = later.map_or_else(
-                    || "soon: newcomers get their votes one after the other".to_string(),
-                    events::until,
-                );
-                ("new", Some(format!("votes {when}")))
-            }
-            Standing::Asleep => (
-                "asleep",
-                Some(
-                    "was away for a whole question, and counts again a day after its bot is back"
-                        .to_string(),
-                ),
-            ),
-            _ => ("voter", None),
-        };
-        fields.extend([("standing", json!(standing)), ("linked", linked(member))]);
-        fields.extend(says.map(|says| ("says", json!(says))));
+        ]);
         say("member", &fields);
     }
     Ok(())
 }
 
-/// Whether anything can be decided, and for whom it waits.
+/// Returns each rule with its value, and what the rules mean for the current voters.
+pub(crate) fn rules(ledger: &Ledger) -> Fields {
+    let state = ledger.state();
+    let mut fields: Fields = voting::rule_values(state.rules())
+        .map(|(name, value)| (name, json!(value)))
+        .into();
+    fields.push((
+        "says",
+        json!(voting::describe_rules(state.rules(), state.thresholds())),
+    ));
+    fields
+}
+
+/// Returns the fields that say whether the community can decide anything now.
 pub(crate) fn health(node: &Node) -> Result<Fields, String> {
-    let health = node.health().ok_or_else(|| told(WishError::NoLedger))?;
-    let ledger = ledger(node)?;
-    if ledger.state().get(&node.id()).is_none() {
-        return Err("this bot is no member, and cannot tell how the others are".to_string());
-    }
-    let mut says = health.to_string();
-    let own = node.id();
-    // Its records may be an older copy.
-    let has_just_started = ledger.state().is_voter(&own)
-        && !ledger.is_sure()
-        && !health.without_records.contains(&own);
-    if has_just_started {
-        says.push_str(
-            "; this bot was started, and signs as soon as its neighbours hold the same as it does",
-        );
-    }
-    let clocks = health
-        .wrong_clocks
-        .iter()
-        .map(|(who, ahead)| json!({ "id": name(*who), "ahead_s": ahead }));
-    Ok([
-        ("voters", json!(health.numbers.voters)),
-        ("quorum", json!(health.numbers.quorum)),
-        ("there", json!(health.able)),
+    let health = node
+        .health()
+        .ok_or_else(|| MembershipError::NoLedger.with_hint())?;
+    Ok(vec![
         ("can_decide", json!(health.can_decide())),
-        ("away", events::names(&health.away)),
-        ("without_records", events::names(&health.without_records)),
-        ("wrong_clocks", clocks.collect()),
-        ("says", json!(says)),
-    ]
-    .into())
-}
-
-pub(crate) fn find_open(node: &Node, text: &str) -> Result<StatementId, String> {
-    let ledger = ledger(node)?;
-    let open: Vec<StatementId> = ledger
-        .questions()
-        .iter()
-        .map(|question| question.id)
-        .collect();
-    find_question(&open, text).map_err(|error| {
-        let over: Vec<StatementId> = decided(ledger)
-            .iter()
-            .map(|(_, decision)| decision.question)
-            .collect();
-        find_question(&over, text).map_or(error, |_| format!("`{text}` is decided already"))
-    })
-}
-
-/// The question that has this number in a chat, or whose name begins so.
-fn find_question(known: &[StatementId], text: &str) -> Result<StatementId, String> {
-    let wanted = text.to_ascii_lowercase();
-    let is_it = |id: &&StatementId| {
-        question_number(id).to_string() == wanted || words::hex(&id.0).starts_with(&wanted)
-    };
-    match known.iter().filter(is_it).collect::<Vec<_>>()[..] {
-        [id] => Ok(*id),
-        [] => Err(format!("no question's name begins with `{text}`")),
-        ref several => {
-            let names: Vec<String> = several.iter().map(|id| words::hex(&id.0[..8])).collect();
-            Err(format!(
-                "`{text}` stands for {}: write more of one",
-                names.join(", ")
-            ))
-        }
-    }
-}
-
-/// The bot whose id begins so; `bot1` may be left out.
-pub(crate) fn find_bot(node: &Node, text: &str) -> Result<BotId, String> {
-    if text.len() >= BotId::TEXT_LEN {
-        return text.parse::<BotId>().map_err(|error| error.with_hint());
-    }
-    let ledger = ledger(node)?;
-    let mut known: Vec<BotId> = ledger.state().members().map(|(key, _)| *key).collect();
-    known.extend(node.applicants().map(|it| it.key));
-    known.extend(
-        ledger
-            .questions()
-            .iter()
-            .filter_map(|question| question.ask.subject().copied()),
-    );
-    known.sort_unstable();
-    known.dedup();
-    let typed = text.to_ascii_lowercase();
-    let wanted = typed.strip_prefix("bot1").unwrap_or(&typed);
-    let begins = |id: &&BotId| id.to_string()["bot1".len()..].starts_with(wanted);
-    match known.iter().filter(begins).collect::<Vec<_>>()[..] {
-        [id] => Ok(*id),
-        [] => Err(format!(
-            "no member or applicant is named `{text}`: see `members` and `applicants`"
-        )),
-        ref several => {
-            let names: Vec<String> = several
-                .iter()
-                .map(|id| name(**id).as_str().unwrap_or_default().to_string())
-                .collect();
-            Err(format!(
-                "`{text}` stands for {}: write more of one",
-                names.join(", ")
-            ))
-        }
-    }
+        ("voters", json!(health.thresholds.voters)),
+        ("validators", json!(health.thresholds.validators)),
+        ("quorum", json!(health.thresholds.quorum)),
+        ("reachable", json!(health.reachable.len())),
+        ("unreachable", events::names(&health.unreachable)),
+        ("suspended", events::names(&health.suspended)),
+        ("diverged", events::names(&health.diverged)),
+        ("pending", json!(health.pending_submissions)),
+        ("says", json!(health.to_string())),
+    ])
 }

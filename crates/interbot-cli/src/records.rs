@@ -77,13 +77,13 @@ impl OpenRecords {
     }
 }
 
-/// What to do when the file is not what was written.
-pub(crate) const START_ANEW: &str = "move the file away, or name another one with --records; in a community that votes have a \
-    member `invite` this bot, and `interbot join LINE` with the same key: it keeps its place; with a fixed list start it again";
+/// The advice for a bot whose stored state is corrupted.
+pub(crate) const START_ANEW: &str = "move the file away and keep the key. In a community with voting, ask a member to type \
+    `invite rejoin`, and run `interbot join` with that invitation. With a fixed member list, start the bot again";
 
 fn damaged(file: &Path, why: &str) -> CliError {
-    let shown = file.display();
     CliError::Input(format!(
-        "the records {shown} are damaged: {why}; with an older copy this bot would break its word: {START_ANEW}"
+        "the records {} are damaged: {why}; {START_ANEW}",
+        file.display()
     ))
 }

@@ -8,18 +8,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use interbot::crypto::{CipherSuite, RustCrypto};
+use interbot::membership::{MAX_NAME_LEN, MAX_REASON_LEN, Rules};
 use interbot::node::{DialError, PersistId, PublishError, RestoreError};
 use interbot::protocol::broadcast::PostId;
-use interbot::protocol::ledger::{Founding, Header, Journal, MAX_TEXT, Preset, Rules, StatementId};
 use interbot::protocol::link::{Capabilities, LinkKind, Side};
 use interbot::protocol::overlay::Topology;
 use interbot::{
     BotId, CommunityId, Config, Event, Genesis, Identity, Instant, Invitation, JoinState,
-    LedgerEvent, Node, OverlayConfig,
+    MembershipEvent, Node, OverlayConfig,
 };
 use interbot_host::{
     Community, CommunityBuilder, Durability, Host, HostClock, Then, Tls, has_aes, listen,
-    own_address, random_seed, termination, wall_clock,
+    own_address, random_seed, termination, voting, wall_clock,
 };
 use serde_json::{Value, json};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -27,8 +27,8 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use crate::links::LinkLog;
 use crate::records::{OpenRecords, START_ANEW};
 use crate::{
-    BotArgs, CliError, FoundArgs, JoinArgs, ListenArgs, PeerAddress, PresetName, RunArgs, calls,
-    data, events, files, json_lines, network, owner, words,
+    BotArgs, CliError, FoundArgs, JoinArgs, ListenArgs, PeerAddress, RunArgs, calls, data, events,
+    files, json_lines, network, owner, words,
 };
 
 /// How long a bot that is told to stop tries to bring out what it posted: time to dial once more.
@@ -85,70 +85,102 @@ enum OperatorCommand {
 enum CommunitySource {
     /// A list, and a name.
     List(PathBuf, String),
-    Found(Rules, String),
-    Join(Box<Invitation>, String),
+    Found {
+        rules: Rules,
+        description: String,
+        name: String,
+    },
+    Join {
+        invitation: Box<Invitation>,
+        name: String,
+        reason: String,
+    },
     /// The records.
     Known,
 }
 
 /// Founds a community and runs its first bot.
 pub(crate) fn found(args: FoundArgs) -> Result<(), CliError> {
-    let rules = Rules::preset(match args.preset {
-        PresetName::Village => Preset::Bft,
-        PresetName::Seed => Preset::Majority,
-    });
-    let rules = args
-        .window
-        .map_or(rules.clone(), |window| rules.with_vote_window(window));
-    rules
-        .check()
-        .map_err(|error| CliError::Input(format!("--window: {error}")))?;
+    let mut rules = Rules::default();
+    for (name, value) in [
+        ("preset", Some(&args.preset)),
+        ("voting-period", args.voting_period.as_ref()),
+        ("threshold", args.threshold.as_ref()),
+        ("min-available", args.min_available.as_ref()),
+    ] {
+        if let Some(value) = value {
+            voting::set_rule(&mut rules, name, value)
+                .map_err(|error| CliError::Input(format!("--{name}: {error}")))?;
+        }
+    }
     let listen = ListenArgs {
         listen: Some(args.listen),
         no_listen: false,
     };
     if args.bot.json {
         return json_lines::run(
-            || community(&args.bot, &listen).rules(rules.clone()).found(),
+            || {
+                community(&args.bot, &listen)
+                    .rules(rules)
+                    .name(&args.name)
+                    .found()
+            },
             args.bot.own_folder(),
         );
     }
-    start(args.bot, &listen, CommunitySource::Found(rules, args.text))
+    start(
+        args.bot,
+        &listen,
+        CommunitySource::Found {
+            rules,
+            description: args.text,
+            name: args.name,
+        },
+    )
 }
 
-/// Whoever founds again goes on, and may think that other options now hold.
-fn warn_if_founded_otherwise(node: &Node, rules: &Rules, text: &str) {
+/// Warns if `found` resumes an existing community whose rules or description differ from the
+/// options.
+fn warn_if_founded_otherwise(node: &Node, rules: &Rules, description: &str) {
     let Some(ledger) = node.ledger() else { return };
-    let genesis = Genesis::from_bytes(ledger.genesis(), &RustCrypto);
-    if ledger.state().rules() != rules
-        || genesis.is_ok_and(|it| it.founding().text != text.as_bytes())
-    {
+    if ledger.state().rules() != rules || ledger.genesis().draft().description() != description {
         eprintln!(
-            "warning: this bot goes on in its community, which differs from --preset, --window or --text; `rules` shows what holds, and only a vote changes that"
+            "warning: this bot resumes its existing community, so the options for a new one are \
+             ignored; `rules` shows the current rules"
         );
     }
 }
 
 /// Joins a community and runs the bot.
 pub(crate) fn join(args: JoinArgs) -> Result<(), CliError> {
-    if args.words.len() > MAX_TEXT {
-        let len = args.words.len();
-        return Err(CliError::Input(format!(
-            "--words: {len} bytes, of which the members read {MAX_TEXT}: shorten it"
-        )));
+    for (option, text, limit) in [
+        ("name", &args.name, MAX_NAME_LEN),
+        ("reason", &args.reason, MAX_REASON_LEN),
+    ] {
+        if text.len() > limit {
+            return Err(CliError::Input(format!(
+                "--{option} has {} bytes, and the limit is {limit}",
+                text.len()
+            )));
+        }
     }
     if args.bot.json {
         let start = || {
             community(&args.bot, &args.listen)
                 .join(args.line.to_string())
-                .words(args.words.clone())
+                .name(&args.name)
+                .reason(&args.reason)
         };
         return json_lines::run(start, args.bot.own_folder());
     }
     start(
         args.bot,
         &args.listen,
-        CommunitySource::Join(Box::new(args.line), args.words),
+        CommunitySource::Join {
+            invitation: Box::new(args.line),
+            name: args.name,
+            reason: args.reason,
+        },
     )
 }
 
@@ -236,13 +268,13 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
         let wanted = OverlayConfig::new(Topology::Hub, shown.clone(), CHILDREN);
         config = config.with_overlay(wanted);
     }
-    let community = config.ledger.as_ref().map(|_| config.community);
+    let community = config.membership.as_ref().map(|_| config.community);
     let unreadable = unreadable(&file);
     let kept = records.read().map_err(&unreadable)?;
     let node = Node::restore(config, &identity, random_seed(), clock.now(), kept);
     let mut node = node.map_err(|error| match error {
         RestoreError::NoLedger => no_community(&file),
-        RestoreError::Damaged(_) | RestoreError::Missing(_) => {
+        RestoreError::Corrupted(_) | RestoreError::Missing(_) => {
             CliError::Input(format!("{}: {error}; {START_ANEW}", file.display()))
         }
         error => CliError::Input(format!("{}: {error}", file.display())),
@@ -264,7 +296,6 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
         address: shown.clone(),
         asked_for: Vec::new(),
         calls: calls::Calls::default(),
-        asked: None,
         waiting: Vec::new(),
     };
     if let Some(list) = list {
@@ -305,12 +336,12 @@ async fn start(args: BotArgs, listens: &ListenArgs, from: CommunitySource) -> Re
     if let Some(community) = community {
         let mut fields: Fields = [("community", json!(words::community(&community)))].into();
         fields.push(("this_bot", name(identity.id())));
-        fields.extend(events::place(node.ledger()));
+        fields.extend(node.ledger().into_iter().flat_map(events::tip));
         let is_out = node
             .ledger()
-            .is_some_and(|ledger| ledger.state().get(&identity.id()).is_none());
+            .is_some_and(|ledger| ledger.state().member(&identity.id()).is_none());
         let says = if is_out && node.join_state().is_none() {
-            format!("this bot is no member any more; {}", events::COME_BACK)
+            "This bot is no longer a member. To return, ask a member for an invitation, and run `interbot join -` with the same key.".to_string()
         } else {
             "type `help`; start it again with `interbot run`, the same --folder or --key, and --listen".to_string()
         };
@@ -419,19 +450,19 @@ fn configure(
                 records.read().map_err(unreadable(file))?,
             );
             let tried = Node::restore(config, identity, random_seed(), Instant::ZERO, kept);
-            if let (CommunitySource::Found(rules, text), Ok(node)) = (&from, &tried) {
-                warn_if_founded_otherwise(node, rules, text);
+            if let (
+                CommunitySource::Found {
+                    rules, description, ..
+                },
+                Ok(node),
+            ) = (&from, &tried)
+            {
+                warn_if_founded_otherwise(node, rules, description);
             }
             known.filter(|_| !matches!(tried, Err(RestoreError::NoLedger)))
         }
         None => known,
     };
-    // Whoever is on its way, or a member, goes on.
-    if let (CommunitySource::Join(invitation, _), None) = (&from, known) {
-        invitation
-            .check_expiry(wall)
-            .map_err(|error| CliError::Input(error.to_string()))?;
-    }
     let config = match (from, known) {
         (CommunitySource::List(..), Some(_)) => {
             return Err(CliError::Input(format!(
@@ -439,13 +470,15 @@ fn configure(
                  or begin the other in another folder, or with other --records"
             )));
         }
-        (CommunitySource::Join(invitation, _), Some(known)) if invitation.community() != known => {
+        (CommunitySource::Join { invitation, .. }, Some(known))
+            if invitation.community() != known =>
+        {
             return Err(CliError::Input(format!(
                 "{shown}: {}",
-                RestoreError::OtherCommunity
+                RestoreError::WrongCommunity
             )));
         }
-        (CommunitySource::Join(invitation, _), _) if invitation.inviter() == identity.id() => {
+        (CommunitySource::Join { invitation, .. }, _) if invitation.inviter() == identity.id() => {
             let why = "the invitation is this bot's own: give it to another bot, and start this one with `interbot run`";
             return Err(CliError::Input(why.to_string()));
         }
@@ -454,12 +487,34 @@ fn configure(
             let (members, community) = list.unwrap_or_else(|| unreachable!("it was read above"));
             Config::new(community, members, wall)
         }
-        (CommunitySource::Found(rules, text), None) => {
-            let genesis = genesis(identity, rules, text)?;
-            begin(genesis.founding().community())?;
-            Config::from_genesis(genesis, Journal::New, wall)
+        (
+            CommunitySource::Found {
+                rules,
+                description,
+                name,
+            },
+            None,
+        ) => {
+            let nonce = *random_seed().first_chunk().expect("16 of 32 bytes");
+            let genesis = Genesis::create(
+                rules,
+                nonce,
+                &description,
+                &[(identity, &name)],
+                &RustCrypto,
+            )
+            .map_err(|error| CliError::Input(error.to_string()))?;
+            begin(genesis.community())?;
+            Config::from_genesis(genesis, wall)
         }
-        (CommunitySource::Join(invitation, words), _) => {
+        (
+            CommunitySource::Join {
+                invitation,
+                name,
+                reason,
+            },
+            _,
+        ) => {
             begin(invitation.community())?;
             // While it joins, the library dials the inviter by itself; as a member it is for the
             // host to know whom.
@@ -469,9 +524,9 @@ fn configure(
                 .map_err(|error| {
                     CliError::System(format!("the records {shown} cannot be written: {error}"))
                 })?;
-            Config::from_invitation(*invitation, words, wall)
+            Config::from_invitation(*invitation, &name, &reason, wall)
         }
-        (CommunitySource::Known | CommunitySource::Found(..), Some(community)) => {
+        (CommunitySource::Known | CommunitySource::Found { .. }, Some(community)) => {
             Config::from_storage(community, wall)
         }
     };
@@ -479,21 +534,6 @@ fn configure(
         .with_data(interbot::Quota::default())
         .with_info(&network::card(None));
     Ok((config.expect("a short card"), records))
-}
-
-/// A community of one.
-fn genesis(identity: &Identity, rules: Rules, text: String) -> Result<Genesis, CliError> {
-    let mut nonce = [0; 16];
-    nonce.copy_from_slice(&random_seed()[..16]);
-    let founding = Founding {
-        rules,
-        founders: vec![identity.id()],
-        nonce,
-        text: text.into_bytes().into(),
-    };
-    let signature = founding.sign(&*identity.signer(&RustCrypto));
-    Genesis::new(founding, &[(identity.id(), signature)], &RustCrypto)
-        .map_err(|error| CliError::Input(error.to_string()))
 }
 
 /// The application around the node.
@@ -517,8 +557,6 @@ pub(crate) struct TerminalApp {
     /// Values that the owner wants to see, as soon as they are there.
     pub(crate) asked_for: data::AskedFor,
     pub(crate) calls: calls::Calls,
-    /// What the owner asked the members last, until it is decided.
-    pub(crate) asked: Option<StatementId>,
     /// Events that are told once what was written before them is durable, with the newest of these
     /// writes.
     waiting: Vec<(Option<PersistId>, &'static str, Fields)>,
@@ -577,55 +615,18 @@ impl TerminalApp {
         }
     }
 
-    fn on_ledger(&mut self, node: &mut Node, now: Instant, event: &LedgerEvent) {
-        events::tell(node, event);
-        if let LedgerEvent::Height(header) = event {
-            let is_out = |key: &&BotId| {
-                node.ledger()
-                    .is_some_and(|ledger| ledger.state().get(key).is_none())
-            };
-            for gone in header
-                .removed()
-                .chain(&header.silent)
-                .filter(is_out)
-                .filter(|gone| **gone != node.id())
-            {
-                if self.dials.remove(gone).is_some()
-                    && let Some(records) = &self.records
-                    && let Err(failure) = records.set_dial(gone, "")
-                {
-                    error(&format!("an address cannot be forgotten: {failure}"));
-                }
-            }
+    fn on_membership(&mut self, node: &mut Node, now: Instant, event: &MembershipEvent) {
+        if let Some((name, fields)) = events::membership(node, event) {
+            say(name, &fields);
+        }
+        // The addresses of removed members are kept, because a recovery can reinstate them.
+        if matches!(
+            event,
+            MembershipEvent::MemberChanged { .. }
+                | MembershipEvent::CheckpointAdopted(_)
+                | MembershipEvent::JoinProgress(JoinState::Member)
+        ) {
             self.dial_members(node, now);
-            self.look_after_question(node, header);
-        }
-    }
-
-    /// Tells the owner when a question fell away without a decision, as something that it depends
-    /// on has changed.
-    fn look_after_question(&mut self, node: &Node, header: &Header) {
-        let (Some(asked), Some(ledger)) = (self.asked, node.ledger()) else {
-            return;
-        };
-        let is_decided = header
-            .decisions
-            .iter()
-            .any(|decision| decision.question == asked);
-        // Several heights may have come at once.
-        let has_gone = header.height == ledger.state().place().height && !ledger.has_asked();
-        if is_decided || has_gone {
-            self.asked = None;
-        }
-        if has_gone && !is_decided {
-            let says = "it fell away, as its author, its subject or the rules have changed: ask again if it still matters";
-            say(
-                "withdrawn",
-                &[
-                    ("question", json!(words::question(&asked))),
-                    ("says", json!(says)),
-                ],
-            );
         }
     }
 
@@ -724,7 +725,7 @@ impl TerminalApp {
                     self.publish(node, now, body, next);
                 }
             }
-            Event::Ledger(event) => self.on_ledger(node, now, &event),
+            Event::Membership(event) => self.on_membership(node, now, &event),
             Event::Data(event) => data::tell(self, &event),
             Event::Head(event) => network::tell(node, &event),
             Event::Command(event) => calls::tell(self, node, now, &event),
@@ -734,16 +735,6 @@ impl TerminalApp {
                     "damaged_data",
                     &[("records", json!(records)), ("says", json!(says))],
                 );
-            }
-            Event::JoinRequested {
-                applicant,
-                reason: words,
-            } => owner::applied(applicant, &words),
-            Event::JoinProgress(state) => {
-                say("joining", &events::joining(node, &state));
-                if state == JoinState::Member {
-                    self.dial_members(node, now);
-                }
             }
             // Nothing that this version knows.
             _ => {}

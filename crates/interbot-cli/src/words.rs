@@ -3,38 +3,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use interbot::protocol::ledger::StatementId;
 use interbot::{BotId, CommunityId, UnixMillis};
-
-const UNITS: [(char, u64); 4] = [('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)];
-
-/// Reads `7d`, `12h`, `10m` or `60s`.
-pub(crate) fn read_span(text: &str) -> Result<Duration, String> {
-    let wrong =
-        || format!("`{text}` is no span: write a number and d, h, m or s, such as 7d or 10m");
-    let unit = text
-        .chars()
-        .last()
-        .and_then(|last| UNITS.into_iter().find(|(letter, _)| *letter == last));
-    let (_, seconds) = unit.ok_or_else(wrong)?;
-    let number: u64 = text[..text.len() - 1].parse().map_err(|_| wrong())?;
-    number
-        .checked_mul(seconds)
-        .map(Duration::from_secs)
-        .ok_or_else(wrong)
-}
 
 /// The two largest units of a span, such as `6 d 23 h`.
 pub(crate) fn span(millis: u64) -> String {
     interbot_host::format_duration(Duration::from_millis(millis))
-}
-
-/// How long it is until then, or how long ago it was.
-pub(crate) fn until(now: UnixMillis, then: UnixMillis) -> String {
-    match then.0.checked_sub(now.0) {
-        Some(left) => format!("in {}", span(left)),
-        None => format!("{} ago", span(now.0 - then.0)),
-    }
 }
 
 /// A time in UTC, to the second, as in RFC 3339.
@@ -51,11 +24,6 @@ pub(crate) fn fingerprint(id: &BotId) -> String {
         .map(|group| group.iter().collect())
         .collect::<Vec<String>>()
         .join(" ")
-}
-
-/// A question's name: as much of it as is ever needed.
-pub(crate) fn question(id: &StatementId) -> String {
-    hex(&id.0[..4])
 }
 
 pub(crate) fn community(id: &CommunityId) -> String {
@@ -160,11 +128,13 @@ fn ip(address: &str) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
+    use interbot_host::parse_duration;
+
     use super::*;
 
     #[test]
     fn spans_are_read_and_written() {
-        assert_eq!(read_span("10m"), Ok(Duration::from_secs(600)));
+        assert_eq!(parse_duration("10m"), Ok(Duration::from_secs(600)));
         for wrong in [
             "",
             "7",
@@ -176,7 +146,7 @@ mod tests {
             "213503982334602d",
             "7ü",
         ] {
-            assert!(read_span(wrong).is_err(), "{wrong}");
+            assert!(parse_duration(wrong).is_err(), "{wrong}");
         }
         for (millis, text) in [
             (0, "0 s"),

@@ -41,15 +41,15 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::events::EventQueue;
+use super::voting::{OpenProposal, OwnerCommand, Receipt};
 use super::{
     ChatCommands, ChatLine, ChatReply, CommunityBuilder, CommunityError, CommunityEvent, DutyPlace,
-    HandlerError, HostMask, PendingQuestion, RecordStore, Relocation, SharedBan, StartError,
+    HandlerError, HostMask, RecordStore, Relocation, SharedBan, StartError,
 };
 use interbot::Instant;
+use interbot::membership::{Change, Choice, Decision, Invitation, MemberRole, ProposalId};
 use interbot::node::Node;
 use interbot::protocol::broadcast::PostId;
-use interbot::protocol::join::Invitation;
-use interbot::protocol::ledger::{Ask, Explanation, StatementId, Vote};
 use interbot::{BotId, CommunityId, Identity};
 
 /// Calls of one command that run at once, each in a thread. More are refused: a handler that hangs
@@ -107,13 +107,12 @@ macro_rules! same {
 same! {
     with[T: Send + 'static](act: impl FnOnce(&mut Node, Instant) -> T + Send + 'static) -> T;
     invite() -> Invitation;
-    questions() -> Vec<PendingQuestion>;
-    vote(question: StatementId, answer: Vote) -> ();
-    propose(ask: Ask, words: &str) -> StatementId;
-    withdraw() -> ();
-    sponsor(applicant: BotId, words: &str) -> StatementId;
-    dismiss(applicant: BotId) -> ();
-    explain(question: StatementId) -> Option<Explanation>;
+    invite_as(role: Option<MemberRole>) -> Invitation;
+    proposals() -> Vec<OpenProposal>;
+    vote(proposal: ProposalId, choice: Choice) -> Receipt;
+    propose(change: Change, reason: &str) -> Receipt;
+    execute(command: OwnerCommand) -> Receipt;
+    decision(number: u64) -> Option<Decision>;
     ban(mask: &HostMask, reason: &str, days: u32) -> ();
     unban(mask: &HostMask) -> ();
     bans() -> Vec<SharedBan>;

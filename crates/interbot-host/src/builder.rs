@@ -25,11 +25,10 @@ use super::task::{spawn_run, stop_on_signals};
 use super::tls::Tls;
 use super::{blocking, has_aes, random_seed};
 use interbot::crypto::RustCrypto;
+use interbot::membership::{Genesis, InvalidGenesis, Invitation, ParseCodeError, Rules};
 use interbot::node::{Config, Node, RestoreError, StorageItem};
 use interbot::protocol::data::Quota;
 use interbot::protocol::heads::{BotInfo, BotInfoError};
-use interbot::protocol::join::{Invitation, InvitationError, InvitationExpired};
-use interbot::protocol::ledger::{Founding, Genesis, Journal, Preset, Rules, RulesError};
 use interbot::protocol::link::Capabilities;
 use interbot::protocol::overlay::{OverlayConfig, Topology};
 use interbot::storage;
@@ -81,12 +80,9 @@ pub enum StartError {
     /// Nothing can listen there.
     #[error("cannot listen at {0}: {1}; name another port")]
     Listen(SocketAddr, io::Error),
-    /// The line is no invitation, or was cut.
-    #[error(transparent)]
-    Invitation(#[from] InvitationError),
-    /// It came too late.
-    #[error(transparent)]
-    Expired(#[from] InvitationExpired),
+    /// The text is not a complete invitation.
+    #[error("invalid invitation: {0}")]
+    Invitation(#[from] ParseCodeError),
     /// There are no records of a community, and the program did not say what to do then.
     #[error("this bot knows no community yet: found one, or join one with an invitation")]
     NoCommunity,
@@ -100,9 +96,9 @@ pub enum StartError {
         "this bot is in another community already, perhaps in one of its own that it founded at its first start: name another folder, or move this one away"
     )]
     OtherCommunity,
-    /// The rules cannot be.
+    /// The rules or the founder's name are invalid.
     #[error(transparent)]
-    Rules(#[from] RulesError),
+    Genesis(#[from] InvalidGenesis),
     /// The address does not fit this bot's card.
     #[error(transparent)]
     Card(#[from] BotInfoError),
@@ -151,7 +147,8 @@ pub struct CommunityBuilder {
     known: Vec<(BotId, String)>,
     relocation: Option<Relocation>,
     rules: Rules,
-    words: String,
+    name: String,
+    reason: String,
     stops_on_signals: bool,
     configure: Option<Configure>,
 }
@@ -184,8 +181,9 @@ impl CommunityBuilder {
             beginning: FirstRun::Nothing,
             known: Vec::new(),
             relocation: None,
-            rules: Rules::preset(Preset::Bft),
-            words: String::new(),
+            rules: Rules::default(),
+            name: String::new(),
+            reason: String::new(),
             stops_on_signals: false,
             configure: None,
         }
@@ -250,16 +248,21 @@ impl CommunityBuilder {
         self
     }
 
-    /// The rules of a community that is founded, such as [`Preset::Majority`]: the village's, where
-    /// nothing else is said.
-    pub fn rules(mut self, rules: impl Into<Rules>) -> Self {
-        self.rules = rules.into();
+    /// Sets the rules of a community that this bot creates. Defaults to [`Rules::default`].
+    pub fn rules(mut self, rules: Rules) -> Self {
+        self.rules = rules;
         self
     }
 
-    /// What the members' owners read about this bot before they let it in.
-    pub fn words(mut self, words: impl Into<String>) -> Self {
-        self.words = words.into();
+    /// Sets the name, at most 32 bytes, under which this bot creates or joins a community.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.name = name.into();
+        self
+    }
+
+    /// Sets the message, at most 256 bytes, that the voters read before they admit this bot.
+    pub fn reason(mut self, reason: impl Into<String>) -> Self {
+        self.reason = reason.into();
         self
     }
 
@@ -379,7 +382,7 @@ impl CommunityBuilder {
         let (clock, community) = (HostClock::start(), config.community);
         let node = Node::restore(config, &identity, random_seed(), clock.now(), kept);
         let node = node.map_err(|error| match error {
-            RestoreError::OtherCommunity => StartError::OtherCommunity,
+            RestoreError::WrongCommunity => StartError::OtherCommunity,
             error => error.into(),
         })?;
         let note = |key: &[u8], value: &[u8]| StorageItem {
@@ -468,16 +471,12 @@ impl CommunityBuilder {
             known.and_then(|note| Some(CommunityId::from_bytes(note.value[..].try_into().ok()?)));
         let wall = wall_clock();
         match (&self.beginning, known) {
-            (FirstRun::Join(line), known) => {
-                let invitation: Invitation = line.trim().parse()?;
-                if known != Some(invitation.community()) {
-                    invitation.check_expiry(wall)?;
-                }
-                let words = Bytes::from(self.words.clone());
-                Ok((
-                    Config::from_invitation(invitation.clone(), words, wall),
-                    Some(invitation),
-                ))
+            // M-54: a member can use an expired invitation, so only the inviter checks the expiry.
+            (FirstRun::Join(line), _) => {
+                let invitation: Invitation = line.parse()?;
+                let config =
+                    Config::from_invitation(invitation.clone(), &self.name, &self.reason, wall);
+                Ok((config, Some(invitation)))
             }
             (FirstRun::List(..), Some(_)) => Err(StartError::Votes),
             (FirstRun::List(community, members), None) => {
@@ -485,25 +484,10 @@ impl CommunityBuilder {
             }
             (_, Some(community)) => Ok((Config::from_storage(community, wall), None)),
             (FirstRun::Found, None) => {
-                self.rules.check()?;
                 let nonce = *random_seed().first_chunk().expect("16 of 32 bytes");
-                let founders = [identity.id()].into();
-                let founding = Founding {
-                    rules: self.rules.clone(),
-                    nonce,
-                    text: Bytes::new(),
-                    founders,
-                };
-                let signature = founding.sign(&*identity.signer(&RustCrypto));
-                let genesis = Genesis::new(founding, &[(identity.id(), signature)], &RustCrypto);
-                Ok((
-                    Config::from_genesis(
-                        genesis.expect("its only founder signed"),
-                        Journal::New,
-                        wall,
-                    ),
-                    None,
-                ))
+                let founders = [(identity, self.name.as_str())];
+                let genesis = Genesis::create(self.rules, nonce, "", &founders, &RustCrypto)?;
+                Ok((Config::from_genesis(genesis, wall), None))
             }
             (FirstRun::Nothing, None) => Err(StartError::NoCommunity),
         }
@@ -562,6 +546,9 @@ fn make_folder(folder: &Path) -> Result<(), StartError> {
 fn key(file: &Path, is_new: bool) -> Result<Identity, StartError> {
     let cannot = |error| StartError::Folder(file.into(), error);
     match fs::read_to_string(file).map(Zeroizing::new) {
+        Ok(text) if text.trim_start().starts_with("-----BEGIN") => {
+            Identity::from_pem(&text).map_err(|error| StartError::Key(file.into(), error))
+        }
         Ok(text) => {
             // `interbot keygen` writes above it what it is.
             let secret = text

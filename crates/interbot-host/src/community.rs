@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::bans::BanError;
 use super::builder::CommunityBuilder;
@@ -19,12 +19,16 @@ use super::duty::Overheard;
 use super::events::{CommunityEvent, EventQueue};
 use super::hint::Hint;
 use super::orders::Orders;
-use super::question::PendingQuestion;
 use super::relocation::{RelocationError, TakenValue};
 use super::requests::{Handler, WaitingPost, is_alone};
 use super::store::RecordStore;
+use super::voting::{OpenProposal, OwnerCommand, Receipt};
 use super::writer::ValueWriter;
 use interbot::Instant;
+use interbot::membership::{
+    Change, Choice, Decision, Invitation, InvitationOptions, InviteError, JoinState, MemberRole,
+    MembershipError, ProposalId,
+};
 use interbot::node::{Node, PublishError};
 use interbot::protocol::broadcast::PostId;
 use interbot::protocol::commands::{
@@ -35,12 +39,10 @@ use interbot::protocol::data::replica::SyncState;
 use interbot::protocol::data::store::WriteError;
 use interbot::protocol::data::{InvalidNamespace, Value};
 use interbot::protocol::heads::BotInfoError;
-use interbot::protocol::join::{Invitation, InviteWishError, JoinState};
-use interbot::protocol::ledger::{Ask, Explanation, Ledger, StatementId, Vote, WishError};
 use interbot::{BotId, CommunityId, Identity};
 
-/// How long an invitation lasts.
-const INVITATION: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// How long [`Community::execute`] waits for a commit. It covers a dead leader and a restart.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a bot that waits to be a member, or to have all data, looks whether it is so.
 const LOOK: Duration = Duration::from_millis(100);
 /// How long a newcomer that is to invite waits for an inviter that does nothing: time for one that
@@ -72,11 +74,9 @@ pub enum CommunityError {
         "the inviter is not reached: {0}; ask its owner whether it runs, and whether that address leads to it from other networks"
     )]
     Unreached(String),
-    /// A newcomer has reached its inviter, which does not ask the members yet. It goes on waiting.
-    #[error(
-        "the inviter does not speak for this bot yet: the invitation may be used up, or the inviter has another question open; ask its owner"
-    )]
-    NoSponsor,
+    /// This bot's own application for membership has failed, or cannot proceed.
+    #[error("this bot is not a member. {0}")]
+    NotAdmitted(JoinState),
     /// A post is not taken.
     #[error(transparent)]
     Publish(#[from] PublishError),
@@ -100,8 +100,8 @@ pub enum CommunityError {
     #[error("nobody who is linked has this value now: ask again later")]
     NoValue,
     /// No invitation is made.
-    #[error(transparent)]
-    Invite(#[from] InviteWishError),
+    #[error("{}", .0.with_hint())]
+    Invite(#[from] InviteError),
     /// The bot takes no links, or no network leads to it.
     #[error(
         "nobody can come to this bot: start it with `listen`, and with the `address` at which others reach it, or let another member invite"
@@ -113,9 +113,9 @@ pub enum CommunityError {
     /// The bot does not go over to another community.
     #[error(transparent)]
     Relocation(#[from] RelocationError),
-    /// A question or a vote is not taken.
-    #[error(transparent)]
-    Wish(#[from] WishError),
+    /// A proposal, vote, departure or recovery was refused.
+    #[error("{}", .0.with_hint())]
+    Membership(#[from] MembershipError),
     /// A list of members is given to a community that votes on them.
     #[error(
         "the members of this community are voted on: invite a newcomer, or propose to remove somebody"
@@ -143,14 +143,6 @@ impl fmt::Debug for CommunityError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Display::fmt(self, f)
     }
-}
-
-fn is_on_its_way(node: &Node) -> bool {
-    use JoinState::{Asked, Dialling, Reading, WaitsForSponsor};
-    matches!(
-        node.join_state(),
-        Some(Dialling | Reading { .. } | WaitsForSponsor | Asked { .. })
-    )
 }
 
 fn told(answer: &CallStatus) -> String {
@@ -277,137 +269,138 @@ impl Community {
 
     // ---- people ----
 
-    /// Makes a line that lets one newcomer in, for a week. A bot that is on its own way in waits
-    /// until it is a member: as long as the members take to vote on it.
+    /// Creates an invitation with which one bot can apply as a voter within seven days.
     ///
     /// # Errors
-    /// [`CommunityError::Invite`], [`CommunityError::NoAddress`]; [`CommunityError::Unreached`] and
-    /// [`CommunityError::NoSponsor`] after ten seconds.
+    ///
+    /// Fails like [`invite_as`](Self::invite_as).
     pub async fn invite(&self) -> Result<Invitation, CommunityError> {
-        let address = self.0.address.clone().ok_or(CommunityError::NoAddress)?;
-        let mut moved_at = tokio::time::Instant::now();
+        self.invite_as(Some(MemberRole::Voter)).await
+    }
+
+    /// Creates an invitation with which one bot can apply for `role` within seven days. If `role`
+    /// is `None`, the invitation serves only a bot that is already a member or has been proposed.
+    ///
+    /// If this bot is itself applying, the call waits for as long as the members take to vote.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the invitation would not work, if this bot's own application fails, or
+    /// if its inviter has been unreachable for ten seconds.
+    pub async fn invite_as(&self, role: Option<MemberRole>) -> Result<Invitation, CommunityError> {
+        let addresses = self.address().ok_or(CommunityError::NoAddress)?;
+        let mut options = InvitationOptions::new("");
+        options.addresses = addresses.split(',').map(String::from).collect();
+        options.role = role;
+        let mut reached_at = tokio::time::Instant::now();
         loop {
-            // Asked first: it may become a member in between, and is to be asked once more then.
-            let way = self.0.orders.ask(|node, _, requests, reply| {
-                let waits = matches!(node.join_state(), Some(JoinState::WaitsForSponsor));
-                let stuck = requests.unreached.clone().map(CommunityError::Unreached);
-                drop(reply.send((
-                    is_on_its_way(node),
-                    stuck.or(waits.then_some(CommunityError::NoSponsor)),
-                )));
+            let progress = self.0.orders.ask(|node, _, requests, reply| {
+                let is_member = node.heads().members().contains(&node.id());
+                let state = node.join_state().filter(|_| !is_member);
+                let _ = reply.send((state, requests.unreached.clone()));
             });
-            let (is_on_its_way, stuck) = way.await?;
-            match stuck {
-                Some(why) if moved_at.elapsed() >= PATIENCE => return Err(why),
-                Some(_) => {}
-                None => moved_at = tokio::time::Instant::now(),
-            }
-            let address = address.clone();
-            let made = self
-                .0
-                .orders
-                .ask_and_write(move |node, now, _| node.invite(now, &address, None, INVITATION))
-                .await;
-            if !is_on_its_way
-                || !matches!(
-                    made,
-                    Err(CommunityError::Invite(InviteWishError::NotAMember))
-                )
-            {
-                return made;
+            match progress.await? {
+                (None, _) => break,
+                (Some(state), _)
+                    if state.is_failure() || state == JoinState::ConfirmationRequired =>
+                {
+                    return Err(CommunityError::NotAdmitted(state));
+                }
+                (_, Some(cause)) if reached_at.elapsed() >= PATIENCE => {
+                    return Err(CommunityError::Unreached(cause));
+                }
+                (_, Some(_)) => {}
+                (_, None) => reached_at = tokio::time::Instant::now(),
             }
             sleep(LOOK).await;
         }
-    }
-
-    /// What the members are asked now, ready to be printed in a chat. Nothing votes by itself.
-    ///
-    /// # Errors
-    /// [`CommunityError::Stopped`].
-    pub async fn questions(&self) -> Result<Vec<PendingQuestion>, CommunityError> {
-        let orders = self.0.orders.downgrade();
-        self.with(move |node, _| PendingQuestion::all(node.ledger(), node.id(), &orders))
-            .await
-    }
-
-    /// Answers a question for this bot's owner; the last answer before it is decided counts.
-    ///
-    /// # Errors
-    /// [`CommunityError::Wish`].
-    pub async fn vote(&self, question: StatementId, answer: Vote) -> Result<(), CommunityError> {
         self.0
             .orders
-            .ask_and_write(move |node, now, _| node.vote(now, question, answer))
+            .ask_and_write(move |node, now, _| node.invite(now, &options))
             .await
     }
 
-    /// Asks all members to remove one of them ([`Ask::Remove`]) or to live by other rules
-    /// ([`Ask::Amend`]), and says yes for this bot. Each bot has one question open: its last one is
-    /// taken back.
+    /// Returns the open proposals, in order of their numbers.
     ///
     /// # Errors
-    /// [`CommunityError::Wish`].
-    pub async fn propose(&self, ask: Ask, words: &str) -> Result<StatementId, CommunityError> {
-        let words = Bytes::copy_from_slice(words.as_bytes());
-        self.0
-            .orders
-            .ask_and_write(move |node, now, _| node.propose(now, ask, words))
-            .await
-    }
-
-    /// Takes this bot's question back.
     ///
-    /// # Errors
-    /// [`CommunityError::Wish`].
-    pub async fn withdraw(&self) -> Result<(), CommunityError> {
-        self.0
-            .orders
-            .ask_and_write(|node, now, _| node.withdraw_proposal(now))
-            .await
-    }
-
-    /// Asks all members to let somebody in who [applied](CommunityEvent::Applied) here without an
-    /// invitation. It takes the place of this bot's question, as with [`Community::propose`].
-    ///
-    /// # Errors
-    /// [`CommunityError::Wish`].
-    pub async fn sponsor(
-        &self,
-        applicant: BotId,
-        words: &str,
-    ) -> Result<StatementId, CommunityError> {
-        let words = Bytes::copy_from_slice(words.as_bytes());
-        self.0
-            .orders
-            .ask_and_write(move |node, now, _| node.sponsor(now, applicant, words))
-            .await
-    }
-
-    /// Does not speak for somebody who applied here, and tells it so.
-    ///
-    /// # Errors
-    /// [`CommunityError::Stopped`].
-    pub async fn dismiss(&self, applicant: BotId) -> Result<(), CommunityError> {
-        self.with(move |node, now| node.decline_applicant(now, applicant))
-            .await
-    }
-
-    /// Why a question was decided as it was: who said what, and what counted. Nothing as long as it
-    /// is open, and where this bot took no part. [`Ledger::explain`] has the proof besides, for
-    /// whoever does not believe this bot.
-    ///
-    /// # Errors
-    /// [`CommunityError::Stopped`].
-    pub async fn explain(
-        &self,
-        question: StatementId,
-    ) -> Result<Option<Explanation>, CommunityError> {
-        self.with(move |node, _| {
-            node.ledger()
-                .and_then(|ledger| Ledger::explain(ledger, &question))
-                .map(|(_, why)| why)
+    /// Returns an error if the bot has stopped.
+    pub async fn proposals(&self) -> Result<Vec<OpenProposal>, CommunityError> {
+        self.with(|node, now| {
+            node.handle_timeout(now);
+            OpenProposal::all(node)
         })
         .await
+    }
+
+    /// Votes on an open proposal. Call this only on the owner's command.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`execute`](Self::execute).
+    pub async fn vote(
+        &self,
+        proposal: ProposalId,
+        choice: Choice,
+    ) -> Result<Receipt, CommunityError> {
+        self.execute(OwnerCommand::Vote(proposal, choice)).await
+    }
+
+    /// Proposes a change to the members or the rules, and votes yes on it.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`execute`](Self::execute).
+    pub async fn propose(&self, change: Change, reason: &str) -> Result<Receipt, CommunityError> {
+        self.execute(OwnerCommand::Propose {
+            change,
+            reason: reason.into(),
+        })
+        .await
+    }
+
+    /// Executes an owner's command, and makes it durable.
+    ///
+    /// If the command submits a transaction and a quorum is reachable, the call waits up to ten
+    /// seconds for it to be committed. Otherwise [`Receipt::pending`] is set, the bot keeps trying
+    /// even after a restart, and [`CommunityEvent::Membership`] reports the result.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the command is refused or becomes invalid, or if the bot has stopped.
+    pub async fn execute(&self, command: OwnerCommand) -> Result<Receipt, CommunityError> {
+        let (written, is_written) = oneshot::channel();
+        let executed = self.0.orders.ask(move |node, now, requests, reply| {
+            let result = command.execute(node, now).map(|receipt| {
+                requests.wait_for_disk(written);
+                let can_decide = node.health().is_some_and(|health| health.can_decide());
+                let pending = receipt.pending.filter(|_| can_decide);
+                (receipt, pending.map(|id| requests.watch_submission(id)))
+            });
+            let _ = reply.send(result);
+        });
+        let (mut receipt, commit) = executed.await??;
+        self.0.orders.hear(is_written).await?;
+        if let Some(commit) = commit
+            && let Ok(Ok(result)) = timeout(COMMIT_TIMEOUT, commit).await
+        {
+            let proposal = result.map_err(MembershipError::from)?;
+            if let (None, Some(id)) = (receipt.proposal, proposal) {
+                receipt.text += &format!(" It is proposal {}.", id.number);
+            }
+            (receipt.pending, receipt.proposal) = (None, proposal);
+        }
+        Ok(receipt)
+    }
+
+    /// Returns the closed proposal with this number, or `None` if it is open or does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the bot has stopped.
+    pub async fn decision(&self, number: u64) -> Result<Option<Decision>, CommunityError> {
+        self.with(move |node, _| node.ledger()?.decision(number).cloned())
+            .await
     }
 
     /// All members.

@@ -8,10 +8,9 @@ use tokio::sync::Notify;
 
 use super::bans::HostMask;
 use super::merge::Merge;
-use super::question::PendingQuestion;
+use super::voting::OpenProposal;
 use interbot::BotId;
-use interbot::protocol::join::JoinState;
-use interbot::protocol::ledger::{StatementId, Tally};
+use interbot::membership::{JoinState, MembershipEvent};
 
 /// Events that wait for the program: 4,096. Some [make room](Waiting::make_room), and it is told
 /// how many.
@@ -38,27 +37,14 @@ pub enum CommunityEvent {
         /// Number of posts.
         count: u64,
     },
-    /// Somebody asks all members: show it to the owner, and [vote](PendingQuestion::vote) as the
-    /// owner says.
-    Asked(Box<PendingQuestion>),
-    /// A question is decided within a day, and the owner has not answered it.
-    Reminder(Box<PendingQuestion>),
-    /// The members have decided: [`Community::explain`](super::Community::explain) says why.
-    Decided {
-        /// The question.
-        question: StatementId,
-        /// Whether it came as asked.
-        has_passed: bool,
-    },
-    /// Somebody is a member now, perhaps this bot itself.
+    /// A proposal was opened. Show it to the owner, and [vote](super::Community::vote) only on the
+    /// owner's command.
+    Proposed(Box<OpenProposal>),
+    /// A bot has become a member. It may be this one.
     Admitted(BotId),
-    /// A member is gone, perhaps this bot itself.
-    Removed {
-        /// Who.
-        member: BotId,
-        /// Why the others put it out; nothing where it left by itself, or was silent for too long.
-        why: Option<Box<Removal>>,
-    },
+    /// Any other event of join/leave voting, such as a decision, a removal or the preview of a
+    /// recovery. [`ChatCommands::tell`](super::ChatCommands::tell) describes it for the owner.
+    Membership(Box<MembershipEvent>),
     /// Another member wrote or deleted something under this key.
     Changed {
         /// The namespace.
@@ -88,30 +74,11 @@ pub enum CommunityEvent {
     Merged(Merge),
     /// How far this bot has come on its way into the community.
     Joining(JoinState),
-    /// Somebody without an invitation asks this bot to speak for it.
-    Applied {
-        /// Its key.
-        applicant: BotId,
-        /// Its words.
-        words: String,
-    },
     /// Something that the owner should know, in words.
     Warning(String),
     /// Nobody asked in time, and so many events were dropped: posts and changed keys first. Bans
     /// may have been among them: [`Community::bans`](super::Community::bans) has all.
     Missed(u64),
-}
-
-/// Why a member was put out, as far as this bot knows.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Removal {
-    /// Who asked for it.
-    pub asked_by: BotId,
-    /// What they wrote with it; nothing where this bot was away.
-    pub words: Option<Bytes>,
-    /// The answers, and how many voters there were; nothing where this bot took no part.
-    pub votes: Option<(Tally, u32)>,
 }
 
 #[derive(Default)]

@@ -48,6 +48,26 @@ pub fn format_duration_briefly(duration: Duration) -> String {
     print(seconds, smallest)
 }
 
+/// Parses a whole number of days, hours, minutes or seconds, such as `7d`, `12h`, `10m` or `60s`.
+///
+/// # Errors
+///
+/// Returns a message for the owner if `text` has another form, or exceeds 2^64 seconds.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    [('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)]
+        .into_iter()
+        .find_map(|(symbol, seconds)| {
+            text.strip_suffix(symbol)?
+                .parse::<u64>()
+                .ok()?
+                .checked_mul(seconds)
+        })
+        .map(Duration::from_secs)
+        .ok_or_else(|| {
+            format!("`{text}` is not a duration; type a number and d, h, m or s, such as 7d")
+        })
+}
+
 fn print(seconds: u64, smallest: Unit) -> String {
     let rounding = SpanRound::new()
         .largest(Unit::Day)

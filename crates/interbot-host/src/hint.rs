@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use interbot::IdError;
+use interbot::membership::{InvalidTransaction, InviteError, MembershipError};
 use interbot::protocol::commands::CallError;
 use interbot::protocol::data::store::WriteError;
 
@@ -55,6 +56,46 @@ impl Hint for IdError {
             Self::InvalidChecksum { .. } => "it was probably mistyped, so copy it again",
             Self::NotCanonical | Self::NotOnCurve => "ask the bot's owner for the correct id",
             Self::WeakKey => "no correct bot has such a key, so do not admit it",
+            _ => return None,
+        })
+    }
+}
+
+impl Hint for InvalidTransaction {
+    fn hint(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::NotAMember => "ask a member for an invitation",
+            Self::NotAVoter => "ask a voter to propose this bot's promotion",
+            Self::TooManyProposals => "wait until one of them passes or its voting period ends",
+            Self::ProposalNotOpen(_) => "`proposals` lists the open ones",
+            Self::TooFewValidators => "admit or promote another voter first",
+            _ => return None,
+        })
+    }
+}
+
+impl Hint for MembershipError {
+    fn hint(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::InvalidTransaction(error) => return error.hint(),
+            Self::AmbiguousNumber(_) => {
+                "read it with `proposals`, then use this id in place of the number"
+            }
+            Self::CheckpointNotFetched | Self::PreviewOutdated => {
+                "use `recover` or `follow` to see a current preview"
+            }
+            _ => return None,
+        })
+    }
+}
+
+impl Hint for InviteError {
+    fn hint(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::ClientOnly => "ask another member",
+            Self::NoQuorum { .. } => {
+                "`invite rejoin` still works for a bot that is already a member"
+            }
             _ => return None,
         })
     }

@@ -43,6 +43,7 @@
 //! - [`Host`] is the event loop underneath both. It calls back with direct access to the node.
 //! - [`ChatCommands`] implements the commands that people type in a chat, such as `learn` and
 //!   `vote`, independently of the chat protocol.
+//! - [`voting`] parses owners' commands about membership, and describes its events.
 //! - [`RecordStore`] is the storage interface. [`RecordFile`] implements it as an append-only log,
 //!   and [`MemoryStore`] in memory.
 //!
@@ -68,7 +69,6 @@ mod listener;
 mod merge;
 mod namespaces;
 mod orders;
-mod question;
 mod record_file;
 mod relocation;
 mod requests;
@@ -77,23 +77,23 @@ mod sockets;
 mod store;
 mod task;
 mod tls;
+pub mod voting;
 mod wires;
 mod writer;
 
 pub use address::{AddressError, check_address};
 pub use bans::{BAN_DAYS, BANS, BanError, BanVoice, HostMask, SharedBan};
 pub use builder::{CommunityBuilder, StartError};
-pub use chat::{ChatCommands, ChatLine, ChatReply, question_number};
+pub use chat::{ChatCommands, ChatLine, ChatReply};
 pub use clock::{HostClock, wall_clock};
 pub use community::{Community, CommunityError, HandlerError};
 pub use driver::{Durability, Host, Then};
 pub use duty::{DutyPlace, SpeakingTurn};
-pub use events::{CommunityEvent, Removal};
-pub use format::{format_duration, format_duration_briefly, format_time};
+pub use events::CommunityEvent;
+pub use format::{format_duration, format_duration_briefly, format_time, parse_duration};
 pub use hint::Hint;
 pub use merge::Merge;
 pub use namespaces::{list_values, namespace, read_value};
-pub use question::PendingQuestion;
 pub use record_file::{RecordFile, RecordFileError, create_private};
 pub use relocation::{Relocation, RelocationError};
 pub use signals::termination;
@@ -103,8 +103,8 @@ pub use tls::{ByteStream, Tls};
 pub use writer::ValueWriter;
 
 // What a program says to its community, and shares.
+pub use interbot::membership::{Change, Choice, MemberRole, Rules};
 pub use interbot::protocol::data::Quota;
-pub use interbot::protocol::ledger::{Ask, Preset, Vote};
 
 /// Has the node tell `tracing` all that it does, if anybody has subscribed by now. A [`Community`]
 /// does so by itself.

@@ -13,7 +13,6 @@ use interbot::BotId;
 use interbot::UnixMillis;
 use interbot::node::Node;
 use interbot::protocol::data::store::ValueChange;
-use interbot::protocol::ledger::Presence;
 
 /// Between bots that reach each other nothing takes as long, also on slow machines.
 const LATE: Duration = Duration::from_secs(30);
@@ -59,15 +58,22 @@ impl LateNews {
     /// Looks at what another member wrote, and says whether it comes late.
     pub(super) fn look(&mut self, node: &Node, change: &ValueChange) -> bool {
         let author = change.author;
-        let ahead = if let Presence::There { ahead_secs } = node.presence(&author) {
-            ahead_secs
-        } else {
-            0
-        };
+        // The author's latest HEAD shows how far its clock is ahead of this bot's.
+        let ahead_ms = node.heads().get(&author).map_or(0, |entry| {
+            let sent_at = wall_clock()
+                .0
+                .saturating_sub(entry.age.as_secs().saturating_mul(1_000));
+            entry
+                .head
+                .time()
+                .0
+                .cast_signed()
+                .saturating_sub(sent_at.cast_signed())
+        });
         let written = change
             .written_at
             .0
-            .saturating_add_signed(ahead.saturating_mul(-1_000));
+            .saturating_add_signed(ahead_ms.saturating_neg());
         let (age, is_old) = (
             Duration::from_millis(wall_clock().0.saturating_sub(written)),
             written < self.since.0,

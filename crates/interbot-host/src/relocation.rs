@@ -10,10 +10,10 @@ use tokio::time::sleep;
 use super::clock::wall_clock;
 use super::community::{Community, CommunityError};
 use super::driver::Happened;
+use interbot::membership::Invitation;
 use interbot::node::{Node, StorageItem};
 use interbot::protocol::data::replica::SyncState;
 use interbot::protocol::data::store::ValueSource;
-use interbot::protocol::join::{Invitation, InvitationExpired};
 use interbot::{BotId, CommunityId};
 
 /// The host notes what a newcomer has taken along: behind this stand whether each member has its
@@ -26,9 +26,9 @@ const LOOK: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RelocationError {
-    /// The invitation came too late.
-    #[error(transparent)]
-    Expired(#[from] InvitationExpired),
+    /// The invitation has expired.
+    #[error("the invitation has expired; ask for a new one")]
+    Expired,
     /// It is there already.
     #[error("this bot is a member of that community already")]
     Here,
@@ -114,9 +114,9 @@ impl Community {
         namespaces: &[&str],
     ) -> Result<Relocation, CommunityError> {
         let there = invitation.community();
-        invitation
-            .check_expiry(wall_clock())
-            .map_err(RelocationError::from)?;
+        if invitation.expires_at() <= wall_clock() {
+            return Err(RelocationError::Expired.into());
+        }
         let here = self.community();
         self.with(move |node, _| may_leave(node, here, there))
             .await??;

@@ -1,6 +1,6 @@
 //! The program's open requests: who waits for what, and which commands run here.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,11 +13,14 @@ use super::bans::{BAN_LIST, BanWatch};
 use super::clock::wall_clock;
 use super::community::CommunityError;
 use super::driver::{Durability, Then};
-use super::events::{CommunityEvent, Removal, Subscribers};
+use super::events::{CommunityEvent, Subscribers};
 use super::merge::LateNews;
 use super::orders::{Order, WeakOrders};
-use super::question::PendingQuestion;
+use super::voting::OpenProposal;
 use interbot::BotId;
+use interbot::membership::{
+    InvalidTransaction, JoinState, MembershipEvent, ProposalId, SubmissionId,
+};
 use interbot::node::{Event, Node, PersistId, PublishError};
 use interbot::protocol::broadcast::PostId;
 use interbot::protocol::commands::{
@@ -27,10 +30,6 @@ use interbot::protocol::commands::{
 use interbot::protocol::data::store::{ChangeCause, StoreEvent};
 use interbot::protocol::data::{DataEvent, ValueHash};
 use interbot::protocol::heads::HeadEvent;
-use interbot::protocol::join::JoinState;
-use interbot::protocol::ledger::{
-    Ask, Change, Decision, Header, LedgerEvent, Question, StatementId,
-};
 use interbot::protocol::link::LinkKind;
 use interbot::{Instant, UnixMillis};
 
@@ -43,6 +42,9 @@ pub(super) type Handler =
 
 /// Why a call brought no result.
 pub(super) type CallResult = Result<Bytes, Option<CallStatus>>;
+
+/// The proposal that a committed submission concerns, or the reason why the submission failed.
+pub(super) type SubmissionResult = Result<Option<ProposalId>, InvalidTransaction>;
 
 /// A post that somebody waits to be taken.
 pub(super) struct WaitingPost {
@@ -59,9 +61,10 @@ pub(super) struct OpenRequests {
     handlers: BTreeMap<String, Handler>,
     pub(super) bans: BanWatch,
     late: LateNews,
-    /// Each member's last question whether somebody is to go, with its words: a bot that others
-    /// outrun hears of the outcome alone.
-    charges: BTreeMap<BotId, (StatementId, Bytes)>,
+    /// The members in the ledger, as far as its events have been handled.
+    members: BTreeSet<BotId>,
+    /// The callers that wait for a submission to be committed.
+    submissions: BTreeMap<SubmissionId, oneshot::Sender<SubmissionResult>>,
     calls: BTreeMap<CallId, oneshot::Sender<CallResult>>,
     values: Vec<(ValueHash, oneshot::Sender<Option<Bytes>>)>,
     /// Posts that wait until links and the disk have room.
@@ -91,7 +94,8 @@ impl OpenRequests {
             handlers: BTreeMap::new(),
             bans,
             late: LateNews::new(),
-            charges: BTreeMap::new(),
+            members: ledger_members(node),
+            submissions: BTreeMap::new(),
             calls: BTreeMap::new(),
             values: Vec::new(),
             posts: VecDeque::new(),
@@ -183,6 +187,16 @@ impl OpenRequests {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// Returns a receiver for the result of a submission that the node has just accepted.
+    pub(super) fn watch_submission(
+        &mut self,
+        id: SubmissionId,
+    ) -> oneshot::Receiver<SubmissionResult> {
+        let (sender, receiver) = oneshot::channel();
+        self.submissions.insert(id, sender);
+        receiver
     }
 
     pub(super) fn wait_for_disk(&mut self, reply: oneshot::Sender<()>) {
@@ -289,25 +303,10 @@ impl OpenRequests {
                 kind: LinkKind::Member,
                 ..
             } if self.is_linking => self.publish_waiting(node, now),
-            Event::Ledger(event) => self.on_ledger(node, *event),
+            Event::Membership(event) => self.on_membership(node, event),
             Event::Data(event) => self.on_data(node, *event),
             Event::Command(event) => self.on_command(node, now, *event),
             Event::Head(event) => self.on_head(node, &event),
-            Event::JoinProgress(state) => {
-                self.unreached.take_if(|_| state != JoinState::Dialling);
-                if state == JoinState::Member {
-                    self.late.begin();
-                }
-                self.events.push(CommunityEvent::Joining(state));
-            }
-            Event::JoinRequested {
-                applicant,
-                reason: words,
-            } => {
-                let words = String::from_utf8_lossy(&words).into_owned();
-                self.events
-                    .push(CommunityEvent::Applied { applicant, words });
-            }
             Event::StorageCorrupted { keys: records } => {
                 let damaged = records.len();
                 self.warn(format!(
@@ -322,87 +321,57 @@ impl OpenRequests {
         self.events.push(CommunityEvent::Warning(words));
     }
 
-    fn on_ledger(&mut self, node: &Node, event: LedgerEvent) {
-        let open = |question: Box<Question>| {
-            let ledger = node.ledger()?;
-            // Some may have answered since.
-            let newest = ledger
-                .questions()
-                .into_iter()
-                .find(|open| open.id == question.id);
-            let question = newest.unwrap_or(*question);
-            Some(Box::new(PendingQuestion::new(
-                ledger,
-                node.id(),
-                question,
-                self.orders.clone(),
-            )))
-        };
-        match event {
-            LedgerEvent::Proposed(question) => {
-                if matches!(question.ask, Ask::Remove(_)) {
-                    self.charges.insert(question.author, (question.id, question.text.clone()));
+    fn on_membership(&mut self, node: &Node, event: Box<MembershipEvent>) {
+        match *event {
+            MembershipEvent::Proposed(ref proposal) => {
+                // A bot that catches up also learns of proposals that have been closed since.
+                if let Some(open) = OpenProposal::find(node, proposal.id) {
+                    self.events.push(CommunityEvent::Proposed(Box::new(open)));
                 }
-                if question.author != node.id() {
-                    open(question).into_iter().for_each(|question| self.events.push(CommunityEvent::Asked(question)));
+                return;
+            }
+            MembershipEvent::JoinProgress(state) => {
+                self.unreached.take_if(|_| state != JoinState::Connecting);
+                if state == JoinState::Member {
+                    self.late.begin();
+                }
+                return self.events.push(CommunityEvent::Joining(state));
+            }
+            MembershipEvent::SubmissionCommitted {
+                submission,
+                proposal,
+            } => {
+                if let Some(caller) = self.submissions.remove(&submission) {
+                    let _ = caller.send(Ok(proposal));
                 }
             }
-            LedgerEvent::Reminder(question) => {
-                open(question).into_iter().for_each(|question| self.events.push(CommunityEvent::Reminder(question)));
+            MembershipEvent::SubmissionFailed { submission, error } => {
+                let caller = self.submissions.remove(&submission);
+                if caller.is_some_and(|caller| caller.send(Err(error)).is_ok()) {
+                    return;
+                }
             }
-            // What was before this bot's time is history, which it reads without a word.
-            LedgerEvent::Height(_) if matches!(node.join_state(), Some(JoinState::Reading { .. })) => {}
-            LedgerEvent::Height(header) => {
-                for decision in &header.decisions {
-                    let (question, has_passed) = (decision.question, decision.change.is_some());
-                    self.events.push(CommunityEvent::Decided { question, has_passed });
+            MembershipEvent::MemberChanged {
+                member,
+                status: None,
+                ..
+            } => {
+                self.members.remove(&member);
+            }
+            MembershipEvent::MemberChanged { member, .. } => {
+                if self.members.insert(member) {
+                    self.events.push(CommunityEvent::Admitted(member));
                 }
-                header.admitted().for_each(|key| self.events.push(CommunityEvent::Admitted(*key)));
-                for member in header.removed() {
-                    let why = self.why_removed(node, &header, member).map(Box::new);
-                    self.events.push(CommunityEvent::Removed { member: *member, why });
-                }
-                header.removed().for_each(|member| drop(self.charges.remove(member)));
-                // Other members, other majorities.
+            }
+            // Whether a ban holds depends on the voters.
+            MembershipEvent::Committed(_) => self.look_at_bans(node),
+            MembershipEvent::CheckpointAdopted(_) => {
+                self.members = ledger_members(node);
                 self.look_at_bans(node);
             }
-            LedgerEvent::Contradicted(member) => {
-                self.warn(format!("{member} signed two things that cannot both be honest: ask its owner"));
-            }
-            LedgerEvent::Forked(_) => {
-                self.warn("two histories are signed, and nothing is decided any more: found a new community".into());
-            }
-            LedgerEvent::Lost => self.warn(
-                "this bot's records were lost, or are an older copy: it signs decisions again in a day or two".into(),
-            ),
             _ => {}
         }
-    }
-
-    fn why_removed(&self, node: &Node, header: &Header, member: &BotId) -> Option<Removal> {
-        let is_it = |decision: &&Decision| decision.change == Some(Change::Removed(*member));
-        let decision = header
-            .decisions
-            .iter()
-            .find(is_it)
-            .filter(|decision| decision.author != *member)?;
-        let why = node
-            .ledger()
-            .and_then(|ledger| ledger.explain(&decision.question))
-            .map(|(_, why)| why);
-        let charge = self
-            .charges
-            .get(&decision.author)
-            .filter(|(question, _)| *question == decision.question);
-        Some(Removal {
-            asked_by: decision.author,
-            words: why
-                .as_ref()
-                .map(|why| &why.words)
-                .or(charge.map(|(_, words)| words))
-                .cloned(),
-            votes: why.map(|why| (why.tally, why.before.voters)),
-        })
+        self.events.push(CommunityEvent::Membership(event));
     }
 
     /// Tells which bans began and ended.
@@ -579,10 +548,7 @@ fn finish(node: &mut Node, now: Instant, run: &InvocationId, outcome: HandlerRes
 
 /// Whether there is nobody else, and this bot is on its way to nobody.
 pub(super) fn is_alone(node: &Node) -> bool {
-    let is_joining = node
-        .join_state()
-        .is_some_and(|state| state != JoinState::Member);
-    !is_joining
+    node.join_state().is_none()
         && node
             .heads()
             .members()
@@ -590,10 +556,16 @@ pub(super) fn is_alone(node: &Node) -> bool {
             .all(|member| *member == node.id())
 }
 
-/// Whether this bot is no member, and has not reached its inviter.
+/// Returns `true` if this bot is applying for membership, and has not reached its inviter.
 fn is_dialling(node: &Node) -> bool {
-    let is_member = node
+    let is_member = node.heads().members().contains(&node.id());
+    !is_member && node.join_state() == Some(JoinState::Connecting)
+}
+
+fn ledger_members(node: &Node) -> BTreeSet<BotId> {
+    let members = node
         .ledger()
-        .is_some_and(|ledger| ledger.state().get(&node.id()).is_some());
-    !is_member && matches!(node.join_state(), Some(JoinState::Dialling))
+        .into_iter()
+        .flat_map(|ledger| ledger.state().members());
+    members.map(|(key, _)| key).collect()
 }

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use futures_util::StreamExt;
-use interbot_host::{Community, CommunityEvent, Vote};
+use interbot_host::{Choice, Community, CommunityEvent};
 use irc::client::prelude::*;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -40,7 +40,7 @@ async fn main() -> Outcome<()> {
                 Some(CommunityEvent::Post { from, body }) => {
                     chat.send_privmsg(&channel, format!("{} {}", from.short(), quoted(&String::from_utf8_lossy(&body))))?;
                 }
-                Some(CommunityEvent::Asked(question)) => chat.send_privmsg(&channel, question)?,
+                Some(CommunityEvent::Proposed(proposal)) => chat.send_privmsg(&channel, proposal)?,
                 Some(_) => {}
                 None => return Ok(village.stopped().await?),
             },
@@ -92,16 +92,17 @@ async fn answer(village: &Community, is_owner: bool, text: &str) -> Outcome<Stri
                 .trim()
                 .split_once(' ')
                 .filter(|(_, word)| ["yes", "no"].contains(word));
-            let (name, word) = said.ok_or("write !vote QUESTION yes, or no")?;
-            let open = village.questions().await?;
-            let question = open
-                .iter()
-                .find(|it| it.name() == name)
-                .ok_or("no such question is open")?;
-            question
-                .vote(if word == "yes" { Vote::Yes } else { Vote::No })
-                .await
-                .map(|()| "counted".into())?
+            let (number, word) = said.ok_or("type !vote NUMBER yes, or !vote NUMBER no")?;
+            let number = number.parse()?;
+            let proposal = village
+                .with(move |node, _| node.find_proposal(number))
+                .await??;
+            let choice = if word == "yes" {
+                Choice::Yes
+            } else {
+                Choice::No
+            };
+            village.vote(proposal, choice).await?.text
         }
         _ => String::new(),
     })

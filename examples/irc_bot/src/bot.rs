@@ -55,6 +55,7 @@ struct Bot {
 fn builder(settings: &Settings) -> CommunityBuilder {
     let builder = Community::open(&settings.folder)
         .listen(&settings.listen)
+        .name(&settings.nickname)
         .found()
         .stop_on_signals();
     settings

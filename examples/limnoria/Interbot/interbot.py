@@ -21,7 +21,7 @@ from itertools import count
 from queue import SimpleQueue
 from typing import IO, Any
 
-FORMAT = 1  # The version of the JSON lines that this module speaks.
+FORMAT = 2  # The version of the JSON lines that this module speaks.
 PATIENCE = 120  # Seconds for an answer: a command of another bot may take 30, and others may have their turn first.
 MAX_WAITING = 500  # Requests under way; more are refused.
 

@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use interbot::BotId;
-use interbot::protocol::ledger::Question;
 use interbot_host::{
     ChatCommands, Community, CommunityBuilder, CommunityError, CommunityEvent, Relocation,
     StartError,
@@ -27,7 +26,7 @@ use crate::{CliError, events, network, words};
 use request::{JsonRequest, Problem, bytes};
 
 /// The version of this format. New methods, events and fields may come without a new one.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 /// Bytes of a line, at most: the longest value has 65,024, each of which may be written as six.
 const MAX_LINE: u64 = 512 * 1024;
 /// Requests under way; further ones wait unread.
@@ -412,34 +411,22 @@ impl JsonSession {
                     "gap",
                     [("from", name(from)), ("posts", json!(count))].into(),
                 ),
-                CommunityEvent::Asked(question) => ("question", self.about(&question).await),
-                CommunityEvent::Reminder(question) => ("reminder", self.about(&question).await),
-                CommunityEvent::Decided {
-                    question,
-                    has_passed,
-                } => {
-                    let outcome = if has_passed { "passed" } else { "refused" };
-                    (
-                        "decided",
-                        [
-                            ("question", json!(words::question(&question))),
-                            ("outcome", json!(outcome)),
-                        ]
-                        .into(),
-                    )
+                CommunityEvent::Proposed(open) => {
+                    let fields = self
+                        .village
+                        .with(move |node, _| events::open_proposal(node, &open));
+                    ("proposed", fields.await.unwrap_or_default())
                 }
                 CommunityEvent::Admitted(member) => ("admitted", events::who(&member)),
-                CommunityEvent::Removed { member, why } => {
-                    let mut fields = events::who(&member);
-                    if let Some(why) = why {
-                        fields.push(("asked_by", name(why.asked_by)));
-                        fields.extend(why.words.map(|words| ("words", events::text(&words))));
-                        fields.extend(
-                            why.votes
-                                .map(|(votes, _)| ("votes", json!(events::tally(votes)))),
-                        );
+                CommunityEvent::Membership(event) => {
+                    match self
+                        .village
+                        .with(move |node, _| events::membership(node, &event))
+                        .await
+                    {
+                        Ok(Some(event)) => event,
+                        _ => continue,
                     }
-                    ("removed", fields)
                 }
                 CommunityEvent::Changed { namespace, key } => (
                     "changed",
@@ -474,18 +461,7 @@ impl JsonSession {
                     ];
                     ("merged", fields.into_iter().chain(counts).collect())
                 }
-                CommunityEvent::Joining(state) => {
-                    let fields = self
-                        .village
-                        .with(move |node, _| events::joining(node, &state))
-                        .await;
-                    ("joining", fields.unwrap_or_default())
-                }
-                CommunityEvent::Applied { applicant, words } => {
-                    let mut fields = events::who(&applicant);
-                    fields.push(("words", events::text(words.as_bytes())));
-                    ("applied", fields)
-                }
+                CommunityEvent::Joining(state) => ("joining", events::joining(state)),
                 CommunityEvent::Warning(says) => ("warning", [("says", json!(says))].into()),
                 CommunityEvent::Missed(count) => ("missed", [("events", json!(count))].into()),
                 // Nothing that this version knows.
@@ -496,14 +472,6 @@ impl JsonSession {
             }
             self.tell(event, fields).await;
         }
-    }
-
-    async fn about(&self, question: &Question) -> Fields {
-        let question = question.clone();
-        self.village
-            .with(move |node, _| request::about(node, &question))
-            .await
-            .unwrap_or_default()
     }
 
     fn calls(&self) -> MutexGuard<'_, PendingCalls> {

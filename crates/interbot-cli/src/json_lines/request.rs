@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use interbot::membership::{Change, Checkpoint, Choice, MemberRole, MemberStatus, ProposalId};
 use interbot::protocol::data::Value as Said;
-use interbot::protocol::ledger::{Ask, Question, Standing, Vote};
 use interbot::{BotId, Instant, Node};
+use interbot_host::voting::{self, OwnerCommand, find_bot};
 use interbot_host::{
     BAN_DAYS, ChatLine, CommunityError, HandlerError, HostMask, Relocation, SharedBan, wall_clock,
 };
@@ -16,7 +17,7 @@ use tokio::sync::oneshot;
 
 use super::JsonSession;
 use crate::run::{Fields, name, post_name};
-use crate::{data, events, network, owner, rules, words};
+use crate::{PeerAddress, data, events, network, owner, words};
 
 /// Entries in one answer to `list`, about: those of one key stay together.
 const PAGE: usize = 1_000;
@@ -28,31 +29,36 @@ pub(super) enum JsonRequest {
     Status {},
     Members {},
     Health {},
-    Invite {},
-    Applicants {},
-    Sponsor {
-        bot: String,
+    Rules {},
+    Invite {
         #[serde(default)]
-        words: String,
+        role: InvitedRole,
     },
-    Dismiss {
-        bot: String,
-    },
-    Questions {},
+    Requests {},
+    Proposals {},
     Vote {
-        question: String,
-        answer: OwnersVote,
+        proposal: ProposalRef,
+        choice: JsonChoice,
     },
-    Propose {
-        remove: Option<String>,
-        amend: Option<BTreeMap<String, String>>,
-        #[serde(default)]
-        words: String,
+    Propose(ProposeRequest),
+    Withdraw {
+        proposal: ProposalRef,
     },
-    Withdraw {},
+    Resign {},
     Leave {},
     Explain {
-        question: Option<String>,
+        proposal: Option<u64>,
+    },
+    Recover {
+        voters: Vec<String>,
+        height: Option<u64>,
+    },
+    Follow {
+        checkpoint: String,
+        source: Option<String>,
+    },
+    Confirm {
+        checkpoint: String,
     },
     Post {
         text: Option<String>,
@@ -143,10 +149,112 @@ const fn ban_days() -> u32 {
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum OwnersVote {
+pub(super) enum JsonChoice {
     Yes,
     No,
-    Abstain,
+}
+
+/// What an invitation is for.
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum InvitedRole {
+    #[default]
+    Voter,
+    Learner,
+    Rejoin,
+}
+
+/// A proposal's number, or its full id.
+#[derive(Deserialize)]
+#[serde(untagged)]
+pub(super) enum ProposalRef {
+    Number(u64),
+    Id(String),
+}
+
+impl ProposalRef {
+    fn resolve(&self, node: &Node) -> Result<ProposalId, String> {
+        match self {
+            Self::Number(number) => voting::find_proposal(node, &number.to_string()),
+            Self::Id(id) => voting::find_proposal(node, id),
+        }
+    }
+}
+
+/// The fields of the method `propose`. Exactly one of the first five must be given.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ProposeRequest {
+    admit: Option<String>,
+    promote: Option<String>,
+    demote: Option<String>,
+    remove: Option<String>,
+    amend: Option<BTreeMap<String, String>>,
+    role: Option<String>,
+    name: Option<String>,
+    cutoff: Option<String>,
+    reason: Option<String>,
+}
+
+impl ProposeRequest {
+    fn resolve(self, node: &Node) -> Result<OwnerCommand, String> {
+        let (verb, bot) = match (
+            self.admit,
+            self.promote,
+            self.demote,
+            self.remove,
+            &self.amend,
+        ) {
+            (Some(bot), None, None, None, None) => ("admit", bot),
+            (None, Some(bot), None, None, None) => ("promote", bot),
+            (None, None, Some(bot), None, None) => ("demote", bot),
+            (None, None, None, Some(bot), None) => ("remove", bot),
+            (None, None, None, None, Some(changes)) => {
+                let mut rules = *owner::ledger(node)?.state().rules();
+                let (preset, others): (Vec<_>, Vec<_>) =
+                    changes.iter().partition(|(name, _)| *name == "preset");
+                for (name, value) in preset.into_iter().chain(others) {
+                    voting::set_rule(&mut rules, name, value)?;
+                }
+                let reason = self.reason.unwrap_or_default();
+                return Ok(OwnerCommand::Propose {
+                    change: Change::Amend(rules),
+                    reason,
+                });
+            }
+            _ => {
+                return Err(
+                    "give exactly one of `admit`, `promote`, `demote`, `remove` and `amend`".into(),
+                );
+            }
+        };
+        let key = if bot.starts_with("-----BEGIN") {
+            BotId::from_pem(&bot).map_err(|error| error.to_string())?
+        } else {
+            find_bot(node, &bot)?
+        };
+        let mut line = format!("propose {verb} {key}");
+        for (option, value) in [("role", self.role), ("cutoff", self.cutoff)] {
+            match value {
+                Some(value) if value.contains(char::is_whitespace) => {
+                    return Err(format!("`{option}` must be one word"));
+                }
+                Some(value) => line += &format!(" {option}={value}"),
+                None => {}
+            }
+        }
+        let mut command = OwnerCommand::parse(node, &line)?;
+        // A name and a reason are free text, so they do not go through the parser.
+        if let OwnerCommand::Propose { change, reason } = &mut command {
+            if let (Change::SetRole { name, .. }, Some(given)) = (change, self.name) {
+                *name = given;
+            }
+            if let Some(given) = self.reason {
+                *reason = given;
+            }
+        }
+        Ok(command)
+    }
 }
 
 /// Why a request is not carried out: a word for programs, and what to do for people.
@@ -223,19 +331,13 @@ fn object(fields: Fields) -> Value {
         .collect()
 }
 
-/// A question as its owner answers it.
-pub(super) fn about(node: &Node, question: &Question) -> Fields {
-    let Ok(ledger) = owner::ledger(node) else {
-        return Fields::new();
-    };
-    let newest = ledger
-        .questions()
-        .into_iter()
-        .find(|open| open.id == question.id);
-    let mut fields = events::about(node, ledger, newest.as_ref().unwrap_or(question));
-    // This is how people type it.
-    fields.retain(|(name, _)| *name != "answer_with");
-    fields
+fn array(items: Vec<Fields>) -> Value {
+    items.into_iter().map(object).collect()
+}
+
+fn read_checkpoint(text: &str) -> Result<Checkpoint, String> {
+    text.parse::<Checkpoint>()
+        .map_err(|error| error.to_string())
 }
 
 impl JsonSession {
@@ -251,100 +353,70 @@ impl JsonSession {
             JsonRequest::Status {} => self.ask(|node, _| Ok(status(node))).await?,
             JsonRequest::Members {} => self.ask(|node, _| Ok(members(node))).await?,
             JsonRequest::Health {} => self.ask(|node, _| owner::health(node).map(object)).await?,
-            JsonRequest::Invite {} => {
-                let invitation = village.invite().await?;
-                json!({ "line": invitation.to_string(), "expires": words::utc(invitation.expires_at()) })
-            }
-            JsonRequest::Applicants {} => {
-                let all = |node: &mut Node, _| {
-                    let about = |key: &BotId, text: &[u8]| {
-                        let mut fields = events::who(key);
-                        fields.push(("words", events::text(text)));
-                        object(fields)
-                    };
-                    Ok(node
-                        .applicants()
-                        .map(|it| about(&it.key, &it.text))
-                        .collect())
-                };
-                self.ask(all).await?
-            }
-            JsonRequest::Sponsor { bot, words } => {
-                let ask = move |node: &mut Node, now| {
-                    let applicant = owner::find_bot(node, &bot)?;
-                    let asked = node.sponsor(now, applicant, words).map_err(owner::told)?;
-                    Ok(json!({ "question": words::question(&asked) }))
-                };
-                self.ask(ask).await?
-            }
-            JsonRequest::Dismiss { bot } => {
-                let dismiss = move |node: &mut Node, now| {
-                    let applicant = owner::find_bot(node, &bot)?;
-                    node.decline_applicant(now, applicant);
-                    Ok(done)
-                };
-                self.ask(dismiss).await?
-            }
-            JsonRequest::Questions {} => {
-                let all = |node: &mut Node, _| {
-                    let open = owner::ledger(node)?.questions();
-                    Ok(open
-                        .iter()
-                        .map(|question| object(about(node, question)))
-                        .collect())
-                };
-                self.ask(all).await?
-            }
-            JsonRequest::Vote { question, answer } => {
-                let answer = match answer {
-                    OwnersVote::Yes => Vote::Yes,
-                    OwnersVote::No => Vote::No,
-                    OwnersVote::Abstain => Vote::Abstain,
-                };
-                let question = self
-                    .ask(move |node, _| owner::find_open(node, &question))
-                    .await?;
-                village.vote(question, answer).await?;
-                done
-            }
-            JsonRequest::Propose {
-                remove,
-                amend,
-                words,
-            } => {
-                self.ask(|node, now| propose(node, now, remove, amend, words))
+            JsonRequest::Rules {} => {
+                self.ask(|node, _| Ok(object(owner::rules(owner::ledger(node)?))))
                     .await?
             }
-            JsonRequest::Withdraw {} => {
-                self.ask(|node, now| node.withdraw_proposal(now).map_err(owner::told))
-                    .await?;
-                done
-            }
-            JsonRequest::Leave {} => {
-                let leave = |node: &mut Node, now| {
-                    node.propose(now, Ask::Remove(node.id()), "")
-                        .map_err(owner::told)
+            JsonRequest::Invite { role } => {
+                let role = match role {
+                    InvitedRole::Voter => Some(MemberRole::Voter),
+                    InvitedRole::Learner => Some(MemberRole::Learner),
+                    InvitedRole::Rejoin => None,
                 };
-                self.ask(leave).await?;
-                done
+                let invitation = village.invite_as(role).await?;
+                json!({ "line": invitation.to_string(), "expires": words::utc(invitation.expires_at()) })
             }
-            JsonRequest::Explain {
-                question: Some(question),
-            } => {
-                self.ask(move |node, _| {
-                    owner::explain(owner::ledger(node)?, &question, None).map(object)
+            JsonRequest::Requests {} => {
+                self.ask(|node, _| owner::join_requests(node).map(array))
+                    .await?
+            }
+            JsonRequest::Proposals {} => {
+                self.ask(|node, _| Ok(array(owner::proposals(node))))
+                    .await?
+            }
+            JsonRequest::Vote { proposal, choice } => {
+                let choice = match choice {
+                    JsonChoice::Yes => Choice::Yes,
+                    JsonChoice::No => Choice::No,
+                };
+                self.execute(move |node| Ok(OwnerCommand::Vote(proposal.resolve(node)?, choice)))
+                    .await?
+            }
+            JsonRequest::Propose(request) => self.execute(|node| request.resolve(node)).await?,
+            JsonRequest::Withdraw { proposal } => {
+                self.execute(move |node| proposal.resolve(node).map(OwnerCommand::Withdraw))
+                    .await?
+            }
+            JsonRequest::Resign {} => self.execute(|_| Ok(OwnerCommand::Resign)).await?,
+            JsonRequest::Leave {} => self.execute(|_| Ok(OwnerCommand::Leave)).await?,
+            JsonRequest::Explain { proposal } => {
+                self.ask(move |node, _| match proposal {
+                    Some(number) => owner::explain(owner::ledger(node)?, number).map(object),
+                    None => Ok(array(owner::decisions(owner::ledger(node)?))),
                 })
                 .await?
             }
-            JsonRequest::Explain { question: None } => {
-                let last = |node: &mut Node, _| {
-                    Ok(owner::decisions(owner::ledger(node)?)
-                        .1
-                        .into_iter()
-                        .map(object)
-                        .collect())
+            JsonRequest::Recover { voters, height } => {
+                self.execute(move |node| {
+                    let voters = voters
+                        .iter()
+                        .map(|bot| find_bot(node, bot))
+                        .collect::<Result<_, _>>()?;
+                    Ok(OwnerCommand::Recover { voters, height })
+                })
+                .await?
+            }
+            JsonRequest::Follow { checkpoint, source } => {
+                let source = source.map(|text| text.parse::<PeerAddress>()).transpose()?;
+                let command = OwnerCommand::Follow {
+                    checkpoint: read_checkpoint(&checkpoint)?,
+                    source: source.map(|peer| (peer.id, peer.address)),
                 };
-                self.ask(last).await?
+                self.execute(|_| Ok(command)).await?
+            }
+            JsonRequest::Confirm { checkpoint } => {
+                self.execute(move |_| read_checkpoint(&checkpoint).map(OwnerCommand::Confirm))
+                    .await?
             }
             JsonRequest::Post { text, base64 } => {
                 let id = village.post(value(text, base64)?).await?;
@@ -367,7 +439,7 @@ impl JsonSession {
                 let is_own = namespace == data::OWN;
                 let found = match bot {
                     Some(bot) => {
-                        let member = self.ask(move |node, _| owner::find_bot(node, &bot)).await?;
+                        let member = self.ask(move |node, _| find_bot(node, &bot)).await?;
                         village.get_of(member, &namespace, &key).await?
                     }
                     None if is_own => village.get_of(village.id(), &namespace, &key).await?,
@@ -419,7 +491,7 @@ impl JsonSession {
                 arguments,
                 bot: Some(bot),
             } => {
-                let member = self.ask(move |node, _| owner::find_bot(node, &bot)).await?;
+                let member = self.ask(move |node, _| find_bot(node, &bot)).await?;
                 village.call_one(member, &command, &arguments).await?
             }
             JsonRequest::Chat {
@@ -494,6 +566,17 @@ impl JsonSession {
         Ok(done.await??)
     }
 
+    /// Executes the owner's command that `resolve` builds from the node's state.
+    async fn execute(
+        &self,
+        resolve: impl FnOnce(&Node) -> Result<OwnerCommand, String> + Send + 'static,
+    ) -> Result<Value, Problem> {
+        let command = self.ask(|node, _| resolve(node)).await?;
+        Ok(object(events::receipt(
+            &self.village.execute(command).await?,
+        )))
+    }
+
     /// Lets members run a command that the program answers.
     async fn offer(&self, command: String) -> Result<(), CommunityError> {
         // A handler that kept the bot itself would keep it running.
@@ -553,21 +636,24 @@ fn ban(ban: &SharedBan) -> Value {
 }
 
 fn status(node: &mut Node) -> Value {
-    let joining = node.join_state().map(|state| events::joining(node, &state));
+    let joining = node.join_state().map(events::joining);
     let own = node.id();
     let state = node.ledger().map(|ledger| ledger.state());
     let mut fields: Fields = [
         (
             "member",
-            json!(state.is_some_and(|state| state.get(&own).is_some())),
+            json!(state.is_some_and(|state| state.member(&own).is_some())),
         ),
         (
             "votes",
             json!(state.is_some_and(|state| state.is_voter(&own))),
         ),
-        ("members", json!(state.map(|state| state.members().count()))),
-        ("voters", json!(state.map(|state| state.voters().len()))),
-        ("height", json!(state.map(|state| state.place().height.0))),
+        ("members", json!(state.map(|state| state.members().len()))),
+        (
+            "voters",
+            json!(state.map(|state| state.thresholds().voters)),
+        ),
+        ("height", json!(state.map(|state| state.tip().height))),
         (
             "links",
             json!(
@@ -585,17 +671,9 @@ fn status(node: &mut Node) -> Value {
 
 /// Every member, with the age of what it said last.
 fn members(node: &Node) -> Value {
-    let state = node.ledger().map(|ledger| ledger.state());
     let about = |(member, mut fields): (BotId, Fields)| {
-        let standing =
-            state
-                .and_then(|state| state.get(&member))
-                .map(|known| match known.standing {
-                    Standing::New => "new",
-                    Standing::Asleep => "asleep",
-                    _ => "voter",
-                });
-        fields.extend(standing.map(|standing| ("standing", json!(standing))));
+        let status = events::member_status(node, &member).map(MemberStatus::name);
+        fields.extend(status.map(|status| ("status", json!(status))));
         let card = node.heads().info(&member).unwrap_or_default();
         let offers: Vec<&str> = card
             .commands
@@ -606,36 +684,6 @@ fn members(node: &Node) -> Value {
         object(fields)
     };
     network::members(node).0.into_iter().map(about).collect()
-}
-
-fn propose(
-    node: &mut Node,
-    now: Instant,
-    remove: Option<String>,
-    amend: Option<BTreeMap<String, String>>,
-    words: String,
-) -> Result<Value, String> {
-    let ask = match (remove, amend) {
-        (Some(bot), None) => Ask::Remove(owner::find_bot(node, &bot)?),
-        (None, Some(changes)) => {
-            let mut changed = owner::ledger(node)?.state().rules().clone();
-            changes.iter().try_for_each(|(rule, value)| {
-                rules::set(&mut changed, &format!("{rule}={value}"))
-            })?;
-            Ask::Amend(changed)
-        }
-        _ => {
-            return Err(
-                "write whom to `remove`, or the rules to `amend`, such as {\"window\": \"3d\"}"
-                    .to_string(),
-            );
-        }
-    };
-    if ask == Ask::Remove(node.id()) {
-        return Err("that is this bot: `leave` takes it out of the community".to_string());
-    }
-    let asked = node.propose(now, ask, words).map_err(owner::told)?;
-    Ok(json!({ "question": words::question(&asked) }))
 }
 
 /// A page of a namespace, by key.

@@ -67,13 +67,13 @@ fn refresh(newest: &mut Snapshot, bot: &mut Connection) -> Result<(), CliError> 
         newest.decisions.reverse();
         for decision in &mut newest.decisions {
             decision["says"] =
-                ask(json!({ "method": "explain", "question": decision["question"] }))?["says"]
+                ask(json!({ "method": "explain", "proposal": decision["proposal"] }))?["says"]
                     .take();
         }
     }
     newest.status = status;
     newest.health = ask(json!({ "method": "health" }))?;
-    newest.questions = list(ask(json!({ "method": "questions" }))?);
+    newest.proposals = list(ask(json!({ "method": "proposals" }))?);
     let members = ask(json!({ "method": "members" }))?;
     newest.at = wall_clock().0 / 1_000;
     // First of all who this bot is.
@@ -85,14 +85,11 @@ fn refresh(newest: &mut Snapshot, bot: &mut Connection) -> Result<(), CliError> 
     Ok(())
 }
 
-/// Votes for the owner, and says what came of it.
-fn vote(folder: &Path, question: &Value, answer: &Value) -> Result<String, CliError> {
-    let request = json!({ "method": "vote", "question": question, "answer": answer });
-    Connection::open(folder)?.ask(&request)?;
-    let said = answer.as_str().unwrap_or_default();
-    Ok(format!(
-        "your answer is {said}; the last one before the decision counts"
-    ))
+/// Votes on the proposal with this full id, and returns the bot's confirmation.
+fn vote(folder: &Path, proposal: &Value, choice: &Value) -> Result<String, CliError> {
+    let request = json!({ "method": "vote", "proposal": proposal, "choice": choice });
+    let receipt = Connection::open(folder)?.ask(&request)?;
+    Ok(receipt["says"].as_str().unwrap_or_default().to_string())
 }
 
 /// What may happen in the terminal.
@@ -156,10 +153,10 @@ pub(crate) async fn watch(folder: PathBuf) -> Result<(), CliError> {
         };
         match wish {
             Some(ScreenCommand::Quit) => break Ok(()),
-            Some(ScreenCommand::Vote { question, answer }) => {
+            Some(ScreenCommand::Vote { proposal, choice }) => {
                 let (folder, typed) = (folder.clone(), typed.clone());
                 spawn(move || {
-                    let voted = vote(&folder, &json!(question), &json!(answer))
+                    let voted = vote(&folder, &json!(proposal), &json!(choice))
                         .unwrap_or_else(|refusal| refusal.to_string());
                     typed.blocking_send(TerminalInput::Voted(voted))
                 });

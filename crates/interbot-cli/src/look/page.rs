@@ -30,7 +30,7 @@ use crate::{CliError, PageArgs, words};
 
 /// Browsers at a time; others wait.
 const MAX_BROWSERS: usize = 64;
-/// Bytes of a vote, which has a question's name and a word.
+/// Bytes of a vote, which has a proposal's id and a word.
 const MAX_VOTE: usize = 1_024;
 /// How long a browser may take to read or to write.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -158,7 +158,7 @@ impl Site {
             serde_json::from_slice(&body.to_bytes()).map_err(|error| wrong(error.to_string()))?;
         let folder = self.folder.clone();
         let voted =
-            spawn_blocking(move || vote(&folder, &ballot["question"], &ballot["answer"])).await;
+            spawn_blocking(move || vote(&folder, &ballot["proposal"], &ballot["choice"])).await;
         voted
             .map_err(|error| wrong(error.to_string()))?
             .map_err(|refusal| wrong(refusal.to_string()))

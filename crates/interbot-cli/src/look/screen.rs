@@ -12,21 +12,21 @@ use super::snapshot::{Snapshot, brief};
 
 /// The lists from above.
 const MEMBERS: usize = 0;
-const QUESTIONS: usize = 1;
+const PROPOSALS: usize = 1;
 
-/// What a question says, in the order in which its owner reads it, and how it is called here.
-const OF_QUESTION: [(&str, &str); 13] = [
-    ("asks", "asks to"),
+/// What a proposal says, in the order in which its owner reads it, and how it is called here.
+const OF_PROPOSAL: [(&str, &str); 13] = [
+    ("proposal", "number"),
+    ("action", "action"),
     ("who", "who"),
-    ("fingerprint", "fingerprint"),
+    ("name", "name"),
+    ("cutoff", "cutoff"),
     ("changes", "changes"),
-    ("vouched_by", "asked by"),
-    ("words", "its words"),
-    ("sponsors_words", "sponsor's words"),
-    ("votes", "answers"),
-    ("your_answer", "your answer"),
-    ("deadline_is", "decided"),
-    ("if_passed", "if it passes"),
+    ("author", "proposed by"),
+    ("reason", "reason"),
+    ("votes", "votes"),
+    ("your_vote", "your vote"),
+    ("ends", "ends"),
     ("outcome", "outcome"),
     ("says", ""),
 ];
@@ -34,7 +34,7 @@ const OF_MEMBER: [(&str, &str); 9] = [
     ("name", "name"),
     ("member", "id"),
     ("is", "is"),
-    ("standing", "standing"),
+    ("status", "status"),
     ("via", "behind"),
     ("runs", "program"),
     ("at", "address"),
@@ -47,8 +47,8 @@ const OF_MEMBER: [(&str, &str); 9] = [
 pub(crate) enum ScreenCommand {
     Quit,
     Vote {
-        question: String,
-        answer: &'static str,
+        proposal: String,
+        choice: &'static str,
     },
 }
 
@@ -79,7 +79,7 @@ impl Screen {
                 KeyCode::Down | KeyCode::Char('j') => popup.scroll = popup.scroll.saturating_add(1),
                 KeyCode::Enter => {
                     let vote = self.popup.take()?.vote;
-                    return vote.map(|(question, answer)| ScreenCommand::Vote { question, answer });
+                    return vote.map(|(proposal, choice)| ScreenCommand::Vote { proposal, choice });
                 }
                 KeyCode::Esc | KeyCode::Char('q') => self.popup = None,
                 _ => {}
@@ -97,38 +97,33 @@ impl Screen {
             KeyCode::Enter => self.popup = self.details(now),
             KeyCode::Char('y') => self.ask_to_confirm(now, "yes"),
             KeyCode::Char('n') => self.ask_to_confirm(now, "no"),
-            KeyCode::Char('a') => self.ask_to_confirm(now, "abstain"),
             _ => {}
         }
         None
     }
 
-    /// A vote is on the question that is shown, whatever moves in the list meanwhile.
-    fn ask_to_confirm(&mut self, now: &Snapshot, answer: &'static str) {
-        let chosen = match (self.focus, &now.questions[..]) {
-            (QUESTIONS, all) => self.lists[QUESTIONS].selected().and_then(|at| all.get(at)),
+    /// A vote is on the proposal that is shown, whatever moves in the list meanwhile.
+    fn ask_to_confirm(&mut self, now: &Snapshot, choice: &'static str) {
+        let chosen = match (self.focus, &now.proposals[..]) {
+            (PROPOSALS, all) => self.lists[PROPOSALS].selected().and_then(|at| all.get(at)),
             // There is no doubt which.
             (_, [only]) => Some(only),
             _ => None,
         };
-        let Some(question) = chosen else {
-            self.notice = "choose an open question first, with Tab and the arrows".to_string();
+        let Some(proposal) = chosen else {
+            self.notice = "choose an open proposal first, with Tab and the arrows".to_string();
             return;
         };
-        let id = question["question"]
+        let id = proposal["proposal_id"]
             .as_str()
             .unwrap_or_default()
             .to_string();
-        let title = if answer == "abstain" {
-            "Abstain?".to_string()
-        } else {
-            format!("Vote {answer}?")
-        };
+        let title = format!("Vote {choice}?");
         self.popup = Some(Popup {
             title,
-            lines: lines(question, &OF_QUESTION),
+            lines: lines(proposal, &OF_PROPOSAL),
             scroll: 0,
-            vote: Some((id, answer)),
+            vote: Some((id, choice)),
         });
     }
 
@@ -136,9 +131,9 @@ impl Screen {
         let at = self.lists[self.focus].selected()?;
         let (title, lines) = match self.focus {
             MEMBERS => ("Member", lines(now.members.get(at)?, &OF_MEMBER)),
-            QUESTIONS => {
-                let question = now.questions.iter().chain(&now.decisions).nth(at)?;
-                ("Question", lines(question, &OF_QUESTION))
+            PROPOSALS => {
+                let proposal = now.proposals.iter().chain(&now.decisions).nth(at)?;
+                ("Proposal", lines(proposal, &OF_PROPOSAL))
             }
             _ => ("Event", vec![now.events.get(at)?.says.clone()]),
         };
@@ -154,7 +149,7 @@ impl Screen {
         let area = frame.area();
         let head = Self::head(now);
         let needed = rows(&head, area.width);
-        let (members, questions) = (now.members.len(), now.questions.len() + now.decisions.len());
+        let (members, proposals) = (now.members.len(), now.proposals.len() + now.decisions.len());
         let share = |count: usize, of: u16| {
             (u16::try_from(count).unwrap_or(u16::MAX).max(1))
                 .saturating_add(1)
@@ -162,11 +157,11 @@ impl Screen {
         };
         let room = area.height.saturating_sub(needed + 1);
         let members = share(members, room * 2 / 5);
-        let questions = share(questions, (room - members) / 2);
-        let parts = [needed, members, questions]
+        let proposals = share(proposals, (room - members) / 2);
+        let parts = [needed, members, proposals]
             .map(Constraint::Length)
             .into_iter();
-        let [top, members, questions, events, help] =
+        let [top, members, proposals, events, help] =
             Layout::vertical(parts.chain([Constraint::Min(0), Constraint::Length(1)])).areas(area);
         frame.render_widget(Paragraph::new(head).wrap(Wrap { trim: true }), top);
         let width = usize::from(area.width);
@@ -184,19 +179,19 @@ impl Screen {
             rows,
         );
         let open = now
-            .questions
+            .proposals
             .iter()
-            .map(|question| question_row(now, question, width));
+            .map(|proposal| proposal_row(now, proposal, width));
         let decided = now
             .decisions
             .iter()
             .map(|decision| decision_row(now, decision, width));
         self.list(
             frame,
-            questions,
-            QUESTIONS,
-            "Questions",
-            "nobody asks anything",
+            proposals,
+            PROPOSALS,
+            "Proposals",
+            "no proposals",
             open.chain(decided).collect(),
         );
         let rows = now.events.iter().map(|event| {
@@ -239,10 +234,10 @@ impl Screen {
                 Line::from("Enter votes   Esc goes back").reversed()
             }
             Some(_) => Line::from("Esc goes back   ↑↓ move the text").dim(),
-            None => Line::from(
-                "↑↓ choose   Tab next list   Enter more   y n a vote yes, no, abstain   q quit",
-            )
-            .dim(),
+            None => {
+                Line::from("↑↓ choose   Tab next list   Enter more   y n vote yes, no   q quit")
+                    .dim()
+            }
         }
     }
 
@@ -320,10 +315,10 @@ fn member_row(now: &Snapshot, member: &Value, width: usize) -> Line<'static> {
         Some(age) => format!("heard {} ago", brief(age)),
         None => "not heard yet".to_string(),
     };
-    let (color, note) = match text("standing") {
+    let (color, note) = match text("status") {
         _ if member["away"] == true => (Color::Red, "away"),
-        "new" => (Color::Green, "votes later"),
-        "asleep" => (Color::Yellow, "asleep"),
+        "learner" | "candidate" => (Color::Green, "no vote"),
+        "suspended" => (Color::Yellow, "suspended"),
         _ if member["has_all_data"] == false => (Color::Yellow, "lacks data"),
         _ => (Color::Green, ""),
     };
@@ -345,29 +340,24 @@ fn member_row(now: &Snapshot, member: &Value, width: usize) -> Line<'static> {
     ])
 }
 
-fn question_row(now: &Snapshot, question: &Value, width: usize) -> Line<'static> {
-    let text = |field: &str| question[field].as_str().unwrap_or_default();
-    let answer = match question.get("your_answer") {
-        Some(Value::String(answer)) => format!("you: {answer}"),
+fn proposal_row(now: &Snapshot, proposal: &Value, width: usize) -> Line<'static> {
+    let text = |field: &str| proposal[field].as_str().unwrap_or_default();
+    let choice = match proposal.get("your_vote") {
+        Some(Value::String(choice)) => format!("you: {choice}"),
         Some(_) => "you: not yet".to_string(),
         None => String::new(),
     };
-    // Who abstained stands behind Enter.
-    let tally = text("votes")
-        .split(", ")
-        .take(2)
-        .collect::<Vec<_>>()
-        .join(", ");
+    let tally = text("votes");
     Line::from(vec![
         " ? ".yellow().bold(),
         fit(
-            &now.subject(question),
+            &now.subject(proposal),
             width.saturating_sub(3 + 14 + 15 + 12),
         )
         .bold(),
         fit(&format!(" {tally}"), 14).into(),
-        fit(text("deadline_is"), 15).into(),
-        fit(&answer, 12).into(),
+        fit(text("ends"), 15).into(),
+        fit(&choice, 12).into(),
     ])
 }
 
@@ -375,8 +365,8 @@ fn decision_row(now: &Snapshot, decision: &Value, width: usize) -> Line<'static>
     let outcome = decision["outcome"].as_str().unwrap_or_default();
     Line::from(vec![
         "   ".into(),
-        fit(outcome, 8).into(),
-        fit(&now.subject(decision), width.saturating_sub(11)).into(),
+        fit(outcome, 13).into(),
+        fit(&now.subject(decision), width.saturating_sub(16)).into(),
     ])
     .dim()
 }
@@ -391,7 +381,7 @@ fn lines(of: &Value, fields: &[(&str, &str)]) -> Vec<String> {
     let mut lines = Vec::new();
     for (field, called) in fields {
         let values: Vec<String> = match &of[field] {
-            Value::Null if *field == "your_answer" && of.get(field).is_some() => {
+            Value::Null if *field == "your_vote" && of.get(field).is_some() => {
                 vec!["none yet".to_string()]
             }
             Value::Null => continue,

@@ -24,7 +24,7 @@ pub(crate) struct Snapshot {
     /// This bot, its neighbours, and behind each of them whom it hears through it: `depth` says so,
     /// and `away` who is.
     pub(crate) members: Vec<Value>,
-    pub(crate) questions: Vec<Value>,
+    pub(crate) proposals: Vec<Value>,
     /// The newest first, with the explanation of each.
     pub(crate) decisions: Vec<Value>,
     pub(crate) events: VecDeque<EventLine>,
@@ -58,7 +58,7 @@ impl Snapshot {
                 () if !is_linked(member) && neighbours.contains(&member["via"]) => 2,
                 () => 1,
             });
-            let is_missed = self.health["away"]
+            let is_missed = self.health["unreachable"]
                 .as_array()
                 .is_some_and(|away| away.contains(&member["member"]));
             member["away"] = json!(is_missed || member["is"] != "there");
@@ -99,7 +99,7 @@ impl Snapshot {
         };
         // People know names.
         let named = |word: &str| {
-            let short = word.trim_end_matches([',', ';']);
+            let short = word.trim_end_matches([',', '.']);
             let ids = self
                 .members
                 .iter()
@@ -141,24 +141,24 @@ impl Snapshot {
         }
     }
 
-    /// What a question or a decision is about.
-    pub(crate) fn subject(&self, question: &Value) -> String {
-        let asks = question["asks"]
+    /// What a proposal or a decision is about.
+    pub(crate) fn subject(&self, proposal: &Value) -> String {
+        let action = proposal["action"]
             .as_str()
             .unwrap_or("something that is not known any more");
-        if let Some(who) = question["who"].as_str() {
-            return format!("{asks}: {}", self.name(who));
+        if let Some(who) = proposal["who"].as_str() {
+            return format!("{action}: {}", self.name(who));
         }
-        let changes: Vec<&str> = question["changes"]
+        let changes: Vec<&str> = proposal["changes"]
             .as_array()
             .into_iter()
             .flatten()
             .filter_map(Value::as_str)
             .collect();
         if changes.is_empty() {
-            asks.to_string()
+            action.to_string()
         } else {
-            format!("{asks}: {}", changes.join(", "))
+            format!("{action}: {}", changes.join(", "))
         }
     }
 
@@ -180,21 +180,11 @@ impl Snapshot {
         Some(match text("event") {
             "post" if event["text"].is_string() => format!("{}: {}", who("from"), text("text")),
             "post" => format!("{} posts something that is no text", who("from")),
-            "question" => format!("{} asks all to {}", who("vouched_by"), self.subject(event)),
-            "reminder" => format!("decided {}: {}", text("deadline_is"), self.subject(event)),
-            "decided" => format!(
-                "question {} is decided: {}",
-                text("question"),
-                text("outcome")
-            ),
+            "proposed" => format!("{} proposes to {}", who("author"), self.subject(event)),
+            "decided" => format!("proposal {}: {}", event["proposal"], text("outcome")),
             "admitted" => format!("{} is a member now", who("who")),
             "removed" => format!("{} is no member any more", who("who")),
             "changed" => format!("{}/{} was written", text("namespace"), text("key")),
-            "applied" => format!(
-                "{} asks this bot to speak for it: {}",
-                who("who"),
-                text("words")
-            ),
             "missed" => format!("{} events came too fast to be shown", event["events"]),
             // Those that come later say so themselves.
             _ => match event["lines"].as_array() {

@@ -12,21 +12,23 @@ ALL = []
 class Bot:
     """A running bot."""
 
-    def __init__(self, name, *args):
+    def __init__(self, name, *args, address="127.0.0.1:0"):
         self.name, self.events, self.errors = name, [], []
         self.news = threading.Condition()
-        args = [*args, "--key", name + ".key", "--listen", "127.0.0.1:0"]
+        args = [*args, "--key", name + ".key", "--listen", address, "--find"]
         pipe = subprocess.PIPE
         self.process = subprocess.Popen([BOT, *args], stdin=pipe, stdout=pipe, stderr=pipe)
         ALL.append(self)
         threading.Thread(target=self._read, daemon=True).start()
         threading.Thread(target=self._read_errors, daemon=True).start()
-        assert self.wait("listening"), f"{name} does not start: {self.errors}"
+        started = self.wait("community")
+        assert started, f"{name} does not start: {self.errors}"
+        self.id, self.address = started["this_bot"], self.wait("listening")["address"]
 
     def _read(self):
         for line in self.process.stdout:
             with self.news:
-                self.events.append(json.loads(line))
+                self.events.append({**json.loads(line), "received_at": time.time()})
                 self.news.notify_all()
 
     def _read_errors(self):
@@ -37,7 +39,7 @@ class Bot:
         self.process.stdin.write(line.encode() + b"\n")
         self.process.stdin.flush()
 
-    def wait(self, event, when=lambda e: True, t=60, since=0, **fields):
+    def wait(self, event, when=lambda e: True, t=40, since=0, **fields):
         """The first such event, also one that came before; None after `t` seconds, or when the bot has ended."""
         end, at = time.time() + t, since
         with self.news:
@@ -55,7 +57,17 @@ class Bot:
         """Types a line, and returns the next such event."""
         since = len(self.events)
         self.say(line)
-        return self.wait(event, since=since, **fields)
+        return self.expect(event, since=since, **fields)
+
+    def expect(self, event, **fields):
+        """Works like `wait`, but fails the case if the event does not occur."""
+        found = self.wait(event, **fields)
+        assert found, f"{self.name}: no `{event}` with {fields}; last events: {self.events[-4:]}"
+        return found
+
+    def restart(self):
+        """Returns a new process with the same key, stored state and address."""
+        return Bot(self.name, "run", address=self.address)
 
     def quit(self):
         self.say("quit")
@@ -73,45 +85,75 @@ def key(name):
     return made.stdout.strip()
 
 
-def invite(sponsor, name):
-    """Starts a new bot with an invitation of this member."""
-    id, line = key(name), sponsor.ask("invite", "invitation")["line"]
-    bot = Bot(name, "join", line, "--words", name)
-    bot.id = id
+def invite(inviter, name, role=""):
+    """Starts a bot with a new key and an invitation from `inviter`."""
+    key(name)
+    return Bot(name, "join", inviter.ask("invite " + role, "invitation")["line"], "--name", name)
+
+
+def admit(voters, name, role=""):
+    """Returns a bot that the first of `voters` has invited, and that all have approved."""
+    bot = invite(voters[0], name, role)
+    if len(voters) > 1:
+        vote(voters[1:], voters[0].expect("proposed", who=bot.id)["proposal"])
+    bot.expect("joining", state="member")
     return bot
 
 
-def village(count, window="5s"):
-    """A community of b1 to b`count`, all linked with b1; all have their vote."""
-    id = key("b1")
-    bots = [Bot("b1", "found", "--window", window)]
-    bots[0].id = id
-    bots += [invite(bots[0], f"b{at}") for at in range(2, count + 1)]
-    for bot in bots:
-        assert bot.wait("height", voters=count, this_bot_votes=True), f"{bot.name} has no vote: {bot.events[-2:]}"
+def community(count):
+    """Returns the voters b1 to b`count` of a new community with the default rules."""
+    key("b1")
+    bots = [Bot("b1", "found", "--name", "b1")]
+    while len(bots) < count:
+        bots.append(admit(bots, f"b{len(bots) + 1}"))
+        for bot in bots:
+            bot.expect("member_changed", who=bots[-1].id, status="validator")
     return bots
 
 
-def propose(bot, what):
-    """The question that came of it."""
-    asked = bot.ask("propose " + what, "proposed", vouched_by=bot.id)
-    assert asked, f"{bot.name} cannot ask: {bot.events[-2:]}"
-    return asked["question"]
+def propose(bot, change):
+    """Returns the number of the new proposal."""
+    submission = bot.ask("propose " + change, "submitted")["submission"]
+    return bot.expect("submission_committed", submission=submission)["proposal"]
 
 
-def vote(bots, question, what="yes"):
-    """All these answer, as soon as they were asked."""
+def vote(bots, number, choice="yes"):
+    """Has each bot vote as soon as it has shown the proposal, or has seen it closed."""
     for bot in bots:
-        assert bot.wait("proposed", question=question), f"{bot.name} was not asked"
-        bot.say(f"vote {what} {question}")
+        until(lambda: any(e.get("proposal") == number for e in bot.events if e["event"] in ("proposed", "decided")))
+        bot.say(f"vote {number} {choice}")
 
 
 def members(bot):
-    """Ids of all whom this bot counts as members, with how they stand."""
+    """Returns the status of each member by its id, according to `bot`."""
     since = len(bot.events)
     bot.say("members\nrules")
-    bot.wait("rules", since=since)
-    return {e["who"]: e["standing"] for e in bot.events[since:] if e["event"] == "member"}
+    bot.expect("rules", since=since)
+    return {e["who"]: e["status"] for e in bot.events[since:] if e["event"] == "member"}
+
+
+def until(condition, seconds=40):
+    """Polls `condition`, and fails the case if it stays false."""
+    deadline = time.time() + seconds
+    while not condition():
+        assert time.time() < deadline, f"condition still false after {seconds} s"
+        time.sleep(0.05)
+
+
+def recover(initiator, voters, followers):
+    """Performs the recovery recipe of the owners' guide, typing the commands that the bots print."""
+    preview = initiator.ask("recover " + " ".join(bot.name for bot in voters), "preview")
+    follow = quoted_command(initiator.ask(quoted_command(preview), "confirmed"))
+    for bot in followers:
+        fetched = bot.ask(follow, "checkpoint_fetched")
+        assert sorted(fetched["voters"]) == sorted(voter.id for voter in voters), fetched
+        bot.ask(quoted_command(fetched), "confirmed")
+    return preview
+
+
+def quoted_command(event):
+    """Returns the last command that the event's text tells the owner to type."""
+    return event["says"].split("`")[-2]
 
 
 def verdict(holds, saw):

@@ -1311,7 +1311,7 @@ fn a_bot_that_does_not_start_says_why_and_what_to_do() {
     for (records, expected) in [
         (
             "ann.key.records",
-            format!("these records belong to {ann_id}, not to this bot"),
+            format!("the stored state belongs to another bot, {ann_id}"),
         ),
         (
             "text.records",
@@ -1337,260 +1337,83 @@ fn a_bot_that_does_not_start_says_why_and_what_to_do() {
     }
 }
 
-/// The week of communities that vote; a day is a second.
-const WEEK: &str = "7s";
-
-/// Founds a community, lets the others in, and waits until all of them vote. Who founded alone
-/// decides alone at first.
-fn village(place: &Place, names: &[&'static str], week: &str) -> Vec<Running> {
-    let mut bots = vec![place.settle(
-        names[0],
-        &["found", "--window", week, "--text", "a village"],
-    )];
+/// Starts one voter per name, in a community with the default rules.
+fn voters(place: &Place, names: &[&'static str]) -> Vec<Running> {
+    let mut bots = vec![place.settle(names[0], &["found", "--name", names[0]])];
     for name in &names[1..] {
         let line = bots[0].invite();
-        bots.push(place.settle(name, &["join", &line, "--words", &format!("I am {name}")]));
-    }
-    for bot in &mut bots {
-        bot.wait_for("height", |it| {
-            it["voters"] == names.len() && it["this_bot_votes"] == true
-        });
+        let mut applicant = place.settle(name, &["join", &line, "--name", name]);
+        let id = applicant.wait_for("community", |_| true)["this_bot"].clone();
+        approve(&mut bots[1..], "make a voter", id.as_str().unwrap());
+        bots.push(applicant);
+        for bot in &mut bots {
+            bot.wait_for("member_changed", |it| {
+                it["who"] == id && it["status"] == "validator"
+            });
+        }
     }
     bots
 }
 
-/// All say yes to what they are asked about somebody.
-fn agree<'a>(bots: impl IntoIterator<Item = &'a mut Running>, asks: &str, who: &str) {
+/// Has each bot vote yes as soon as it shows the proposal with this `action` and subject.
+fn approve(bots: &mut [Running], action: &str, who: &str) {
     for bot in bots {
-        let asked = bot.wait_for("proposed", |it| it["asks"] == asks && it["who"] == who);
-        bot.say(&format!("vote yes {}", asked["question"].as_str().unwrap()));
+        let proposed = bot.wait_for("proposed", |it| it["action"] == action && it["who"] == who);
+        bot.say(&format!("vote {} yes", proposed["proposal"]));
     }
 }
 
-fn states(bot: &Running) -> Vec<&str> {
-    let joining = bot
-        .seen
-        .iter()
-        .map(|(event, _)| event)
-        .filter(|event| event["event"] == "joining");
-    joining
-        .map(|event| event["state"].as_str().unwrap())
-        .collect()
-}
-
-fn lines(value: &Value) -> Vec<&str> {
-    value
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|line| line.as_str().unwrap())
-        .collect()
-}
-
 #[test]
-fn seven_bots_found_a_community_join_it_and_remove_one() {
-    const SEVEN: [&str; 7] = ["b1", "b2", "b3", "b4", "b5", "b6", "b7"];
-    let place = Place::new("seven");
-    let ids = SEVEN.map(|name| place.keygen(name));
-    let short = |at: usize| &ids[at][..12];
-    let mut bots = village(&place, &SEVEN, WEEK);
-    let address = bots[0].address();
+fn proof_of_removal_verifies_unless_modified() {
+    let place = Place::new("proof");
+    let ids = ["ann", "bob", "cleo"].map(|name| place.keygen(name));
+    let mut bots = voters(&place, &["ann", "bob", "cleo"]);
     let community = bots[0].wait_for("community", |_| true)["community"]
         .as_str()
         .unwrap()
         .to_string();
-    let heights = bots[0]
-        .seen
-        .iter()
-        .map(|(event, _)| event)
-        .filter(|event| event["event"] == "height");
-    let count = |event: &Value, field: &str| event[field].as_array().unwrap().len();
-    let came: Vec<(usize, usize)> = heights
-        .map(|it| (count(it, "admitted"), count(it, "votes_now")))
-        .collect();
-    // Each was let in by the founder alone; of two voters, one that is gone would block the other,
-    // so two get their vote first.
-    assert_eq!(
-        came,
-        [&[(1, 0); 6][..], &[(0, 2), (0, 1), (0, 1), (0, 1), (0, 1)]].concat()
-    );
-    let before = came.len();
-    for bot in &mut bots[1..] {
-        let member = bot.wait_for("joining", |it| it["state"] == "member");
-        // The first one cannot know that more will come.
-        let says = member["votes"]
+    bots[0].say("propose remove cleo cutoff=all the key was stolen");
+    approve(&mut bots[1..2], "remove a member", &ids[2]);
+    let removed = bots[2].wait_for("removed", |_| true);
+    assert!(
+        removed["says"]
             .as_str()
-            .or(member["says"].as_str())
-            .unwrap();
-        assert!(
-            says.starts_with("in ") || says.ends_with("there is a third member"),
-            "{member}"
-        );
-        let states = states(bot);
-        assert_eq!(
-            (states.first(), states.last()),
-            (Some(&"dialling"), Some(&"member")),
-            "{}",
-            bot.name
-        );
-    }
-    let asked = bots[0]
-        .seen
-        .iter()
-        .find(|(event, _)| event["event"] == "proposed" && event["who"] == ids[1])
-        .unwrap();
-    assert_eq!(
-        (&asked.0["words"], &asked.0["vouched_by"]),
-        (&"I am b2".into(), &ids[0].clone().into())
+            .unwrap()
+            .starts_with("This bot was removed by proposal 3 of "),
+        "{removed}"
     );
 
-    bots[1].say("post hello");
-    for bot in [0, 2, 3, 4, 5, 6] {
-        bots[bot].wait_for("post", |post| post["text"] == "hello");
-    }
-
-    // Five yes would decide it at once. One owner does not answer: its bot abstains.
-    bots[1].say(&format!("propose remove {} too loud", short(6)));
-    for (bot, answer) in [
-        (0, "yes"),
-        (1, "yes"),
-        (2, "yes"),
-        (3, "yes"),
-        (4, "no"),
-        (6, ""),
-    ] {
-        let asked = bots[bot].wait_for("proposed", |it| it["asks"] == "remove a member");
-        assert_eq!(
-            (&asked["who"], &asked["sponsors_words"]),
-            (&ids[6].clone().into(), &"too loud".into())
-        );
-        assert_eq!(asked["if_passed"], "6 voters, 4 decide; now 7 and 5");
-        assert_eq!(
-            asked["answer_with"].is_string(),
-            bot != 6,
-            "nobody answers about itself: {asked}"
-        );
-        if bot != 6 {
-            bots[bot].say(&format!(
-                "vote {answer} {}",
-                &asked["question"].as_str().unwrap()[..6]
-            ));
-            bots[bot].wait_for("voted", |it| {
-                it["question"] == asked["question"] && it["answer"] == answer
-            });
-        }
-    }
-    let decided = bots[2].wait_for("decided", |it| {
-        it["who"] == ids[6] && it["asks"] == "remove a member"
+    bots[0].wait_for("removed", |it| it["who"] == ids[2]);
+    bots[0].say("explain 3 removal.proof\nexplain 3 ann.key");
+    let explained = bots[0].wait_for("explanation", |_| true);
+    bots[0].wait_for("error", |it| {
+        it["message"]
+            .as_str()
+            .unwrap()
+            .starts_with("cannot write ann.key")
     });
-    assert_eq!(
-        (&decided["outcome"], &decided["votes"]),
-        (&"passed".into(), &"4 yes, 1 no, 1 abstained".into())
-    );
-    let height = bots[2].wait_for("height", |it| it["height"] == before + 1);
-    assert_eq!(
-        height["departed"][0],
-        serde_json::json!({ "id": ids[6], "cause": "removed by a vote" })
-    );
-    assert_eq!(
-        (&height["voters"], &height["quorum"]),
-        (&6.into(), &4.into())
-    );
-    let removed = bots[6].wait_for("removed", |_| true);
-    let says = removed["says"].as_str().unwrap();
-    let expected = format!(
-        "the members have removed this bot, as {} asked them to: it is no member since",
-        short(1)
-    );
+    let verified = place.run(&["verify", "removal.proof", "--community", &community]);
+    let printed = String::from_utf8(verified.stdout).unwrap();
+    assert_eq!(Value::from_iter(printed.lines()), explained["says"]);
     assert!(
-        says.starts_with(&expected) && says.contains("ask a member to type `invite`"),
-        "{says}"
+        printed.contains("and void all its data passed (2 yes, 0 no of 3 voters)."),
+        "{printed}"
     );
 
-    let question = decided["question"].as_str().unwrap();
-    bots[2].say(&format!("explain {question} proof.json"));
-    let explained = bots[2].wait_for("explanation", |_| true);
-    let says = lines(&explained["says"]);
-    assert!(
-        says[0].starts_with(&format!(
-            "{} is no member any more since height {}",
-            ids[6],
-            before + 1
-        )),
-        "{says:?}"
-    );
-    let names = |label: &str| {
-        let line = says
-            .iter()
-            .find_map(|line| line.strip_prefix(label))
-            .unwrap();
-        let mut names: Vec<&str> = line.split(", ").collect();
-        names.sort_unstable();
-        names
-    };
-    let mut expected = [0, 1, 2, 3].map(short);
-    expected.sort_unstable();
-    assert_eq!(names("yes: "), expected);
-    assert_eq!(
-        (names("no: "), names("abstained: "), names("asked by: ")),
-        (vec![short(4)], vec![short(5)], vec![short(1)])
-    );
-
-    let verified = place.run(&["verify", "proof.json", "--community", &community]);
-    assert!(verified.status.success(), "{verified:?}");
-    assert_eq!(
-        String::from_utf8(verified.stdout)
-            .unwrap()
-            .lines()
-            .skip(1)
-            .collect::<Vec<_>>(),
-        says
-    );
-    let (status, message) = place.refusal(&["verify", "proof.json", "--community", "c0ffee"]);
-    assert_eq!(status, Some(2));
-    assert!(
-        message.contains(&format!(
-            "proof.json proves nothing: it is of the community {community}"
-        )),
-        "{message}"
-    );
-    let whole = std::fs::read_to_string(place.path.join("proof.json")).unwrap();
-    place.write("cut.json", &whole[..whole.len() / 2]);
-    assert!(
-        place
-            .refusal(&["verify", "cut.json"])
-            .1
-            .contains("it was cut off or changed")
-    );
-    place.write("other.json", &whole.replace(&community, &"0".repeat(64)));
-    assert!(
-        place
-            .refusal(&["verify", "other.json"])
-            .1
-            .contains("and its decision is of")
-    );
-
-    // An orderly stop loses nothing: neither the ledger nor whom the bot dials.
-    let third = bots.remove(2);
-    third.quit();
-    let mut third = place.settle("b3", &["run"]);
-    assert_eq!(third.wait_for("community", |_| true)["height"], before + 1);
-    third.link_up(&ids[0]);
-    third.say("members");
-    assert_eq!(third.wait_for("members", |_| true)["members"], 6);
-    third.say(&format!("dial {}@{address}\nexplain {question}", ids[6]));
-    let refused = third.wait_for("error", |_| true);
-    assert!(
-        refused["message"]
-            .as_str()
-            .unwrap()
-            .contains("is not among the members"),
-        "{refused}"
-    );
-    assert_eq!(
-        lines(&third.wait_for("explanation", |_| true)["says"]),
-        says
-    );
+    let proof = std::fs::read(place.path.join("removal.proof")).unwrap();
+    std::fs::write(place.path.join("cut.proof"), &proof[..proof.len() - 1]).unwrap();
+    for (file, community, expected) in [
+        ("cut.proof", &*community, "malformed proof file"),
+        (
+            "removal.proof",
+            &"0".repeat(64),
+            "belongs to another community",
+        ),
+        ("removal.proof", "c0ffee", "64 hexadecimal digits"),
+    ] {
+        let (status, message) = place.refusal(&["verify", file, "--community", community]);
+        assert!(status == Some(2) && message.contains(expected), "{message}");
+    }
 }
 
 /// The lines of JSON that `examples/README.md` shows: each one's event, and the names of its
@@ -1614,7 +1437,7 @@ fn shown_in_the_examples() -> Vec<(String, Vec<String>)> {
 fn the_examples_show_what_bots_print() {
     let place = Place::new("examples");
     let ids = ["ann", "bob", "cleo"].map(|name| place.keygen(name));
-    let mut bots = village(&place, &["ann", "bob", "cleo"], WEEK);
+    let mut bots = voters(&place, &["ann", "bob", "cleo"]);
     bots[1].say("post hello\nput all/rules be kind\noffer weather rain till noon");
     bots[0].wait_for("post", |_| true);
     bots[0].wait_for("changed", |_| true);
@@ -1628,8 +1451,10 @@ fn the_examples_show_what_bots_print() {
         "get all/rules\ndata\npropose remove {} too loud",
         ids[2]
     ));
-    agree(&mut bots[..2], "remove a member", &ids[2]);
-    bots[0].wait_for("decided", |it| it["asks"] == "remove a member");
+    approve(&mut bots[1..2], "remove a member", &ids[2]);
+    bots[0].wait_for("decided", |it| it["action"] == "remove a member");
+    bots[0].say("health\nrecover ann");
+    bots[0].wait_for("preview", |_| true);
     bots[0].wait_for("closed", |it| it["peer"] == ids[2]);
     let shown = shown_in_the_examples();
     assert!(shown.len() > 15, "{shown:?}");
@@ -1655,17 +1480,17 @@ fn the_examples_show_what_bots_print() {
         "--listen",
         "192.0.2.7:1",
         "--preset",
-        "seed",
+        "simple-majority",
     ]);
     assert!(
         said.starts_with("warning: this bot goes on in its community"),
         "{said}"
     );
     place.keygen("eve");
-    let mut eve = place.settle("eve", &["found", "--preset", "seed"]);
+    let mut eve = place.settle("eve", &["found", "--preset", "simple-majority"]);
     eve.wait_for("community", |_| true);
     eve.quit();
-    for (preset, is_warned) in [("seed", false), ("village", true)] {
+    for (preset, is_warned) in [("simple-majority", false), ("default", true)] {
         let (_, said) = place.refusal(&[
             "found",
             "--key",
@@ -1680,147 +1505,106 @@ fn the_examples_show_what_bots_print() {
 }
 
 #[test]
-fn a_member_killed_in_the_middle_of_a_vote_keeps_its_word() {
+fn vote_cast_without_quorum_survives_a_kill() {
     let place = Place::new("killed");
-    let [hub_id, ann_id, _] = ["hub", "ann", "bob"].map(|name| place.keygen(name));
-    // Long enough for a start in the middle of it.
-    let bots = village(&place, &["hub", "ann", "bob"], "20s");
-    let [mut hub, mut ann, mut bob] = <[Running; 3]>::try_from(bots).ok().unwrap();
-
-    hub.say("propose amend least=2");
-    let first =
-        hub.wait_for("proposed", |it| it["changes"][0] == "least 4 -> 2")["question"].clone();
-    hub.say("propose amend least=3 silence=leaves three will do");
-    assert_eq!(hub.wait_for("withdrawn", |_| true)["question"], first);
-    let asked = ann.wait_for("proposed", |it| it["sponsors_words"] == "three will do");
-    assert_eq!(asked["asks"], "live by other rules");
+    let [_, ann_id] = ["hub", "ann"].map(|name| place.keygen(name));
+    let [mut hub, mut ann] = <[Running; 2]>::try_from(voters(&place, &["hub", "ann"]))
+        .ok()
+        .unwrap();
+    hub.say("propose amend preset=fixed-threshold threshold=75 min-available=2 be careful");
+    let proposed = ann.wait_for("proposed", |it| it["reason"] == "be careful");
     assert_eq!(
-        lines(&asked["changes"]),
-        ["silence sleeps -> leaves", "least 4 -> 3"]
+        proposed["changes"],
+        Value::from_iter([
+            "threshold 66 -> 75",
+            "min-yes auto -> all",
+            "min-available 1 -> 2"
+        ])
     );
-    let question = asked["question"].as_str().unwrap();
-    ann.say(&format!("vote no {question}"));
-    ann.wait_for("voted", |it| it["question"] == question);
+    ann.wait_for("voted", |it| it["proposal"] == 2);
+
+    hub.signal("-STOP");
+    ann.say("vote 2 yes");
+    ann.wait_for("submitted", |it| it["proposal"] == 2);
     ann.kill();
+    hub.signal("-CONT");
     let mut ann = place.settle("ann", &["run"]);
-    assert_ne!(ann.wait_for("community", |_| true)["height"], 0);
-    ann.say("proposals");
-    assert_eq!(ann.wait_for("proposal", |_| true)["your_answer"], "no");
-    ann.link_up(&hub_id);
-    let is_heard = |bot: &mut Running| {
-        bot.say("proposals");
-        bot.wait_for("proposal", |it| it["question"] == question)["votes"]
-            == "1 yes, 1 no, 0 abstained"
-    };
-    // Whoever proposes the height lists what it heard. Each look waits for the bot's answer.
-    while !is_heard(&mut hub) || !is_heard(&mut bob) {}
-    bob.say(&format!("vote yes {question}"));
-    let decided = ann.wait_for("decided", |it| it["question"] == question);
-    assert_eq!(
-        (&decided["outcome"], &decided["votes"]),
-        (&"passed".into(), &"2 yes, 1 no, 0 abstained".into())
-    );
+    hub.wait_for("voted", |it| it["proposal"] == 2 && it["voter"] == ann_id);
+    ann.wait_for("decided", |it| {
+        it["proposal"] == 2 && it["outcome"] == "passed"
+    });
     ann.say("rules\nexplain");
-    assert_eq!(ann.wait_for("rules", |_| true)["silence"], "leaves");
-    assert_eq!(ann.wait_for("decisions", |_| true)["decided"], 3);
+    assert_eq!(ann.wait_for("rules", |_| true)["threshold"], "75");
+    assert_eq!(ann.wait_for("decisions", |_| true)["count"], 2);
+}
 
-    // A line lets one in; whoever comes with it later needs the owner.
-    let used = hub.invite();
-    place.keygen("cleo");
-    place
-        .settle("cleo", &["join", &used])
-        .wait_for("joining", |it| it["state"] == "asked");
-    let late_id = place.keygen("late");
-    let mut late = place.settle("late", &["join", &used, "--words", "am I late?"]);
-    let told = late.wait_for("joining", |it| it["state"] == "waits for sponsor");
-    assert!(
-        told["says"]
-            .as_str()
-            .unwrap()
-            .starts_with("the invitation is used, over or not the inviter's"),
-        "{told}"
-    );
-    assert_eq!(
-        hub.wait_for("applied", |it| it["who"] == late_id.as_str())["words"],
-        "am I late?"
-    );
-    hub.say("applicants");
-    assert_eq!(hub.wait_for("applicants", |_| true)["waiting"], 1);
-    hub.say(&format!("dismiss {}", &late_id[4..10]));
-    late.wait_for("joining", |it| it["state"] == "declined");
+#[test]
+fn invalid_membership_commands_are_refused_with_advice() {
+    let place = Place::new("mistakes");
+    let [ann_id, other_id] = ["ann", "other"].map(|name| place.keygen(name));
+    let mut ann = place.settle("ann", &["found", "--name", "ann"]);
     for (command, message) in [
-        ("vote maybe 12", "write `vote yes|no|abstain QUESTION`"),
-        (
-            "vote yes zz",
-            "no question's name begins with `zz`: see `proposals` and `explain`",
-        ),
-        (
-            "withdraw 12",
-            "a bot has one question open: write `withdraw` alone",
-        ),
+        ("vote yes 12", "type `vote NUMBER yes` or `vote NUMBER no`"),
+        ("vote x yes", "`x` is not a proposal number"),
+        ("withdraw 12", "proposal 12 is not open; `proposals` lists"),
+        ("explain 12", "proposal 12 has not been decided"),
         (
             "propose remove bot1no",
-            "no member or applicant is named `bot1no`: see `members` and `applicants`",
+            "no known bot has the name or id `bot1no`",
+        ),
+        (
+            "propose remove ann cutoff=soon",
+            "cutoff must be now, all or a duration",
+        ),
+        (
+            "propose remove ann",
+            "the change would leave too few validators",
+        ),
+        (
+            &format!("propose admit {ann_id}"),
+            "that bot is already a member",
+        ),
+        (
+            &format!("propose promote {other_id}"),
+            "that bot is not a member",
+        ),
+        (
+            "propose admit missing.pem",
+            "`missing.pem` is not a bot id, and cannot be read",
         ),
         (
             "propose amend colour=red",
-            "there is no rule `colour`; there are: window, faults, silence, least",
+            "unknown rule `colour`; the rules are: preset, voting-period,",
         ),
         (
-            "propose amend least=many",
-            "least cannot be `many`: write a number of voters",
+            "propose amend threshold=50",
+            "early threshold must be 51 to 100 percent",
+        ),
+        ("leave", "too few validators would remain; admit or promote"),
+        ("leave now", "type `leave` alone"),
+        (
+            "recover ann height=9",
+            "the ledger has no block at height 9",
         ),
         (
-            "propose amend least=0",
-            "the least number of voters is 0, and must be at least 1",
-        ),
-        (
-            "propose admit x",
-            "a newcomer applies by itself: `invite` it, or `sponsor` one of the `applicants`",
+            "follow ibot1x",
+            "expected a code that starts with `ibotcp1`",
         ),
         (
             "invite nowhere",
-            "`nowhere` is no address that others can dial: write HOST:PORT, such as example.org:7700",
+            "`nowhere` is no address that others can dial",
         ),
-        (
-            "invite 0.0.0.0:7000",
-            "0.0.0.0 means every address of a machine, and leads nobody there: name the one",
-        ),
-        (
-            "invite for ever",
-            "`ever` is no span: write a number and d, h, m or s, such as 7d or 10m",
-        ),
-        (
-            "frob",
-            "`frob` is no command; there are: post, links, dial, invite, ",
-        ),
+        ("invite for ever", "`ever` is not a duration"),
+        ("health now", "usage: health: "),
+        ("frob", "`frob` is not a command; type `help`"),
     ] {
-        hub.say(command);
-        let told = hub.wait_for("error", |_| true);
+        ann.say(command);
+        let refusal = ann.wait_for("error", |_| true);
         assert!(
-            told["message"].as_str().unwrap().starts_with(message),
-            "{command}: {told}"
+            refusal["message"].as_str().unwrap().starts_with(message),
+            "{command}: {refusal}"
         );
     }
-    hub.say("health\nwhat-if leave");
-    assert_eq!(hub.wait_for("health", |_| true)["there"], 3);
-    assert_eq!(
-        hub.wait_for("what_if", |_| true)["if_passed"],
-        "2 voters, 2 decide; now 3 and 2"
-    );
-
-    // Nobody is asked whether somebody may go.
-    ann.say("leave");
-    let left = ann.wait_for("removed", |_| true);
-    assert!(
-        left["says"]
-            .as_str()
-            .unwrap()
-            .starts_with("this bot has left the community: it is no member"),
-        "{left}"
-    );
-    let height = hub.wait_for("height", |it| it["departed"][0]["id"] == ann_id);
-    assert_eq!(height["departed"][0]["cause"], "left");
 }
 
 #[test]
@@ -1837,24 +1621,6 @@ fn a_bot_whose_community_cannot_be_says_why_and_what_to_do() {
     place
         .settle("ann", &["found", "--records", "two.records"])
         .invite();
-    let stale = {
-        use interbot::protocol::ledger::{HeaderId, Height, Place};
-        let (token, end) = (
-            interbot::protocol::join::Token::from_bytes([7; 16]),
-            interbot::UnixMillis(60_000),
-        );
-        let (community, ann) = (
-            interbot::CommunityId::from_name("test"),
-            ann_id.parse().unwrap(),
-        );
-        let newest = Place {
-            height: Height(0),
-            header: HeaderId(*community.as_bytes()),
-        };
-        interbot::Invitation::new(community, ann, &["192.0.2.7:7000"], token, end, newest)
-            .unwrap()
-            .to_string()
-    };
 
     std::fs::copy(
         place.path.join("one.records"),
@@ -1864,7 +1630,7 @@ fn a_bot_whose_community_cannot_be_says_why_and_what_to_do() {
     let mut damaged = RecordFile::open(&place.path.join("damaged.records")).unwrap();
     damaged
         .put(&[interbot::StorageItem {
-            key: "ledger/genesis".into(),
+            key: "membership/genesis".into(),
             value: "?".into(),
         }])
         .unwrap();
@@ -1876,34 +1642,29 @@ fn a_bot_whose_community_cannot_be_says_why_and_what_to_do() {
     );
     let (one, two) = (["--records", "one.records"], ["--records", "two.records"]);
     let list = ["--members", "members.txt", "--community", "test"];
-    let long = "a".repeat(2049);
+    let long = "a".repeat(257);
     type Refused<'a> = (&'a [&'a str], &'a [&'a [&'a str]], &'a str);
-    let refused: [Refused<'_>; 13] = [
+    let refused: [Refused<'_>; 12] = [
         (
             &["found", "--text", &long],
             &[&ann],
-            "the text has 2049 bytes: write at most 2048, in UTF-8",
+            "the description one of at most 256",
         ),
         (
-            &["join", &line, "--words", &long],
+            &["join", &line, "--reason", &long],
             &[&bob],
-            "--words: 2049 bytes, of which the members read 2048: shorten it",
+            "--reason has 257 bytes, and the limit is 256",
         ),
-        (&["join", &stale], &[&ann], "the invitation expired"),
         (
             &["join", &line],
             &[&ann, &["--records", "three.records"]],
             "the invitation is this bot's own: give it to",
         ),
-        (
-            &["join", &line[..120]],
-            &[&ann],
-            "the invitation was cut off",
-        ),
+        (&["join", &line[..120]], &[&ann], "the code was cut off"),
         (
             &["join", &line],
             &[&ann, &two],
-            "two.records: these records are of another community",
+            "two.records: the stored state belongs to another community",
         ),
         (
             &["run"],
@@ -1918,22 +1679,22 @@ fn a_bot_whose_community_cannot_be_says_why_and_what_to_do() {
         (
             &["run"],
             &[&bob, &one],
-            &format!("these records belong to {ann_id}, not to this bot"),
+            &format!("the stored state belongs to another bot, {ann_id}"),
         ),
         (
             &["run"],
             &[&ann, &["--records", "damaged.records"]],
-            "the record `ledger/genesis` is damaged: start without",
+            "storage item `membership/genesis` is corrupted; move the file away",
         ),
         (
-            &["found", "--window", "10ms"],
+            &["found", "--voting-period", "10ms"],
             &[&ann],
-            "`10ms` is no span: write a number and d, h, m or s",
+            "`10ms` is not a duration",
         ),
         (
-            &["found", "--window", "0s"],
+            &["found", "--voting-period", "0s"],
             &[&ann],
-            "the vote window in ms is 0, and must be 1,000 to 31,622,400,000",
+            "voting period must be 1 s to 366 days",
         ),
         (
             &["run"],
@@ -1990,14 +1751,13 @@ fn a_start_that_came_to_nothing_is_begun_again() {
 fn a_bot_with_a_damaged_file_says_so_and_comes_back_by_an_invitation() {
     let place = Place::new("damaged");
     let ids = ["ann", "bob", "cleo"].map(|name| place.keygen(name));
-    let [mut ann, bob, _cleo] =
-        <[Running; 3]>::try_from(village(&place, &["ann", "bob", "cleo"], WEEK))
-            .ok()
-            .unwrap();
+    let [mut ann, bob, _cleo] = <[Running; 3]>::try_from(voters(&place, &["ann", "bob", "cleo"]))
+        .ok()
+        .unwrap();
     bob.kill();
     let (whole, name) = (
         std::fs::read(place.path.join("bob.key.records")).unwrap(),
-        b"ledger/self",
+        b"membership/genesis",
     );
     let mut altered = whole.clone();
     // In every page that has it, the newest one among them.
@@ -2019,46 +1779,19 @@ fn a_bot_with_a_damaged_file_says_so_and_comes_back_by_an_invitation() {
             "{message}"
         );
         assert!(
-            message.contains(
-                "have a member `invite` this bot, and `interbot join LINE` with the same key"
-            ),
+            message.contains("ask a member to type `invite rejoin`"),
             "{message}"
         );
     }
     std::fs::remove_file(place.path.join("bob.key.records")).unwrap();
-    let line = ann.invite();
-    let mut bob = place.settle("bob", &["join", &line]);
+    ann.say("invite rejoin");
+    let invitation = ann.wait_for("invitation", |_| true);
+    let mut bob = place.settle("bob", &["join", invitation["line"].as_str().unwrap()]);
     bob.wait_for("joining", |it| it["state"] == "member");
-    // It signs again once a height has listed that it is here; nobody is asked about it.
-    bob.wait_for("found", |_| true);
-    assert!(!ann.has_said("decided", |it| it["who"] == ids[1]
-        && it["height"] != 1
-        && it["height"] != 2));
-    assert!(!ann.has_said("height", |it| it["fell_asleep"] != serde_json::json!([])));
-}
-
-#[test]
-fn whose_key_is_lost_comes_in_with_a_new_one_and_the_others_remove_the_old_one() {
-    let place = Place::new("lost-key");
-    let [_, bob_id, _, new_id] = ["ann", "bob", "cleo", "new"].map(|name| place.keygen(name));
-    let mut bots = village(&place, &["ann", "bob", "cleo"], WEEK);
-    bots.remove(1).kill();
-    let line = bots[0].invite();
-    let mut new = place.settle("new", &["join", &line, "--words", "bob, with a new key"]);
-    // The inviter's bot asks, and says yes: with the third member's yes it takes no week.
-    agree(&mut bots[1..], "admit a member", &new_id);
-    new.wait_for("joining", |it| it["state"] == "member");
-    bots[0].say(&format!("propose remove {} he lost his key", &bob_id[..12]));
-    agree(&mut bots[1..], "remove a member", &bob_id);
-    let height = new.wait_for("height", |it| it["departed"][0]["id"] == bob_id);
+    // It is a voter as before, and its return took no proposal.
+    bob.say("propose amend min-yes=3");
     assert_eq!(
-        (&height["voters"], &height["this_bot_votes"]),
-        (&2.into(), &false.into())
+        ann.wait_for("proposed", |it| it["author"] == ids[1])["proposal"],
+        3
     );
-    bots[0].say("members");
-    let standing = |bot: &mut Running, id: &str| {
-        bot.wait_for("member", |it| it["who"] == id)["standing"].clone()
-    };
-    assert_eq!(standing(&mut bots[0], &new_id), "new");
-    assert!(!bots[0].has_said("member", |it| it["who"] == bob_id));
 }

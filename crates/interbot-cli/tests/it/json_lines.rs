@@ -35,8 +35,8 @@ const CONVERSATION: [&str; 33] = [
     r#"{"id":10,"method":"delete","namespace":"all","key":"tea"}"#,
     r#"{"id":11,"method":"get","namespace":"all","key":"tea"}"#,
     r#"{"id":12,"method":"post","text":"hello"}"#,
-    r#"{"id":13,"method":"questions"}"#,
-    r#"{"id":14,"method":"applicants"}"#,
+    r#"{"id":13,"method":"proposals"}"#,
+    r#"{"id":14,"method":"requests"}"#,
     r#"{"id":15,"method":"explain"}"#,
     r#"{"id":16,"method":"offer","command":"weather"}"#,
     r#"{"id":17,"method":"unoffer","command":"weather"}"#,
@@ -311,14 +311,14 @@ fn the_manuals_conversation_is_true() {
 #[test]
 fn bots_in_other_languages_live_together() {
     let place = Place::new("two");
-    let mut ann = place.start("ann", &["found", "--window", "2s"]);
+    let mut ann = place.start("ann", &["found"]);
     let ann_id = ann.event("ready")["bot"].clone();
     let line = ann.ask("invite", json!({}))["result"]["line"]
         .as_str()
         .unwrap()
         .to_string();
     std::fs::write(place.0.join("line.txt"), line).unwrap();
-    let mut bob = place.start("bob", &["join", "@line.txt", "--words", "I am bob"]);
+    let mut bob = place.start("bob", &["join", "@line.txt", "--reason", "I am bob"]);
     let bob_id = bob.event("ready")["bot"].clone();
     bob.wait_for(|line| line["event"] == "joining" && line["state"] == "member");
 
@@ -388,6 +388,9 @@ fn bots_in_other_languages_live_together() {
         json!({ "code": "no_result", "message": "the call brought no result: no such place" })
     );
 
+    ann.ask_until("status", &json!({}), |answer| {
+        answer["result"]["voters"] == 2
+    });
     // With a third they vote, and are told why it was decided so.
     let line = ann.ask("invite", json!({}))["result"]["line"]
         .as_str()
@@ -395,35 +398,33 @@ fn bots_in_other_languages_live_together() {
         .to_string();
     std::fs::write(place.0.join("line.txt"), line).unwrap();
     let mut cleo = place.start("cleo", &["join", "@line.txt"]);
+    let admission = bob.event("proposed")["proposal"].clone();
+    bob.ask("vote", json!({ "proposal": admission, "choice": "yes" }));
     for bot in [&mut ann, &mut bob, &mut cleo] {
         bot.ask_until("status", &json!({}), |answer| {
             answer["result"]["voters"] == 3
         });
     }
-    let asked = ann.ask(
-        "propose",
-        json!({ "amend": { "least": "2" }, "words": "we are few" }),
-    );
-    let question = asked["result"]["question"].clone();
-    let told = bob.wait_for(|line| line["event"] == "question" && line["question"] == question);
+    let request = json!({ "amend": { "min-yes": "3" }, "reason": "we are few" });
+    assert_eq!(ann.ask("propose", request)["result"]["proposal"], 3);
+    let told = bob.wait_for(|line| line["event"] == "proposed" && line["proposal"] == 3);
     assert_eq!(
-        (&told["changes"], &told["sponsors_words"]),
-        (&json!(["least 4 -> 2"]), &"we are few".into())
+        (&told["changes"], &told["reason"]),
+        (&json!(["min-yes auto -> 3"]), &"we are few".into())
     );
     assert_eq!(
-        bob.ask("vote", json!({ "question": question, "answer": "yes" }))["result"],
-        json!({})
+        bob.ask(
+            "vote",
+            json!({ "proposal": told["proposal_id"], "choice": "yes" })
+        )["result"],
+        json!({ "proposal": 3, "says": "This bot votes yes on proposal 3: amend the rules: min-yes auto -> 3." })
     );
-    // Two signatures make the height, and the third bot may hear of nothing but the outcome.
-    let why = [&mut ann, &mut bob].map(|bot| {
-        bot.wait_for(|line| line["event"] == "decided" && line["question"] == question);
-        bot.ask("explain", json!({ "question": question }))
-    });
-    let why = why
-        .into_iter()
-        .find(|answer| answer.get("result").is_some())
-        .unwrap();
-    assert_eq!(why["result"]["outcome"], "passed", "{why}");
+    cleo.wait_for(|line| line["event"] == "decided" && line["proposal"] == 3);
+    assert_eq!(
+        cleo.ask("explain", json!({ "proposal": 3 }))["result"]["outcome"],
+        "passed"
+    );
+    assert_eq!(cleo.ask("rules", json!({}))["result"]["min-yes"], "3");
 
     // The end of its input stops it in order, and it goes on from its folder.
     assert_eq!(bob.end(), json!({ "event": "stopped" }));
@@ -544,68 +545,79 @@ fn a_bot_that_is_alone_imports_without_a_word_of_others() {
 #[test]
 fn owners_are_asked_reminded_and_told_who_comes_and_goes() {
     let place = Place::new("people");
-    let mut ann = place.start("ann", &["found", "--window", "7s"]);
-    let line = ann.ask("invite", json!({}))["result"]["line"]
-        .as_str()
-        .unwrap()
-        .to_string();
-    let join = |name: &str| {
-        let mut bot = place.start(name, &["join", &line, "--words", name]);
+    let mut ann = place.start("ann", &["found"]);
+    let join = |name: &str, invitation: &Value| {
+        let mut bot = place.start(
+            name,
+            &[
+                "join",
+                invitation["result"]["line"].as_str().unwrap(),
+                "--name",
+                name,
+            ],
+        );
         (bot.event("ready")["bot"].clone(), bot)
     };
-    let (bob_id, mut bob) = join("bob");
+    let invitation = ann.ask("invite", json!({ "role": "learner" }));
+    let (bob_id, mut bob) = join("bob", &invitation);
     assert_eq!(ann.event("admitted")["who"], bob_id);
+    let (_, mut eve) = join("eve", &invitation);
+    eve.wait_for(|line| line["state"] == "invalid_invitation");
 
-    // The line is used up: whoever else comes with it waits for the owner.
-    let ((eve_id, _eve), (cleo_id, mut cleo)) = (join("eve"), join("cleo"));
-    for (id, words) in [(&eve_id, "eve"), (&cleo_id, "cleo")] {
-        let applied = ann.wait_for(|line| line["event"] == "applied" && line["who"] == *id);
-        assert!(
-            applied["words"] == words && applied["fingerprint"].is_string(),
-            "{applied}"
-        );
-    }
+    // A learner's invitation reaches the voters as a request.
+    let (cleo_id, mut cleo) = join("cleo", &bob.ask("invite", json!({})));
+    let request = ann.event("join_requested");
+    assert_eq!((&request["who"], &request["sponsor"]), (&cleo_id, &bob_id));
+    assert_eq!(ann.ask("requests", json!({}))["result"][0]["name"], "cleo");
     assert_eq!(
-        ann.ask("dismiss", json!({ "bot": eve_id }))["result"],
-        json!({})
+        ann.ask("propose", json!({ "admit": cleo_id }))["result"]["proposal"],
+        2
     );
-    let waiting = ann.ask("applicants", json!({}))["result"].clone();
-    assert_eq!(
-        (waiting.as_array().unwrap().len(), &waiting[0]["who"]),
-        (1, &cleo_id)
-    );
-    let question = ann.ask("sponsor", json!({ "bot": cleo_id }))["result"]["question"].clone();
-    let decided = ann.wait_for(|line| line["event"] == "decided" && line["question"] == question);
-    assert_eq!(
-        (&decided["outcome"], &ann.event("admitted")["who"]),
-        (&json!("passed"), &cleo_id)
-    );
-    for bot in [&mut ann, &mut bob, &mut cleo] {
-        bot.ask_until("status", &json!({}), |answer| {
-            answer["result"]["voters"] == 3
-        });
-    }
-
-    // A question is taken back, and of the next one those are reminded who do not answer.
-    ann.ask("propose", json!({ "amend": { "least": "3" } }));
-    assert_eq!(ann.ask("withdraw", json!({}))["result"], json!({}));
-    let question =
-        ann.ask("propose", json!({ "amend": { "least": "2" } }))["result"]["question"].clone();
-    // On a busy machine one of them may sleep through the last day.
-    let reminders = [&mut bob, &mut cleo].map(|bot| {
-        bot.wait_for(|line| line["event"] == "decided" && line["question"] == question);
-        bot.seen
-            .iter()
-            .find(|line| line["event"] == "reminder" && line["question"] == question)
-            .cloned()
+    cleo.ask_until("status", &json!({}), |answer| {
+        answer["result"]["voters"] == 2
     });
-    let reminder = reminders.into_iter().flatten().next().unwrap();
+
+    assert_eq!(
+        ann.ask("propose", json!({ "promote": "bob" }))["result"]["proposal"],
+        3
+    );
+    assert_eq!(
+        ann.ask("withdraw", json!({ "proposal": 3 }))["result"]["proposal"],
+        3
+    );
+    cleo.wait_for(|line| line["outcome"] == "withdrawn");
+    ann.ask("propose", json!({ "amend": { "voting-period": "7s" } }));
+    cleo.ask_until(
+        "vote",
+        &json!({ "proposal": 4, "choice": "yes" }),
+        |answer| answer["result"].is_object(),
+    );
+    ann.wait_for(|line| line["event"] == "decided" && line["proposal"] == 4);
+
+    // One yes of two voters is not enough at the end of the voting period.
+    ann.ask("propose", json!({ "remove": "bob", "cutoff": "all" }));
+    let reminder = cleo.event("reminder");
     assert!(
-        reminder["changes"] == json!(["least 4 -> 2"]) && reminder["lines"][0].is_string(),
+        reminder["lines"][0]
+            .as_str()
+            .unwrap()
+            .contains("void all its data"),
         "{reminder}"
     );
+    ann.wait_for(|line| line["proposal"] == 5 && line["outcome"] == "rejected");
 
-    assert_eq!(cleo.ask("leave", json!({}))["result"], json!({}));
+    let preview = ann.ask("recover", json!({ "voters": ["bob", "cleo"] }))["result"].clone();
+    let checkpoint = json!({ "checkpoint": preview["checkpoint"] });
+    ann.ask("confirm", checkpoint.clone());
+    for bot in [&mut bob, &mut cleo] {
+        bot.ask("follow", checkpoint.clone());
+        assert_eq!(
+            bot.event("checkpoint_fetched")["demoted"],
+            preview["demoted"]
+        );
+        bot.ask("confirm", checkpoint.clone());
+    }
+    cleo.ask("leave", json!({}));
     assert_eq!(ann.event("removed")["who"], cleo_id);
 
     // Requests that are sent together take effect in their order.

@@ -63,26 +63,29 @@ fn a_terminal_shows_the_community() {
     screen.on_key(KeyCode::Tab, &now);
     assert_eq!(screen.on_key(KeyCode::Char('y'), &now), None);
     shown += &picture(&mut screen, &now, 80, 24);
-    let question = now.questions[0]["question"].as_str().unwrap().to_string();
+    let proposal = now.proposals[0]["proposal_id"]
+        .as_str()
+        .unwrap()
+        .to_string();
     let later = Snapshot {
-        questions: Vec::new(),
+        proposals: Vec::new(),
         ..now.clone()
     };
     assert_eq!(
         screen.on_key(KeyCode::Enter, &later),
         Some(ScreenCommand::Vote {
-            question,
-            answer: "yes"
+            proposal,
+            choice: "yes"
         })
     );
-    // Decisions stand below the open questions.
-    now.questions
+    // Decisions stand below the open proposals.
+    now.proposals
         .iter()
         .for_each(|_| drop(screen.on_key(KeyCode::Down, &now)));
     assert_eq!(screen.on_key(KeyCode::Char('n'), &now), None);
     assert_eq!(
         screen.notice,
-        "choose an open question first, with Tab and the arrows"
+        "choose an open proposal first, with Tab and the arrows"
     );
     screen.on_key(KeyCode::Enter, &now);
     shown += &picture(&mut screen, &now, 80, 24);
@@ -126,7 +129,7 @@ struct Village {
 }
 
 impl Village {
-    /// Three bots that vote, with a question that is open for days.
+    /// Starts three voters with the default rules.
     fn new(test: &str) -> Self {
         let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("watch-{test}"));
         let _ = std::fs::remove_dir_all(&path);
@@ -135,41 +138,21 @@ impl Village {
             path,
             _bots: Vec::new(),
         };
-        village.start("ann", &["found", "--window", "2s"]);
-        for name in ["bob", "cleo"] {
-            let line = village.ask("ann", json!({ "method": "invite" }))["line"]
-                .as_str()
-                .unwrap()
-                .to_string();
-            std::fs::write(village.path.join("line.txt"), line).unwrap();
-            village.start(name, &["join", "@line.txt"]);
-        }
-        until("the newcomers' votes", || {
-            let votes =
-                |name: &&str| village.ask(name, json!({ "method": "status" }))["voters"] == 3;
-            ["ann", "bob", "cleo"].iter().all(votes).then_some(())
-        });
-        // A busy machine may miss the two seconds: then it is asked again.
-        until("the rule", || {
-            let asked = village.ask(
-                "ann",
-                json!({ "method": "propose", "amend": { "window": "5d" } }),
-            )["question"]
-                .clone();
-            let explain = json!({ "method": "explain", "question": asked });
-            let outcomes = until("a decision", || {
-                for name in ["bob", "cleo"] {
-                    village.ask(
-                        name,
-                        json!({ "method": "vote", "question": asked, "answer": "yes" }),
-                    );
-                }
-                let all = ["ann", "bob", "cleo"]
-                    .map(|name| village.ask(name, explain.clone())["outcome"].clone());
-                all.iter().all(Value::is_string).then_some(all)
+        village.start("ann", &["found"]);
+        for (name, voters) in [("bob", 2), ("cleo", 3)] {
+            let invitation = village.ask("ann", json!({ "method": "invite" }));
+            village.start(name, &["join", invitation["line"].as_str().unwrap()]);
+            until("the admission", || {
+                village.ask(
+                    "bob",
+                    json!({ "method": "vote", "proposal": 2, "choice": "yes" }),
+                );
+                let has_all = |bot: &&str| {
+                    village.ask(bot, json!({ "method": "status" }))["voters"] == voters
+                };
+                ["ann", "bob", name].iter().all(has_all).then_some(())
             });
-            (outcomes[0] == "passed").then_some(())
-        });
+        }
         village
     }
 
@@ -210,13 +193,10 @@ impl Village {
         answer["result"].clone()
     }
 
-    /// Something that stays open, and its name.
-    fn question(&self) -> String {
-        let request = json!({ "method": "propose", "amend": { "least": "2" }, "words": "<b onclick=x>we are few</b>" });
-        self.ask("ann", request)["question"]
-            .as_str()
-            .unwrap()
-            .to_string()
+    /// Opens a proposal that needs one more vote, and returns its number.
+    fn propose(&self) -> Value {
+        let request = json!({ "method": "propose", "amend": { "min-yes": "3" }, "reason": "<b onclick=x>we are few</b>" });
+        self.ask("ann", request)["proposal"].clone()
     }
 
     /// The page of a bot, its address, and its token.
@@ -257,11 +237,11 @@ fn http(address: &str, request: &str) -> String {
 #[test]
 fn a_page_is_for_all_to_read_and_for_its_owner_to_vote() {
     let village = Village::new("page");
-    let question = village.question();
+    let proposal = village.propose();
     let (_page, address, token) = village.page("bob");
-    until("the question", || {
-        let all = village.ask("bob", json!({ "method": "questions" }));
-        (all[0]["question"] == *question).then_some(())
+    until("the proposal", || {
+        let all = village.ask("bob", json!({ "method": "proposals" }));
+        (all[0]["proposal"] == proposal).then_some(())
     });
 
     let page = http(
@@ -291,7 +271,7 @@ fn a_page_is_for_all_to_read_and_for_its_owner_to_vote() {
             let json = line.strip_prefix("data: ")?.to_string();
             Some(serde_json::from_str::<Snapshot>(&json).unwrap())
         });
-    assert!(snapshots.any(|now| now.questions.len() == 1 && now.members.len() == 3));
+    assert!(snapshots.any(|now| now.proposals.len() == 1 && now.members.len() == 3));
 
     // More browsers than 64 wait for their turn.
     let crowd: Vec<TcpStream> = (0..70)
@@ -308,7 +288,7 @@ fn a_page_is_for_all_to_read_and_for_its_owner_to_vote() {
     drop(late);
 
     let vote = |given: &str, more: &str| {
-        let ballot = json!({ "question": question, "answer": "yes" }).to_string();
+        let ballot = json!({ "proposal": proposal, "choice": "yes" }).to_string();
         let length = ballot.len();
         let head = format!(
             "POST /vote HTTP/1.1\r\nhost: {address}\r\nauthorization: Bearer {given}\r\n{more}"
@@ -339,13 +319,13 @@ fn a_page_is_for_all_to_read_and_for_its_owner_to_vote() {
     );
     assert!(long.starts_with("HTTP/1.1 400"), "{long}");
     assert_eq!(
-        village.ask("bob", json!({ "method": "questions" }))[0]["your_answer"],
+        village.ask("bob", json!({ "method": "proposals" }))[0]["your_vote"],
         Value::Null
     );
     let taken = vote(&token, &format!("origin: http://{address}\r\n"));
     assert!(taken.starts_with("HTTP/1.1 200"), "{taken}");
     assert!(
-        snapshots.any(|now| now.questions.is_empty() || now.questions[0]["your_answer"] == "yes")
+        snapshots.any(|now| now.proposals.is_empty() || now.proposals[0]["your_vote"] == "yes")
     );
 }
 
@@ -492,7 +472,7 @@ fn check_looks(browser: &mut Browser) {
 #[ignore = "it takes Chromium, which `.ci/run browser` installs"]
 fn a_browser_shows_the_community_and_votes() {
     let village = Village::new("browser");
-    village.question();
+    village.propose();
     let (page, address, token) = village.page("bob");
     let mut browser = Browser::open(&village.path.join("profile"));
     browser.tell(
@@ -501,7 +481,7 @@ fn a_browser_shows_the_community_and_votes() {
     );
     browser.wait_for("document.querySelectorAll('#members li').length === 3");
     browser.wait_for(
-        "document.querySelector('#questions').textContent.includes('<b onclick=x>we are few</b>')",
+        "document.querySelector('#proposals').textContent.includes('<b onclick=x>we are few</b>')",
     );
     assert_eq!(
         browser.read("document.querySelectorAll('button').length"),
@@ -515,20 +495,20 @@ fn a_browser_shows_the_community_and_votes() {
         "Page.navigate",
         json!({ "url": format!("http://{address}/#{token}") }),
     );
-    browser.wait_for("document.querySelectorAll('#questions button').length === 3");
+    browser.wait_for("document.querySelectorAll('#proposals button').length === 2");
     assert_eq!(
         browser.read("location.hash"),
         "",
         "the token does not stay in sight"
     );
     check_looks(&mut browser);
-    browser.read("document.querySelector('#questions button').click()");
+    browser.read("document.querySelector('#proposals button').click()");
     browser
-        .wait_for("document.querySelector('#notice').textContent.startsWith('your answer is yes')");
-    // Two of three decide it, after two newcomers and another rule.
-    browser.wait_for("document.querySelectorAll('#decisions li').length === 4");
+        .wait_for("document.querySelector('#notice').textContent.startsWith('This bot votes yes')");
+    // Two of three decide it, after two admissions.
+    browser.wait_for("document.querySelectorAll('#decisions li').length === 3");
     browser.wait_for(
-        "document.querySelector('#decisions li').textContent.includes('2 of 3 voters said yes')",
+        "document.querySelector('#decisions li').textContent.includes('2 yes, 0 no of 3 voters')",
     );
     browser.read("document.querySelectorAll('details').forEach(one => one.open = true)");
     check_looks(&mut browser);

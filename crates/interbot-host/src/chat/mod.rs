@@ -8,16 +8,19 @@ use super::bans::{BAN_DAYS, HostMask, SharedBan};
 use super::clock::wall_clock;
 use super::community::{Community, HandlerError};
 use super::duty::{CALL, SpeakingTurn};
-use super::events::{CommunityEvent, Removal};
+use super::events::CommunityEvent;
 use super::merge::Merge;
-use super::question::{PendingQuestion, name_of, quoted, span};
 use super::relocation::Relocation;
+use super::voting::{self, OpenProposal, OwnerCommand};
 use interbot::BotId;
 use interbot::Namespace;
+use interbot::heads::Freshness;
+use interbot::membership::{
+    Invitation, JoinState, MemberRole, MemberStatus, MembershipEvent, ProposalOutcome, StatusCause,
+};
 use interbot::node::Node;
 use interbot::protocol::data::Value;
-use interbot::protocol::join::{Invitation, JoinState, unformatted};
-use interbot::protocol::ledger::{Ask, Certificate, Height, Presence, StatementId, Tally, Vote};
+use interbot::protocol::membership::strip_irc_formatting;
 
 /// Where facts are, and what a bot says of itself: a bot's name is under the key `name`.
 pub(super) const FACTS: &str = "all";
@@ -30,29 +33,49 @@ const MAX_NAMED: usize = 20;
 const MAX_AUTHORS: usize = 3;
 
 /// Every command: how it is typed, and what it does.
-const COMMANDS: [(&str, &str); 15] = [
+const COMMANDS: [(&str, &str); 23] = [
     ("community", "how this bot and its community are"),
     ("who", "all members"),
     (
         "invite",
-        "makes a line that lets one bot in; for this bot's owner",
+        "creates an invitation for one new voter; also `invite learner`, and `invite rejoin` for a member that has lost its state; owner only",
     ),
     (
         "join LINE",
         "takes this bot into the community of whoever made the line; for its owner, in a query",
     ),
-    ("questions", "what the members are asked"),
-    (
-        "vote NUMBER yes",
-        "answers a question; also `no` or `abstain`; for this bot's owner",
-    ),
+    ("proposals", "lists the open proposals and join requests"),
+    ("rules", "shows the rules of the community"),
+    ("vote NUMBER yes|no", "votes on a proposal; owner only"),
     (
         "why NUMBER",
-        "why a question was decided so; with a fact or a banned mask, who said it",
+        "explains a decision; with a fact or a banned mask, shows who wrote it",
     ),
     (
-        "remove BOT WORDS",
-        "asks the members to remove one of them, and says why; for this bot's owner",
+        "propose admit|promote|demote|remove BOT REASON",
+        "puts a change to the vote, and votes yes; also `propose amend RULE=VALUE`; owner only",
+    ),
+    (
+        "remove BOT REASON",
+        "is short for `propose remove`; owner only",
+    ),
+    (
+        "withdraw NUMBER",
+        "withdraws one of this bot's proposals; owner only",
+    ),
+    ("resign", "gives up this bot's vote; owner only, in a query"),
+    ("leave", "leaves the community; owner only, in a query"),
+    (
+        "recover BOT...",
+        "previews a recovery that makes these bots the only voters; owner only, in a query",
+    ),
+    (
+        "follow CHECKPOINT",
+        "previews another owner's recovery; owner only, in a query",
+    ),
+    (
+        "confirm CHECKPOINT",
+        "adopts the previewed recovery; owner only, in a query",
     ),
     (
         "learn KEY = TEXT",
@@ -77,7 +100,12 @@ const COMMANDS: [(&str, &str); 15] = [
 ];
 
 /// What speaks for the bot in its community.
-const OWNERS_COMMANDS: [&str; 5] = ["invite", "join", "vote", "remove", "ban"];
+const OWNERS_COMMANDS: [&str; 12] = [
+    "invite", "join", "vote", "propose", "remove", "withdraw", "resign", "leave", "recover",
+    "follow", "confirm", "ban",
+];
+/// The commands that are refused in a channel, where all bots of one owner would execute them.
+const PRIVATE_COMMANDS: [&str; 5] = ["resign", "leave", "recover", "follow", "confirm"];
 
 /// What somebody typed.
 #[derive(Clone, Copy, Debug)]
@@ -97,7 +125,8 @@ pub struct ChatLine<'a> {
 #[non_exhaustive]
 pub struct ChatReply {
     /// Lines of at most 350 bytes, without control characters: 4 at most, and 12 where nobody else
-    /// reads them. None of them begins with a sign that makes it a command for other bots.
+    /// reads them, except for the preview of a recovery. None of them begins with a sign that makes
+    /// it a command for other bots.
     pub lines: Vec<String>,
     /// Whether they are for nobody but who asked, as an invitation is.
     pub is_secret: bool,
@@ -126,7 +155,7 @@ impl ChatCommands {
     /// none. Colours and bold do no harm.
     #[must_use]
     pub fn behind_sign(line: &str, sign: &str) -> Option<String> {
-        unformatted(line)
+        strip_irc_formatting(line)
             .trim_start()
             .strip_prefix(sign)
             .map(str::to_owned)
@@ -136,7 +165,7 @@ impl ChatCommands {
     /// once, and all others keep silent.
     #[must_use]
     pub fn is_for_owner(line: &str) -> bool {
-        let line = unformatted(line).to_lowercase();
+        let line = strip_irc_formatting(line).to_lowercase();
         line.split_whitespace()
             .next()
             .is_some_and(|verb| OWNERS_COMMANDS.contains(&verb))
@@ -145,7 +174,7 @@ impl ChatCommands {
     /// Answers a line. Mistakes are answered with a sentence that says what to do; a line that
     /// begins with no letter is none, and gets no answer. A call may take half a minute.
     pub async fn answer(&self, typed: &ChatLine<'_>) -> ChatReply {
-        let line = unformatted(typed.line);
+        let line = strip_irc_formatting(typed.line);
         let (verb, rest) = line
             .trim()
             .split_once(char::is_whitespace)
@@ -155,7 +184,13 @@ impl ChatCommands {
             let said = self
                 .carry_out(&verb.to_lowercase(), rest.trim(), typed, &mut reply)
                 .await;
-            let most = MAX_LINES[usize::from(typed.is_private)];
+            // A preview must not be cut off.
+            let is_preview = said.is_ok() && verb.eq_ignore_ascii_case("recover");
+            let most = if is_preview {
+                usize::MAX
+            } else {
+                MAX_LINES[usize::from(typed.is_private)]
+            };
             reply.lines = cut(&said.unwrap_or_else(|error| error.to_string()), most);
         }
         reply
@@ -165,7 +200,7 @@ impl ChatCommands {
     /// What speaks for a bot is for the one whose owner typed it, which answers at once, and all
     /// others keep silent. What is no command here may be one of another bot's, and gets no answer.
     pub async fn answer_in_turn(&self, typed: &ChatLine<'_>, turn: &SpeakingTurn) -> ChatReply {
-        let line = unformatted(typed.line).to_lowercase();
+        let line = strip_irc_formatting(typed.line).to_lowercase();
         let verb = line.split_whitespace().next().unwrap_or_default();
         let is_turn = match verb {
             _ if Self::is_for_owner(typed.line) => typed.is_owner,
@@ -189,72 +224,21 @@ impl ChatCommands {
     /// know.
     pub async fn tell(&self, event: &CommunityEvent) -> Vec<String> {
         let text = match event {
-            CommunityEvent::Asked(question) if !question.counts_here() => about(question),
-            CommunityEvent::Reminder(question) if !question.counts_here() => return Vec::new(),
-            CommunityEvent::Asked(question) => {
-                let number = question_number(&question.id);
-                format!(
-                    "{} Answer with `vote {number} yes` or `vote {number} no`.",
-                    about(question)
-                )
-            }
-            CommunityEvent::Reminder(question) => {
-                format!("This bot's owner has not answered yet: {}", about(question))
-            }
-            CommunityEvent::Decided {
-                question,
-                has_passed,
-            } => {
-                // Who came and who went is told by itself, also where this bot took no part.
-                let Ok(Some(why)) = self.0.explain(*question).await else {
-                    return Vec::new();
-                };
-                if *has_passed && !matches!(why.ask, Ask::Amend(_)) {
-                    return Vec::new();
-                }
-                format!(
-                    "Question {} {}. {why}",
-                    question_number(question),
-                    if *has_passed { "passed" } else { "was refused" }
-                )
+            CommunityEvent::Proposed(proposal) => proposal.prompt(),
+            CommunityEvent::Membership(event) => {
+                let event = event.clone();
+                let text = self.with(move |node| {
+                    is_noteworthy(node, &event).then(|| voting::describe_event(node, &event))?
+                });
+                // A preview must not be cut off.
+                return cut(&text.await.ok().flatten().unwrap_or_default(), usize::MAX);
             }
             CommunityEvent::Admitted(bot) if *bot == self.0.id() => return Vec::new(),
             CommunityEvent::Admitted(bot) => format!("{} is a member now.", self.named(*bot).await),
-            CommunityEvent::Removed { member, why } => {
-                let is_own = *member == self.0.id();
-                let who = if is_own {
-                    "This bot".into()
-                } else {
-                    member.short()
-                };
-                let why = match why {
-                    Some(why) => self.about_removal(why).await,
-                    None => String::new(),
-                };
-                let advice = if is_own {
-                    " Another invitation brings it back, with `join LINE`."
-                } else {
-                    ""
-                };
-                format!("{who} is no member any more.{why}{advice}")
-            }
-            CommunityEvent::Joining(JoinState::Member) => {
-                "This bot is a member of the community.".into()
-            }
-            CommunityEvent::Joining(JoinState::Dialling | JoinState::Reading { .. }) => {
+            CommunityEvent::Joining(JoinState::Connecting | JoinState::Downloading) => {
                 return Vec::new();
             }
-            CommunityEvent::Joining(state) => {
-                let state = state.clone();
-                let Ok(words) = self.with(move |node| way_in(node, &state)).await else {
-                    return Vec::new();
-                };
-                format!("On the way into the community: {words}.")
-            }
-            CommunityEvent::Applied { applicant, words } => format!(
-                "{} asks to be let in, and says {words:?}: if you know its owner, give them the line that `invite` makes.",
-                applicant.short()
-            ),
+            CommunityEvent::Joining(state) => state.to_string(),
             CommunityEvent::Banned { is_news: false, .. }
             | CommunityEvent::BanOver { is_news: false, .. } => {
                 return Vec::new();
@@ -281,6 +265,9 @@ impl ChatCommands {
         let village = &self.0;
         if !typed.is_owner && OWNERS_COMMANDS.contains(&verb) {
             return Err(format!("`{verb}` is for this bot's owner: ask them").into());
+        }
+        if !typed.is_private && PRIVATE_COMMANDS.contains(&verb) {
+            return Err(format!("type `{verb}` in a query with the bot that you mean").into());
         }
         let usage = || {
             let (form, _) = COMMANDS
@@ -312,17 +299,20 @@ impl ChatCommands {
             }
             ("community", _) => self.with(community).await?,
             ("who", _) => self.with(who).await?,
-            ("invite", _) => {
+            ("invite", role) => {
+                let role = match role {
+                    "" | "voter" => Some(MemberRole::Voter),
+                    "learner" => Some(MemberRole::Learner),
+                    "rejoin" => None,
+                    _ => return Err(usage()),
+                };
                 // Elsewhere it would wait until the bot is a member.
                 self.with(|node| joining(node).map_or(Ok(()), Err))
                     .await??;
                 reply.is_secret = true;
-                village.invite().await?.to_string()
+                village.invite_as(role).await?.to_string()
             }
-            (
-                "join" | "learn" | "what" | "forget" | "why" | "vote" | "remove" | "call" | "ban",
-                "",
-            ) => {
+            ("join" | "learn" | "what" | "forget" | "why" | "remove" | "call" | "ban", "") => {
                 return Err(usage());
             }
             ("join", _) if !typed.is_private => {
@@ -338,44 +328,14 @@ impl ChatCommands {
                 );
                 "This bot goes over to that community; `community` says how far it is, and the members may have to vote.".into()
             }
-            ("questions", _) => {
-                let open = village.questions().await?;
-                let all: Vec<String> = open.iter().map(about).collect();
-                if all.is_empty() {
-                    "The members are asked nothing now.".into()
-                } else {
-                    all.join("\n")
-                }
-            }
-            ("vote", rest) => {
-                let (which, word) = rest.split_once(char::is_whitespace).ok_or_else(usage)?;
-                let answer = match word.trim().to_lowercase().as_str() {
-                    "yes" => Vote::Yes,
-                    "no" => Vote::No,
-                    "abstain" => Vote::Abstain,
-                    _ => return Err(usage()),
-                };
-                let question = self.question(which).await?;
-                village.vote(question, answer).await?;
-                format!(
-                    "This bot says {} to question {which}; its last answer counts.",
-                    word.trim().to_lowercase()
-                )
-            }
-            ("remove", rest) => {
-                let (bot, words) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
-                let bot = bot.to_owned();
-                let bot = self.with(move |node| find(node, &bot)).await??;
-                let asked = village.propose(Ask::Remove(bot), words.trim()).await?;
-                let open = village
-                    .questions()
-                    .await?
-                    .into_iter()
-                    .find(|open| open.id == asked);
-                open.as_ref().map_or_else(
-                    || format!("Question {} is decided already.", question_number(&asked)),
-                    about,
-                )
+            ("proposals", _) => self.with(proposals).await?,
+            ("rules", _) => self
+                .with(rules)
+                .await?
+                .ok_or("this bot has no membership ledger")?,
+            ("remove", _) => self.execute(format!("propose remove {rest}")).await?,
+            _ if OwnerCommand::VERBS.contains(&verb) => {
+                self.execute(format!("{verb} {rest}")).await?
             }
             ("learn", fact) => {
                 let (key, text) = fact.split_once('=').ok_or_else(usage)?;
@@ -405,7 +365,9 @@ impl ChatCommands {
                     return Err(usage());
                 };
                 let (typed, text) = (bot.to_owned(), words.next().map(str::trim));
-                let bot = self.with(move |node| find(node, &typed)).await??;
+                let bot = self
+                    .with(move |node| voting::find_bot(node, &typed))
+                    .await??;
                 shown(&village.call_one(bot, command, &text).await?)
             }
             ("ban", rest) => self.ban(rest, typed.from).await?.ok_or_else(usage)?,
@@ -432,9 +394,12 @@ impl ChatCommands {
             .unwrap_or_else(|_| bot.short())
     }
 
-    async fn question(&self, typed: &str) -> Result<StatementId, HandlerError> {
-        let typed = typed.to_owned();
-        Ok(self.with(move |node| find_question(node, &typed)).await??)
+    /// Parses and executes an [`OwnerCommand`], and returns the confirmation.
+    async fn execute(&self, line: String) -> Result<String, HandlerError> {
+        let command = self
+            .with(move |node| OwnerCommand::parse(node, &line))
+            .await??;
+        Ok(self.0.execute(command).await?.text)
     }
 
     /// The key as somebody has written it before, else in small letters.
@@ -455,14 +420,10 @@ impl ChatCommands {
     }
 
     async fn why(&self, asked: &str) -> Result<String, HandlerError> {
-        if let Ok(question) = self.question(asked).await {
-            let why = self.0.explain(question).await?;
-            let open = self.0.questions().await?;
-            let open = open.iter().find(|open| open.id == question).map(about);
-            return Ok(why
-                .map(|why| why.to_string())
-                .or(open)
-                .ok_or("it was decided without this bot: ask another member")?);
+        if let Ok(number) = asked.parse()
+            && let Some(text) = self.with(move |node| explain(node, number)).await?
+        {
+            return Ok(text);
         }
         if let Ok(mask) = asked.parse::<HostMask>() {
             let ban = self.0.find_ban(&mask).await?;
@@ -521,17 +482,6 @@ impl ChatCommands {
             }
             _ => Ok(None),
         }
-    }
-
-    async fn about_removal(&self, why: &Removal) -> String {
-        let mut text = format!(" {} asked for it", self.named(why.asked_by).await);
-        if let Some(words) = why.words.as_ref().filter(|words| !words.is_empty()) {
-            text += &format!(": {}", quoted(words));
-        }
-        if let Some((Tally { yes, no, .. }, voters)) = why.votes {
-            text += &format!("; {yes} of {voters} voters said yes, {no} no");
-        }
-        text + "."
     }
 
     async fn about_merge(&self, merge: &Merge) -> String {
@@ -619,71 +569,68 @@ impl ChatCommands {
     }
 }
 
-/// What people call a question in a chat: three digits, the same at all bots.
-#[must_use]
-pub fn question_number(question: &StatementId) -> u32 {
-    let [first, second, third, fourth, ..] = question.0;
-    100 + u32::from_be_bytes([first, second, third, fourth]) % 900
-}
-
-/// A question with its number.
-fn about(question: &PendingQuestion) -> String {
-    question.to_string().replacen(
-        &question.name(),
-        &format!("Question {}", question_number(&question.id)),
-        1,
-    )
-}
-
-/// The open question with a number or a name, else the one that was decided last.
-fn find_question(node: &Node, typed: &str) -> Result<StatementId, String> {
-    let ledger = node.ledger().into_iter();
-    let is_it = |id: &StatementId| question_number(id).to_string() == typed || name_of(id) == typed;
-    let open = ledger
-        .clone()
-        .flat_map(|ledger| ledger.questions())
-        .map(|question| question.id);
-    match open.filter(is_it).collect::<Vec<_>>()[..] {
-        [one] => return Ok(one),
-        [] => {}
-        ref several => {
-            let names: Vec<String> = several.iter().map(name_of).collect();
-            return Err(format!(
-                "`{typed}` stands for {}: write one of these",
-                names.join(" and ")
-            ));
+/// Returns `false` for events that the owner learns of in another way, or need not know.
+fn is_noteworthy(node: &Node, event: &MembershipEvent) -> bool {
+    match event {
+        // The change to the member is reported instead.
+        MembershipEvent::Decided(decision) => {
+            decision.outcome != ProposalOutcome::Passed
+                || decision.proposal.change.subject().is_none()
         }
+        MembershipEvent::MemberChanged { status, cause, .. } => !matches!(
+            (status, cause),
+            (Some(MemberStatus::Candidate), _) | (_, StatusCause::Recovery)
+        ),
+        MembershipEvent::CheckpointAdopted(_) => node.join_state().is_none(),
+        _ => true,
     }
-    let certificates = ledger.flat_map(|ledger| {
-        let heights = (1..=ledger.state().place().height.0).rev();
-        heights
-            .filter_map(|height| Certificate::from_bytes(ledger.certificate(Height(height))?).ok())
-    });
-    let mut decided = certificates
-        .flat_map(|certificate| certificate.header.decisions)
-        .map(|decision| decision.question);
-    decided.find(is_it).ok_or_else(|| {
-        format!("no question has the number `{typed}`: `questions` lists those that are open")
-    })
 }
 
-/// Why this bot is no member, if it is none.
+fn proposals(node: &Node) -> String {
+    let mut lines: Vec<String> = OpenProposal::all(node)
+        .iter()
+        .map(OpenProposal::prompt)
+        .collect();
+    if let Some(ledger) = node.ledger() {
+        let requests = node.join_requests();
+        lines.extend(requests.map(|request| voting::describe_request(ledger.state(), request)));
+    }
+    if lines.is_empty() {
+        "No proposals are open.".into()
+    } else {
+        lines.join("\n")
+    }
+}
+
+fn rules(node: &Node) -> Option<String> {
+    let state = node.ledger()?.state();
+    let values = voting::rule_values(state.rules()).map(|(name, value)| format!("{name}={value}"));
+    let meaning = voting::describe_rules(state.rules(), state.thresholds());
+    Some(format!("{}\n{}", meaning.join(" "), values.join(" ")))
+}
+
+/// Describes the open or closed proposal with this number, or returns `None` if there is none.
+fn explain(node: &Node, number: u64) -> Option<String> {
+    let ledger = node.ledger()?;
+    match ledger.decision(number) {
+        Some(decision) => Some(voting::explain(ledger.state(), decision).join("\n")),
+        None => Some(OpenProposal::find(node, ledger.state().proposal(number)?.id)?.prompt()),
+    }
+}
+
+fn span(millis: u64) -> String {
+    crate::format_duration(std::time::Duration::from_millis(millis))
+}
+
+/// Explains why this bot is not a member, or returns `None` if it is one.
 fn joining(node: &Node) -> Option<String> {
     let is_member = node.heads().members().contains(&node.id());
     (!is_member).then(|| match node.join_state() {
-        Some(state) if state != JoinState::Member => {
-            format!("this bot is on its way in: {}", way_in(node, &state))
+        Some(state) => format!("This bot is not a member. {state}"),
+        None => {
+            "This bot is no longer a member. To return, use `join LINE` with an invitation.".into()
         }
-        _ => "this bot is no member any more: another invitation brings it back, with `join LINE`"
-            .into(),
     })
-}
-
-fn way_in(node: &Node, state: &JoinState) -> &'static str {
-    if *state == JoinState::WaitsForSponsor && node.is_invitation_rejected() {
-        return "the invitation is used, or over: ask for a new line, and `join` again with that";
-    }
-    state.words()
 }
 
 fn community(node: &Node) -> String {
@@ -701,12 +648,12 @@ fn community(node: &Node) -> String {
     });
     let advice = if members > 1 {
         node.health()
-            .map_or_else(String::new, |health| format!("; {health}"))
+            .map_or(".".into(), |health| format!(". {health}"))
     } else {
-        ": `invite` lets a friend's bot in, and `join LINE` takes this one to a friend's".into()
+        ": `invite` lets a friend's bot in, and `join LINE` takes this one to a friend's.".into()
     };
     format!(
-        "{}, {links} linked with this bot, {}{advice}.",
+        "{}, {links} linked with this bot, {}{advice}",
         count(members, "member"),
         count(facts, "fact")
     )
@@ -718,10 +665,14 @@ fn count(count: usize, noun: &str) -> String {
 
 fn who(node: &Node) -> String {
     let members = node.heads().members();
-    let how = |member: &BotId| match node.presence(member) {
+    let unreachable = node
+        .health()
+        .map(|health| health.unreachable)
+        .unwrap_or_default();
+    let how = |member: &BotId| match node.heads().get(member).map(|entry| entry.freshness()) {
         _ if *member == node.id() => "this bot",
-        Presence::There { .. } => "there",
-        Presence::Away => "away",
+        Some(Freshness::Fresh) if !unreachable.contains(member) => "there",
+        _ => "away",
     };
     let shown = members
         .iter()
@@ -738,7 +689,7 @@ fn who(node: &Node) -> String {
 }
 
 /// What a member calls itself, by its own word.
-pub(super) fn name(node: &Node, member: &BotId) -> Option<String> {
+pub(crate) fn name(node: &Node, member: &BotId) -> Option<String> {
     match node
         .data()?
         .get(
@@ -758,28 +709,5 @@ fn named(node: &Node, member: &BotId) -> String {
     match name(node, member) {
         Some(name) => format!("{name} ({})", member.short()),
         None => member.short(),
-    }
-}
-
-/// The member that is named so, or whose id begins so. A name is its bearer's own word, so that two
-/// may have the same.
-fn find(node: &Node, typed: &str) -> Result<BotId, String> {
-    let wanted = typed.to_lowercase();
-    let is_it = |member: &&BotId| {
-        name(node, member).is_some_and(|name| name.to_lowercase() == wanted)
-            || wanted.len() > 4 && member.to_string().starts_with(&wanted)
-    };
-    match node
-        .heads()
-        .members()
-        .iter()
-        .filter(is_it)
-        .collect::<Vec<_>>()[..]
-    {
-        [one] => Ok(*one),
-        [] => Err(format!("no member is named `{typed}`: `who` lists all")),
-        _ => Err(format!(
-            "`{typed}` stands for several members: write more of the id, which `who` has"
-        )),
     }
 }

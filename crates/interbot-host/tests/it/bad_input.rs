@@ -479,7 +479,10 @@ async fn whoever_comes_second_with_one_invitation_is_told_why_nothing_happens() 
     .await
     .expect("they end");
     assert!(
-        matches!(invited, Err(CommunityError::NoSponsor)) && posted.is_ok(),
+        matches!(
+            invited,
+            Err(CommunityError::NotAdmitted(JoinState::InvalidInvitation))
+        ) && posted.is_ok(),
         "{invited:?} {posted:?}"
     );
 }

@@ -1,7 +1,9 @@
 //! What people type in a chat, bans that members share, and who of them answers.
 
-use interbot::UnixMillis;
-use interbot_host::{BANS, BanError, ChatCommands, ChatLine, ChatReply, HostMask, wall_clock};
+use interbot::{MembershipEvent, UnixMillis};
+use interbot_host::{
+    BANS, BanError, ChatCommands, ChatLine, ChatReply, HostMask, MemberRole, wall_clock,
+};
 
 use super::*;
 
@@ -177,7 +179,8 @@ async fn a_used_line_says_so_and_the_next_one_brings_all_that_the_bot_knew() {
         .start()
         .await
         .expect("it founds");
-    let [used, good] = [ann.invite().await, ann.invite().await]
+    let learner = Some(MemberRole::Learner);
+    let [used, good] = [ann.invite_as(learner).await, ann.invite().await]
         .map(|line| line.expect("a member invites").to_string());
     let cleo = usual(&place, "cleo")
         .join(used.clone())
@@ -198,7 +201,7 @@ async fn a_used_line_says_so_and_the_next_one_brings_all_that_the_bot_knew() {
     says_soon(
         &ChatCommands::new(bob.clone()),
         "community",
-        "the invitation is used, or over: ask for a new line",
+        "The invitation has expired or was already used.",
     )
     .await;
     // What it has taken along outlives its process.
@@ -220,68 +223,42 @@ async fn a_used_line_says_so_and_the_next_one_brings_all_that_the_bot_knew() {
 async fn owners_vote_by_small_numbers_and_mistakes_are_answered_with_the_next_step() {
     let [ann, bob, cleo] = votes::three().await;
     let chat = ChatCommands::new(ann.clone());
-    assert_eq!(
-        says(&chat, "questions").await,
-        "The members are asked nothing now."
+    assert_eq!(says(&chat, "proposals").await, "No proposals are open.");
+    let subject = format!(
+        "remove {} (\"cleo\") and void its data after ",
+        &cleo.id().to_string()[..20]
     );
+    let said = says(&chat, "remove Cleo too loud").await;
     assert!(
-        says(&chat, &format!("remove {} too loud", cleo.id().short()))
-            .await
-            .contains(": remove bot1")
+        said.contains(&subject) && said.ends_with("It is proposal 1."),
+        "{said}"
     );
-    let number = says(&chat, "questions")
-        .await
-        .split([' ', ':'])
-        .nth(1)
-        .expect("Question, and its number")
-        .to_owned();
-    // Every bot calls it so.
-    let asked = votes::event(&bob, |event| {
-        matches!(event, CommunityEvent::Asked(_)).then_some(event)
+    let proposed = votes::event(&bob, |event| {
+        matches!(event, CommunityEvent::Proposed(_)).then_some(event)
     })
     .await;
-    let told = ChatCommands::new(bob.clone()).tell(&asked).await.join(" ");
+    let bob_chat = ChatCommands::new(bob);
+    let told = bob_chat.tell(&proposed).await.join(" ");
     assert!(
-        told.starts_with(&format!("Question {number}: remove bot1"))
-            && told.contains("\"too loud\""),
+        told.starts_with(&format!("Proposal 1: {subject}")),
         "{told}"
     );
     assert!(
-        told.ends_with(&format!(
-            " Answer with `vote {number} yes` or `vote {number} no`."
-        )),
+        told.ends_with(" Type `vote 1 yes` or `vote 1 no`."),
         "{told}"
     );
-    let answer = format!("This bot says no to question {number}; its last answer counts.");
-    assert_eq!(says(&chat, &format!("vote {number} no")).await, answer);
-    assert_eq!(
-        ann.questions().await.expect("it runs")[0].answer,
-        Some(Vote::No)
+    let said = says(&bob_chat, "vote 1 no").await;
+    assert!(
+        said.starts_with(&format!("This bot votes no on proposal 1: {subject}")),
+        "{said}"
     );
     assert!(
-        says(&chat, &format!("why {number}"))
+        says(&bob_chat, "why 1")
             .await
-            .starts_with(&format!("Question {number}: "))
+            .ends_with("This bot voted no.")
     );
-    for chat in [&chat, &ChatCommands::new(bob)] {
-        says(chat, &format!("vote {number} yes")).await;
-    }
-    says_soon(
-        &chat,
-        &format!("why {number}"),
-        " is no member any more since height 1: 2 of 3 voters said yes",
-    )
-    .await;
-    assert!(
-        says(&chat, &format!("vote {number} yes"))
-            .await
-            .contains("no such question open")
-    );
-    assert!(
-        says(&chat, "vote 7 yes")
-            .await
-            .contains("`questions` lists")
-    );
+    says(&bob_chat, "vote 1 yes").await;
+    says_soon(&chat, "why 1", "passed (2 yes, 0 no of 3 voters).").await;
 
     for (line, answer) in [
         ("dance", "`dance` is no command: `help` lists them"),
@@ -289,28 +266,30 @@ async fn owners_vote_by_small_numbers_and_mistakes_are_answered_with_the_next_st
             "what caf\u{fffd}",
             "some letters of this line cannot be read: set your chat program to UTF-8, and write it again",
         ),
-        ("vote", "write `vote NUMBER yes`; `help vote` says more"),
         (
             "vote 1 perhaps",
-            "write `vote NUMBER yes`; `help vote` says more",
+            "type `vote NUMBER yes` or `vote NUMBER no`",
+        ),
+        (
+            "vote 1 yes",
+            "proposal 1 is not open; `proposals` lists the open ones",
+        ),
+        ("propose promote bob", "the proposal would change nothing"),
+        (
+            "propose remove bob role=voter",
+            "`role=voter` is not an option of `propose remove`",
         ),
         (
             "learn tea",
             "write `learn KEY = TEXT`; `help learn` says more",
         ),
         ("join", "write `join LINE`; `help join` says more"),
-        (
-            "join hello",
-            "an invitation starts with `ibot1`: this is something else",
-        ),
+        ("join hello", "expected a code that starts with `ibot1`"),
         (
             "call",
             "write `call BOT COMMAND TEXT`; `help call` says more",
         ),
-        (
-            "call eve uptime",
-            "no member is named `eve`: `who` lists all",
-        ),
+        ("call eve uptime", "no known bot has the name or id `eve`"),
         (
             "ban add *!*@*",
             "write `ban add MASK REASON DAYS`; `help ban` says more",
@@ -344,6 +323,13 @@ async fn owners_vote_by_small_numbers_and_mistakes_are_answered_with_the_next_st
         "join x",
         "vote 1 yes",
         "remove eve",
+        "propose remove bob",
+        "withdraw 1",
+        "resign",
+        "leave",
+        "recover ann",
+        "follow x",
+        "confirm x",
         "ban add a!b@c x",
     ] {
         let reply = chat
@@ -363,6 +349,47 @@ async fn owners_vote_by_small_numbers_and_mistakes_are_answered_with_the_next_st
 }
 
 #[tokio::test]
+async fn recovery_works_in_a_query_and_not_in_a_channel() {
+    let [ann, bob, _cleo] = votes::three().await;
+    let [ann_chat, bob_chat] = [&ann, &bob].map(|bot| ChatCommands::new(bot.clone()));
+    let in_channel = ChatLine {
+        line: "recover ann",
+        from: "ann",
+        is_owner: true,
+        is_private: false,
+    };
+    assert_eq!(
+        ann_chat.answer(&in_channel).await.lines,
+        ["type `recover` in a query with the bot that you mean"]
+    );
+
+    let command = |text: String| {
+        text.replace('\n', " ")
+            .rsplit('`')
+            .nth(1)
+            .expect("a command")
+            .to_owned()
+    };
+    let preview = says(&ann_chat, "recover ann bob").await;
+    assert!(
+        preview.contains("would lose their vote") && preview.contains("\"cleo\""),
+        "{preview}"
+    );
+    let follow = command(says(&ann_chat, &command(preview)).await);
+    says(&bob_chat, &follow).await;
+    let preview = votes::told(&bob, |event| {
+        matches!(event, MembershipEvent::CheckpointFetched(_))
+    })
+    .await;
+    assert!(
+        says(&bob_chat, &command(preview))
+            .await
+            .starts_with("This bot follows the checkpoint.")
+    );
+    until_voters(&[&ann, &bob]).await;
+}
+
+#[tokio::test]
 async fn a_ban_holds_once_two_ask_for_it_whatever_their_reasons_and_one_command_takes_it_back() {
     let place = Place::new();
     let ann = usual(&place, "ann")
@@ -377,6 +404,7 @@ async fn a_ban_holds_once_two_ask_for_it_whatever_their_reasons_and_one_command_
         .await
         .expect("it joins");
     joins(&bob).await;
+    until_voters(&[&ann, &bob]).await;
     let [ann_chat, bob_chat] = [&ann, &bob].map(|bot| ChatCommands::new(bot.clone()));
     let mask: HostMask = "*!*@spam.example".parse().expect("a mask");
     let begins = |event: &CommunityEvent| matches!(event, CommunityEvent::Banned { mask: it, .. } if *it == mask);
@@ -507,6 +535,7 @@ async fn a_ban_holds_once_two_ask_for_it_whatever_their_reasons_and_one_command_
         .start()
         .await
         .expect("it joins");
+    until(&bob, |event| *event == CommunityEvent::Admitted(cleo.id())).await;
     let cleo_chat = ChatCommands::new(cleo.clone());
     let told = async {
         loop {

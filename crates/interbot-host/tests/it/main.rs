@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use interbot::{BotId, Identity, JoinState, Node};
 use interbot_host::{
-    Community, CommunityBuilder, CommunityError, CommunityEvent, MemoryStore, Quota,
-    RecordFileError, StartError, Vote, random_seed,
+    Choice, Community, CommunityBuilder, CommunityError, CommunityEvent, MemoryStore, Quota,
+    RecordFileError, StartError, random_seed,
 };
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -52,8 +52,11 @@ async fn until(bot: &Community, mut is_it: impl FnMut(&CommunityEvent) -> bool) 
     let wait = async {
         loop {
             let event = bot.next().await.expect("it runs");
-            if let CommunityEvent::Asked(question) = &event {
-                question.vote(Vote::Yes).await.expect("it is open");
+            if let CommunityEvent::Proposed(open) = &event
+                && open.proposal.author != bot.id()
+            {
+                // The proposal may have been decided in the meantime.
+                let _ = bot.vote(open.id(), Choice::Yes).await;
             }
             if is_it(&event) {
                 return event;
@@ -77,7 +80,25 @@ async fn two(place: &Place) -> [Community; 2] {
     let bob = place.bot("bob").join(line).start().await.expect("it joins");
     bob.invite().await.expect("it waits until it is a member");
     joins(&bob).await;
+    until_voters(&[&ann, &bob]).await;
     [ann, bob]
+}
+
+/// Waits until all `bots` agree that they are the validators, and can decide.
+async fn until_voters(bots: &[&Community]) {
+    let wait = async {
+        for bot in bots {
+            while !bot
+                .with(|node, _| node.health())
+                .await
+                .expect("it runs")
+                .is_some_and(|health| health.reachable.len() == bots.len() && health.can_decide())
+            {
+                sleep(Duration::from_millis(20)).await;
+            }
+        }
+    };
+    timeout(SOON, wait).await.expect("they become voters");
 }
 
 async fn text_at(bot: &Community, key: &str) -> String {
@@ -264,7 +285,7 @@ async fn owners_vote_on_the_third() {
     let line = ann.invite().await.expect("a member invites").to_string();
     let cleo = place
         .bot("cleo")
-        .words("I am Cleo")
+        .reason("I am Cleo")
         .join(line)
         .start()
         .await

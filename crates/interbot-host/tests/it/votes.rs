@@ -1,9 +1,10 @@
-//! Questions to people, and what they read.
+//! Voting and recovery through the host's handle.
 
+use interbot::UnixMillis;
 use interbot::crypto::RustCrypto;
-use interbot::node::Origin;
-use interbot::protocol::ledger::{Founding, Genesis, Journal, Rules};
-use interbot_host::{Ask, ChatCommands, Preset};
+use interbot::membership::{Bootstrap, Genesis, MembershipEvent, ProposalOutcome};
+use interbot_host::voting::OwnerCommand;
+use interbot_host::{Change, ChatCommands, Rules};
 
 use super::*;
 
@@ -11,19 +12,13 @@ use super::*;
 pub(super) async fn three() -> [Community; 3] {
     let seeds: [[u8; 32]; 3] = std::array::from_fn(|_| random_seed());
     let identities = seeds.map(Identity::from_seed);
-    let mut founders = identities.each_ref().map(Identity::id);
-    founders.sort_unstable();
-    let rules = Rules::preset(Preset::Bft);
-    let founding = Founding {
-        rules,
-        nonce: [7; 16],
-        text: "our village".into(),
-        founders: founders.into(),
-    };
-    let signatures = identities
-        .each_ref()
-        .map(|one| (one.id(), founding.sign(&*one.signer(&RustCrypto))));
-    let genesis = Genesis::new(founding, &signatures, &RustCrypto).expect("all signed");
+    let founders = [
+        (&identities[0], "ann"),
+        (&identities[1], "bob"),
+        (&identities[2], "cleo"),
+    ];
+    let genesis = Genesis::create(Rules::default(), [7; 16], "", &founders, &RustCrypto)
+        .expect("it is valid");
     let mut bots = Vec::new();
     for identity in identities {
         let genesis = Box::new(genesis.clone());
@@ -31,11 +26,8 @@ pub(super) async fn three() -> [Community; 3] {
             .listen("127.0.0.1:0")
             .found();
         let bot = bot.configure(move |mut config| {
-            config.community = genesis.founding().community();
-            config.ledger = Some(Origin::Genesis {
-                genesis,
-                journal: Journal::New,
-            });
+            config.community = genesis.community();
+            config.membership = Some(Bootstrap::Genesis(genesis));
             config
         });
         bots.push(bot.start().await.expect("it begins"));
@@ -51,6 +43,7 @@ pub(super) async fn three() -> [Community; 3] {
             .expect("it runs")
             .expect("it is a member");
     }
+    until_voters(&[&bots[0], &bots[1], &bots[2]]).await;
     bots.try_into().expect("three")
 }
 
@@ -65,102 +58,111 @@ pub(super) async fn event<T>(bot: &Community, pick: impl Fn(CommunityEvent) -> O
     timeout(SOON, wait).await.expect("it happens soon")
 }
 
+/// Waits for a membership event that satisfies `is_wanted`, and returns the text for the owner.
+pub(super) async fn told(bot: &Community, is_wanted: impl Fn(&MembershipEvent) -> bool) -> String {
+    let found = event(bot, |event| {
+        matches!(&event, CommunityEvent::Membership(inner) if is_wanted(inner)).then_some(event)
+    })
+    .await;
+    ChatCommands::new(bot.clone()).tell(&found).await.join(" ")
+}
+
 #[tokio::test]
-async fn an_owner_reads_what_follows_votes_and_reads_why() {
+async fn removal_is_shown_voted_on_and_explained() {
     let [ann, bob, cleo] = three().await;
-    let id = ann
-        .propose(Ask::Remove(cleo.id()), "too loud")
-        .await
-        .expect("a member asks");
-    let asked = event(&bob, |event| {
-        if let CommunityEvent::Asked(asked) = event {
-            Some(asked)
-        } else {
-            None
-        }
-    })
-    .await;
-    let (who, author) = (&cleo.id().to_string()[..20], ann.id().short());
-    assert_eq!(
-        asked
-            .to_string()
-            .split(" So far")
-            .next()
-            .expect("it begins"),
-        format!(
-            "{}: remove {who}? {author} asks: \"too loud\". If it passes, 2 of 2 voters decide, now 2 of 3.",
-            asked.name()
-        )
-    );
-    let open = ann.questions().await.expect("it runs");
-    assert_eq!(
-        (open.len(), open[0].id, open[0].answer),
-        (1, id, Some(Vote::Yes))
-    );
-    assert!(
-        open[0].to_string().ends_with(" This bot said yes."),
-        "{}",
-        open[0]
-    );
-    assert_eq!(ann.explain(id).await.expect("it runs"), None, "it is open");
-    // Who cannot answer is not asked to.
-    let charge = event(&cleo, |event| {
-        matches!(event, CommunityEvent::Asked(_)).then_some(event)
-    })
-    .await;
-    let told = ChatCommands::new(cleo.clone())
-        .tell(&charge)
-        .await
-        .join(" ");
-    assert!(
-        told.contains("too loud") && told.ends_with("This bot's own answer does not count."),
-        "{told}"
-    );
-    // Nothing votes by itself.
-    assert_eq!(bob.questions().await.expect("it runs")[0].answer, None);
-    asked.vote(Vote::Yes).await.expect("it is open");
-    let decided = CommunityEvent::Decided {
-        question: id,
-        has_passed: true,
+    let change = Change::Remove {
+        key: cleo.id(),
+        cutoff: UnixMillis(0),
     };
-    for bot in [&ann, &bob] {
-        event(bot, |event| (event == decided).then_some(())).await;
-    }
-    // Also who is out reads why.
-    for (bot, who) in [
-        (&ann, cleo.id().short()),
-        (&bob, cleo.id().short()),
-        (&cleo, "This bot".into()),
-    ] {
-        let gone = event(bot, |event| {
-            matches!(event, CommunityEvent::Removed { .. }).then_some(event)
-        })
-        .await;
-        let told = ChatCommands::new(bot.clone()).tell(&gone).await.join(" ");
-        assert!(
-            told.starts_with(&format!(
-                "{who} is no member any more. {author} asked for it: \"too loud\""
-            )),
-            "{told}"
-        );
-    }
-    // Two signatures make the height, and the third bot may hear of nothing but the outcome.
-    let (anns, bobs) = (
-        ann.explain(id).await.expect("it runs"),
-        bob.explain(id).await.expect("it runs"),
-    );
-    let why = anns.or(bobs).expect("one of them took part").to_string();
-    assert!(
-        why.ends_with("2 of 3 voters said yes, 0 no, 0 neither. 2 yes decide at once."),
-        "{why}"
-    );
-    let error = asked
-        .vote(Vote::No)
+    let receipt = ann
+        .propose(change, "too loud")
         .await
-        .expect_err("it is decided")
-        .to_string();
-    assert_eq!(
-        error,
-        "there is no such question open: it may be decided already"
+        .expect("a voter proposes");
+    let id = receipt.proposal.expect("it is committed");
+    let subject = format!(
+        "remove {} (\"cleo\") and void all its data",
+        &cleo.id().to_string()[..20]
     );
+    assert_eq!(
+        receipt.text,
+        format!("This bot proposes to {subject}, and votes yes. It is proposal 1.")
+    );
+
+    let open = event(&bob, |event| match event {
+        CommunityEvent::Proposed(open) => Some(open),
+        _ => None,
+    })
+    .await;
+    let author = format!("{} (\"ann\")", &ann.id().to_string()[..20]);
+    let expected = format!("Proposal 1: {subject}. Proposed by {author}: \"too loud\". So far ");
+    assert!(open.to_string().starts_with(&expected), "{open}");
+    assert_eq!((open.id(), open.own_vote), (id, None));
+    assert_eq!(bob.decision(1).await.expect("it runs"), None);
+
+    let receipt = bob.vote(id, Choice::Yes).await.expect("it is open");
+    assert_eq!(
+        receipt.text,
+        format!("This bot votes yes on proposal 1: {subject}.")
+    );
+    let text = told(&cleo, |event| {
+        matches!(event, MembershipEvent::MemberChanged { status: None, .. })
+    })
+    .await;
+    let expected =
+        format!("This bot was removed by proposal 1 of {author}: \"too loud\" (2 yes, 0 no).");
+    assert!(text.starts_with(&expected), "{text}");
+    let decision = cleo
+        .decision(1)
+        .await
+        .expect("it runs")
+        .expect("it is decided");
+    assert_eq!(decision.outcome, ProposalOutcome::Passed);
+}
+
+#[tokio::test]
+async fn command_without_quorum_stays_pending_until_recovery_drops_it() {
+    let [ann, bob, cleo] = three().await;
+    for bot in [&bob, &cleo] {
+        bot.stop().await.expect("nothing waits");
+    }
+    let wait = async {
+        while ann
+            .with(|node, _| node.health())
+            .await
+            .expect("it runs")
+            .is_some_and(|health| health.can_decide())
+        {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(SOON, wait).await.expect("the loss is noticed");
+    let receipt = ann
+        .propose(Change::Amend(Rules::simple_majority()), "")
+        .await
+        .expect("it is valid");
+    assert!(
+        receipt.pending.is_some() && receipt.text.contains("Too few validators"),
+        "{receipt:?}"
+    );
+
+    let recover = OwnerCommand::Recover {
+        voters: vec![ann.id()],
+        height: None,
+    };
+    let preview = ann
+        .execute(recover)
+        .await
+        .expect("it is valid")
+        .preview
+        .expect("it has one");
+    assert_eq!((preview.voters, preview.demoted.len()), (vec![ann.id()], 2));
+    ann.execute(OwnerCommand::Confirm(preview.checkpoint))
+        .await
+        .expect("it was previewed");
+    let text = told(&ann, |event| {
+        matches!(event, MembershipEvent::SubmissionFailed { .. })
+    })
+    .await;
+    assert!(text.contains("was dropped"), "{text}");
+    until_voters(&[&ann]).await;
 }

@@ -34,8 +34,7 @@ fn bots_of_all_kinds_live_in_one_community() {
     let began = Instant::now();
     let told = |what: &str| eprintln!("{:5.1} s  {what}", began.elapsed().as_secs_f32());
     let mut ann = Person::join(stage.port, OWNER, "ann", CHANNEL);
-    // The founder's questions wait for ten seconds, and newcomers vote after as long.
-    stage.add_eggdrop("egg", "10s");
+    stage.add_eggdrop("egg");
     stage.add_limnoria("lim");
     stage.add_irc_bot("tea", "apply");
     stage.add_irc_bot("mug", "notify");
@@ -47,9 +46,14 @@ fn bots_of_all_kinds_live_in_one_community() {
     }
     told("all bots are in the channel");
 
-    for bot in &BOTS[1..] {
+    for (index, bot) in BOTS.iter().enumerate().skip(1) {
         let line = ann.ask("egg", "invite", "ibot1");
         ann.ask(bot, &format!("join \x02{line}\x02"), "goes over");
+        // Two thirds of the voters must agree, and the inviter has.
+        for voter in &BOTS[1..(2 * index).div_ceil(3)] {
+            ann.ask(voter, &format!("vote {index} yes"), "votes yes");
+        }
+        ann.ask("egg", "community", &format!("of {}, quorum", index + 1));
     }
     BOTS.iter()
         .for_each(|bot| drop(ann.ask(bot, "community", "5 members")));
@@ -62,7 +66,7 @@ fn bots_of_all_kinds_live_in_one_community() {
     }
     for bot in &BOTS[..4] {
         let is_answer = |heard: &Heard| {
-            heard.from == *bot && heard.text.starts_with("ann: no question has the number")
+            heard.from == *bot && heard.text.starts_with("ann: proposal 7 is not open")
         };
         ann.wait_for("an answer to its owner", 0, |heard| {
             heard.is_said_in(CHANNEL) && is_answer(heard)
@@ -153,28 +157,20 @@ fn bots_of_all_kinds_live_in_one_community() {
 
     // The members put a bot out, and its owner is told.
     let since = ann.heard.len();
-    ann.ask("egg", "remove mug nobody looks after it", "Question");
-    let is_asked = |heard: &Heard| heard.from == "lim" && heard.text.contains("Answer with `vote ");
-    let asked = ann.wait_for("a question", since, is_asked);
-    // It has the same number everywhere.
-    let number = asked
-        .text
-        .split("`vote ")
-        .nth(1)
-        .unwrap()
-        .split(' ')
-        .next()
-        .unwrap();
+    ann.ask(
+        "egg",
+        "remove mug nobody looks after it",
+        "proposes to remove",
+    );
+    let is_asked = |heard: &Heard| heard.from == "lim" && heard.text.contains("`vote 5 yes`");
+    ann.wait_for("a proposal", since, is_asked);
     for bot in ["lim", "tea", "bit"] {
-        ann.ask(bot, &format!("vote {number} yes"), "says yes");
+        ann.ask(bot, "vote 5 yes", "votes yes");
     }
-    let is_reason = |heard: &Heard| {
-        heard.from == "mug"
-            && heard.text.contains("egg")
-            && heard.text.contains("\"nobody looks after it\"")
-    };
+    let is_reason =
+        |heard: &Heard| heard.from == "mug" && heard.text.contains("\"nobody looks after it\"");
     ann.wait_for("a reason", since, |heard| {
-        heard.text.starts_with("This bot is no member any more.") && is_reason(heard)
+        heard.text.starts_with("This bot was removed by proposal 5") && is_reason(heard)
     });
     told("a bot is out, and says why");
     check_news(&mut ann, together);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
-use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
@@ -159,8 +158,8 @@ impl Stage {
         (listen, self.wires.lead_to(bot, listen))
     }
 
-    /// An eggdrop that has founded a community, whose questions wait for so many seconds.
-    pub(crate) fn add_eggdrop(&mut self, name: &str, window: &str) {
+    /// Adds an eggdrop, which creates a community when it starts.
+    pub(crate) fn add_eggdrop(&mut self, name: &str) {
         let (listen, reached) = self.ports(name);
         let interbot = self.folder.join("interbot");
         let script =
@@ -195,36 +194,6 @@ source scripts/interbot.tcl
                 .map(String::from)
                 .into(),
         );
-        // By default the members have a week.
-        let folder = self.folder.join(name);
-        give_to_nobody(&folder);
-        let mut found = Command::new(interbot);
-        found.args([
-            "found",
-            "--json",
-            "--folder",
-            "interbot",
-            "--listen",
-            "127.0.0.1:0",
-            "--window",
-            window,
-        ]);
-        if is_humble(name) {
-            found.uid(NOBODY).gid(NOBODY);
-        }
-        let mut found = found
-            .current_dir(folder)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut ready = String::new();
-        BufReader::new(found.stdout.take().unwrap())
-            .read_line(&mut ready)
-            .unwrap();
-        assert!(ready.contains("ready"), "{ready}");
-        drop(found.stdin.take());
-        found.wait().unwrap();
     }
 
     pub(crate) fn add_limnoria(&mut self, name: &str) {
