@@ -1,260 +1,174 @@
-//! Measures the traffic and CPU time per member of one membership decision in a large community,
-//! from the proposal to the committed block.
+//! Measures the traffic, CPU time and duration of one admission, from the proposal until every
+//! voter has executed the decision.
 //!
-//! The ledger state machines run in virtual time with [`InsecureCrypto`], and are linked as a tree.
+//! The state machines run in virtual time with [`InsecureCrypto`], so the CPU time excludes
+//! signatures. All owners vote yes immediately, and writes are durable immediately.
 
-use std::collections::VecDeque;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::CryptoProvider;
-use interbot::protocol::ledger::{
-    Application, Ask, Body, Certificate, Change, ContentsId, Decision, Founding, Header, Journal,
-    Ledger, LedgerAction, LedgerMessage, LedgerState, Preset, Refusal, Rules, Statement,
-    StatementId, View, Vote, Whole,
+use interbot::crypto::CryptoProviders;
+use interbot::protocol::membership::{
+    Bootstrap, Choice, Ledger, LinkAccess, MemberRole, Membership, MembershipAction,
+    MembershipEvent, MembershipMessage,
 };
 use interbot::sim::InsecureCrypto;
-use interbot::{BotId, Genesis, Identity, LedgerEvent, LinkId, UnixMillis};
+use interbot::{BotId, Instant, LinkId, Now, UnixMillis};
 
-use super::{seed, timing};
+use super::{admission, genesis, identity, timing};
 
-/// The number of children of each inner node in the tree topology that connects the simulated
-/// members.
-const CHILDREN: usize = 8;
-/// The maximum number of founding members in the benchmark's genesis block. Any others are admitted
-/// in the next block.
-const FOUNDERS: usize = 100;
+/// The one-way delay of every link, which is also the step of virtual time.
+const DELAY: Duration = Duration::from_millis(10);
+/// Each bot links to the bots at these distances around a ring, so it has up to six links.
+const LINK_DISTANCES: [usize; 3] = [1, 3, 11];
 
-fn identity(n: usize) -> Identity {
-    Identity::from_seed(seed(n))
-}
-
-fn id(n: usize) -> BotId {
-    identity(n).id()
-}
-
-/// Returns the encoded commit certificate of a ledger block that admits all remaining members as
-/// voters at once. This is a benchmark shortcut that real votes could not produce.
-fn bulk_admission(state: &LedgerState, members: usize) -> Bytes {
-    let admit = |n| {
-        let change = Some(Change::Admitted(id(n)));
-        Decision {
-            question: StatementId([1; 32]),
-            author: id(0),
-            change,
-        }
-    };
-    let mut activations: Vec<_> = (FOUNDERS..members).map(|n| (id(n), [1; 16])).collect();
-    activations.sort_unstable();
-    let header = Header {
-        height: state.place().height.next(),
-        previous: state.place().header,
-        date: UnixMillis(0),
-        contents: ContentsId([1; 32]),
-        decisions: (FOUNDERS..members).map(admit).collect(),
-        silent: Vec::new(),
-        activations,
-    };
-    let body = Body::Commit {
-        view: View(0),
-        header: header.id(state.community()),
-    };
-    let commit = |n: usize| {
-        let signer = InsecureCrypto.signer(&seed(n));
-        let statement = Statement::new(
-            state.community(),
-            id(n),
-            state.place(),
-            body.clone(),
-            &*signer,
-        );
-        (
-            id(n),
-            statement
-                .expect("a commit is within the size limit")
-                .signature(),
-        )
-    };
-    let commits: Vec<_> = (0..FOUNDERS.min(members)).map(commit).collect();
-    let commits = commits.iter().map(|(key, signature)| (key, signature));
-    Certificate::new(header, View(0), state, commits)
-        .expect("a quorum has signed")
-        .to_bytes()
-        .into()
-}
-
-/// A simulated network of all members' ledger state machines, connected without latency. A link's
-/// id is the peer's index.
+/// The voters' state machines. The id of a link is the index of the peer.
 struct Network {
-    /// The virtual time in milliseconds.
-    now: u64,
-    ledgers: Vec<Ledger>,
-    /// Ledger messages that have been sent but not yet delivered, as `(sender, receiver, message)`.
-    in_flight: VecDeque<(usize, usize, LedgerMessage)>,
-    frames: u64,
-    bytes: u64,
-    /// The number of signed ledger statements, such as proposals and votes, sent over all links
-    /// together.
-    statements: u64,
+    elapsed: Duration,
+    bots: Vec<Membership>,
+    /// The messages that arrive in the next step, each with its sender and receiver.
+    in_flight: Vec<(usize, usize, Bytes)>,
+    messages: usize,
+    bytes: usize,
 }
 
 impl Network {
-    /// Performs the pending actions of one simulated member's ledger, and makes that member vote
-    /// yes on every proposal.
+    /// Starts and links the founders of a new community.
+    fn new(voters: usize) -> Self {
+        let mut net = Self {
+            elapsed: Duration::ZERO,
+            bots: Vec::new(),
+            in_flight: Vec::new(),
+            messages: 0,
+            bytes: 0,
+        };
+        let now = net.now();
+        let bootstrap = Bootstrap::Genesis(genesis(voters, &InsecureCrypto).into());
+        let crypto = CryptoProviders::new(Arc::new(InsecureCrypto));
+        let keys: Vec<BotId> = (0..voters).map(|index| identity(index).id()).collect();
+        for index in 0..voters {
+            let (mut bot, _) =
+                Membership::start(now, bootstrap.clone(), &identity(index), &crypto, [])
+                    .expect("a founder needs no stored state");
+            let offsets = LINK_DISTANCES
+                .into_iter()
+                .filter(|distance| *distance < voters)
+                .flat_map(|distance| [distance, voters - distance]);
+            let peers: BTreeSet<usize> = offsets.map(|offset| (index + offset) % voters).collect();
+            for peer in peers {
+                bot.handle_link_up(now, LinkId(peer as u64), keys[peer], LinkAccess::Member);
+            }
+            bot.set_present(now, keys.iter().copied().collect());
+            net.bots.push(bot);
+        }
+        net
+    }
+
+    fn now(&self) -> Now {
+        Now {
+            instant: Instant::ZERO + self.elapsed,
+            wall: UnixMillis(1_800_000_000_000 + self.elapsed.as_millis() as u64),
+        }
+    }
+
+    /// Advances the time by [`DELAY`], delivers the messages in flight and fires the due timers.
+    fn step(&mut self) {
+        self.elapsed += DELAY;
+        let now = self.now();
+        for (from, to, bytes) in std::mem::take(&mut self.in_flight) {
+            let message = MembershipMessage::decode(&bytes).expect("the sender is honest");
+            self.bots[to]
+                .handle_message(now, LinkId(from as u64), message)
+                .expect("the sender is honest");
+        }
+        for index in 0..self.bots.len() {
+            if self.bots[index]
+                .wake_at()
+                .is_some_and(|at| at <= now.instant)
+            {
+                self.bots[index].handle_timeout(now);
+            }
+            self.drain(index);
+        }
+    }
+
+    /// Performs the actions of one bot.
     fn drain(&mut self, index: usize) {
-        while let Some(action) = self.ledgers[index].poll() {
+        let now = self.now();
+        let bot = &mut self.bots[index];
+        while let Some(action) = bot.poll() {
             match action {
-                LedgerAction::Persist { write, .. } => self.ledgers[index].persisted(write),
-                LedgerAction::HasMessages(link) => {
-                    while let Some(message) = self.ledgers[index].next_message(link) {
-                        let mut out = BytesMut::new();
-                        message.encode(&mut out);
-                        self.frames += 1;
-                        self.bytes += out.len() as u64;
-                        if let LedgerMessage::Statements(statements) = &message {
-                            self.statements += statements.len() as u64;
-                        }
-                        self.in_flight.push_back((index, link.0 as usize, message));
+                MembershipAction::Persist { write, .. } => bot.handle_persisted(now, write),
+                MembershipAction::HasMessages(link) => {
+                    while let Some(message) = bot.next_message(link) {
+                        let mut bytes = BytesMut::new();
+                        message.encode(&mut bytes);
+                        self.messages += 1;
+                        self.bytes += bytes.len();
+                        self.in_flight
+                            .push((index, link.0 as usize, bytes.freeze()));
                     }
                 }
-                LedgerAction::Notify(LedgerEvent::Proposed(proposal)) => {
-                    self.ledgers[index]
-                        .vote(UnixMillis(self.now), &proposal.id, Vote::Yes)
+                // The author votes by proposing, and a bot that catches up may be too late.
+                MembershipAction::Notify(MembershipEvent::Proposed(proposal))
+                    if index != 0 && bot.find_proposal(proposal.id.number).is_ok() =>
+                {
+                    bot.vote(now, proposal.id, Choice::Yes)
                         .expect("the proposal is open");
                 }
-                LedgerAction::Notify(_) => {}
+                _ => {}
             }
         }
     }
 
-    /// Delivers ledger messages between the simulated members until none is in flight.
-    fn deliver(&mut self) {
-        while let Some((from, to, message)) = self.in_flight.pop_front() {
-            let result =
-                self.ledgers[to].handle_message(UnixMillis(self.now), LinkId(from as u64), message);
-            // Signatures that arrive after the quorum is complete are refused as unwanted.
-            assert!(
-                matches!(result, Ok(()) | Err(Refusal::Unwanted)),
-                "{to} rejected a message from {from}: {result:?}"
-            );
-            self.drain(to);
-        }
+    fn ledgers(&self) -> impl Iterator<Item = &Ledger> {
+        self.bots
+            .iter()
+            .map(|bot| bot.ledger().expect("a founder has a ledger"))
     }
 }
 
-/// Simulates a unanimous vote of `members` members to admit an applicant, and prints the traffic
-/// and CPU time per member.
-pub(crate) fn report(members: usize) {
-    let founders = FOUNDERS.min(members);
-    let founding = Founding {
-        rules: Rules::preset(Preset::Bft),
-        nonce: [1; 16],
-        text: Bytes::new(),
-        founders: (0..founders).map(id).collect(),
-    };
-    let sign = |n| (id(n), founding.sign(&*InsecureCrypto.signer(&seed(n))));
-    let signatures: Vec<_> = (0..founders).map(sign).collect();
-    let genesis =
-        Genesis::new(founding, &signatures, &InsecureCrypto).expect("all founders have signed");
-    let start = |n| {
-        Ledger::new(
-            Arc::new(InsecureCrypto),
-            &identity(n),
-            &genesis,
-            Journal::New,
-            seed(n),
-            UnixMillis(0),
-        )
-    };
-    let ledgers = (0..members).map(start).collect();
-    let mut net = Network {
-        now: 0,
-        ledgers,
-        in_flight: VecDeque::new(),
-        frames: 0,
-        bytes: 0,
-        statements: 0,
-    };
-    if members > founders {
-        let bytes = bulk_admission(&genesis.state(), members);
-        for index in 0..members {
-            // Deliver the certificate over a temporary link.
-            net.ledgers[index].handle_link_up(UnixMillis(0), LinkId(u64::MAX), id(0));
-            let fragment = LedgerMessage::Part {
-                whole: Whole::Certificate,
-                at: 0,
-                of: 1,
-                bytes: bytes.clone(),
-            };
-            net.ledgers[index]
-                .handle_message(UnixMillis(0), LinkId(u64::MAX), fragment)
-                .expect("the certificate extends the genesis");
-            net.ledgers[index].handle_link_down(LinkId(u64::MAX));
-            while net.ledgers[index].poll().is_some() {}
-        }
+/// Simulates the admission of a learner by `voters` voters, and prints its cost.
+pub(crate) fn report(voters: usize) {
+    let mut net = Network::new(voters);
+    // M-33: the bots sign nothing during their first five seconds.
+    while net.elapsed < Duration::from_secs(10) {
+        net.step();
     }
-    for index in 1..members {
-        for (one, other) in [
-            ((index - 1) / CHILDREN, index),
-            (index, (index - 1) / CHILDREN),
-        ] {
-            net.ledgers[one].handle_link_up(UnixMillis(0), LinkId(other as u64), id(other));
-            net.drain(one);
-        }
-    }
-    net.deliver();
-    let before = net.ledgers[0].state().place().height;
-    (net.frames, net.bytes, net.statements) = (0, 0, 0);
-    let cpu = timing::cpu_nanos();
-    let signer = InsecureCrypto.signer(&seed(members));
-    let application = Application::new(
-        genesis.state().community(),
-        id(members),
-        id(0),
-        Bytes::from_static(b"hello"),
-        &*signer,
-    );
-    net.ledgers[0]
-        .propose(UnixMillis(net.now), Ask::Admit(application), Bytes::new())
-        .expect("a member may propose");
-    net.drain(0);
-    net.deliver();
-    while net
-        .ledgers
-        .iter()
-        .any(|ledger| ledger.state().place().height == before)
-    {
+    (net.messages, net.bytes) = (0, 0);
+    let (now, started_at, cpu_before) = (net.now(), net.elapsed, timing::cpu_nanos());
+    net.bots[0]
+        .propose(now, admission(voters, MemberRole::Learner), "")
+        .expect("a voter may propose");
+    while net.ledgers().any(|ledger| ledger.decision(1).is_none()) {
         assert!(
-            net.now < 24 * 3_600_000,
-            "no block was committed within a day"
+            net.elapsed < Duration::from_secs(600),
+            "nothing was decided"
         );
-        net.now += 60_000;
-        for index in 0..members {
-            net.ledgers[index].handle_tick(UnixMillis(net.now));
-            net.drain(index);
-        }
-        net.deliver();
+        net.step();
     }
-    let cpu = timing::cpu_nanos() - cpu;
-    let per_member = |total: u64| total as f64 / members as f64;
+    let cpu_ms = (timing::cpu_nanos() - cpu_before) / 1e6;
+    let blocks = net
+        .ledgers()
+        .map(|ledger| ledger.tip().height)
+        .max()
+        .unwrap_or(0);
+
+    let name = format!("figure membership_decision_v{voters}");
+    println!("{name}_blocks {blocks}");
     println!(
-        "figure ledger_decision_n{members}_frames {:.1}",
-        per_member(net.frames)
+        "{name}_virtual_ms {}",
+        (net.elapsed - started_at).as_millis()
     );
     println!(
-        "figure ledger_decision_n{members}_statements {:.1}",
-        per_member(net.statements)
+        "{name}_total_kb_per_block {:.1}",
+        net.bytes as f64 / 1000.0 / blocks as f64
     );
     println!(
-        "figure ledger_decision_n{members}_kb {:.1}",
-        per_member(net.bytes) / 1000.0
+        "{name}_messages_per_voter {:.1}",
+        net.messages as f64 / voters as f64
     );
-    println!(
-        "figure ledger_decision_n{members}_cpu_ms {:.2}",
-        cpu / 1e6 / members as f64
-    );
-    println!(
-        "figure ledger_decision_n{members}_minutes {}",
-        net.now / 60_000
-    );
+    println!("{name}_cpu_ms_per_voter {:.2}", cpu_ms / voters as f64);
 }
