@@ -1,4 +1,5 @@
 //! Tests of join/leave voting.
 
+mod governance;
 mod harness;
 mod rounds;

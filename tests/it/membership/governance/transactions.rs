@@ -1,0 +1,573 @@
+//! The validity and effect of each kind of transaction (M-8 to M-17).
+
+use interbot::UnixMillis;
+use interbot::protocol::membership::Choice::{No, Yes};
+use interbot::protocol::membership::InvalidTransaction::*;
+use interbot::protocol::membership::MemberStatus::{Candidate, Learner, Suspended, Validator};
+use interbot::protocol::membership::{
+    Change, Departure, InvalidBlock, MemberRole, MembershipEvent, Observation, Operation,
+    ProposalId, ProposalOutcome, Rules, SignedOperation, StatusCause, Transaction,
+};
+
+use super::chain::{CUTOFF, Chain, admit, key, remove, rules_with, set_role, signer, weak_key};
+
+const EXIT: Departure = Departure::Exit { cutoff: CUTOFF };
+const SUSPENDED: usize = 4;
+const CANDIDATE: usize = 5;
+const LEARNER: usize = 6;
+const OUTSIDER: usize = 7;
+
+/// Returns a community with the validators 0 to 3, and one member of each other status.
+fn with_every_status() -> Chain {
+    let mut chain = Chain::new(5);
+    chain.decide(set_role(CANDIDATE, MemberRole::Voter));
+    chain.decide(admit(LEARNER));
+    chain.suspend(SUSPENDED);
+    chain
+}
+
+/// M-8
+#[test]
+fn stamp_counts_proposals_and_status_changes() {
+    let mut chain = Chain::new(5);
+    let id = chain.propose(1, admit(5));
+    chain.vote(id, Yes, 0..4);
+    assert_eq!([0, 1, 5].map(|bot| chain.stamp(bot)), [0, 1, 2]);
+    // The status is set to its present value.
+    chain.decide(admit(5));
+    assert_eq!([0, 5].map(|bot| chain.stamp(bot)), [3, 4]);
+    // An exit sets no status.
+    chain.commit(chain.departure(5, EXIT));
+    chain.suspend(4);
+    assert_eq!(chain.stamp(4), 5);
+    chain.activate(4);
+    assert_eq!(chain.stamp(4), 6);
+}
+
+/// M-8
+#[test]
+fn operation_with_another_stamp_is_invalid() {
+    let chain = with_every_status();
+    for stamp in [chain.stamp(SUSPENDED) - 1, chain.stamp(SUSPENDED) + 1] {
+        let operations = [
+            Operation::Propose {
+                stamp,
+                change: admit(OUTSIDER),
+                reason: String::new(),
+            },
+            Operation::Leave {
+                stamp,
+                departure: EXIT,
+            },
+            Operation::Activate { stamp },
+        ];
+        for operation in operations {
+            assert_eq!(
+                chain.error(chain.sign(SUSPENDED, operation)),
+                Some(Outdated)
+            );
+        }
+    }
+}
+
+/// M-8
+#[test]
+fn exit_replayed_after_readmission_is_invalid() {
+    let mut chain = Chain::new(4);
+    let exit = chain.departure(3, EXIT);
+    chain.commit(exit.clone());
+    chain.decide(set_role(3, MemberRole::Voter));
+    assert_eq!(chain.error(exit), Some(Outdated));
+}
+
+/// M-9
+#[test]
+fn operation_by_outsider_or_former_member_is_invalid() {
+    let mut chain = Chain::new(4);
+    let id = chain.propose(3, admit(9));
+    chain.decide(remove(3));
+    for author in [3, 8] {
+        let withdrawal = chain.sign(author, Operation::Withdraw { proposal: id });
+        let ballot = chain.ballot(author, id, Yes, 1);
+        for transaction in [
+            chain.proposal(author, admit(9)),
+            ballot,
+            withdrawal,
+            chain.departure(author, EXIT),
+            chain.activation(author),
+        ] {
+            assert_eq!(chain.error(transaction), Some(NotAMember));
+        }
+    }
+}
+
+/// M-9
+#[test]
+fn operation_signed_by_another_key_or_for_another_community_is_invalid() {
+    let chain = Chain::new(4);
+    let operation = Operation::Leave {
+        stamp: 0,
+        departure: EXIT,
+    };
+    let forged =
+        SignedOperation::sign(chain.state().branch(), key(1), operation.clone(), signer(0));
+    assert_eq!(
+        chain.error(Transaction::Signed(forged)),
+        Some(InvalidSignature)
+    );
+    assert_eq!(
+        chain.error(Chain::new(5).sign(1, operation.clone())),
+        Some(InvalidSignature)
+    );
+    assert_eq!(chain.error(chain.sign(1, operation)), None);
+}
+
+/// M-9 and M-15
+#[test]
+fn signature_from_before_a_recovery_is_invalid() {
+    let mut chain = Chain::new(5);
+    let make = |chain: &Chain| [chain.departure(1, EXIT), chain.absence(4)];
+    let old = make(&chain);
+    // This recovery changes nothing but the branch id.
+    chain.recover(&[0, 1, 2, 3, 4]);
+    assert_eq!(
+        old.map(|transaction| chain.error(transaction)),
+        [Some(InvalidSignature); 2]
+    );
+    assert_eq!(
+        make(&chain).map(|transaction| chain.error(transaction)),
+        [None; 2]
+    );
+}
+
+/// M-10
+#[test]
+fn propose_assigns_the_next_number_and_casts_no_vote() {
+    let mut chain = Chain::new(1);
+    for number in 1..=2 {
+        let operation = Operation::Propose {
+            stamp: chain.stamp(0),
+            change: admit(1),
+            reason: "why".into(),
+        };
+        let signed = SignedOperation::sign(chain.state().branch(), key(0), operation, signer(0));
+        let id = ProposalId {
+            number,
+            hash: signed.hash(chain.state().branch()),
+        };
+        let events = chain.commit(Transaction::Signed(signed));
+        let proposal = chain.state().proposal(number).unwrap().clone();
+        assert_eq!(
+            (proposal.id, proposal.author, &proposal.change),
+            (id, key(0), &admit(1))
+        );
+        assert_eq!((proposal.reason.as_str(), proposal.votes.len()), ("why", 0));
+        assert_eq!(
+            events,
+            [
+                MembershipEvent::Proposed(proposal.into()),
+                MembershipEvent::Committed(chain.ledger.tip())
+            ]
+        );
+    }
+}
+
+/// M-10 and M-11
+#[test]
+fn propose_and_vote_are_valid_only_for_voters() {
+    let mut chain = with_every_status();
+    let id = chain.propose(0, admit(OUTSIDER));
+    for (bot, error) in [
+        (1, None),
+        (SUSPENDED, None),
+        (CANDIDATE, Some(NotAVoter)),
+        (LEARNER, Some(NotAVoter)),
+    ] {
+        assert_eq!(chain.error(chain.proposal(bot, admit(OUTSIDER))), error);
+        assert_eq!(chain.error(chain.ballot(bot, id, Yes, 1)), error);
+    }
+}
+
+/// M-10, M-12 and M-16
+#[test]
+fn propose_with_four_proposals_waits_for_a_free_slot() {
+    let mut chain = Chain::new(2);
+    let ids = [2, 3, 4, 5].map(|bot| chain.propose(0, admit(bot)));
+    let error = |chain: &Chain, author| chain.error(chain.proposal(author, admit(9)));
+    assert_eq!(
+        (error(&chain, 0), error(&chain, 1)),
+        (Some(TooManyProposals), None)
+    );
+    chain.withdraw(0, ids[0]);
+    assert_eq!(error(&chain, 0), Some(TooManyProposals));
+    chain.end_period(ids[0]);
+    chain.propose(0, admit(6));
+    assert_eq!(error(&chain, 0), Some(TooManyProposals));
+    chain.vote(ids[1], Yes, 0..2);
+    assert_eq!(error(&chain, 0), None);
+}
+
+/// M-2, M-3 and M-10
+#[test]
+fn propose_with_invalid_key_or_text_is_invalid() {
+    let chain = Chain::new(1);
+    let error = |key, name: &str, reason: &str| {
+        let change = Change::SetRole {
+            key,
+            role: MemberRole::Voter,
+            name: name.into(),
+        };
+        chain.error(chain.sign(
+            0,
+            Operation::Propose {
+                stamp: 0,
+                change,
+                reason: reason.into(),
+            },
+        ))
+    };
+    assert_eq!(error(weak_key(), "", ""), Some(InvalidKey));
+    let removal = Change::Remove {
+        key: weak_key(),
+        cutoff: CUTOFF,
+    };
+    assert_eq!(chain.error(chain.proposal(0, removal)), Some(InvalidKey));
+
+    // The limits count bytes, and this character has two.
+    let (name, reason) = ("é".repeat(16), "é".repeat(128));
+    assert_eq!(error(key(1), &name, &reason), None);
+    assert_eq!(error(key(1), &(name + "x"), ""), Some(InvalidText));
+    assert_eq!(error(key(1), "", &(reason + "x")), Some(InvalidText));
+    assert_eq!(
+        error(key(1), " ~\u{a0}\u{2027}\u{202f}\u{2065}\u{206a}", ""),
+        None
+    );
+    for text in "\0\u{1f}\u{7f}\u{9f}\u{2028}\u{202e}\u{2066}\u{2069}"
+        .chars()
+        .map(String::from)
+    {
+        assert_eq!(error(key(1), &text, ""), Some(InvalidText), "{text:?}");
+        assert_eq!(error(key(1), "", &text), Some(InvalidText), "{text:?}");
+    }
+}
+
+/// M-11, M-12 and M-16
+#[test]
+fn transaction_with_wrong_proposal_number_or_hash_is_invalid() {
+    let mut chain = Chain::new(4);
+    let [first, second] = [8, 9].map(|bot| chain.propose(0, admit(bot)));
+    for id in [
+        ProposalId {
+            hash: second.hash,
+            ..first
+        },
+        ProposalId { number: 3, ..first },
+    ] {
+        let withdrawal = chain.sign(0, Operation::Withdraw { proposal: id });
+        for transaction in [
+            chain.ballot(1, id, Yes, 1),
+            withdrawal,
+            chain.attested(Observation::PeriodOver(id)),
+        ] {
+            assert_eq!(chain.error(transaction), Some(ProposalNotOpen(id.number)));
+        }
+    }
+}
+
+/// M-11
+#[test]
+fn vote_with_higher_revision_replaces_the_recorded_one() {
+    let mut chain = Chain::new(4);
+    let id = chain.propose(0, admit(9));
+    let errors = |chain: &Chain| {
+        [0, 1, 2, 3, 4].map(|revision| chain.error(chain.ballot(1, id, No, revision)))
+    };
+    let count = |chain: &Chain| {
+        let tally = chain
+            .state()
+            .tally(chain.state().proposal(id.number).unwrap());
+        (tally.yes, tally.no)
+    };
+    let (replaced, too_many) = (Some(VoteReplaced), Some(TooManyRevisions));
+    assert_eq!(errors(&chain), [replaced, None, None, None, too_many]);
+    chain.commit(chain.ballot(1, id, Yes, 2));
+    assert_eq!(count(&chain), (1, 0));
+    assert_eq!(
+        errors(&chain),
+        [replaced, replaced, replaced, None, too_many]
+    );
+    chain.commit(chain.ballot(1, id, No, 3));
+    assert_eq!(count(&chain), (0, 1));
+    assert_eq!(
+        errors(&chain),
+        [replaced, replaced, replaced, replaced, too_many]
+    );
+}
+
+/// M-12 and M-16
+#[test]
+fn withdrawn_proposal_with_enough_votes_never_passes() {
+    let mut chain = Chain::new(4);
+    let id = chain.propose(0, admit(9));
+    chain.vote(id, Yes, 0..2);
+    let withdrawal =
+        |chain: &Chain, author| chain.sign(author, Operation::Withdraw { proposal: id });
+    assert_eq!(chain.error(withdrawal(&chain, 1)), Some(NotTheAuthor));
+    chain.withdraw(0, id);
+    assert_eq!(chain.error(withdrawal(&chain, 0)), Some(ProposalNotOpen(1)));
+    assert_eq!(
+        chain.error(chain.ballot(2, id, Yes, 1)),
+        Some(ProposalNotOpen(1))
+    );
+    assert_eq!(chain.state().proposal_slots().count(), 1);
+    chain.end_period(id);
+    assert_eq!(chain.state().proposal_slots().count(), 0);
+    assert_eq!(
+        (chain.outcome(id), chain.status(9)),
+        (Some(ProposalOutcome::Withdrawn), None)
+    );
+}
+
+/// M-12
+#[test]
+fn withdraw_by_author_without_a_vote_is_valid() {
+    let mut chain = Chain::new(4);
+    let id = chain.propose(3, admit(9));
+    chain.resign(3);
+    chain.withdraw(3, id);
+    assert_eq!(chain.outcome(id), Some(ProposalOutcome::Withdrawn));
+}
+
+/// M-13
+#[test]
+fn resign_makes_any_other_member_a_learner() {
+    let mut chain = with_every_status();
+    for bot in [3, SUSPENDED, CANDIDATE] {
+        chain.resign(bot);
+        assert_eq!(chain.status(bot), Some(Learner));
+    }
+    assert_eq!(
+        chain.error(chain.departure(LEARNER, Departure::Resign)),
+        Some(WrongStatus)
+    );
+}
+
+/// M-13
+#[test]
+fn exit_makes_a_former_member_with_its_own_cutoff() {
+    for bot in [3, SUSPENDED, CANDIDATE, LEARNER] {
+        let mut chain = with_every_status();
+        let events = chain.commit(chain.departure(
+            bot,
+            Departure::Exit {
+                cutoff: UnixMillis(7),
+            },
+        ));
+        let tip = chain.ledger.tip();
+        let exit = MembershipEvent::MemberChanged {
+            member: key(bot),
+            status: None,
+            cause: StatusCause::OwnRequest,
+        };
+        assert_eq!(events, [exit, MembershipEvent::Committed(tip)]);
+        assert_eq!(
+            (chain.status(bot), chain.former_members()),
+            (None, vec![(bot, UnixMillis(7), tip.height)])
+        );
+    }
+}
+
+/// M-7 and M-13
+#[test]
+fn leave_by_the_last_validator_is_invalid() {
+    let chain = Chain::new(1);
+    for departure in [Departure::Resign, EXIT] {
+        assert_eq!(
+            chain.error(chain.departure(0, departure)),
+            Some(TooFewValidators)
+        );
+    }
+}
+
+/// M-7 and M-13
+#[test]
+fn leave_uses_the_fault_bound_after_the_change() {
+    let mut chain = Chain::new(10);
+    for bot in 6..10 {
+        chain.suspend(bot);
+    }
+    // Three validators remain of seven voters, where f is 2.
+    for bot in 3..6 {
+        chain.resign(bot);
+    }
+    // Two would be too few for that f, but six voters have an f of 1.
+    chain.resign(2);
+    assert_eq!(
+        chain.error(chain.departure(1, EXIT)),
+        Some(TooFewValidators)
+    );
+    assert_eq!(chain.error(chain.departure(9, EXIT)), None);
+}
+
+/// M-14
+#[test]
+fn activate_is_valid_only_for_candidate_or_suspended_voter() {
+    let mut chain = with_every_status();
+    for bot in [0, LEARNER] {
+        assert_eq!(chain.error(chain.activation(bot)), Some(WrongStatus));
+    }
+    let latest = chain.propose(0, admit(OUTSIDER));
+    assert_eq!(
+        [SUSPENDED, CANDIDATE].map(|bot| chain.status(bot)),
+        [Some(Suspended), Some(Candidate)]
+    );
+    for (bot, voter_since) in [(SUSPENDED, 1), (CANDIDATE, latest.number + 1)] {
+        chain.activate(bot);
+        assert_eq!(
+            (chain.member(bot).status, chain.member(bot).voter_since),
+            (Validator, voter_since)
+        );
+    }
+}
+
+/// M-15
+#[test]
+fn attested_transaction_needs_exactly_a_quorum() {
+    let mut chain = Chain::new(7);
+    let observation = Observation::PeriodOver(chain.propose(0, admit(9)));
+    for count in 0..=7 {
+        let error = chain.error(chain.attested_by(7 - count..7, observation));
+        assert_eq!(
+            error,
+            (count != 5).then_some(InvalidSignature),
+            "{count} signatures"
+        );
+    }
+}
+
+/// M-15
+#[test]
+fn attested_transaction_with_one_foreign_signature_is_invalid() {
+    let chain = with_every_status();
+    let absent = |bot| Observation::Absent {
+        key: key(bot),
+        stamp: chain.stamp(bot),
+    };
+    let (observation, branch) = (absent(3), chain.state().branch());
+    let error = |index, bot, signed: Observation| {
+        let mut signatures =
+            super::chain::signatures(chain.state(), 0..2, &observation.signed_bytes(branch));
+        signatures
+            .0
+            .insert(index, signer(bot).sign(&signed.signed_bytes(branch)));
+        chain.error(Transaction::Attested {
+            observation,
+            signatures,
+        })
+    };
+    // The signatures pass, and only M-17 fails.
+    assert_eq!(error(2, 2, observation), Some(TooFewValidators));
+    assert_eq!(error(2, 2, absent(2)), Some(InvalidSignature));
+    assert_eq!(error(2, 1, observation), Some(InvalidSignature));
+    assert_eq!(error(4, SUSPENDED, observation), Some(InvalidSignature));
+}
+
+/// M-15
+#[test]
+fn attested_transaction_refers_to_validators_after_the_preceding_one() {
+    let mut chain = Chain::new(5);
+    let observation = Observation::PeriodOver(chain.propose(0, admit(9)));
+    let resignation = chain.departure(0, Departure::Resign);
+    let mut after = chain.clone();
+    after.resign(0);
+    let result = chain.try_block(vec![resignation.clone(), chain.attested(observation)]);
+    assert_eq!(
+        result,
+        Err(InvalidBlock::InvalidTransaction {
+            index: 1,
+            error: InvalidSignature
+        })
+    );
+    assert!(
+        chain
+            .try_block(vec![resignation, after.attested(observation)])
+            .is_ok()
+    );
+}
+
+/// M-16
+#[test]
+fn period_over_deletes_the_proposal() {
+    let mut chain = Chain::new(4);
+    let id = chain.propose(0, admit(9));
+    chain.end_period(id);
+    assert_eq!(chain.outcome(id), Some(ProposalOutcome::Rejected));
+    assert_eq!(
+        chain.error(chain.attested(Observation::PeriodOver(id))),
+        Some(ProposalNotOpen(1))
+    );
+    assert_eq!(
+        chain.error(chain.ballot(1, id, Yes, 1)),
+        Some(ProposalNotOpen(1))
+    );
+}
+
+/// M-5 and M-17
+#[test]
+fn absent_lowers_the_quorum_but_no_other_threshold() {
+    let mut chain = Chain::new(7);
+    let mut expected = chain.state().thresholds();
+    chain.suspend(0);
+    chain.suspend(6);
+    (expected.validators, expected.quorum) = (5, 4);
+    assert_eq!(chain.state().thresholds(), expected);
+    assert_eq!(chain.state().validators(), [1, 2, 3, 4, 5].map(key));
+    assert_eq!(chain.status(0), Some(Suspended));
+}
+
+/// M-17
+#[test]
+fn absent_that_would_give_each_validator_a_veto_is_invalid() {
+    let needs_five = rules_with(|rules| rules.min_available = 5);
+    let default = Rules::default();
+    // The rules and voters, and the number of validators that cannot be reduced.
+    let table = [
+        (default, 1, 1),
+        (default, 3, 3),
+        (default, 4, 4),
+        (default, 6, 4),
+        (default, 10, 6),
+        (Rules::simple_majority(), 10, 3),
+        (needs_five, 7, 6),
+    ];
+    for (rules, voters, floor) in table {
+        let mut chain = Chain::with_rules(voters, rules);
+        for bot in floor..voters {
+            chain.suspend(bot);
+        }
+        assert_eq!(
+            chain.error(chain.absence(0)),
+            Some(TooFewValidators),
+            "{voters} voters"
+        );
+    }
+}
+
+/// M-17
+#[test]
+fn absent_about_anyone_but_a_validator_is_invalid() {
+    let chain = with_every_status();
+    for bot in [SUSPENDED, CANDIDATE, LEARNER, OUTSIDER] {
+        assert_eq!(chain.error(chain.absence(bot)), Some(NotAValidator));
+    }
+}
+
+/// M-17
+#[test]
+fn absent_replayed_after_the_return_is_invalid() {
+    let mut chain = Chain::new(5);
+    let absence = chain.absence(4);
+    chain.commit(absence.clone());
+    chain.activate(4);
+    assert_eq!(chain.error(absence), Some(Outdated));
+}
