@@ -17,11 +17,15 @@ use super::network::{BotRef, Network};
 use crate::node::Event;
 use crate::protocol::data::store::WriteError;
 use crate::protocol::data::{DataEvent, EntryVersion, Namespace, Value, ValueHash};
-use crate::time::UnixMillis;
+use crate::time::{Instant, UnixMillis};
 
 /// The time that the simulator's final data check allows a bot to load a large value (blob) from
 /// disk or from a neighbour.
 const BLOB_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A write that is this much later than another one must win even if its author never saw the
+/// other. The time exceeds the amount by which a wrong clock can advance a correct one's versions.
+const CLEARLY_LATER: Duration = Duration::from_secs(36 * 3600);
 
 /// A key of the replicated store that a simulated [`WriteWorkload`](super::WriteWorkload) writes
 /// to. Each bot either has its own value under the key, or all bots share one value.
@@ -63,8 +67,10 @@ struct ModelWrite {
     /// The written value, or `None` for a delete.
     value: Option<Value>,
     version: EntryVersion,
-    /// The earlier writes to the same key that this write causally follows, and therefore
-    /// overwrites.
+    /// When the write was made, or `None` if its author's wall clock was wrong.
+    written_at: Option<Instant>,
+    /// The earlier writes to the same key that this write overwrites, because it causally follows
+    /// them or is newer by [`CLEARLY_LATER`].
     supersedes: BTreeSet<WriteId>,
 }
 
@@ -123,7 +129,16 @@ impl DataModel {
                 );
             }
         }
-        let superseded = [visible, last].into_iter().flatten();
+        let written_at = (net.hosts[bot].cold.clock_offset_ms == 0).then_some(net.now);
+        let is_clearly_older = |id: &WriteId| {
+            let times = self.writes[*id].written_at.zip(written_at);
+            times.is_some_and(|(earlier, now)| earlier + CLEARLY_LATER < now)
+        };
+        let earlier = self.writes_by_slot.get(&slot).into_iter().flatten();
+        let superseded = [visible, last]
+            .into_iter()
+            .flatten()
+            .chain(earlier.copied().filter(is_clearly_older));
         let superseded = superseded
             .flat_map(|id| self.writes[id].supersedes.iter().copied().chain([id]))
             .collect();
@@ -135,6 +150,7 @@ impl DataModel {
             slot,
             value,
             version,
+            written_at,
             supersedes: superseded,
         });
         self.writes_by_slot.entry(slot).or_default().push(id);

@@ -277,8 +277,9 @@ impl Scenario {
     /// Creates a one-year soak test of a community with `founders` founding members.
     ///
     /// The members post, write and vote. They suffer crashes, pauses, full and lost disks, restores
-    /// from backup, wrong clocks, address changes, lost keys and outages of several weeks. For
-    /// every ten founders, rounded up, two applicants join.
+    /// from backup, wrong clocks, address changes, lost keys and outages of weeks or months.
+    /// Members that lose their keys leave for good in the middle of a write. For every ten
+    /// founders, rounded up, two applicants join.
     #[must_use]
     pub fn soak(founders: usize) -> Self {
         let per_founder = u32::try_from(founders).unwrap_or(u32::MAX);
@@ -293,7 +294,7 @@ impl Scenario {
             seconds: 365 * 24 * 3600,
             settle_seconds: 2 * 3600,
             posts: Some(PostWorkload::new(20 * per_founder, 100)),
-            writes: Some(WriteWorkload::new(30 * per_founder, 4, 100)),
+            writes: Some(WriteWorkload::new(30 * per_founder, 4, 3_000)),
             voting: Some(VotingConfig {
                 window_seconds: 1200,
                 applicants: 2 * tenth,
@@ -312,6 +313,8 @@ impl Scenario {
                 link_breaks: 4,
                 temporary_clock_offsets: per_founder,
                 long_outages: per_founder,
+                long_absences: per_founder.div_ceil(5),
+                recent_backup_restores: per_founder.div_ceil(2),
                 full_disks: per_founder,
                 backup_restores: per_founder.div_ceil(2),
                 lost_disks: per_founder.div_ceil(2),
@@ -345,6 +348,8 @@ impl Scenario {
     pub fn with_byzantine_member(mut self) -> Self {
         self.bots = self.founders();
         self.voting = None;
+        // Without votes no key is lost, so let one author leave for good in this way.
+        self.faults.permanent_crashes = u32::from(self.bots > 3);
         self.invariants.retain(|invariant| {
             !matches!(
                 invariant,
@@ -453,6 +458,9 @@ impl Scenario {
                 &times,
                 rng,
             );
+        }
+        if let Some(writes) = self.writes {
+            schedule.add_final_writes(writes.bytes, rng);
         }
         if self.activity_windows.is_some() {
             // Bots in a long outage are restarted by the settling phase instead.

@@ -268,6 +268,12 @@ pub struct Faults {
     pub temporary_clock_offsets: u32,
     /// Number of times per simulation run that a bot is shut down for one to five weeks.
     pub long_outages: u32,
+    /// Number of times that a bot writes a key while it is cut off, and is then offline for two to
+    /// six months. Meanwhile another bot overwrites and deletes that key.
+    pub long_absences: u32,
+    /// Number of times that a bot is restored from a backup that is at most a minute old, after it
+    /// has received a post and written a key.
+    pub recent_backup_restores: u32,
     /// Number of times that a bot's disk is full, for up to an hour.
     pub full_disks: u32,
     /// Number of disk failures followed by a restore from a backup of random age.
@@ -541,6 +547,74 @@ impl Schedule {
                 },
             );
         }
+        for _ in 0..faults.recent_backup_restores {
+            self.add_recent_backup_restore(bots, times, rng);
+        }
+        // Absences come last, because they cancel the restarts that follow other faults.
+        for _ in 0..faults.long_absences {
+            self.add_long_absence(bots, times, rng);
+        }
+    }
+
+    /// Appends one of [`Faults::recent_backup_restores`].
+    fn add_recent_backup_restore(&mut self, bots: usize, times: &StepTimes, rng: &mut Random) {
+        let (bot, at) = (random_index(rng, bots), times.sample(rng));
+        let (key, bytes) = (DataKey::Shared(0), 100);
+        self.push(at, ScheduleStep::BackUpDisk { bot });
+        self.push(at + 100, ScheduleStep::Put { bot, key, bytes });
+        let author = (bot + 1) % bots;
+        self.push(at + 100, ScheduleStep::Publish { bot: author, bytes });
+        let failed_at = at + 1_000 + rng.below(59_000);
+        self.push(
+            failed_at,
+            ScheduleStep::ReplaceDisk {
+                bot,
+                backup_lost: false,
+            },
+        );
+        self.push(
+            failed_at + 3_000 + rng.below(10_000),
+            ScheduleStep::Restart { bot },
+        );
+    }
+
+    /// Appends one of [`Faults::long_absences`], and removes the restarts that would end it early.
+    fn add_long_absence(&mut self, bots: usize, times: &StepTimes, rng: &mut Random) {
+        let (bot, at) = (random_index(rng, bots), times.sample(rng));
+        let back_at = times.sample_after(at + 60 * DAY_MS + rng.below(120 * DAY_MS), rng);
+        self.steps.retain(|timed| {
+            timed.step != ScheduleStep::Restart { bot } || !(at..back_at).contains(&timed.at_ms)
+        });
+        // The random workload does not use this key, so the deletion stays its latest write.
+        let (key, bytes) = (DataKey::Shared(u32::MAX - bot as u32), 100);
+        let partitions = [[bot].into()].into();
+        self.push(at, ScheduleStep::Partition { partitions });
+        self.push(at + 40_000, ScheduleStep::Put { bot, key, bytes });
+        self.push(at + 41_000, ScheduleStep::Stop { bot });
+        self.push(at + 42_000, ScheduleStep::Heal);
+        let (other, later) = ((bot + 1) % bots, times.sample_after(at + 2 * DAY_MS, rng));
+        self.push(
+            later,
+            ScheduleStep::Put {
+                bot: other,
+                key,
+                bytes,
+            },
+        );
+        self.push(later + 1_000, ScheduleStep::Delete { bot: other, key });
+        self.push(back_at, ScheduleStep::Restart { bot });
+    }
+
+    /// Makes each bot that crashes permanently write a value of `bytes` bytes just before, so that
+    /// other members may learn of the write but never receive its value.
+    pub(super) fn add_final_writes(&mut self, bytes: usize, rng: &mut Random) {
+        for TimedStep { at_ms, step } in self.steps.clone() {
+            if let ScheduleStep::Kill { bot } = step {
+                let key = DataKey::Shared(0);
+                let at = at_ms.saturating_sub(1 + rng.below(300));
+                self.push(at, ScheduleStep::Put { bot, key, bytes });
+            }
+        }
     }
 
     /// Appends random membership changes to the simulation's schedule: invitations for the bots in
@@ -671,6 +745,8 @@ mod tests {
             clock_offsets: 3,
             temporary_clock_offsets: 3,
             long_outages: 3,
+            long_absences: 3,
+            recent_backup_restores: 3,
             full_disks: 3,
             backup_restores: 3,
             lost_disks: 3,

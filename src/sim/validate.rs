@@ -159,6 +159,8 @@ impl Scenario {
             ("clock_offsets", faults.clock_offsets),
             ("temporary_clock_offsets", faults.temporary_clock_offsets),
             ("long_outages", faults.long_outages),
+            ("long_absences", faults.long_absences),
+            ("recent_backup_restores", faults.recent_backup_restores),
             ("full_disks", faults.full_disks),
             ("backup_restores", faults.backup_restores),
             ("lost_disks", faults.lost_disks),
