@@ -142,3 +142,26 @@ fn clock_offset_ms(wall: UnixMillis, entry: &HeadEntry) -> i128 {
         behind => (behind + TRANSIT_MS).min(0),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn now(second: u64) -> Now {
+        Now {
+            instant: Instant::from_millis(second * 1_000),
+            wall: UnixMillis(second * 1_000),
+        }
+    }
+
+    #[test]
+    fn horizon_is_inherited_only_from_recent_shutdown() {
+        let shutdown = Shutdown {
+            at: now(1_000).wall,
+            horizon_age_ms: 50_000,
+        };
+        let inherited = [999, 1_000, 1_300, 1_301]
+            .map(|start| Horizon::new(now(start), Some(shutdown)).inherited.as_secs());
+        assert_eq!(inherited, [0, 50, 350, 0]);
+    }
+}
