@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::adversary::Attack;
 use super::network::{BotRef, Network};
+use super::voting_invariants::{check_agreement, check_removal_proofs, check_revocation};
 use crate::identity::BotId;
 use crate::node::Event;
 use crate::protocol::broadcast::{Post, PostId};
@@ -66,13 +67,18 @@ pub enum Invariant {
     /// [`writes`](super::Scenario::writes) or [`data`](super::Scenario::data).
     DataConverges,
     /// Membership changes only as voted: every removal was requested by the simulated bot owners
-    /// and can be proved from the ledger, no honest bot signs conflicting statements, and every
-    /// invited bot ends up a member. Requires [`voting`](super::Scenario::voting).
+    /// and has a valid [`Proof`](crate::membership::Proof), and every invited bot ends up a member.
+    /// Requires [`voting`](super::Scenario::voting).
     MembershipIsVoted,
-    /// The membership ledger does not fork, members that lost their keys are removed, and a
-    /// proposal made at the end of the run is decided. Requires
-    /// [`voting`](super::Scenario::voting).
+    /// No two bots ever commit different blocks at one height, and no honest bot signs conflicting
+    /// consensus messages. Requires [`voting`](super::Scenario::voting).
+    LedgersAgree,
+    /// Members that lost their keys are removed, and a proposal made at the end of the run passes
+    /// on every bot. Requires [`voting`](super::Scenario::voting).
     LedgerProgress,
+    /// A bot that has executed a removal opens no member link with the removed key, and delivers
+    /// none of that key's later posts. Requires [`voting`](super::Scenario::voting).
+    Revocation,
     /// No simulated node or application panics or livelocks. This invariant is checked even if the
     /// scenario does not list it.
     NoPanic,
@@ -87,6 +93,14 @@ impl Invariant {
         Self::Authentic,
         Self::LinkConsistency,
         Self::Recovers,
+    ];
+
+    /// The invariants about join/leave voting, which require [`voting`](super::Scenario::voting).
+    pub const VOTING: [Self; 4] = [
+        Self::MembershipIsVoted,
+        Self::LedgersAgree,
+        Self::LedgerProgress,
+        Self::Revocation,
     ];
 }
 
@@ -148,6 +162,7 @@ pub(super) fn check_invariants(
                     | Invariant::HeadsConverge
                     | Invariant::SingleRoot
                     | Invariant::BoundedDegree
+                    | Invariant::MembershipIsVoted
             );
             if is_final_state_check && !net.is_up(*bot) {
                 continue;
@@ -166,11 +181,13 @@ pub(super) fn check_invariants(
                 Invariant::HeadsConverge => check_heads_converge(net, *bot, &honest),
                 Invariant::SingleRoot => check_single_root(net, *bot, &honest),
                 Invariant::BoundedDegree => check_bounded_degree(net, *bot),
+                Invariant::MembershipIsVoted => check_removal_proofs(net, *bot),
+                Invariant::LedgersAgree => check_agreement(net, *bot),
+                Invariant::Revocation => check_revocation(net, *bot),
                 // Checked by `DataModel`, `VotingModel` and the runner.
                 Invariant::NoLostWrites
                 | Invariant::NoResurrection
                 | Invariant::DataConverges
-                | Invariant::MembershipIsVoted
                 | Invariant::LedgerProgress
                 | Invariant::NoPanic => None,
             };
@@ -189,7 +206,7 @@ pub(super) fn check_invariants(
 
 /// The result of checking one invariant: the time and description of a violation, or `None` if the
 /// invariant holds.
-type Finding = Option<(Instant, String)>;
+pub(super) type Finding = Option<(Instant, String)>;
 
 fn delivered_ids(net: &Network, bot: BotRef) -> BTreeSet<PostId> {
     net.posts(bot).iter().map(Post::id).collect()

@@ -219,6 +219,7 @@ pub mod timeline;
 #[allow(dead_code, unreachable_pub, reason = "exported with `internals`")]
 mod timeline;
 mod validate;
+mod voting_invariants;
 mod voting_model;
 
 #[cfg(feature = "internals")]

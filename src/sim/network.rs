@@ -23,6 +23,7 @@ use crate::crypto::{CryptoProvider, InsecureCrypto, Random};
 use crate::identity::{BotId, CommunityId, Identity};
 use crate::node::{Config, Event, LinkId, Node, PublishError, StorageItem};
 use crate::protocol::broadcast::{Post, PostId};
+use crate::protocol::membership::Bootstrap;
 use crate::time::{Instant, UnixMillis};
 
 /// A fixed label that the simulator mixes into the seed of its random generator, and also uses as
@@ -99,7 +100,7 @@ fn to_u32(index: usize) -> u32 {
 pub struct Network {
     pub(super) now: Instant,
     pub(super) rng: Random,
-    crypto: Arc<dyn CryptoProvider>,
+    pub(super) crypto: Arc<dyn CryptoProvider>,
     /// The factory that creates the application logic for each honest bot added to the simulation.
     pub(super) app_factory: Option<AppFactory>,
     pub(super) hosts: Vec<SimHost>,
@@ -594,6 +595,14 @@ impl Network {
         self.with_app(bot.0, |app, node, now| app.handle_start(node, now));
         self.drain(bot.0);
         outcome
+    }
+
+    /// Replaces [`Config::membership`] for the next [`restart`](Self::restart) of `bot`, for
+    /// example to make it rejoin with a new invitation.
+    ///
+    /// The address to put in an invitation is the inviter's [index](BotRef::index) in decimal.
+    pub fn set_bootstrap(&mut self, bot: BotRef, bootstrap: Bootstrap) {
+        self.hosts[bot.0].cold.config.membership = Some(bootstrap);
     }
 
     /// Shuts `bot` down gracefully: closes its links, and flushes its writes unless the disk is

@@ -43,6 +43,9 @@ const WARM_UP: Duration = Duration::from_secs(20);
 const OVERLAY_WARM_UP: Duration = Duration::from_secs(120);
 /// Interval at which the simulated bot owners vote on membership proposals and issue invitations.
 const OWNER_INTERVAL: Duration = Duration::from_secs(60);
+/// The time allowed for the final proposal of a run to pass. All honest owners vote for it, so it
+/// does not wait for the end of its voting period.
+const DECISION_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time allowed for a final test post from each bot to reach all other bots, when a simulation
 /// run checks recovery from its faults.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -396,7 +399,7 @@ impl<'a> Runner<'a> {
             name: format!("bot{bot}"),
             reason: "simulated applicant".into(),
         };
-        self.net.hosts[bot].cold.config.membership = Some(bootstrap);
+        self.net.set_bootstrap(BotRef(bot), bootstrap);
         self.restart(bot);
     }
 
@@ -644,11 +647,9 @@ impl<'a> Runner<'a> {
         self.run_with_owners_until(
             self.net.now() + Duration::from_secs(self.scenario.settle_seconds),
         );
-        if let (Some(model), Some(voting)) = (&mut self.voting_model, self.scenario.voting) {
+        if let Some(model) = &mut self.voting_model {
             let rules = model.propose_final_amendment(&mut self.net);
-            self.run_with_owners_until(
-                self.net.now() + Duration::from_secs(2 * voting.window_seconds),
-            );
+            self.run_with_owners_until(self.net.now() + DECISION_TIMEOUT);
             if let Some(model) = &mut self.voting_model {
                 model.check_final_state(&self.net, rules, &self.dead);
             }

@@ -296,10 +296,10 @@ impl Scenario {
             posts: Some(PostWorkload::new(20 * per_founder, 100)),
             writes: Some(WriteWorkload::new(30 * per_founder, 4, 3_000)),
             voting: Some(VotingConfig {
-                window_seconds: 1200,
                 applicants: 2 * tenth,
                 lost_keys: tenth,
                 removals: tenth,
+                ..VotingConfig::default()
             }),
             activity_windows: Some(ActivityWindows {
                 count: 60,
@@ -326,7 +326,9 @@ impl Scenario {
                 Invariant::NoResurrection,
                 Invariant::DataConverges,
                 Invariant::MembershipIsVoted,
+                Invariant::LedgersAgree,
                 Invariant::LedgerProgress,
+                Invariant::Revocation,
                 Invariant::AtMostOnce,
                 Invariant::FifoOrder,
                 Invariant::Authentic,
@@ -350,12 +352,8 @@ impl Scenario {
         self.voting = None;
         // Without votes no key is lost, so let one author leave for good in this way.
         self.faults.permanent_crashes = u32::from(self.bots > 3);
-        self.invariants.retain(|invariant| {
-            !matches!(
-                invariant,
-                Invariant::MembershipIsVoted | Invariant::LedgerProgress
-            )
-        });
+        self.invariants
+            .retain(|invariant| !Invariant::VOTING.contains(invariant));
         self.adversaries
             .push(AdversarySpec::new(self.bots - 1, Attack::DataReplayer));
         self

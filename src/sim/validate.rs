@@ -13,6 +13,7 @@ use super::scenario::{Scenario, SimTopology};
 use super::schedule::{Schedule, ScheduleStep, TimedStep};
 use crate::protocol::broadcast::MAX_POST_BODY;
 use crate::protocol::data::MAX_VALUE_LEN;
+use crate::protocol::membership::MAX_VOTERS;
 
 /// Maximum number of bots in a scenario. A million idle bots fit in 16 GiB of memory.
 const MAX_BOTS: usize = 1_000_000;
@@ -114,7 +115,7 @@ impl Scenario {
                     self.writes.is_some() || self.data.is_some(),
                     "requires `data` or `writes`",
                 ),
-                Invariant::MembershipIsVoted | Invariant::LedgerProgress => {
+                _ if Invariant::VOTING.contains(invariant) => {
                     (self.voting.is_some(), "requires `voting`")
                 }
                 _ => continue,
@@ -135,11 +136,15 @@ impl Scenario {
             return invalid("topology", format!("{:?}", self.topology), reason);
         }
         check_range(
-            "voting.window_seconds",
-            voting.window_seconds,
+            "voting.voting_period_seconds",
+            voting.voting_period_seconds,
             1..=MAX_SECONDS,
         )?;
         check_range("voting.applicants", voting.applicants, 0..=self.bots - 1)?;
+        if self.bots > MAX_VOTERS {
+            let reason = format!("voting supports at most {MAX_VOTERS} bots");
+            return invalid("bots", self.bots, &reason);
+        }
         check_range("voting.lost_keys", voting.lost_keys, 0..=voting.applicants)?;
         check_range("voting.removals", voting.removals, 0..=10_000)
     }

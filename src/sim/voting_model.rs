@@ -12,14 +12,15 @@ use serde::{Deserialize, Serialize};
 
 use super::invariants::{Invariant, Violation};
 use super::network::{BotRef, Network, SIM_LABEL};
+use super::voting_invariants::membership_events;
 use crate::crypto::CryptoProvider;
 use crate::identity::{BotId, Identity};
-use crate::node::{Event, Node};
+use crate::node::Node;
 use crate::protocol::membership::{
     Change, Choice, Genesis, Invitation, InvitationOptions, Ledger, MembershipEvent, NextStep,
     Rules, StatusCause,
 };
-use crate::time::Instant;
+use crate::time::{Instant, UnixMillis};
 
 /// The time after which the simulator invites a bot again if it has still not joined the community.
 const REINVITE_INTERVAL: Duration = Duration::from_secs(600);
@@ -29,11 +30,15 @@ const INVITATION_LIFETIME: Duration = Duration::from_secs(3600);
 /// Settings for a simulation [`Scenario`](super::Scenario) in which members vote on admissions and
 /// removals, instead of having a fixed member list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct VotingConfig {
-    /// Voting period of a proposal in seconds.
-    pub window_seconds: u64,
+    /// The community's voting period in seconds. Defaults to seven days.
+    ///
+    /// The simulated owners vote within a minute, so most proposals pass long before it ends. Only
+    /// online time counts, so use a short period to exercise suspensions and rejections in a
+    /// scenario with [`ActivityWindows`](super::ActivityWindows).
+    pub voting_period_seconds: u64,
     /// Number of simulated bots that join the community later by invitation. They have the highest
     /// bot indices, and all other bots are founding members.
     pub applicants: usize,
@@ -47,23 +52,23 @@ pub struct VotingConfig {
     pub removals: usize,
 }
 
-impl VotingConfig {
-    /// Creates settings for simulated membership voting, with the given voting period and no
-    /// planned admissions or removals.
-    #[must_use]
-    pub const fn new(window_seconds: u64) -> Self {
+impl Default for VotingConfig {
+    /// Returns settings with the default voting period, and no planned admissions or removals.
+    fn default() -> Self {
         Self {
-            window_seconds,
+            voting_period_seconds: Rules::default().voting_period.as_secs(),
             applicants: 0,
             lost_keys: 0,
             removals: 0,
         }
     }
+}
 
+impl VotingConfig {
     /// Returns the genesis block of the membership ledger, signed by all founding members.
     pub(super) fn genesis(&self, founders: &[Identity], crypto: &dyn CryptoProvider) -> Genesis {
         let rules = Rules {
-            voting_period: Duration::from_secs(self.window_seconds),
+            voting_period: Duration::from_secs(self.voting_period_seconds),
             ..Rules::default()
         };
         let founders: Vec<(&Identity, &str)> =
@@ -211,8 +216,7 @@ impl VotingModel {
         }
     }
 
-    /// Acts for the simulated owners: votes on open proposals, proposes pending member removals,
-    /// and checks new blocks of the membership ledger.
+    /// Acts for the simulated owners: votes on open proposals, and proposes the pending removals.
     pub(super) fn run_owners(&mut self, net: &mut Network) {
         let members = active_members(net);
         for bot in &members {
@@ -225,9 +229,13 @@ impl VotingModel {
                 .collect();
             for (proposal, choice) in votes {
                 // This fails if the bot has no vote, or has cast this one before.
-                let _ = net.with_node(*bot, |node, now| node.vote(now, proposal, choice));
+                if net.is_up(*bot) {
+                    let _ = net.with_node(*bot, |node, now| node.vote(now, proposal, choice));
+                }
             }
         }
+        // A crash that was waiting for a write may have been triggered by a vote.
+        let members = active_members(net);
         let is_voter = |bot: BotRef| {
             net.node(bot)
                 .ledger()
@@ -268,9 +276,10 @@ impl VotingModel {
         };
         let mut keys = self.to_remove.iter().map(|bot| net.id(BotRef(*bot)));
         if let Some(key) = keys.find(|key| state.member(key).is_some() && !is_proposed(*key)) {
+            // The data model expects the entries of a removed member to stay valid.
             let change = Change::Remove {
                 key,
-                cutoff: crate::time::UnixMillis(u64::MAX),
+                cutoff: UnixMillis(u64::MAX),
             };
             // This fails if the bot has no free proposal slot. The next round retries.
             let _ = net.with_node(bot, |node, now| {
@@ -356,7 +365,7 @@ impl VotingModel {
     ) {
         let honest: Vec<BotRef> = net.bots().filter(|bot| net.is_up(*bot)).collect();
         for bot in &honest {
-            self.check_events(net, *bot);
+            self.check_removals(net, *bot);
             let Some(ledger) = net.node(*bot).ledger() else {
                 self.report(
                     net,
@@ -403,39 +412,24 @@ impl VotingModel {
         }
     }
 
-    fn check_events(&mut self, net: &Network, bot: BotRef) {
-        let is_honest = |key: &BotId| {
-            net.index_by_id
-                .get(key)
-                .is_some_and(|index| net.attack(BotRef(*index)).is_none())
-        };
-        for (_, event) in net.events(bot) {
-            let Event::Membership(event) = event else {
+    /// Checks that `bot` has executed only those removals that the simulated owners voted for.
+    fn check_removals(&mut self, net: &Network, bot: BotRef) {
+        for (_, event) in membership_events(net, bot) {
+            let MembershipEvent::MemberChanged {
+                member,
+                status: None,
+                cause,
+            } = event
+            else {
                 continue;
             };
-            match &**event {
-                MembershipEvent::Misbehaviour(evidence) if is_honest(&evidence.voter()) => {
-                    let text = format!(
-                        "honest bot {:?} signed conflicting messages",
-                        evidence.voter()
-                    );
-                    self.report(net, Invariant::MembershipIsVoted, bot, text);
-                }
-                MembershipEvent::MemberChanged {
-                    member,
-                    status: None,
-                    cause,
-                } => {
-                    let was_requested = net
-                        .index_by_id
-                        .get(member)
-                        .is_some_and(|index| self.ever_to_remove.contains(index));
-                    if !was_requested || !matches!(cause, StatusCause::Decision(_)) {
-                        let text = format!("{member:?} was removed against the owners' votes");
-                        self.report(net, Invariant::MembershipIsVoted, bot, text);
-                    }
-                }
-                _ => {}
+            let was_requested = net
+                .index_by_id
+                .get(member)
+                .is_some_and(|index| self.ever_to_remove.contains(index));
+            if !was_requested || !matches!(cause, StatusCause::Decision(_)) {
+                let text = format!("{member:?} was removed against the owners' votes");
+                self.report(net, Invariant::MembershipIsVoted, bot, text);
             }
         }
     }

@@ -911,7 +911,7 @@ fn scenario_validation_error_reports_field_and_violated_constraint() {
          `min_ms` must not exceed `max_ms`"
     );
     let too_many_lost_keys = |s: &mut Scenario| {
-        let mut voting = VotingConfig::new(60);
+        let mut voting = VotingConfig::default();
         voting.applicants = 1;
         voting.lost_keys = 2;
         s.voting = Some(voting);
@@ -922,7 +922,7 @@ fn scenario_validation_error_reports_field_and_violated_constraint() {
         "invalid `voting.lost_keys` (2): must be between 0 and 1"
     );
     let in_a_star = |s: &mut Scenario| {
-        s.voting = Some(VotingConfig::new(60));
+        s.voting = Some(VotingConfig::default());
         s.topology = SimTopology::Star;
     };
     assert_eq!(

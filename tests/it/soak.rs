@@ -3,7 +3,8 @@
 use interbot::sim::{ActivityWindows, Scenario};
 
 /// Runs the one-year soak simulation once per random seed. Runs with an even seed include a
-/// Byzantine member.
+/// Byzantine member. Every second run of the others has a voting period of 20 minutes, so that
+/// periods end and absent validators are suspended.
 fn run_soak(bots: usize, seeds: u64) {
     for seed in 1..=seeds {
         let mut scenario = Scenario::soak(bots);
@@ -13,6 +14,9 @@ fn run_soak(bots: usize, seeds: u64) {
         }
         if seed % 2 == 0 {
             scenario = scenario.with_byzantine_member();
+        }
+        if let Some(voting) = scenario.voting.as_mut().filter(|_| seed % 4 == 3) {
+            voting.voting_period_seconds = 1200;
         }
         let run = scenario.run(seed).expect("valid scenario");
         assert_eq!(run.violations, [], "seed {seed} of {bots} bots");
