@@ -80,7 +80,7 @@ pub enum Topology {
 }
 
 /// Configuration of the overlay, which chooses a bot's neighbours automatically.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct OverlayConfig {
@@ -89,12 +89,19 @@ pub struct OverlayConfig {
     /// The address at which other members can dial this bot, or `None` if it accepts no inbound
     /// links.
     pub address: Option<String>,
-    /// Maximum number of children that this bot accepts in the spanning tree (hub mode). 8 is
-    /// typical, and 32 suits a dedicated hub.
+    /// Maximum number of children that this bot accepts in the spanning tree (hub mode). Defaults
+    /// to 8, and 32 suits a dedicated hub.
     pub children: u8,
     /// Members that the overlay dials first. If this bot has no room for another neighbour, it may
     /// drop an inbound neighbour in favour of one of these.
     pub preferred: BTreeSet<BotId>,
+}
+
+impl Default for OverlayConfig {
+    /// Returns the configuration of a bot in hub mode that has no address.
+    fn default() -> Self {
+        Self::new(Topology::Hub, None, 8)
+    }
 }
 
 impl OverlayConfig {
