@@ -10,6 +10,7 @@ use super::Membership;
 use super::admission::{self, JoinRequest};
 use super::applicant::{Applicant, JoinState};
 use super::block::Checkpoint;
+use super::consensus::timeout_factor;
 use super::engine::Engine;
 use super::events::MembershipError;
 use super::evidence::Evidence;
@@ -27,7 +28,8 @@ use crate::identity::BotId;
 use crate::time::{Instant, Now, UnixMillis};
 
 /// The time after the start of a height from which a validator that has not voted is reported as
-/// unreachable. It exceeds the startup delay plus the first propose timeout.
+/// unreachable. It exceeds the startup delay plus the first propose timeout, and is stretched like
+/// that timeout in a large community.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(10);
 
 impl Membership {
@@ -339,7 +341,7 @@ impl Membership {
         let is_stalled = engine
             .driver
             .started_at()
-            .is_some_and(|at| now.since(at) >= UNRESPONSIVE_AFTER);
+            .is_some_and(|at| now.since(at) >= UNRESPONSIVE_AFTER * timeout_factor(state.validators().len()));
         let (reachable, unreachable): (Vec<BotId>, Vec<BotId>) =
             state.validators().iter().partition(|key| {
                 **key == self.key.id

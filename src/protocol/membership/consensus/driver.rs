@@ -37,14 +37,23 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of proposals that are stored per round, not counting one in a polka (M-27).
 const MAX_PROPOSALS_PER_ROUND: usize = 2;
 
-/// Returns the timeout of a step, which grows with the round (M-30). It never depends on the voting
-/// period.
-fn timeout(round: u32, step: RoundStep) -> Duration {
+/// Returns the factor by which all timeouts are stretched for this number of validators (M-30).
+///
+/// In a large community a message takes more hops, and a round that times out wastes traffic that
+/// is quadratic in the number of validators.
+pub(in super::super) const fn timeout_factor(validators: usize) -> u32 {
+    validators.div_ceil(20) as u32
+}
+
+/// Returns the timeout of a step, which grows with the round and the number of validators (M-30).
+/// It never depends on the voting period.
+fn timeout(round: u32, step: RoundStep, validators: usize) -> Duration {
     let (initial_ms, increment_ms) = match step {
         RoundStep::Propose => (2_000, 1_000),
         RoundStep::Prevote | RoundStep::Precommit => (500, 500),
     };
-    Duration::from_millis(initial_ms + increment_ms * u64::from(round)).min(MAX_TIMEOUT)
+    let base = Duration::from_millis(initial_ms + increment_ms * u64::from(round));
+    (base * timeout_factor(validators)).min(MAX_TIMEOUT)
 }
 
 /// An output of the consensus [`Driver`].
@@ -496,7 +505,7 @@ impl Driver {
             match output {
                 ConsensusOutput::ScheduleTimeout { round, step } => {
                     self.timers
-                        .insert((round, step), now + timeout(round, step));
+                        .insert((round, step), now + timeout(round, step, self.params.validators));
                 }
                 ConsensusOutput::GetValue { round } if self.signer.is_some() => {
                     self.outputs.push_back(DriverOutput::NeedBlock { round });

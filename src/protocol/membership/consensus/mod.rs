@@ -9,7 +9,7 @@ mod driver;
 mod message;
 mod tendermint;
 
-pub(super) use driver::{Driver, DriverOutput};
+pub(super) use driver::{Driver, DriverOutput, timeout_factor};
 pub use message::{BlockProposal, ConsensusMessage, ConsensusVote, Polka, Statement};
 pub use tendermint::{
     ConsensusInput, ConsensusOutput, ConsensusParams, RoundStep, Tendermint, VoteKind,
