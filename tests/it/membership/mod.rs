@@ -2,4 +2,6 @@
 
 mod governance;
 mod harness;
+mod nodes;
 mod rounds;
+mod years;
