@@ -359,6 +359,9 @@ pub enum Action {
     ///
     /// The item replaces any stored item with the same key. An empty value deletes the key. The
     /// node holds back the messages and events that depend on a write until the write is confirmed.
+    ///
+    /// Writes must become durable in order: a crash may lose the latest ones, but must not keep a
+    /// write and lose an earlier one.
     Persist {
         /// The id of this storage write, which the host passes to [`Node::handle_persisted`] once
         /// the write is durable.

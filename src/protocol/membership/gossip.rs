@@ -109,13 +109,22 @@ pub(super) struct GossipLink {
     /// `true` if the peer's latest offer was marked complete.
     has_received_offer: bool,
     want: Option<PendingWant>,
-    /// The time of this bot's latest request on the link.
+    /// The time of this bot's latest request on the link, or else the time at which it opened.
     last_want_at: Instant,
     /// The time that the peer took to answer the previous request.
     response_time: Duration,
 }
 
 impl GossipLink {
+    /// Creates the state of a link that opens at `now`. It queues behind the older links, so that a
+    /// peer gains nothing by reconnecting (M-37).
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            last_want_at: now,
+            ..Self::default()
+        }
+    }
+
     /// Forgets the offers in both directions, because this bot has a new tip and inventory.
     pub(super) fn reset(&mut self) {
         self.offered.clear();

@@ -279,7 +279,7 @@ impl Membership {
 
     /// Handles a link that has opened with `peer`.
     pub fn handle_link_up(&mut self, now: Now, link: LinkId, peer: BotId, access: LinkAccess) {
-        let mut state = Peer::new(peer, access);
+        let mut state = Peer::new(now.instant, peer, access);
         let is_inviter = self.inviter() == Some(peer);
         if let Some(applicant) = self.applicant.as_mut().filter(|_| is_inviter) {
             let Application {

@@ -7,6 +7,7 @@ use super::gossip::GossipLink;
 use super::message::{JoinStatus, MembershipMessage};
 use super::sync::SyncLink;
 use crate::identity::BotId;
+use crate::time::Instant;
 
 /// The messages that a link may carry (M-46).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,11 +52,11 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub(super) fn new(id: BotId, access: LinkAccess) -> Self {
+    pub(super) fn new(now: Instant, id: BotId, access: LinkAccess) -> Self {
         Self {
             id,
-            gossip: (access == LinkAccess::Member).then(GossipLink::default),
-            sync: SyncLink::default(),
+            gossip: (access == LinkAccess::Member).then(|| GossipLink::new(now)),
+            sync: SyncLink::new(now),
             status: None,
             sent_status: None,
             visible_status: None,

@@ -62,7 +62,7 @@ pub(super) struct SyncLink {
     pub(super) requested: Option<(u64, Checkpoint)>,
     /// This bot's request in flight.
     pending: Option<SyncPurpose>,
-    /// The time of this bot's latest request.
+    /// The time of this bot's latest request, or else the time at which the link opened.
     requested_at: Instant,
     ancestry: Ancestry,
     /// `true` if the peer has failed to supply the checkpoint that is being fetched.
@@ -70,6 +70,15 @@ pub(super) struct SyncLink {
 }
 
 impl SyncLink {
+    /// Creates the state of a link that opens at `now`. It queues behind the older links, so that a
+    /// peer gains nothing by reconnecting (M-44).
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            requested_at: now,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn is_diverged(&self) -> bool {
         self.ancestry != Ancestry::Compatible
     }
@@ -158,6 +167,30 @@ impl Peer {
     }
 }
 
+/// Requests the blocks after `tip` from one of `peers`, unless such a request is in flight (M-44).
+/// Returns the time at which the request times out.
+fn request_next_blocks(now: Instant, tip: Checkpoint, peers: Vec<&mut Peer>) -> Option<Instant> {
+    let deadlines = peers
+        .iter()
+        .filter_map(|peer| peer.sync.catch_up_deadline(tip));
+    if let Some(deadline) = deadlines.max().filter(|deadline| *deadline > now) {
+        return Some(deadline);
+    }
+    // The peers take turns, so that one that lies or stalls delays the sync only once per turn.
+    let is_ahead = |peer: &&mut Peer| {
+        !peer.sync.is_diverged()
+            && peer
+                .idle_tip()
+                .is_some_and(|peer_tip| peer_tip.height > tip.height)
+    };
+    let peer = peers
+        .into_iter()
+        .filter(is_ahead)
+        .min_by_key(|peer| peer.sync.requested_at)?;
+    peer.request_blocks(now, SyncPurpose::CatchUp(tip), tip.height + 1, tip);
+    Some(now + SYNC_TIMEOUT)
+}
+
 impl Membership {
     /// Sends the block requests that are due. Returns the time at which one of them times out.
     pub(super) fn request_blocks(&mut self, now: Instant) -> Option<Instant> {
@@ -198,27 +231,16 @@ impl Membership {
                 peer.request_blocks(now, SyncPurpose::Compare(height), height, peer_tip);
             }
         }
-        let deadlines = self
-            .peers
-            .values()
-            .filter_map(|peer| peer.sync.catch_up_deadline(tip));
-        if let Some(deadline) = deadlines.max().filter(|deadline| *deadline > now) {
-            return Some(deadline);
-        }
-        // The peers take turns, so that one that lies or stalls delays the sync only once per turn.
-        let is_ahead = |peer: &&mut Peer| {
-            !peer.sync.is_diverged()
-                && peer
-                    .idle_tip()
-                    .is_some_and(|peer_tip| peer_tip.height > tip.height)
-        };
-        let peer = self
+        // M-44: anyone can open a restricted link, so a request there must not hold up one to a
+        // member.
+        let (members, others) = self
             .peers
             .values_mut()
-            .filter(is_ahead)
-            .min_by_key(|peer| peer.sync.requested_at)?;
-        peer.request_blocks(now, SyncPurpose::CatchUp(tip), tip.height + 1, tip);
-        Some(now + SYNC_TIMEOUT)
+            .partition(|peer| peer.gossip.is_some());
+        [members, others]
+            .into_iter()
+            .filter_map(|peers| request_next_blocks(now, tip, peers))
+            .min()
     }
 
     /// Handles the response to this bot's block request on `link`.

@@ -234,6 +234,27 @@ impl Community {
             .collect()
     }
 
+    /// Returns the highest round in which `bot` has sent a statement for the height above its tip.
+    pub(super) fn last_round(&self, bot: usize) -> Option<u32> {
+        Some(
+            self.statements_of(bot, self.ledger(bot).tip())
+                .last()?
+                .round,
+        )
+    }
+
+    /// Returns the voters against which `bot` has reported evidence.
+    pub(super) fn accused_by(&self, bot: usize) -> Vec<BotId> {
+        let accused = |event: &MembershipEvent| match event {
+            MembershipEvent::Misbehaviour(evidence) => {
+                assert!(evidence.verify(&InsecureCrypto));
+                Some(evidence.voter())
+            }
+            _ => None,
+        };
+        self.bots[bot].events.iter().filter_map(accused).collect()
+    }
+
     fn try_ledger(&self, bot: usize) -> Option<&Ledger> {
         self.bots[bot].machine.as_ref()?.ledger()
     }
@@ -286,6 +307,16 @@ impl Community {
     pub(super) fn vote(&mut self, bot: usize, proposal: ProposalId, choice: Choice) {
         self.call(bot, |machine, now| machine.vote(now, proposal, choice))
             .expect("the vote is valid");
+    }
+
+    /// Runs until all honest bots have reached `height`. Panics if that takes longer than `limit`.
+    #[track_caller]
+    pub(super) fn reach(&mut self, height: u64, limit: Duration) {
+        let elapsed = self.run_until(limit, |community| community.all_reached(height));
+        assert!(
+            elapsed.is_some(),
+            "height {height} is not reached within {limit:?}"
+        );
     }
 
     // Links
@@ -379,6 +410,15 @@ impl Community {
         self.net.disk_mut(bot).items = backup;
     }
 
+    /// Crashes `bot`, and returns the number of heap bytes that its state machine held.
+    pub(super) fn crash_and_measure(&mut self, bot: usize) -> u64 {
+        let machine = self.bots[bot].machine.take();
+        self.crash(bot);
+        allocation_counter::measure(|| drop(machine))
+            .bytes_current
+            .unsigned_abs()
+    }
+
     // Scripted bots
 
     /// Replaces the state machine of `bot` with a [`Script`], and links it with all bots that it
@@ -391,6 +431,20 @@ impl Community {
 
     pub(super) fn script(&mut self, bot: usize) -> &mut Script {
         self.bots[bot].script.as_mut().expect("the bot is scripted")
+    }
+
+    /// Returns the number of messages in the inbox of the scripted `bot` that satisfy `matches`.
+    pub(super) fn count_received(
+        &self,
+        bot: usize,
+        matches: impl Fn(&MembershipMessage) -> bool,
+    ) -> usize {
+        let script = self.bots[bot].script.as_ref().expect("the bot is scripted");
+        script
+            .inbox
+            .iter()
+            .filter(|(_, message)| matches(message))
+            .count()
     }
 
     /// Sends any message over the link between two bots.
@@ -430,6 +484,35 @@ impl Community {
                 return;
             }
         }
+    }
+
+    /// Makes the scripted bot `from` request everything that `to` has offered it, and returns the
+    /// items.
+    pub(super) fn fetch_offered(&mut self, from: usize, to: usize) -> Vec<GossipItem> {
+        let mut ids = Vec::new();
+        for (sender, message) in &self.script(from).inbox {
+            if let (true, MembershipMessage::Have { ids: offered, .. }) = (*sender == to, message) {
+                ids.extend(offered);
+            }
+        }
+        ids.sort();
+        ids.dedup();
+        let mut fetched = Vec::new();
+        while !ids.is_empty() {
+            let wanted = ids[..ids.len().min(MAX_IDS_PER_MESSAGE)].to_vec();
+            let seen = self.script(from).inbox.len();
+            self.send(from, to, &MembershipMessage::Want(wanted));
+            self.run_for(2 * self.link_config.latency);
+            let mut messages = self.script(from).inbox.drain(seen..);
+            let response = messages.find_map(|(_, message)| match message {
+                MembershipMessage::Items { answered, items } => Some((answered, items)),
+                _ => None,
+            });
+            let (answered, items) = response.expect("the bot responds");
+            ids.drain(..answered);
+            fetched.extend(items.iter().map(decode_item));
+        }
+        fetched
     }
 
     /// Signs an operation with the key of `bot`, for the branch of `state`.
@@ -628,7 +711,7 @@ impl Community {
         if let MembershipMessage::Items { items, .. } = &mut message {
             let peer = self.net.peer(bot, link);
             items.retain(|bytes| {
-                let item = GossipItem::decode_exact(bytes).expect("the item is well formed");
+                let item = decode_item(bytes);
                 if let GossipItem::Consensus(message) = &item {
                     self.record(bot, message);
                 }
@@ -794,6 +877,26 @@ pub(super) fn admission(number: usize) -> Change {
         role: MemberRole::Learner,
         name: String::new(),
     }
+}
+
+pub(super) fn proposal_item(proposal: BlockProposal) -> GossipItem {
+    GossipItem::Consensus(ConsensusMessage::Proposal(proposal))
+}
+
+pub(super) fn vote_item(vote: ConsensusVote) -> GossipItem {
+    GossipItem::Consensus(ConsensusMessage::Vote(vote))
+}
+
+/// Returns `true` if `item` is a block proposal, or a polka that contains one.
+pub(super) fn has_proposal(item: &GossipItem) -> bool {
+    matches!(
+        item,
+        GossipItem::Consensus(ConsensusMessage::Proposal(_) | ConsensusMessage::Polka(_))
+    )
+}
+
+fn decode_item(bytes: &Bytes) -> GossipItem {
+    GossipItem::decode_exact(bytes).expect("the item is well formed")
 }
 
 fn key_seed(number: usize) -> [u8; 32] {

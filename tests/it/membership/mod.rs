@@ -1,7 +1,12 @@
 //! Tests of join/leave voting.
 
+mod block_sync;
+mod gossip;
 mod governance;
 mod harness;
 mod nodes;
+mod restarts;
 mod rounds;
+mod tendermint;
+mod twins;
 mod years;

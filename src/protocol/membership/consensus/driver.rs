@@ -5,7 +5,7 @@
 //! | Log before sending, and never contradict the log | [`Driver::sign`], [`Driver::restart_core`] |
 //! | Relay and resend all validators' messages | [`DriverOutput::Relay`], `gossip.rs` |
 //! | Spread the polka behind a lock | [`Driver::relay_polka`] |
-//! | Start only if there is a valid block | [`Driver::start`] |
+//! | Sign only if there is a valid block | [`Driver::start`] |
 //! | Authenticate messages | [`Driver::handle_message`] |
 //! | Bound memory and rounds | [`Driver::is_admissible`] |
 //! | Produce certificates | [`Driver::decide`], `sync.rs` |
@@ -101,8 +101,9 @@ impl RoundMessages {
 
 /// Consensus on the block that follows one state of the ledger.
 ///
-/// Every member runs a driver, so that learners can relay messages within the same bounds. It signs
-/// only on a validator, and only after [`Driver::enable_signing`].
+/// Every member runs a driver, so that learners can relay messages within the same bounds. It
+/// follows the rounds from the first stored message, but signs only on a validator, after both
+/// [`Driver::enable_signing`] and the start of the height.
 pub(in super::super) struct Driver {
     /// The state that the parent block left.
     state: MembershipState,
@@ -164,10 +165,11 @@ impl Driver {
         }
     }
 
-    /// Starts the round timers unless they are running. Call this only if a valid block can be
-    /// built, so that an idle community signs nothing (M-29).
+    /// Starts the height unless it has been started. Call this only if a valid block can be built,
+    /// so that an idle community signs nothing (M-29).
     pub(in super::super) fn start(&mut self, now: Instant) {
         if self.started_at.is_none() {
+            self.started_at = Some(now);
             self.restart_core(now);
         }
     }
@@ -331,7 +333,11 @@ impl Driver {
                 .rounds
                 .get(&round)
                 .is_some_and(|stored| !stored.proposals.is_empty());
-        if has_unknown_own || should_start {
+        if should_start {
+            self.start(now);
+        } else if has_unknown_own || self.core.step().is_none() {
+            // M-29: the core runs before the start, because the only proposal may be in a round
+            // that is still out of bounds.
             self.restart_core(now);
         } else {
             for input in inputs {
@@ -445,7 +451,6 @@ impl Driver {
     /// A validator's own messages determine its round, step and lock. One procedure therefore
     /// serves both a replayed log and messages that peers return after a restored backup.
     fn restart_core(&mut self, now: Instant) {
-        self.started_at.get_or_insert(now);
         self.timers.clear();
         self.core = Tendermint::new(self.params);
         for stored in self.rounds.values() {
@@ -507,7 +512,7 @@ impl Driver {
                     self.timers
                         .insert((round, step), now + timeout(round, step, self.params.validators));
                 }
-                ConsensusOutput::GetValue { round } if self.signer.is_some() => {
+                ConsensusOutput::GetValue { round } if self.active_signer().is_some() => {
                     self.outputs.push_back(DriverOutput::NeedBlock { round });
                 }
                 ConsensusOutput::GetValue { .. } => {}
@@ -567,13 +572,18 @@ impl Driver {
     /// Signs `statement` if signing is enabled and the local key has signed nothing for the same or
     /// a later step (M-32).
     fn sign(&mut self, statement: &Statement) -> Option<(ValidatorIndex, Signature)> {
-        let (local, signer) = (self.params.local?, self.signer.as_ref()?);
+        let (local, signer) = (self.params.local?, self.active_signer()?.clone());
         let slot = (statement.round, statement.step);
         if self.signed.range(slot..).next().is_some() {
             return None;
         }
         self.signed.insert(slot, statement.block);
         Some((local, signer.sign(&statement.signed_bytes(self.parent()))))
+    }
+
+    /// Returns the signer if signing is enabled and the height has been started (M-29, M-33).
+    fn active_signer(&self) -> Option<&Arc<dyn Signer>> {
+        self.signer.as_ref().filter(|_| self.started_at.is_some())
     }
 
     /// Requests the log write that must precede any use of `signed`, even in a certificate (M-31).

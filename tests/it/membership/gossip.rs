@@ -1,0 +1,393 @@
+//! The mempool and its gossip, with honest, withholding and flooding peers (rules M-27 and M-34 to
+//! M-38).
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use interbot::protocol::membership::consensus::VoteKind::{Precommit, Prevote};
+use interbot::protocol::membership::{
+    Attestation, BlockId, Choice, Codec, GossipItem, InvalidTransaction, ItemId, MembershipMessage,
+    MembershipViolation, Observation, Operation, SignedOperation,
+};
+
+use super::harness::{Community, MINUTE, SECOND, Simulation, admission, proposal_item, vote_item};
+
+/// Returns a community of four in which bot 0 runs and all others are scripted.
+fn lone_bot() -> Community {
+    let mut community = Community::new(4, 1);
+    for bot in 1..4 {
+        community.take_over(bot);
+    }
+    community.run_for(SECOND);
+    community
+}
+
+/// Returns a proposal by `author` that is valid at the tip of bot 0.
+fn operation(community: &Community, author: usize, number: usize) -> SignedOperation {
+    let operation = Operation::Propose {
+        stamp: 0,
+        change: admission(number),
+        reason: String::new(),
+    };
+    community.sign_operation(author, community.state(0), operation)
+}
+
+/// Returns an offer of ids that belong to no item.
+fn bogus_offer(numbers: Range<u128>) -> MembershipMessage {
+    MembershipMessage::Have {
+        ids: numbers.map(|number| ItemId(number.to_be_bytes())).collect(),
+        is_complete: true,
+    }
+}
+
+fn requests(community: &Community, bot: usize) -> usize {
+    community.count_received(bot, |message| matches!(message, MembershipMessage::Want(_)))
+}
+
+#[test]
+fn each_item_reaches_each_bot_about_once() {
+    // On the slow links, a response takes longer than the shortest reservation.
+    for latency_ms in [20, 400] {
+        let mut community = Community::new(7, 1);
+        community.link_config.latency = Duration::from_millis(latency_ms);
+        for bot in 0..7 {
+            community.restart(bot);
+        }
+        community.submit(0, admission(0));
+        community.reach(2, MINUTE);
+        let transfers = Rc::new(RefCell::new(BTreeMap::<_, usize>::new()));
+        let counter = transfers.clone();
+        community.filter = Some(Box::new(move |_, to, item| {
+            *counter.borrow_mut().entry((to, item.id())).or_default() += 1;
+            true
+        }));
+        community.submit(0, admission(1));
+        community.reach(4, MINUTE);
+        let (needed, total) = (
+            transfers.borrow().len(),
+            transfers.borrow().values().sum::<usize>(),
+        );
+        assert!(
+            needed > 100 && total * 10 <= needed * 11,
+            "{total} transfers for {needed}"
+        );
+    }
+}
+
+#[test]
+fn unanswered_request_blocks_further_requests_on_its_link() {
+    let mut community = lone_bot();
+    community.script(1).is_withholding = true;
+    for number in 0..10 {
+        community.offer(
+            1,
+            0,
+            [GossipItem::Operation(operation(&community, 1, number))],
+        );
+        community.run_for(MINUTE);
+    }
+    assert_eq!(requests(&community, 1), 1);
+}
+
+#[test]
+fn withheld_item_is_requested_from_another_peer_after_half_a_second() {
+    let mut community = lone_bot();
+    let item = GossipItem::Operation(operation(&community, 1, 0));
+    community.script(1).is_withholding = true;
+    for bot in [1, 2] {
+        community.offer(bot, 0, [item.clone()]);
+    }
+    community.run_for(SECOND / 2);
+    assert_eq!((requests(&community, 1), requests(&community, 2)), (1, 0));
+    community.offer(3, 0, []);
+    community.run_for(SECOND / 4);
+    assert_eq!(community.fetch_offered(3, 0), [item]);
+}
+
+#[test]
+fn withholding_peers_that_reconnect_cannot_keep_an_item_away() {
+    let mut community = lone_bot();
+    let item = GossipItem::Operation(operation(&community, 1, 0));
+    // The honest peer has been asked for something before.
+    community.offer(3, 0, [GossipItem::Operation(operation(&community, 3, 1))]);
+    community.run_for(SECOND);
+    for turn in 0..6 {
+        let attacker = 1 + turn % 2;
+        community.take_over(attacker);
+        community.script(attacker).is_withholding = true;
+        community.offer(attacker, 0, [item.clone()]);
+        if turn == 0 {
+            community.offer(3, 0, [item.clone()]);
+        }
+        community.run_for(SECOND / 5);
+    }
+    assert_eq!(requests(&community, 3), 2);
+}
+
+#[test]
+fn items_for_another_tip_are_ignored() {
+    let mut community = lone_bot();
+    let mut tip = community.ledger(0).tip();
+    tip.height += 1;
+    community.send(
+        1,
+        0,
+        &MembershipMessage::Status {
+            tip,
+            round: 0,
+            resend: false,
+        },
+    );
+    community.send(1, 0, &bogus_offer(0..1));
+    community.run_for(SECOND);
+    assert_eq!(
+        (requests(&community, 1), community.violations.len()),
+        (0, 0)
+    );
+}
+
+#[test]
+fn response_without_request_closes_the_link() {
+    let mut community = lone_bot();
+    community.send(
+        1,
+        0,
+        &MembershipMessage::Items {
+            answered: 1,
+            items: Vec::new(),
+        },
+    );
+    community.send(2, 0, &MembershipMessage::Blocks(Vec::new()));
+    community.run_for(SECOND);
+    let expected = [1, 2].map(|bot| (bot, 0, MembershipViolation::Unexpected));
+    assert_eq!(community.violations, expected);
+}
+
+#[test]
+fn response_with_another_item_closes_the_link() {
+    let mut community = lone_bot();
+    let [offered, sent] =
+        [0, 1].map(|number| GossipItem::Operation(operation(&community, 1, number)));
+    community.offer(1, 0, [offered.clone()]);
+    community
+        .script(1)
+        .items
+        .insert(offered.id(), sent.encoded().into());
+    community.run_for(SECOND);
+    assert_eq!(
+        community.violations,
+        [(1, 0, MembershipViolation::Unexpected)]
+    );
+}
+
+#[test]
+fn second_request_before_the_response_closes_the_link() {
+    let mut community = lone_bot();
+    let anchor = community.ledger(0).tip();
+    // Bot 0 can send nothing on these links, as if the peer had stopped reading.
+    community.link_config.window = Some(0);
+    for request in [
+        MembershipMessage::Want(vec![ItemId([0; 16])]),
+        MembershipMessage::GetBlocks { from: 0, anchor },
+    ] {
+        community.restart(1);
+        for violations in [vec![], vec![(1, 0, MembershipViolation::Unexpected)]] {
+            community.send(1, 0, &request);
+            community.run_for(SECOND);
+            assert_eq!(std::mem::take(&mut community.violations), violations);
+        }
+    }
+}
+
+#[test]
+fn invalid_transaction_closes_the_link() {
+    let mut community = lone_bot();
+    let outsider = community.add_bot();
+    let state = community.state(0).clone();
+    let forged = SignedOperation {
+        author: community.id(2),
+        ..operation(&community, 1, 0)
+    };
+    let observation = Observation::Absent {
+        key: community.id(2),
+        stamp: 0,
+    };
+    let attestation = |claimed, signer: usize| {
+        GossipItem::Attestation(Attestation {
+            signer: community.id(claimed),
+            observation,
+            signature: community.bots[signer]
+                .signer
+                .sign(&observation.signed_bytes(state.branch())),
+        })
+    };
+    let cases = [
+        (
+            GossipItem::Operation(forged),
+            MembershipViolation::InvalidSignature,
+        ),
+        (
+            GossipItem::Operation(operation(&community, outsider, 0)),
+            InvalidTransaction::NotAMember.into(),
+        ),
+        (
+            attestation(outsider, outsider),
+            InvalidTransaction::NotAValidator.into(),
+        ),
+    ];
+    for (item, violation) in cases {
+        community.link(1, 0);
+        community.offer(1, 0, [item]);
+        community.run_for(SECOND);
+        assert_eq!(
+            std::mem::take(&mut community.violations),
+            [(1, 0, violation)]
+        );
+    }
+}
+
+#[test]
+fn only_a_higher_revision_replaces_a_pending_vote() {
+    let mut community = Community::new(4, 1);
+    let proposal = community.propose(0, admission(0));
+    community.run_for(SECOND);
+    community.take_over(1);
+    // Bot 3 leads the next height.
+    let votes = [(Choice::Yes, 1), (Choice::No, 2), (Choice::Yes, 2)].map(|(choice, revision)| {
+        let vote = Operation::Vote {
+            proposal,
+            choice,
+            revision,
+        };
+        GossipItem::Operation(community.sign_operation(1, community.state(0), vote))
+    });
+    community.offer(1, 3, votes);
+    community.run_for(MINUTE);
+    let vote = community
+        .state(0)
+        .proposal(1)
+        .map(|open| open.votes[&community.id(1)]);
+    assert_eq!(
+        vote.map(|vote| (vote.choice, vote.revision)),
+        Some((Choice::No, 2))
+    );
+    assert_eq!(community.height(0), 3);
+}
+
+#[test]
+fn transaction_outlives_its_author_in_the_mempools() {
+    let mut community = Community::new(4, 1);
+    community.partition(&[0, 3], &[1, 2]);
+    community.submit(3, admission(0));
+    community.run_for(SECOND);
+    community.crash(3);
+    community.heal();
+    community.reach(1, 10 * SECOND);
+    assert_eq!(
+        community.state(2).proposal(1).map(|open| open.author),
+        Some(community.id(3))
+    );
+}
+
+#[test]
+fn offers_beyond_the_queue_limit_are_requested_again() {
+    let mut community = lone_bot();
+    let resends = |community: &Community| {
+        community.count_received(1, |message| {
+            matches!(message, MembershipMessage::Status { resend: true, .. })
+        })
+    };
+    community.offer(1, 0, []);
+    let before = resends(&community);
+    // One request is in flight, and 4,096 ids are queued.
+    for (batches, expected) in [(17, 0), (18, 1)] {
+        for batch in 0..batches {
+            community.send(1, 0, &bogus_offer(batch * 256..(batch + 1) * 256));
+        }
+        community.run_for(5 * SECOND);
+        assert_eq!(resends(&community) - before, expected);
+    }
+}
+
+/// Asserts that the memory of bot 0 is the same after a long `flood` as after a short one, and
+/// returns it in bytes. `flood` is called with consecutive batch numbers.
+fn memory_after(batches: u32, flood: impl Fn(&mut Community, u32)) -> u64 {
+    let [short, long] = [batches, 3 * batches].map(|batches| {
+        let mut community = lone_bot();
+        for batch in 0..batches {
+            flood(&mut community, batch);
+            community.run_for(5 * SECOND);
+        }
+        assert_eq!(community.violations, []);
+        community.crash_and_measure(0)
+    });
+    assert_eq!(short, long);
+    long
+}
+
+#[test]
+fn flood_of_rounds_takes_bounded_memory() {
+    let bytes = memory_after(4, |community, batch| {
+        let state = community.state(0).clone();
+        let block = community.block_by(1, &state, 0);
+        let mut items = Vec::new();
+        for round in (batch * 32..(batch + 1) * 32).flat_map(|round| [round, u32::MAX - round]) {
+            for kind in [Prevote, Precommit] {
+                items.push(vote_item(community.sign_vote(1, &state, kind, round, None)));
+            }
+            if round.is_multiple_of(4) {
+                items.push(proposal_item(
+                    community.sign_proposal(1, round, None, &block),
+                ));
+            }
+        }
+        community.offer(1, 0, items);
+    });
+    assert!(bytes < 64 << 10, "{bytes} bytes");
+}
+
+#[test]
+fn flood_of_conflicting_votes_takes_bounded_memory() {
+    let bytes = memory_after(4, |community, batch| {
+        let vote = |number| {
+            let mut block = BlockId([batch as u8; 32]);
+            block.0[0] = number;
+            vote_item(community.sign_vote(1, community.state(0), Prevote, 0, Some(block)))
+        };
+        let votes: Vec<_> = (0..=255).map(vote).collect();
+        community.offer(1, 0, votes);
+    });
+    // Most of it is the capacity of a queue that has held the evidence from one message.
+    assert!(bytes < 192 << 10, "{bytes} bytes");
+}
+
+#[test]
+fn flood_of_proposals_takes_bounded_memory() {
+    let bytes = memory_after(2, |community, batch| {
+        let mut items = Vec::new();
+        for number in (0..32).map(|number| 32 * batch as usize + number) {
+            let block = community.block_by(1, community.state(0), number);
+            items.push(proposal_item(community.sign_proposal(1, 0, None, &block)));
+            items.push(GossipItem::Operation(operation(community, 1, number)));
+        }
+        community.offer(1, 0, items);
+    });
+    assert!(bytes < 64 << 10, "{bytes} bytes");
+}
+
+#[test]
+fn flood_of_offers_takes_bounded_memory() {
+    for is_withholding in [false, true] {
+        let bytes = memory_after(1, |community, batch| {
+            community.script(1).is_withholding = is_withholding;
+            community.offer(1, 0, []);
+            for first in (0..20).map(|part| (20 * u128::from(batch) + part) * 256) {
+                community.send(1, 0, &bogus_offer(first..first + 256));
+            }
+        });
+        assert!(bytes < 320 << 10, "{bytes} bytes");
+    }
+}
