@@ -293,3 +293,16 @@ fn laggard_without_a_transaction_reaches_a_proposal_in_a_later_round() {
     restart_together(&mut community, &[0, 1, 3]);
     community.reach(1, MINUTE);
 }
+
+#[test]
+fn restart_counts_validators_with_recent_heads_as_reachable() {
+    let mut community = Community::stopped(4, Rules::default(), 1);
+    community.start_all();
+    community.link(0, 1);
+    community.submit(0, admission(0));
+    community.run_for(MINUTE);
+    assert_eq!(community.last_round(1), None);
+    community.set_present(1, [2]);
+    community.run_for(6 * SECOND);
+    assert_eq!(community.last_round(1), Some(0));
+}
