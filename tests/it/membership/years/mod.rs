@@ -70,8 +70,8 @@ struct World {
 }
 
 impl World {
-    fn new(founders: usize, malicious: usize, seed: u64) -> Self {
-        let mut community = Community::new(founders, seed);
+    fn new(founders: usize, malicious: usize, rules: Rules, seed: u64) -> Self {
+        let mut community = Community::with_rules(founders, rules, seed);
         let malicious: Vec<usize> = (0..malicious)
             .map(|n| (seed as usize + n) % founders)
             .collect();
@@ -301,7 +301,9 @@ fn run_communities(seeds: std::ops::Range<u64>, years: u32) -> Coverage {
     for seed in seeds {
         let (founders, malicious) =
             [(5, 1), (7, 2), (3, 0), (4, 1), (5, 0), (8, 2)][seed as usize % 6];
-        for (event, count) in World::new(founders, malicious, seed).run_years(years) {
+        for (event, count) in
+            World::new(founders, malicious, Rules::default(), seed).run_years(years)
+        {
             *total.entry(event).or_default() += count;
         }
     }
@@ -338,8 +340,10 @@ fn properties_hold_for_five_years_in_sixty_communities() {
 
 #[test]
 #[should_panic(expected = "passed without consent")]
-fn consent_check_fails_if_more_than_f_voters_are_malicious() {
-    let mut world = World::new(5, 2, 1);
+fn consent_check_fails_if_rules_let_one_voter_decide() {
+    let mut rules = Rules::default();
+    rules.min_yes = Some(1);
+    let mut world = World::new(5, 1, rules, 1);
     for owner in world.owners.values_mut() {
         owner.is_idle = true;
     }
