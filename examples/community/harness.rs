@@ -138,14 +138,6 @@ impl Harness {
         self.tls.as_ref()
     }
 
-    /// Returns the human-readable name of the demo bot whose id is `key`.
-    pub(crate) fn name(&self, key: &BotId) -> &'static str {
-        Character::ALL
-            .into_iter()
-            .find(|bot| self.id(*bot) == *key)
-            .map_or("an unknown bot", Character::name)
-    }
-
     /// Replaces the full and abbreviated bot ids in `text` with the demo bots' human-readable
     /// names.
     pub(crate) fn with_names(&self, text: &str) -> String {

@@ -77,8 +77,11 @@ impl Scenario {
                 Config::from_genesis(genesis.clone(), host::wall_clock()),
             )?;
         }
-        for bot in [Bob, Cleo, Dan, Eve] {
-            scenario.dial(bot, Ann).await?;
+        // A bot notices at once that a neighbour has crashed, and otherwise only after ten minutes.
+        for (index, &bot) in FOUNDERS.iter().enumerate() {
+            for &other in &FOUNDERS[..index] {
+                scenario.dial(bot, other).await?;
+            }
         }
         let quorum = rules.thresholds(FOUNDERS.len(), FOUNDERS.len()).quorum;
         scenario.log(
@@ -142,7 +145,9 @@ impl Scenario {
             Eve,
             Config::from_storage(self.community, host::wall_clock()),
         )?;
-        self.dial(Eve, Ann).await?;
+        for other in [Ann, Bob] {
+            self.dial(Eve, other).await?;
+        }
         self.wait_for_status(Eve, MemberStatus::Validator).await?;
         self.log(
             Eve,
