@@ -95,14 +95,9 @@ impl Node {
     ///
     /// Every link ends here, which guarantees exactly one event per link.
     pub(super) fn remove_link(&mut self, now: Instant, id: LinkId, reason: CloseReason) {
-        let removed = self.links.remove_closed(
-            now,
-            id,
-            &reason,
-            &self.members,
-            &self.limits,
-            &mut self.random,
-        );
+        let removed = self
+            .links
+            .remove_closed(now, id, &reason, &self.limits, &mut self.random);
         let Some((entry, is_retried)) = removed else {
             return;
         };

@@ -564,6 +564,9 @@ impl Node {
         let clocks = self.clocks(now);
         self.machines
             .notify_all(|machine| machine.handle_link_down(clocks, id));
+        if let Some(peer) = entry.authenticated.filter(|_| entry.opened_at.is_some()) {
+            self.note_departure(peer, reason);
+        }
         if self.has_ledger()
             && let Some(peer) = entry.peer()
         {

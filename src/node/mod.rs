@@ -75,7 +75,7 @@ use restricted::RestrictedTarget;
 use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::macros::redacted_debug;
-use crate::protocol::heads::BotInfo;
+use crate::protocol::heads::{BotInfo, HeadVersion};
 use crate::protocol::link::{Capabilities, ChallengeCache, CloseCode, HandshakeConfig};
 use crate::protocol::link_table::LinkTable;
 use crate::time::{Instant, UnixMillis, WallClock};
@@ -208,6 +208,9 @@ pub struct Node {
     /// Peers that refused a link because they do not consider this bot a member. This bot asks
     /// them for a restricted link, on which the two synchronise their ledgers.
     rejected_by: BTreeSet<BotId>,
+    /// The version of each member's latest HEAD at the time when its link with this bot was last
+    /// lost. The member counts as offline until a newer HEAD arrives.
+    departed: BTreeMap<BotId, HeadVersion>,
     /// The inviter or checkpoint source with which this bot keeps a restricted link.
     restricted_target: Option<RestrictedTarget>,
     /// The metadata (version, addresses, features) that this bot advertises, as supplied by the

@@ -15,7 +15,7 @@ use crate::protocol::commands::CommandName;
 use crate::protocol::data::replica::SyncState;
 use crate::protocol::data::{DataPolicy, Quota};
 use crate::protocol::heads::{BotInfo, CommandInfo, Epoch, Freshness, HeadEntry};
-use crate::protocol::link::{CloseCode, PeerParams};
+use crate::protocol::link::{CloseCode, CloseReason, PeerError, PeerParams};
 use crate::protocol::link_table::LinkEntry;
 use crate::protocol::membership::{Checkpoint, MembershipState};
 use crate::protocol::overlay::{Contact, MAX_ADDRESS_LEN};
@@ -138,7 +138,7 @@ impl Node {
         self.rejected_by.retain(|peer| members.contains(peer));
         self.received_challenges
             .retain(|peer, _| members.contains(peer));
-        self.links.departed.retain(|peer, _| members.contains(peer));
+        self.departed.retain(|peer, _| members.contains(peer));
     }
 
     /// Reports the members that appear to be online to the membership state machine (M-39).
@@ -302,12 +302,27 @@ impl Node {
                 .is_some_and(|entry| self.has_recent_head(&entry))
     }
 
+    /// Notes that the link with `peer` has ended in a way which suggests that the peer is offline.
+    pub(super) fn note_departure(&mut self, peer: BotId, reason: &CloseReason) {
+        let has_departed = matches!(
+            reason,
+            CloseReason::Disconnected
+                | CloseReason::PeerError(PeerError::IdleTimeout)
+                | CloseReason::Peer {
+                    code: CloseCode::GoingAway,
+                    ..
+                }
+        );
+        if has_departed && let Some(entry) = self.machines.heads.get(&peer) {
+            self.departed.insert(peer, entry.head.version());
+        }
+    }
+
     /// Returns `true` if a HEAD is fresh, and arrived after its author's last link with this bot
     /// was lost.
     fn has_recent_head(&self, entry: &HeadEntry) -> bool {
-        let departed_at = self.links.departed.get(&entry.head.author());
         entry.freshness() == Freshness::Fresh
-            && departed_at.is_none_or(|at| entry.age < self.now.since(*at))
+            && self.departed.get(&entry.head.author()) != Some(&entry.head.version())
     }
 }
 

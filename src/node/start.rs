@@ -187,6 +187,7 @@ impl Node {
             completed_handshakes: 0,
             wall_clock: wall,
             rejected_by: BTreeSet::new(),
+            departed: BTreeMap::new(),
             restricted_target: None,
             info: config.info,
             machines,

@@ -1,6 +1,5 @@
 //! Dialling, removing and redialling links.
 
-use alloc::collections::BTreeSet;
 use alloc::string::String;
 
 use bytes::Bytes;
@@ -10,7 +9,7 @@ use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::{debug, warn};
-use crate::protocol::link::{CloseCode, CloseReason, Link, PeerError};
+use crate::protocol::link::{CloseReason, Link, PeerError};
 use crate::time::Instant;
 
 /// The node's output queue is full, so the input was rejected without any effect.
@@ -172,7 +171,6 @@ impl LinkTable {
         now: Instant,
         id: LinkId,
         reason: &CloseReason,
-        members: &BTreeSet<BotId>,
         limits: &Limits,
         random: &mut Random,
     ) -> Option<(LinkEntry, bool)> {
@@ -208,18 +206,6 @@ impl LinkTable {
                     target.limit_backoff(now, limits, random);
                 }
             }
-        }
-        let has_departed = matches!(
-            reason,
-            CloseReason::Disconnected
-                | CloseReason::PeerError(PeerError::IdleTimeout)
-                | CloseReason::Peer {
-                    code: CloseCode::GoingAway,
-                    ..
-                }
-        );
-        if has_departed && members.contains(&peer) {
-            self.departed.insert(peer, now);
         }
         Some((entry, will_redial))
     }

@@ -76,9 +76,6 @@ pub(crate) struct LinkTable {
     storage_backlogged: bool,
     /// The peers to which the host has asked the node to keep a link.
     pub(crate) targets: BTreeMap<BotId, DialTarget>,
-    /// For each member that is known to have gone offline, when it last disconnected, timed out or
-    /// announced its shutdown.
-    pub(crate) departed: BTreeMap<BotId, Instant>,
     pub(crate) penalties: Penalties,
     /// The total number of encrypted bytes that were passed to the host for sending.
     pub(crate) sent_bytes: u64,
