@@ -36,8 +36,8 @@ pub(super) const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 enum SyncPurpose {
     /// To extend the ledger beyond this block.
     CatchUp(Checkpoint),
-    /// To download the ledger that ends at this checkpoint.
-    Download(Checkpoint),
+    /// To download the ledger that ends at `checkpoint`, from the height `from` upwards.
+    Download { checkpoint: Checkpoint, from: u64 },
     /// To compare the peer's block at this height with the local one.
     Compare(u64),
 }
@@ -114,6 +114,13 @@ impl Fetch {
             deadline,
             partial: BTreeMap::new(),
         }
+    }
+
+    /// Returns the height of the first block that `peer` has yet to supply.
+    fn next_height(&self, peer: &BotId) -> u64 {
+        self.partial
+            .get(peer)
+            .map_or(0, |ledger| ledger.tip().height + 1)
     }
 
     /// Discards what `peer` has supplied.
@@ -205,11 +212,13 @@ impl Membership {
                     .idle_tip()
                     .is_some_and(|tip| tip.height >= checkpoint.height)
                 {
-                    let from = fetch
-                        .partial
-                        .get(&peer.id)
-                        .map_or(0, |ledger| ledger.tip().height + 1);
-                    peer.request_blocks(now, SyncPurpose::Download(checkpoint), from, checkpoint);
+                    let from = fetch.next_height(&peer.id);
+                    peer.request_blocks(
+                        now,
+                        SyncPurpose::Download { checkpoint, from },
+                        from,
+                        checkpoint,
+                    );
                 }
             }
         }
@@ -267,9 +276,9 @@ impl Membership {
         {
             SyncPurpose::CatchUp(anchor) => self.catch_up(now, link, anchor, blocks),
             SyncPurpose::Compare(height) => self.compare(link, height, blocks),
-            SyncPurpose::Download(checkpoint) => {
+            SyncPurpose::Download { checkpoint, from } => {
                 let peer = peer.id;
-                let result = self.download(now, peer, checkpoint, blocks);
+                let result = self.download(now, peer, checkpoint, from, blocks);
                 if result != Ok(true) {
                     self.on_download_failed(link);
                 }
@@ -381,12 +390,14 @@ impl Membership {
         now: Now,
         peer: BotId,
         checkpoint: Checkpoint,
+        from: u64,
         blocks: &[Bytes],
     ) -> Result<bool, MembershipViolation> {
+        // Since the request, the download may have been restarted, or advanced on another link.
         let Some(fetch) = self
             .fetch
             .as_mut()
-            .filter(|fetch| fetch.checkpoint == checkpoint)
+            .filter(|fetch| fetch.checkpoint == checkpoint && fetch.next_height(&peer) == from)
         else {
             return Ok(true);
         };
@@ -395,10 +406,7 @@ impl Membership {
             (_, []) => return Ok(false),
             (Some(ledger), blocks) => (ledger, blocks),
             (None, [genesis, blocks @ ..]) => {
-                // The first part is a block if the download was restarted after the request.
-                let Ok(genesis) = Genesis::decode_exact(genesis) else {
-                    return Ok(false);
-                };
+                let genesis = Genesis::decode_exact(genesis)?;
                 if genesis.community() != self.community {
                     return Err(MembershipViolation::WrongCommunity);
                 }
