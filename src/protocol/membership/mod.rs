@@ -529,7 +529,7 @@ impl Membership {
     }
 
     /// Returns the claim of `peer` to a restricted link, given its handshake `credentials`, or
-    /// `None` if this bot is not a member and accepts no such links (M-46).
+    /// `None` if this bot accepts no such link from that peer (M-46).
     #[must_use]
     pub fn guest_priority(
         &self,
@@ -537,7 +537,14 @@ impl Membership {
         peer: BotId,
         credentials: &[u8],
     ) -> Option<GuestPriority> {
-        let engine = self.engine.as_ref().filter(|engine| engine.is_member())?;
+        let engine = self.engine.as_ref()?;
+        if !engine.is_member() {
+            // This bot may be the only one that has the block which ended its membership.
+            let state = engine.state();
+            let is_needed =
+                state.former_members.contains_key(&self.key.id) && state.member(&peer).is_some();
+            return is_needed.then_some(GuestPriority::Expected);
+        }
         let status = engine
             .invitations
             .status(wall, engine.state(), &engine.submissions, peer);
