@@ -11,7 +11,7 @@ use super::block::{Block, BlockBody, Checkpoint, CommittedBlock};
 use super::events::MembershipError;
 use super::ledger::Ledger;
 use super::rules::Rules;
-use super::state::MembershipState;
+use super::state::{MemberStatus, MembershipState};
 use crate::identity::BotId;
 
 /// What would change on this bot if it followed a [`Checkpoint`].
@@ -28,7 +28,8 @@ pub struct CheckpointPreview {
     pub dropped_blocks: u64,
     /// The number of blocks that would be added.
     pub added_blocks: u64,
-    /// The voters at the checkpoint.
+    /// The voters at the checkpoint, including the candidates, which can take up their vote at any
+    /// time.
     pub voters: Vec<BotId>,
     /// The current voters that would remain members but lose their vote.
     pub demoted: Vec<BotId>,
@@ -53,10 +54,14 @@ impl CheckpointPreview {
             checkpoint: candidate.tip(),
             dropped_blocks: current.tip().height - common_height,
             added_blocks: candidate.tip().height - common_height,
-            voters: new.voters().collect(),
+            voters: new
+                .members()
+                .filter(|(_, member)| member.status != MemberStatus::Learner)
+                .map(|(key, _)| key)
+                .collect(),
             demoted: old
                 .voters()
-                .filter(|key| new.member(key).is_some() && !new.is_voter(key))
+                .filter(|key| new.status(key) == Some(MemberStatus::Learner))
                 .collect(),
             removed: members_missing_from(new, old).collect(),
             reinstated,
