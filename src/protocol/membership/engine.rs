@@ -477,9 +477,14 @@ impl Engine {
             .admissions_of(applicant)
             .find(|proposal| is_same_role(&proposal.change));
         if let Some(proposal) = open {
-            if let Err(error) = self
+            // The holder chooses when to present the token, and must not overturn the owner's vote.
+            if self
                 .submissions
-                .vote(state, &local, proposal.id, Choice::Yes)
+                .latest_vote(state, &local, proposal.id)
+                .is_none()
+                && let Err(error) = self
+                    .submissions
+                    .vote(state, &local, proposal.id, Choice::Yes)
             {
                 debug!(%applicant, %error, "not voting on the open admission");
             }
