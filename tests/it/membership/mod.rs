@@ -1,5 +1,6 @@
 //! Tests of join/leave voting.
 
+mod attacks;
 mod block_sync;
 mod gossip;
 mod governance;
