@@ -615,17 +615,21 @@ impl Execution {
             stamp: 0,
             voter_since: 0,
         });
-        if !member.status.is_voter() {
+        let was_voter = member.status.is_voter();
+        if !was_voter {
             member.voter_since = self.state.last_proposal_number + 1;
         }
         member.status = status;
         self.renew_stamp(key);
-        self.member_changed(key, cause);
+        if was_voter || status.is_voter() {
+            self.recount_voters();
+        }
+        self.report_status(key, cause);
     }
 
     /// Ends the membership of `key`. If it has ended before, only the cutoff is replaced.
     fn remove(&mut self, key: BotId, cutoff: UnixMillis, cause: StatusCause) {
-        if self.state.members.remove(&key).is_some() {
+        if let Some(member) = self.state.members.remove(&key) {
             self.state.former_members.insert(
                 key,
                 FormerMember {
@@ -633,7 +637,10 @@ impl Execution {
                     height: self.height,
                 },
             );
-            self.member_changed(key, cause);
+            if member.status.is_voter() {
+                self.recount_voters();
+            }
+            self.report_status(key, cause);
         } else if let Some(former) = self.state.former_members.get_mut(&key) {
             former.cutoff = cutoff;
         }
@@ -647,8 +654,8 @@ impl Execution {
         }
     }
 
-    /// Updates the fields that are derived from the member list, and emits the event.
-    fn member_changed(&mut self, key: BotId, cause: StatusCause) {
+    /// Updates the fields that are derived from the member list. This visits every member.
+    fn recount_voters(&mut self) {
         let state = &mut self.state;
         state.voter_count = state.voters().count();
         state.validators = state
@@ -656,7 +663,11 @@ impl Execution {
             .filter(|(_, member)| member.status == MemberStatus::Validator)
             .map(|(key, _)| key)
             .collect();
-        let status = state.status(&key);
+    }
+
+    /// Emits the event for a member that has been given a status or has been removed.
+    fn report_status(&mut self, key: BotId, cause: StatusCause) {
+        let status = self.state.status(&key);
         self.events.push(MembershipEvent::MemberChanged {
             member: key,
             status,

@@ -4,7 +4,8 @@ use interbot::protocol::membership::Choice::{No, Yes};
 use interbot::protocol::membership::MemberStatus::{Candidate, Learner, Suspended, Validator};
 use interbot::protocol::membership::ProposalOutcome::{Inapplicable, Passed, Rejected, Superseded};
 use interbot::protocol::membership::{
-    Change, MAX_MEMBERS, MemberRole, Operation, ProposalId, Rules, SignedOperation, Transaction,
+    Change, Departure, MAX_MEMBERS, MemberRole, Operation, ProposalId, Rules, SignedOperation,
+    Transaction,
 };
 use interbot::{Identity, UnixMillis};
 
@@ -208,6 +209,22 @@ fn removal_records_or_replaces_the_cutoff() {
     // A key that has never been a member gets no record.
     assert_eq!(chain.decide(remove(9)), Passed);
     assert_eq!(chain.former_members(), [(3, UnixMillis(0), height)]);
+}
+
+/// M-13 and M-19.2
+#[test]
+fn exit_during_a_removal_does_not_escape_its_cutoff() {
+    let mut chain = Chain::new(4);
+    let id = chain.propose(0, remove(3));
+    chain.commit(chain.departure(
+        3,
+        Departure::Exit {
+            cutoff: UnixMillis(u64::MAX),
+        },
+    ));
+    let height = chain.ledger.tip().height;
+    chain.vote(id, Yes, 0..2);
+    assert_eq!(chain.former_members(), [(3, CUTOFF, height)]);
 }
 
 /// M-19.3
