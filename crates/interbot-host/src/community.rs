@@ -43,6 +43,8 @@ use interbot::{BotId, CommunityId, Identity};
 
 /// How long [`Community::execute`] waits for a commit. It covers a dead leader and a restart.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long after its start or admission a bot waits for its links before it refuses to invite.
+const FIRST_LINKS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a bot that waits to be a member, or to have all data, looks whether it is so.
 const LOOK: Duration = Duration::from_millis(100);
 /// How long a newcomer that is to invite waits for an inviter that does nothing: time for one that
@@ -281,7 +283,9 @@ impl Community {
     /// Creates an invitation with which one bot can apply for `role` within seven days. If `role`
     /// is `None`, the invitation serves only a bot that is already a member or has been proposed.
     ///
-    /// If this bot is itself applying, the call waits for as long as the members take to vote.
+    /// If this bot is itself applying, the call waits for as long as the members take to vote. In
+    /// the first five seconds after a start or an admission, it also waits for a quorum to be
+    /// reachable.
     ///
     /// # Errors
     ///
@@ -297,16 +301,19 @@ impl Community {
             let progress = self.0.orders.ask(|node, _, requests, reply| {
                 let is_member = node.heads().members().contains(&node.id());
                 let state = node.join_state().filter(|_| !is_member);
-                let _ = reply.send((state, requests.unreached.clone()));
+                let is_linking = requests.member_since.elapsed() < FIRST_LINKS_TIMEOUT
+                    && node.health().is_some_and(|health| !health.can_decide());
+                let _ = reply.send((state, requests.unreached.clone(), is_linking));
             });
-            match progress.await? {
-                (None, _) => break,
+            let (state, unreached, is_linking) = progress.await?;
+            match (state, unreached) {
+                (None, _) if role.is_none() || !is_linking => break,
                 (Some(state), _)
                     if state.is_failure() || state == JoinState::ConfirmationRequired =>
                 {
                     return Err(CommunityError::NotAdmitted(state));
                 }
-                (_, Some(cause)) if reached_at.elapsed() >= PATIENCE => {
+                (Some(_), Some(cause)) if reached_at.elapsed() >= PATIENCE => {
                     return Err(CommunityError::Unreached(cause));
                 }
                 (_, Some(_)) => {}

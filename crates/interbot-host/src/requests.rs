@@ -63,6 +63,8 @@ pub(super) struct OpenRequests {
     late: LateNews,
     /// The members in the ledger, as far as its events have been handled.
     members: BTreeSet<BotId>,
+    /// The time at which this bot last started, changed its status or adopted a ledger.
+    pub(super) member_since: std::time::Instant,
     /// The callers that wait for a submission to be committed.
     submissions: BTreeMap<SubmissionId, oneshot::Sender<SubmissionResult>>,
     calls: BTreeMap<CallId, oneshot::Sender<CallResult>>,
@@ -95,6 +97,7 @@ impl OpenRequests {
             bans,
             late: LateNews::new(),
             members: ledger_members(node),
+            member_since: std::time::Instant::now(),
             submissions: BTreeMap::new(),
             calls: BTreeMap::new(),
             values: Vec::new(),
@@ -359,6 +362,9 @@ impl OpenRequests {
                 self.members.remove(&member);
             }
             MembershipEvent::MemberChanged { member, .. } => {
+                if member == node.id() {
+                    self.member_since = std::time::Instant::now();
+                }
                 if self.members.insert(member) {
                     self.events.push(CommunityEvent::Admitted(member));
                 }
@@ -366,6 +372,7 @@ impl OpenRequests {
             // Whether a ban holds depends on the voters.
             MembershipEvent::Committed(_) => self.look_at_bans(node),
             MembershipEvent::CheckpointAdopted(_) => {
+                self.member_since = std::time::Instant::now();
                 self.members = ledger_members(node);
                 self.look_at_bans(node);
             }

@@ -4,6 +4,7 @@ from bots import *
 
 ann, bob = community(2)
 learner = admit([ann, bob], "learner", role="learner")
+until(lambda: learner.ask("health", "health")["can_decide"])
 guest = invite(learner, "guest")
 request = bob.expect("join_requested", who=guest.id, sponsor=learner.id, name="guest")
 assert ann.expect("join_requested", who=guest.id) and ann.ask("requests", "requests")["count"] == 1

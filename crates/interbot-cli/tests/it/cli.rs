@@ -1483,7 +1483,7 @@ fn the_examples_show_what_bots_print() {
         "simple-majority",
     ]);
     assert!(
-        said.starts_with("warning: this bot goes on in its community"),
+        said.starts_with("warning: this bot resumes its existing community"),
         "{said}"
     );
     place.keygen("eve");

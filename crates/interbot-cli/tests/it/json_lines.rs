@@ -398,8 +398,8 @@ fn bots_in_other_languages_live_together() {
         .to_string();
     std::fs::write(place.0.join("line.txt"), line).unwrap();
     let mut cleo = place.start("cleo", &["join", "@line.txt"]);
-    let admission = bob.event("proposed")["proposal"].clone();
-    bob.ask("vote", json!({ "proposal": admission, "choice": "yes" }));
+    bob.wait_for(|line| line["event"] == "proposed" && line["proposal"] == 2);
+    bob.ask("vote", json!({ "proposal": 2, "choice": "yes" }));
     for bot in [&mut ann, &mut bob, &mut cleo] {
         bot.ask_until("status", &json!({}), |answer| {
             answer["result"]["voters"] == 3
