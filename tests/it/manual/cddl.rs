@@ -15,25 +15,19 @@ const MESSAGE: &str = "message";
 
 /// The test vector files to check against the CDDL schema: file name, JSON keys of the valid and
 /// the invalid messages, and CDDL rule.
-const VECTORS: [(&str, &str, &str, &str); 8] = [
+const VECTORS: [(&str, &str, &str, &str); 7] = [
     ("posts", "posts", "refused", MESSAGE),
     ("network", "envelopes", "", MESSAGE),
     ("network", "messages", "refused", MESSAGE),
     ("heads", "messages", "refused", MESSAGE),
     ("data-messages", "messages", "refused", MESSAGE),
-    ("ledger-messages", "messages", "refused_messages", MESSAGE),
-    (
-        "ledger-messages",
-        "join_messages",
-        "refused_join_messages",
-        MESSAGE,
-    ),
+    ("membership-messages", "messages", "refused", MESSAGE),
     ("command-messages", "messages", "refused", ENVELOPE_BODY),
 ];
 
 /// The names of the invalid test vectors that the CDDL schema cannot reject, because the constraint
 /// that they violate is stated only in a comment or concerns the contents of a byte string.
-const NOT_EXPRESSIBLE_IN_CDDL: [&str; 21] = [
+const NOT_EXPRESSIBLE_IN_CDDL: [&str; 19] = [
     "topic of 65 bytes",
     "topic beyond the end of the post",
     "topic is not UTF-8",
@@ -47,22 +41,21 @@ const NOT_EXPRESSIBLE_IN_CDDL: [&str; 21] = [
     "blob request of 33 bytes",
     "entry with a blob that does not match its hash",
     "inline entry with an attached blob",
-    "names out of order",
-    "a name twice",
-    "names of 33 bytes",
-    "a part behind the last",
-    "16,385 bytes",
-    "an application with a byte behind it",
+    "HAVE with a truncated id",
+    "ITEMS with more items than answered ids",
+    "BLOCKS of 16,385 bytes in total",
+    "JOIN with a line break in its reason",
     "CALL with an upper-case command name",
     "STATUS failed with a line break in its text",
 ];
 
 /// Integer fields that have no upper bound in the CDDL schema, each as message type number and
 /// index in the CBOR array.
-const UNBOUNDED_INTEGERS: [(u64, usize); 7] = [
+const UNBOUNDED_INTEGERS: [(u64, usize); 8] = [
     (16, 1),
-    (17, 1),
-    (18, 1),
+    (20, 1),
+    (20, 2),
+    (23, 2),
     (52, 2),
     (70, 3),
     (49, 1),
@@ -174,8 +167,7 @@ fn cddl_schema_rejects_mutated_test_vectors() {
             assert!(verdict.is_err(), "{name}: {what}");
         };
         refused("extra item", &|items| items.push(0.into()));
-        // A list of two statements is still valid after one is removed.
-        if items.len() > 1 && (kind, items.len()) != (20, 3) {
+        if items.len() > 1 {
             refused("missing item", &|items| items.truncate(items.len() - 1));
         }
         refused("unknown message number", &|items| items[0] = 59.into());
@@ -185,11 +177,9 @@ fn cddl_schema_rejects_mutated_test_vectors() {
             });
             if items[index].is_bytes() {
                 refused("integer instead of bytes", &|items| items[index] = 0.into());
-                if kind != 20 {
-                    refused("oversized byte string", &|items| {
-                        items[index] = Value::Bytes(vec![0; 65_536])
-                    });
-                }
+                refused("oversized byte string", &|items| {
+                    items[index] = Value::Bytes(vec![0; 65_536])
+                });
             } else {
                 refused("bytes instead of an integer", &|items| {
                     items[index] = Value::Bytes(vec![0])

@@ -1,7 +1,9 @@
 //! Tests of join/leave voting.
 
 mod attacks;
+mod bad_input;
 mod block_sync;
+mod fixture;
 mod gossip;
 mod governance;
 mod harness;
@@ -10,4 +12,6 @@ mod restarts;
 mod rounds;
 mod tendermint;
 mod twins;
+mod vectors;
+mod verifier;
 mod years;

@@ -1,0 +1,775 @@
+//! `membership-ledgers.json`: thresholds, geneses, and ledgers with their states (M-1 to M-23).
+
+use std::ops::{Deref, DerefMut};
+use std::time::Duration;
+
+use interbot::crypto::RustCrypto;
+use interbot::protocol::membership::Choice::{No, Yes};
+use interbot::protocol::membership::MemberRole::{Learner, Voter};
+use interbot::protocol::membership::consensus::{Statement, VoteKind};
+use interbot::protocol::membership::*;
+use interbot::{BotId, UnixMillis};
+use interbot_testkit::vectors::{changed, check, hex, with};
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use super::super::fixture::{Chain, KEYS, key, number_of, remove, set_role, signatures, signer};
+use super::{mixed_order_key, padded};
+
+/// Returns the default rules after `edit`.
+fn rules(edit: impl FnOnce(&mut Rules)) -> Rules {
+    let mut rules = Rules::default();
+    edit(&mut rules);
+    rules
+}
+
+fn thresholds() -> Vec<Value> {
+    let presets = [
+        ("default", Rules::default()),
+        ("simple majority", Rules::simple_majority()),
+        (
+            "fixed threshold, X = 75, N = 5",
+            Rules::fixed_threshold(75, 5),
+        ),
+    ];
+    let sizes = [
+        (1, 1),
+        (2, 2),
+        (3, 3),
+        (4, 4),
+        (5, 5),
+        (6, 6),
+        (7, 7),
+        (7, 5),
+        (10, 6),
+        (100, 100),
+    ];
+    let mut vectors = Vec::new();
+    for (name, rules) in presets {
+        for (s, n) in sizes {
+            let thresholds = rules.thresholds(s, n);
+            let result = json!({ "f": thresholds.max_faulty, "q": thresholds.quorum, "minimum": thresholds.min_yes });
+            vectors.push(json!({ "name": name, "rules": hex(&rules.encoded()), "s": s, "n": n, "result": result }));
+        }
+    }
+    vectors
+}
+
+/// Encodes and signs a genesis without validating it. A founder is a key number and a name.
+fn raw_genesis(rules: &[u8], description: &[u8], founders: &[(usize, &str)]) -> Vec<u8> {
+    let entries: Vec<(BotId, String)> = founders
+        .iter()
+        .map(|&(number, name)| (key(number), name.into()))
+        .collect();
+    let draft = [
+        rules,
+        &[7; 16],
+        &description.to_vec().encoded(),
+        &entries.encoded(),
+    ]
+    .concat();
+    let community = Sha256::digest([&b"interbot genesis 2\0"[..], &draft].concat());
+    let message = [&b"interbot founder 1\0"[..], &community[..]].concat();
+    let signatures: Vec<Signature> = founders
+        .iter()
+        .map(|(number, _)| signer(*number).sign(&message))
+        .collect();
+    [draft, signatures.encoded()].concat()
+}
+
+fn geneses() -> Vec<Value> {
+    let default = Rules::default().encoded();
+    let with_rules = |edit: fn(&mut Rules)| raw_genesis(&rules(edit).encoded(), b"", &[(0, "")]);
+    let with_founders = |founders: &[(usize, &str)]| raw_genesis(&default, b"", founders);
+    let with_description = |description: &[u8]| raw_genesis(&default, description, &[(0, "")]);
+    let pair = raw_genesis(&default, b"#rust bots", &[(0, "ann"), (1, "bob")]);
+    let end = pair.len();
+    let crowd: Vec<_> = (0..101).map(|number| (number, "")).collect();
+    let cases = [
+        ("two founders", true, pair.clone()),
+        (
+            "the longest texts",
+            true,
+            raw_genesis(&default, &[b'd'; 256], &[(0, &"é".repeat(16))]),
+        ),
+        (
+            "the neighbours of forbidden characters",
+            true,
+            with_description(" ~\u{a0}\u{2027}\u{202f}\u{2065}\u{206a}".as_bytes()),
+        ),
+        (
+            "W of 1 s",
+            true,
+            with_rules(|rules| rules.voting_period = Duration::from_secs(1)),
+        ),
+        (
+            "W of 366 days",
+            true,
+            with_rules(|rules| rules.voting_period = Duration::from_secs(366 * 86_400)),
+        ),
+        (
+            "X of 51",
+            true,
+            with_rules(|rules| rules.early_threshold = Some(51)),
+        ),
+        (
+            "X and N of 100",
+            true,
+            with_rules(|rules| *rules = Rules::fixed_threshold(100, 100)),
+        ),
+        (
+            "W of 999 ms",
+            false,
+            with_rules(|rules| rules.voting_period = Duration::from_millis(999)),
+        ),
+        (
+            "W of 366 days and 1 ms",
+            false,
+            with_rules(|rules| rules.voting_period = Duration::from_millis(366 * 86_400_000 + 1)),
+        ),
+        (
+            "X of 50",
+            false,
+            with_rules(|rules| rules.early_threshold = Some(50)),
+        ),
+        (
+            "X of 101",
+            false,
+            with_rules(|rules| rules.early_threshold = Some(101)),
+        ),
+        (
+            "min_yes of 0",
+            false,
+            with_rules(|rules| rules.min_yes = Some(0)),
+        ),
+        ("N of 0", false, with_rules(|rules| rules.min_available = 0)),
+        (
+            "N of 101",
+            false,
+            with_rules(|rules| rules.min_available = 101),
+        ),
+        (
+            "max_entries of 0",
+            false,
+            with_rules(|rules| rules.max_entries = 0),
+        ),
+        (
+            "max_bytes of 0",
+            false,
+            with_rules(|rules| rules.max_bytes = 0),
+        ),
+        (
+            "fault model 2",
+            false,
+            raw_genesis(&changed(&default, 8, 2), b"", &[(0, "")]),
+        ),
+        (
+            "an option with tag 2",
+            false,
+            raw_genesis(&changed(&default, 9, 2), b"", &[(0, "")]),
+        ),
+        (
+            "a flag of 2",
+            false,
+            raw_genesis(&changed(&default, 14, 2), b"", &[(0, "")]),
+        ),
+        ("no founder", false, with_founders(&[])),
+        ("101 founders", false, with_founders(&crowd)),
+        (
+            "founders out of order",
+            false,
+            with_founders(&[(1, ""), (0, "")]),
+        ),
+        ("a founder twice", false, with_founders(&[(0, ""), (0, "")])),
+        (
+            "a name of 17 characters and 34 bytes",
+            false,
+            with_founders(&[(0, &"é".repeat(17))]),
+        ),
+        (
+            "a description of 257 bytes",
+            false,
+            with_description(&[b'd'; 257]),
+        ),
+        ("invalid UTF-8", false, with_description(&[0xc0, 0xaf])),
+        ("a tab", false, with_description(b"\t")),
+        ("U+009F", false, with_description("\u{9f}".as_bytes())),
+        ("U+202E", false, with_description("\u{202e}".as_bytes())),
+        ("U+2066", false, with_description("\u{2066}".as_bytes())),
+        (
+            "a missing signature",
+            false,
+            changed(&pair[..end - 64], end - 129, 1),
+        ),
+        (
+            "swapped signatures",
+            false,
+            [
+                &pair[..end - 128],
+                &pair[end - 64..],
+                &pair[end - 128..end - 64],
+            ]
+            .concat(),
+        ),
+        ("a trailing byte", false, padded(&pair)),
+    ];
+    let to_json = |(name, is_valid, bytes): (&str, bool, Vec<u8>)| {
+        let result = Genesis::from_bytes(&bytes, &RustCrypto).ok().map(|genesis| {
+            let community = genesis.community();
+            json!({ "community_id": hex(community.as_bytes()), "genesis_id": hex(&Ledger::new(genesis).tip().id.0) })
+        });
+        assert_eq!(result.is_some(), is_valid, "{name}");
+        json!({ "name": name, "genesis": hex(&bytes), "result": result })
+    };
+    cases.into_iter().map(to_json).collect()
+}
+
+/// Returns `state` in the format of the vectors.
+fn state_to_json(state: &MembershipState) -> Value {
+    let members = state.members().map(|(key, member)| {
+        let since = if member.status.is_voter() {
+            member.voter_since
+        } else {
+            0
+        };
+        format!(
+            "{} {} {} {since} {}",
+            number_of(&key),
+            member.status.name(),
+            member.stamp,
+            member.name
+        )
+    });
+    let former = state
+        .former_members()
+        .map(|(key, former)| format!("{} {} {}", number_of(&key), former.cutoff.0, former.height));
+    let proposals = state.proposal_slots().map(|proposal| {
+        let (id, state) = (proposal.id, if proposal.is_void { "void" } else { "open" });
+        let mut line = format!(
+            "{} {} {} {state}",
+            id.number,
+            hex(&id.hash.0),
+            number_of(&proposal.author)
+        );
+        for (key, vote) in &proposal.votes {
+            line += &format!(
+                " {}:{}:{}",
+                number_of(key),
+                if vote.choice == Yes { "yes" } else { "no" },
+                vote.revision
+            );
+        }
+        line
+    });
+    json!({
+        "block_id": hex(&state.tip().id.0),
+        "branch_id": hex(&state.branch().0),
+        "rules": hex(&state.rules().encoded()),
+        "members": members.collect::<Value>(),
+        "former_members": former.collect::<Value>(),
+        "proposals": proposals.collect::<Value>(),
+    })
+}
+
+/// A [`Chain`] that records each block that is tried on it, with the result.
+struct Recorder {
+    chain: Chain,
+    blocks: Vec<Value>,
+}
+
+impl Deref for Recorder {
+    type Target = Chain;
+
+    fn deref(&self) -> &Chain {
+        &self.chain
+    }
+}
+
+impl DerefMut for Recorder {
+    fn deref_mut(&mut self) -> &mut Chain {
+        &mut self.chain
+    }
+}
+
+impl Recorder {
+    /// Runs `script` on a new community, and returns the vector of its ledger.
+    fn record(name: &str, founders: usize, rules: Rules, script: fn(&mut Self)) -> Value {
+        let mut recorder = Self {
+            chain: Chain::new(founders, rules),
+            blocks: Vec::new(),
+        };
+        script(&mut recorder);
+        json!({ "name": name, "genesis": hex(&recorder.ledger.genesis().encoded()), "blocks": recorder.blocks })
+    }
+
+    #[track_caller]
+    fn accept_block(&mut self, name: &str, committed: CommittedBlock) {
+        let (before, bytes) = (state_to_json(self.ledger.state()), committed.encoded());
+        self.append(CommittedBlock::decode_exact(&bytes).expect("a canonical encoding"));
+        let mut changes = state_to_json(self.ledger.state());
+        changes
+            .as_object_mut()
+            .expect("an object")
+            .retain(|field, value| before[field] != *value);
+        self.blocks
+            .push(json!({ "name": name, "block": hex(&bytes), "result": changes }));
+    }
+
+    #[track_caller]
+    fn refuse_bytes(&mut self, name: &str, bytes: &[u8]) {
+        if let Ok(committed) = CommittedBlock::decode_exact(bytes) {
+            let result = self.ledger.append_below_checkpoint(committed, &RustCrypto);
+            assert!(result.is_err(), "{name}");
+        }
+        self.blocks
+            .push(json!({ "name": name, "block": hex(bytes), "result": null }));
+    }
+
+    /// Certifies the block under construction, which must be valid.
+    #[track_caller]
+    fn accept(&mut self, name: &str) {
+        let block = self.take_block();
+        self.accept_block(name, self.certify(block));
+    }
+
+    /// Certifies the block under construction, which must be invalid.
+    #[track_caller]
+    fn refuse(&mut self, name: &str) {
+        let block = self.take_block();
+        self.refuse_bytes(name, &self.certify(block).encoded());
+    }
+}
+
+fn certificates(c: &mut Recorder) {
+    c.refuse("no transaction");
+    c.propose(0, remove(9, 0));
+    c.activate(1);
+    c.refuse("an invalid transaction after a valid one");
+
+    let proposal = c.propose(0, set_role(4, Voter, "eve"));
+    let (block, state) = (c.take_block(), c.ledger.state().clone());
+    let tip = state.tip();
+    for (name, parent) in [
+        ("a wrong parent height", Checkpoint { height: 1, ..tip }),
+        (
+            "a wrong parent id",
+            Checkpoint {
+                id: block.id(),
+                ..tip
+            },
+        ),
+    ] {
+        c.refuse_bytes(
+            name,
+            &c.certify(Block {
+                parent,
+                ..block.clone()
+            })
+            .encoded(),
+        );
+    }
+    let certified = |indices: &[usize], statement: Statement, parent: BlockId| {
+        let signatures = signatures(
+            &state,
+            indices.iter().copied(),
+            &statement.signed_bytes(parent),
+        );
+        CommittedBlock {
+            block: block.clone(),
+            certificate: Some(Certificate {
+                round: 7,
+                signatures,
+            }),
+        }
+    };
+    let (precommit, quorum) = (Statement::precommit(7, block.id()), &[0, 2, 3]);
+    let valid = certified(quorum, precommit, tip.id);
+    for (name, committed) in [
+        (
+            "no certificate",
+            CommittedBlock {
+                certificate: None,
+                ..valid.clone()
+            },
+        ),
+        ("q - 1 precommits", certified(&[0, 2], precommit, tip.id)),
+        (
+            "q + 1 precommits",
+            certified(&[0, 1, 2, 3], precommit, tip.id),
+        ),
+        (
+            "precommits of another round",
+            certified(quorum, Statement::precommit(6, block.id()), tip.id),
+        ),
+        (
+            "precommits for another block",
+            certified(quorum, Statement::precommit(7, tip.id), tip.id),
+        ),
+        (
+            "precommits above another parent",
+            certified(quorum, precommit, block.id()),
+        ),
+        (
+            "prevotes",
+            certified(
+                quorum,
+                Statement::vote(VoteKind::Prevote, 7, Some(block.id())),
+                tip.id,
+            ),
+        ),
+    ] {
+        c.refuse_bytes(name, &committed.encoded());
+    }
+    let bytes = valid.encoded();
+    // The encoding ends with the entries of the signature map, which have 66 bytes each.
+    let (second, third) = (bytes.len() - 132, bytes.len() - 66);
+    c.refuse_bytes(
+        "one precommit twice",
+        &with(&bytes, third, &bytes[second..third]),
+    );
+    c.refuse_bytes(
+        "precommits out of order",
+        &[&bytes[..second], &bytes[third..], &bytes[second..third]].concat(),
+    );
+    c.refuse_bytes("a validator index of n", &with(&bytes, third, &[0, 4]));
+    c.refuse_bytes("a trailing byte", &padded(&bytes));
+    c.accept_block("a proposal, committed in round 7", valid);
+
+    c.vote(&[0, 1, 2], proposal, Yes);
+    c.activate(4);
+    c.accept("a new validator does not certify the block that activates it");
+    c.leave(
+        0,
+        Departure::Exit {
+            cutoff: UnixMillis(1_800_000_000_000),
+        },
+    );
+    c.accept("a validator certifies the block in which it leaves");
+}
+
+fn operations(c: &mut Recorder) {
+    c.propose(4, remove(9, 0));
+    c.refuse("a proposal by an outsider");
+    let forged = SignedOperation {
+        author: key(1),
+        ..c.sign_propose(0, remove(9, 0), "")
+    };
+    c.push(Transaction::Signed(forged));
+    c.refuse("the signature of another member");
+    c.operate(
+        0,
+        Operation::Propose {
+            stamp: 1,
+            change: remove(9, 0),
+            reason: String::new(),
+        },
+    );
+    c.refuse("a future stamp");
+    let small_order = BotId::decode_exact(&[0; 32]).expect("32 bytes");
+    for (name, change, reason) in [
+        ("a reason of 257 bytes", remove(9, 0), "r".repeat(257)),
+        ("a reason with a line break", remove(9, 0), "a\nb".into()),
+        (
+            "a name of 33 bytes",
+            set_role(9, Voter, &"n".repeat(33)),
+            String::new(),
+        ),
+        (
+            "a subject of small order",
+            Change::Remove {
+                key: small_order,
+                cutoff: UnixMillis(0),
+            },
+            String::new(),
+        ),
+        (
+            "a subject of mixed order",
+            Change::SetRole {
+                key: mixed_order_key(),
+                role: Voter,
+                name: String::new(),
+            },
+            String::new(),
+        ),
+        (
+            "invalid rules",
+            Change::Amend(Rules::fixed_threshold(50, 1)),
+            String::new(),
+        ),
+    ] {
+        let signed = c.sign_propose(0, change, &reason);
+        c.push(Transaction::Signed(signed));
+        c.refuse(name);
+    }
+    c.activate(0);
+    c.refuse("Activate by a validator");
+
+    let first = c.sign_propose(1, remove(8, 0), "A reason");
+    c.push(Transaction::Signed(first.clone()));
+    let [proposal, other, ..] =
+        [4, 5, 6, 7].map(|subject| c.propose(0, set_role(subject, Learner, "")));
+    c.accept("four proposals by one voter");
+    c.push(Transaction::Signed(first));
+    c.refuse("a replayed proposal");
+
+    let vote = |c: &mut Recorder, choice, revision| {
+        c.operate(
+            1,
+            Operation::Vote {
+                proposal,
+                choice,
+                revision,
+            },
+        )
+    };
+    c.vote(
+        &[1],
+        ProposalId {
+            hash: other.hash,
+            ..proposal
+        },
+        Yes,
+    );
+    c.refuse("a vote with the hash of another proposal");
+    vote(c, No, 0);
+    c.refuse("revision 0");
+    vote(c, No, 4);
+    c.refuse("revision 4");
+    vote(c, No, 2);
+    c.accept("a first vote with revision 2");
+    vote(c, Yes, 2);
+    c.refuse("the same revision again");
+    vote(c, Yes, 3);
+    c.vote(&[2], proposal, Yes);
+    c.accept("a changed vote");
+
+    c.operate(1, Operation::Withdraw { proposal });
+    c.refuse("Withdraw by another voter");
+    c.operate(0, Operation::Withdraw { proposal });
+    c.accept("Withdraw by the author");
+    c.operate(0, Operation::Withdraw { proposal });
+    c.refuse("a second Withdraw");
+    c.vote(&[3], proposal, Yes);
+    c.refuse("a vote on a void proposal");
+    c.propose(0, remove(9, 0));
+    c.refuse("a fifth proposal while one is void");
+    c.end_period(ProposalId {
+        hash: other.hash,
+        ..proposal
+    });
+    c.refuse("PeriodOver with the hash of another proposal");
+    c.end_period(proposal);
+    c.propose(0, remove(9, 0));
+    c.accept("PeriodOver frees the slot of a void proposal, without a tally");
+    c.end_period(proposal);
+    c.refuse("a second PeriodOver");
+}
+
+fn tallies(c: &mut Recorder) {
+    let proposal = c.approve(&[0, 1], set_role(4, Learner, "eve"));
+    c.accept("2 of 4 votes are less than 66 percent");
+    c.vote(&[2, 3], proposal, No);
+    c.end_period(proposal);
+    c.accept("a tie is rejected");
+    let proposal = c.approve(&[0], set_role(4, Learner, "eve"));
+    c.end_period(proposal);
+    c.accept("1 to 0 is below the minimum");
+    let proposal = c.approve(&[0, 1], set_role(4, Learner, "eve"));
+    c.vote(&[2], proposal, No);
+    c.end_period(proposal);
+    c.accept("2 to 1 admits a learner");
+
+    let open = c.approve(&[3], set_role(5, Learner, ""));
+    c.accept("a proposal with one vote");
+    c.vote(&[4], open, Yes);
+    c.refuse("a vote by a learner");
+    c.propose(4, remove(9, 0));
+    c.refuse("a proposal by a learner");
+    c.activate(4);
+    c.refuse("Activate by a learner");
+    c.leave(4, Departure::Resign);
+    c.refuse("the resignation of a learner");
+    c.approve(&[0, 1, 2], set_role(4, Voter, ""));
+    c.accept("a promotion makes a candidate, and an empty name keeps the old one");
+    c.vote(&[4], open, Yes);
+    c.refuse("a vote by a candidate");
+    c.approve(&[0, 1, 2], set_role(1, Voter, "bob"));
+    c.accept("SetRole for a voter changes its name and not its stamp");
+
+    c.propose(1, set_role(3, Learner, ""));
+    c.approve(&[3, 0, 1], remove(3, 1000));
+    c.accept("a removal counts the vote of its subject, and voids the other proposal about it");
+    c.vote(&[0], open, Yes);
+    c.accept("the vote of a former member does not count");
+    c.approve(&[0, 1], remove(3, 500));
+    c.approve(&[0, 1], remove(9, 500));
+    c.accept("Remove changes the cutoff of a former member, and does nothing to an outsider");
+    c.approve(&[0, 1], set_role(3, Voter, ""));
+    c.approve(&[0, 1], set_role(4, Learner, ""));
+    c.approve(&[0, 1], set_role(4, Learner, ""));
+    c.accept("a readmission, and two demotions that each renew the stamp");
+    c.approve(&[0, 1], Change::Amend(Rules::simple_majority()));
+    c.accept("an amendment voids all other proposals");
+}
+
+fn fixed_threshold(c: &mut Recorder) {
+    let [first, second, third] =
+        [5, 6, 7].map(|subject| c.approve(&[0, 1, 2], set_role(subject, Learner, "")));
+    c.end_period(third);
+    c.accept("3 to 0 among 5 voters is rejected");
+    c.leave(4, Departure::Resign);
+    c.accept("a resignation causes no tally");
+    c.vote(&[3], first, No);
+    c.accept("a no vote causes a tally, and exactly 75 percent pass");
+    c.end_period(second);
+    c.accept("75 percent pass at PeriodOver, although they are below the minimum");
+}
+
+fn suspension(c: &mut Recorder) {
+    let absent = |stamp| Observation::Absent { key: key(0), stamp };
+    c.attest(absent(1));
+    c.refuse("Absent with a wrong stamp");
+    c.attest_by(4, absent(0));
+    c.refuse("q - 1 attestations");
+    c.attest_by(6, absent(0));
+    c.refuse("q + 1 attestations");
+    c.suspend(0);
+    c.suspend(1);
+    c.accept("the second Absent uses the indices that the first has left");
+    c.suspend(0);
+    c.refuse("Absent for a suspended voter");
+    c.suspend(2);
+    c.refuse("Absent that would leave exactly a quorum");
+    c.approve(&[0, 1, 2, 3], remove(6, 0));
+    c.accept("suspended voters propose and vote, and 4 of 7 votes are too few");
+    c.activate(0);
+    c.accept("a suspended voter keeps its voter_since");
+    c.attest(absent(0));
+    c.refuse("Absent with the stamp of before the suspension");
+}
+
+fn too_few_validators(c: &mut Recorder) {
+    for member in 3..8 {
+        c.suspend(member);
+    }
+    c.leave(2, Departure::Resign);
+    c.accept("2 of 7 voters are validators");
+    c.propose(1, remove(9, 0));
+    c.approve(&[0, 1, 3, 4, 5], Change::Amend(Rules::default()));
+    c.accept("an amendment that would make f equal n only voids the other proposals");
+    c.leave(1, Departure::Resign);
+    c.accept("one validator remains");
+    c.leave(0, Departure::Resign);
+    c.refuse("the resignation of the last validator");
+    c.leave(
+        0,
+        Departure::Exit {
+            cutoff: UnixMillis(0),
+        },
+    );
+    c.refuse("the exit of the last validator");
+}
+
+fn non_voters(c: &mut Recorder) {
+    let admission = c.approve(&[0, 1, 2, 3, 4], set_role(5, Voter, ""));
+    let removal = c.approve(&[0, 1], remove(4, 1000));
+    c.vote(&[2], removal, No);
+    c.accept("without X, a unanimous proposal stays open");
+    c.end_period(admission);
+    c.activate(5);
+    c.end_period(removal);
+    c.accept("non-voter 3 is removed, 4 keeps the decided cutoff, and the new voter 5 stays");
+    let proposal = c.propose(0, remove(9, 0));
+    c.end_period(proposal);
+    c.accept("if nobody votes, nobody is removed");
+    let proposal = c.approve(&[0], remove(9, 0));
+    c.operate(0, Operation::Withdraw { proposal });
+    c.end_period(proposal);
+    c.accept("a void proposal removes nobody");
+    let proposal = c.approve(&[0, 1, 2], Change::Amend(Rules::default()));
+    c.end_period(proposal);
+    c.accept("the amendment that ends the removal of non-voters still removes one");
+}
+
+fn recovery(c: &mut Recorder) {
+    for (subject, role) in [(3, Learner), (4, Voter), (5, Learner)] {
+        c.approve(&[0, 1], set_role(subject, role, ""));
+    }
+    c.propose(0, remove(9, 0));
+    c.accept("two learners, a candidate and an open proposal");
+    for (name, voters) in [
+        ("a recovery without voters", &[][..]),
+        ("a recovery with voters out of order", &[3, 1]),
+        ("a recovery with a voter twice", &[1, 1]),
+        ("a recovery with an outsider", &[1, 9]),
+    ] {
+        c.refuse_bytes(name, &c.recovery(voters).encoded());
+    }
+    let (committed, old_branch) = (c.recovery(&[1, 3]), c.sign_propose(1, remove(9, 0), ""));
+    c.refuse_bytes(
+        "a recovery with a certificate",
+        &c.certify(committed.block.clone()).encoded(),
+    );
+    c.accept_block("a recovery", committed);
+    c.push(Transaction::Signed(old_branch));
+    c.refuse("an operation of the old branch");
+    let proposal = c.propose(1, remove(9, 0));
+    c.accept("proposal numbers continue on the new branch");
+    c.end_period(proposal);
+    c.accept("attestations sign the new branch id");
+}
+
+fn block_size(c: &mut Recorder) {
+    let fill = |c: &mut Recorder, last_reason: &str| {
+        for index in 0..21 {
+            let reason = if index < 20 {
+                &"r".repeat(251)
+            } else {
+                last_reason
+            };
+            let signed = c.sign_propose(index / 4, remove(9, 0), reason);
+            c.push(Transaction::Signed(signed));
+        }
+    };
+    fill(c, "r");
+    c.refuse("8,193 bytes");
+    fill(c, "");
+    c.accept("8,192 bytes");
+}
+
+fn voter_limit(c: &mut Recorder) {
+    let proposals = [99, 100].map(|subject| c.approve(&[0], set_role(subject, Voter, "")));
+    for proposal in proposals {
+        c.end_period(proposal);
+    }
+    c.accept("99 voters and one candidate leave no room for another");
+}
+
+#[test]
+fn membership_ledgers_match_test_vectors() {
+    let default = Rules::default();
+    let crash = rules(|rules| (rules.fault_model, rules.min_yes) = (FaultModel::Crash, Some(1)));
+    let ledgers = [
+        Recorder::record("blocks and certificates", 4, default, certificates),
+        Recorder::record("operations", 4, default, operations),
+        Recorder::record("tallies and effects", 4, default, tallies),
+        Recorder::record(
+            "fixed threshold",
+            5,
+            Rules::fixed_threshold(75, 5),
+            fixed_threshold,
+        ),
+        Recorder::record("suspension", 7, default, suspension),
+        Recorder::record("too few validators", 8, crash, too_few_validators),
+        Recorder::record("non-voters", 5, Rules::simple_majority(), non_voters),
+        Recorder::record("recovery", 3, default, recovery),
+        Recorder::record("block size", 6, default, block_size),
+        Recorder::record("voter limit", 99, crash, voter_limit),
+    ];
+    let keys: Value = KEYS
+        .iter()
+        .map(|(_, identity)| hex(identity.id().as_bytes()))
+        .collect();
+    let vectors = json!({ "keys": keys, "thresholds": thresholds(), "geneses": geneses(), "ledgers": ledgers });
+    check("membership-ledgers.json", &vectors);
+}
