@@ -181,10 +181,12 @@ impl Engine {
         mut stored: StoredMembership,
         out: &mut ActionQueue,
     ) -> Result<Self, RestoreError> {
-        let origin = genesis.checkpoint();
-        let chain = stored.take_chain(origin)?;
-        let mut engine =
-            Self::with_ledger(key, Ledger::new(genesis), stored.anchor.unwrap_or(origin));
+        // The anchor is written before the genesis. Without it, a recovery would be undone.
+        let anchor = stored.anchor.ok_or_else(|| {
+            RestoreError::Missing(String::from_utf8_lossy(store::ANCHOR_KEY).into())
+        })?;
+        let chain = stored.take_chain(genesis.checkpoint(), anchor)?;
+        let mut engine = Self::with_ledger(key, Ledger::new(genesis), anchor);
         // A crash can separate the write of a block or anchor from that of the local state.
         let mut observed_height = u64::MAX;
         let mut abandoned_tip = None;

@@ -144,14 +144,14 @@ impl StoredMembership {
     }
 
     /// Removes and returns the stored blocks that form the ledger above `genesis`, in order: the
-    /// ancestors of the anchor, and then its descendants.
+    /// ancestors of `anchor`, and then its descendants.
     ///
     /// Any blocks that remain were left by a crash during the adoption of a checkpoint.
     pub(super) fn take_chain(
         &mut self,
         genesis: Checkpoint,
+        anchor: Checkpoint,
     ) -> Result<Vec<CommittedBlock>, RestoreError> {
-        let anchor = self.anchor.unwrap_or(genesis);
         let mut chain = Vec::new();
         let mut next = anchor;
         while next != genesis {
