@@ -333,7 +333,7 @@ fn flood_of_joins_with_guessed_tokens_reveals_and_stores_nothing() {
     subject.drain();
     assert_no_effect(&mut subject, |subject| {
         flood(subject, |subject, number| {
-            let stranger = 10 + number % 50;
+            let outsider = 10 + number % 50;
             let token = Token::from_bytes((number as u128).to_be_bytes());
             let join = MembershipMessage::Join {
                 name: "x".into(),
@@ -341,11 +341,11 @@ fn flood_of_joins_with_guessed_tokens_reveals_and_stores_nothing() {
                 token,
             };
             subject.sent.clear();
-            subject.link(stranger, LinkAccess::Restricted);
-            assert_eq!(subject.receive(stranger, join.clone()), Ok(()));
+            subject.link(outsider, LinkAccess::Restricted);
+            assert_eq!(subject.receive(outsider, join.clone()), Ok(()));
             assert_eq!(
                 subject.receive(
-                    stranger,
+                    outsider,
                     MembershipMessage::GetBlocks {
                         from: 0,
                         anchor: chain.ledger.tip()
@@ -354,14 +354,14 @@ fn flood_of_joins_with_guessed_tokens_reveals_and_stores_nothing() {
                 Ok(())
             );
             assert_eq!(
-                subject.receive(stranger, join),
+                subject.receive(outsider, join),
                 Err(MembershipViolation::Unexpected)
             );
             let replies = [
                 MembershipMessage::JoinStatus(JoinStatus::InvalidInvitation),
                 MembershipMessage::Blocks(Vec::new()),
             ];
-            assert_eq!(subject.sent, replies.map(|reply| (stranger, reply)));
+            assert_eq!(subject.sent, replies.map(|reply| (outsider, reply)));
         });
     });
 }
