@@ -181,10 +181,12 @@ impl Engine {
         mut stored: StoredMembership,
         out: &mut ActionQueue,
     ) -> Result<Self, RestoreError> {
-        let origin = genesis.checkpoint();
-        let chain = stored.take_chain(origin)?;
-        let mut engine =
-            Self::with_ledger(key, Ledger::new(genesis), stored.anchor.unwrap_or(origin));
+        // The anchor is written before the genesis. Without it, a recovery would be undone.
+        let anchor = stored.anchor.ok_or_else(|| {
+            RestoreError::Missing(String::from_utf8_lossy(store::ANCHOR_KEY).into())
+        })?;
+        let chain = stored.take_chain(genesis.checkpoint(), anchor)?;
+        let mut engine = Self::with_ledger(key, Ledger::new(genesis), anchor);
         // A crash can separate the write of a block or anchor from that of the local state.
         let mut observed_height = u64::MAX;
         let mut abandoned_tip = None;
@@ -477,9 +479,14 @@ impl Engine {
             .admissions_of(applicant)
             .find(|proposal| is_same_role(&proposal.change));
         if let Some(proposal) = open {
-            if let Err(error) = self
+            // The holder chooses when to present the token, and must not overturn the owner's vote.
+            if self
                 .submissions
-                .vote(state, &local, proposal.id, Choice::Yes)
+                .latest_vote(state, &local, proposal.id)
+                .is_none()
+                && let Err(error) = self
+                    .submissions
+                    .vote(state, &local, proposal.id, Choice::Yes)
             {
                 debug!(%applicant, %error, "not voting on the open admission");
             }
