@@ -246,8 +246,14 @@ impl EntryStore {
 
     /// Runs the store's timers: reports expired values, rewrites entries that this bot dated in the
     /// future, merges held-back entries that have become due, and prunes the history.
+    ///
+    /// While the membership is unknown, only expiry is reported.
     pub(crate) fn handle_timeout(&mut self, now: UnixMillis) {
         self.set_clock(now);
+        if self.policy.members.is_empty() {
+            // A due entry would be rejected, and an own one would not be superseded (E-7.2).
+            return;
+        }
         self.repair_future_writes(now);
         let mut due: Vec<_> = self
             .deferred
@@ -271,6 +277,7 @@ impl EntryStore {
         let due = self
             .deferred
             .iter()
+            .filter(|_| !self.policy.members.is_empty())
             .map(|((_, version, _), _)| UnixMillis(version.time().0 - super::clock::MAX_AHEAD_MS));
         due.chain(self.index.next_expiry())
             .chain(self.next_prune())

@@ -338,3 +338,29 @@ fn no_increment_is_lost_after_restore_from_backup() {
         }
     }
 }
+
+#[test]
+fn deleted_future_write_that_becomes_due_while_author_is_down_stays_deleted() {
+    let mut sim = ReplicaSim::new(2, 1);
+    sim.link(0, 1);
+    sim.run_until_synced(&[0, 1], Duration::from_secs(90));
+    sim.net.set_clock_offset_ms(0, 3_600_000);
+    sim.put(0, "key", "dated in the future");
+    sim.run_for(Duration::from_secs(1));
+    sim.net.set_clock_offset_ms(0, 0);
+    let result = sim.with(0, |replica, now| replica.delete(now, NOTES, "key"));
+    assert_eq!(result, Ok(()));
+    sim.run_for(Duration::from_secs(1));
+    sim.crash(0);
+    sim.run_for(Duration::from_secs(3_600));
+
+    // The replica is restored before it learns who the members are.
+    sim.start(0);
+    sim.link(0, 1);
+    sim.run_until_synced(&[0, 1], Duration::from_secs(90));
+    for bot in 0..2 {
+        let (now, author) = (sim.clock(bot).wall, identity(0).id());
+        let store = sim.replica(bot).store();
+        assert_eq!(store.get(now, NOTES, Some(&author), "key"), None);
+    }
+}
