@@ -6,8 +6,9 @@
 //! shard 0, the *base*.
 
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
-use super::index::{key_path, path_end};
+use super::index::key_path;
 use super::write::LocalWrite;
 use super::{EntryStore, WriteError};
 use crate::protocol::data::clock::is_future;
@@ -16,7 +17,7 @@ use crate::protocol::data::{EntryVersion, MergeKind, Namespace, SignedEntry};
 use crate::time::UnixMillis;
 
 /// Maximum number of one author's entries that count towards one counter (E-13.2). It bounds the
-/// cost of a read.
+/// cost of a read and of a merge.
 pub(super) const MAX_COUNTED_SHARDS: usize = 256;
 /// Number of own entries for one counter at which this bot adds no further shard. The margin to
 /// [`MAX_COUNTED_SHARDS`] allows for shards that the bot has lost locally.
@@ -55,15 +56,8 @@ impl EntryStore {
     }
 
     fn exact_total(&self, namespace: Namespace, key: &str) -> i128 {
-        let mut start = key_path(namespace, key, None);
-        let (end, mut sum) = (path_end(&start), 0);
-        while let Some(first) = self.index.visible_between(&start, &end).next() {
-            let path = key_path(namespace, key, Some(&first.author()));
-            let counted = self.index.visible_under(&path).take(MAX_COUNTED_SHARDS);
-            sum += counted.map(total_of).sum::<i128>();
-            start = path_end(&path);
-        }
-        sum
+        let counted = self.index.visible_under(&key_path(namespace, key, None));
+        counted.map(total_of).sum()
     }
 
     /// Adds `amount` to the counter `key`, in this bot's shard `shard_id`.
@@ -140,7 +134,12 @@ impl EntryStore {
         confirmed: EntryVersion,
     ) -> Option<LocalWrite<'a>> {
         let path = key_path(namespace, key, Some(&self.local_id));
-        let newest_first: Vec<&SignedEntry> = self.index.visible_under(&path).collect();
+        // Shards beyond `MAX_COUNTED_SHARDS` are hidden, and count again once they are folded.
+        let own = self.index.under(&path).map(|stored| &stored.signed);
+        let mut newest_first: Vec<&SignedEntry> = own
+            .filter(|signed| !self.index.is_covered(signed))
+            .collect();
+        newest_first.sort_by_key(|signed| Reverse(signed.since()));
         let is_crowded = newest_first.len() > FOLD_THRESHOLD;
         let (_, last) = newest_first.iter().enumerate().find(|(index, signed)| {
             let is_old = self.is_past_retention(now, signed.since().time());

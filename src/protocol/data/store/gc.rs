@@ -346,6 +346,10 @@ impl EntryStore {
                     == 1
                 && may_collect(signed.version().time());
         }
+        if namespace.kind() == MergeKind::Counter && !self.index.is_covered(signed) {
+            // E-10.3: the entry is beyond the limit of E-13.2, and has yet to be folded.
+            return false;
+        }
         if namespace.kind() != MergeKind::LastWriterWins {
             return may_collect(signed.expiry().unwrap_or_else(|| signed.since().time()));
         }

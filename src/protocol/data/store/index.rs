@@ -15,6 +15,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::{Add, Bound, Sub};
 
+use super::counter::MAX_COUNTED_SHARDS;
 use super::gc::Marker;
 use crate::identity::BotId;
 use crate::protocol::data::{
@@ -252,15 +253,24 @@ impl EntryIndex {
     fn misplaced(&self, changed: &SignedEntry) -> Vec<EntrySlot> {
         let (namespace, key, author) = (changed.namespace(), changed.key(), changed.author());
         if namespace.kind() == MergeKind::Counter {
-            // E-13: a base hides the entries that follow it in path order.
+            // E-13.2: the entries that count end with the base, or at the limit for one author. The
+            // limit also bounds how many entries one write can move.
             let start = key_path(namespace, key, Some(&author));
             let end = path_end(&start);
             let base = self.find(&self.hasher.shard_key(namespace, &author, key, 0));
             let base = base.map_or_else(|| end.clone(), entry_path);
-            let counted = (Bound::Included(&start[..]), Bound::Included(&base[..]));
-            let covered = (Bound::Excluded(&base[..]), Bound::Included(&end[..]));
+            let uncovered = (Bound::Included(&start[..]), Bound::Included(&base[..]));
+            let mut paths: Vec<&[u8]> = [&self.visible, &self.hidden]
+                .into_iter()
+                .flat_map(|map| map.range::<[u8], _>(uncovered).take(MAX_COUNTED_SHARDS))
+                .map(|(path, _)| &path[..])
+                .collect();
+            paths.sort();
+            let last = paths.get(MAX_COUNTED_SHARDS - 1).copied().unwrap_or(&base);
+            let counted = (Bound::Included(&start[..]), Bound::Included(last));
+            let ignored = (Bound::Excluded(last), Bound::Included(&end[..]));
             let misplaced = self.hidden.range::<[u8], _>(counted);
-            let misplaced = misplaced.chain(self.visible.range::<[u8], _>(covered));
+            let misplaced = misplaced.chain(self.visible.range::<[u8], _>(ignored));
             return misplaced.map(|(_, slot)| *slot).collect();
         }
         let is_per_author = namespace.kind() == MergeKind::PerAuthor;
@@ -408,6 +418,15 @@ impl EntryIndex {
 
     pub(super) fn is_visible(&self, signed: &SignedEntry) -> bool {
         self.visible.contains_key(&entry_path(signed)[..])
+    }
+
+    /// Returns `true` if `signed` is a counter shard that its author's base covers (E-13.2).
+    pub(super) fn is_covered(&self, signed: &SignedEntry) -> bool {
+        let (namespace, author) = (signed.namespace(), signed.author());
+        signed.counter_shard().is_some_and(|shard| shard.id != 0)
+            && self
+                .find(&self.hasher.tree_key(namespace, &author, signed.key()))
+                .is_some_and(|base| signed.since() <= base.since())
     }
 
     pub(super) fn marker(&self, author: &BotId) -> Option<Marker> {

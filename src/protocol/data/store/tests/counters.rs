@@ -122,3 +122,36 @@ fn increments_made_with_fast_clock_count_once_after_correction() {
         assert_eq!(store.counter(KARMA, "key"), 4);
     }
 }
+
+#[test]
+fn base_that_uncovers_flood_of_shards_makes_only_counted_ones_visible() {
+    let mut store = store(1);
+    let flood = (1..=600).map(|n| signed_at(2, after(n), KARMA, "key", &shard(n, 1)));
+    merge_at(&mut store, T0, &Vec::from_iter(flood));
+    let limit = MAX_COUNTED_SHARDS as u64;
+    for (version, since, visible, total) in [
+        (601, 600, 1, 1_000),
+        (602, 0, limit, limit),
+        (603, 601 - limit, limit, limit - 1 + 1_000),
+        (604, 600 - limit, limit, limit),
+    ] {
+        let versions = [version, since].map(|ms| EntryVersion::at(after(ms)));
+        let base = renewed(2, versions, None, (KARMA, "key"), &shard(0, 1_000));
+        merge_at(&mut store, T0, &[base]);
+        assert_eq!(store.index.visible_usage(&id(2)).entries, visible);
+        assert_eq!(store.counter(KARMA, "key"), total as i64);
+    }
+}
+
+#[test]
+fn own_shards_beyond_counted_limit_are_folded_instead_of_collected() {
+    let mut store = store(1);
+    // The bot recovers shards from its peers that it had lost locally.
+    let recovered = (1..=300).map(|n| signed_at(1, after(n), KARMA, "key", &shard(n, 1)));
+    merge_at(&mut store, T0, &Vec::from_iter(recovered));
+    for day in [31, 32] {
+        collect(&mut store, after(day * DAY));
+        assert_eq!(store.counter(KARMA, "key"), 300);
+    }
+    assert_consistent(&store);
+}
