@@ -39,6 +39,9 @@ const TIME_PER_ENTRY: Duration = Duration::from_millis(20);
 /// Time added to a sync session's deadline for each byte of an accepted entry's blob, which
 /// corresponds to 100 kB/s.
 const TIME_PER_BLOB_BYTE: Duration = Duration::from_micros(10);
+/// Maximum time by which progress extends a sync session's time limit (D-14). A Byzantine responder
+/// can sign any number of entries. An honest one delivers the rest in the next session.
+const MAX_EXTENSION: Duration = Duration::from_secs(600);
 /// Maximum number of queued sync responses, twice the number of requests that can be outstanding.
 const MAX_QUEUED_RESPONSES: usize = 128;
 /// Number of surplus local entries up to which the first request of a session is sized for them. A
@@ -74,7 +77,7 @@ pub(super) struct SyncSession {
 impl SyncSession {
     /// Returns the session's time limit: `base` plus the extensions for progress.
     fn deadline(&self, base: Duration) -> Instant {
-        self.started_at + base + self.extension
+        self.started_at + base + self.extension.min(MAX_EXTENSION)
     }
 
     fn expires_at(&self) -> Instant {

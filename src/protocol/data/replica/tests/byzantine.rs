@@ -238,17 +238,12 @@ fn flood_of_sync_requests_uses_bounded_resources_at_responder() {
     sim.run_until_synced(&[1, 2], SYNC_TIMEOUT);
 }
 
-#[test]
-fn sync_session_with_stalling_peer_is_aborted_after_ten_minutes() {
-    let mut sim = ReplicaSim::new(2, 1);
-    sim.put(1, "tea", "hot");
+/// Makes bot 1 stall the session that bot 0 has started on `link`, and returns the time until bot 0
+/// aborts it.
+fn stall_session(sim: &mut ReplicaSim, link: LinkId) -> Duration {
     sim.filter_sent(1, |message| {
         matches!(message, DataMessage::Status(_) | DataMessage::RootReport(_))
     });
-    let link = LinkId(sim.link(0, 1).0);
-    while sim.replica(0).session.is_none() {
-        sim.run_for(Duration::from_millis(100));
-    }
     let start = sim.net.now();
     // A response that matches no request keeps the session from timing out for inactivity.
     while sim.replica(0).peers.get(&link).unwrap().aborted_sessions == 0
@@ -261,8 +256,35 @@ fn sync_session_with_stalling_peer_is_aborted_after_ten_minutes() {
         assert_eq!(result, Ok(()));
         sim.run_for(20 * SECOND);
     }
-    let elapsed = sim.net.now() - start;
+    sim.net.now() - start
+}
+
+#[test]
+fn sync_session_with_stalling_peer_is_aborted_after_ten_minutes() {
+    let mut sim = ReplicaSim::new(2, 1);
+    sim.put(1, "tea", "hot");
+    let link = LinkId(sim.link(0, 1).0);
+    while sim.replica(0).session.is_none() {
+        sim.run_for(Duration::from_millis(1));
+    }
+    let elapsed = stall_session(&mut sim, link);
     assert!((600..=620).contains(&elapsed.as_secs()), "{elapsed:?}");
+}
+
+#[test]
+fn sync_session_extended_by_entries_with_one_blob_is_aborted_after_twenty_minutes() {
+    let mut sim = ReplicaSim::new(2, 1);
+    // Each entry earns the time for a blob that is transferred only once.
+    let value = Bytes::from(vec![7; 65_000]);
+    for key in 0..1_500 {
+        sim.put(1, &format!("{key}"), value.clone());
+    }
+    let link = LinkId(sim.link(0, 1).0);
+    while sim.replica(0).store().len() < 1_200 {
+        sim.run_for(Duration::from_millis(1));
+    }
+    let elapsed = stall_session(&mut sim, link);
+    assert!((1_180..=1_220).contains(&elapsed.as_secs()), "{elapsed:?}");
 }
 
 /// Restarts the simulated `bot` as a Byzantine member that stores no entries, claims to be
