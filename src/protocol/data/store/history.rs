@@ -9,15 +9,30 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::index::{key_path, path_end};
+use super::index::{QuotaUsage, key_path, path_end};
 use crate::identity::BotId;
-use crate::protocol::data::{EntryHash, EntryVersion, SignedEntry};
+use crate::protocol::data::{EntryHash, EntryVersion, Quota, SignedEntry};
 use crate::time::UnixMillis;
 
 /// Maximum number of earlier versions that are kept of one author's entry for one key.
 pub(super) const MAX_VERSIONS: usize = 64;
 /// Maximum total size in bytes of the earlier versions of one author's entry for one key.
 pub(super) const MAX_VERSIONS_BYTES: u64 = 1024 * 1024;
+/// Lower bound of the limits for one author's history, which applies if the quota is small.
+pub(super) const MIN_AUTHOR_LIMIT: Quota = Quota::new(1_024, MAX_VERSIONS_BYTES);
+
+/// Returns the most that the history holds of one author under `quota`.
+///
+/// The number of entries is limited too, because indexing a tombstone takes several times its size.
+pub(super) fn author_limit(quota: Quota) -> Quota {
+    Quota::new(
+        quota
+            .scaled(4, 1)
+            .max_entries
+            .max(MIN_AUTHOR_LIMIT.max_entries),
+        quota.max_bytes.max(MIN_AUTHOR_LIMIT.max_bytes),
+    )
+}
 
 /// An entry that has left the Merkle tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +68,7 @@ impl RetiredEntry {
 /// The retired entries of one author that count towards its size limit.
 #[derive(Default)]
 struct AuthorHistory {
-    bytes: u64,
+    usage: QuotaUsage,
     by_rank: BTreeSet<Rank>,
 }
 
@@ -91,7 +106,7 @@ impl History {
         self.by_age.insert((retired.retired_at, id));
         if !retired.is_excluded {
             let author = self.authors.entry(retired.signed.author()).or_default();
-            author.bytes += retired.signed.size();
+            author.usage = author.usage + QuotaUsage::of(&retired.signed);
             author.by_rank.insert(retired.rank(id));
         }
         self.entries.insert(id, retired);
@@ -105,14 +120,14 @@ impl History {
         if let Some(author) = self.authors.get_mut(&retired.signed.author())
             && author.by_rank.remove(&retired.rank(id))
         {
-            author.bytes -= retired.signed.size();
+            author.usage = author.usage - QuotaUsage::of(&retired.signed);
         }
         Some(retired)
     }
 
     /// Returns the next entry to evict after a version of `signed` was added, or `None` if its key
-    /// is within the limits and its author has at most `max_bytes` in the history.
-    pub(super) fn next_eviction(&self, signed: &SignedEntry, max_bytes: u64) -> Option<HistoryId> {
+    /// is within the limits and its author has at most `limit` in the history.
+    pub(super) fn next_eviction(&self, signed: &SignedEntry, limit: Quota) -> Option<HistoryId> {
         let mut versions: Vec<_> = self
             .versions(signed)
             .filter(|(_, retired)| !retired.is_excluded)
@@ -134,7 +149,7 @@ impl History {
         let author = self
             .authors
             .get(&signed.author())
-            .filter(|author| author.bytes > max_bytes)?;
+            .filter(|author| author.usage.exceeds(limit))?;
         author.by_rank.first().map(|rank| rank.2)
     }
 

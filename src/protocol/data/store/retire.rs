@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::history::{HistoryId, MAX_VERSIONS_BYTES, RetiredEntry};
+use super::history::{self, HistoryId, RetiredEntry};
 use super::index::StoredEntry;
 use super::{Admission, ChangeCause, EntryStore, Removal, StoreEvent};
 use crate::identity::BotId;
@@ -124,8 +124,8 @@ impl EntryStore {
         };
         self.persist_retired(&retired);
         self.history.insert(retired);
-        let max_bytes = self.policy.quota.max_bytes.max(MAX_VERSIONS_BYTES);
-        while let Some(id) = self.history.next_eviction(&signed, max_bytes) {
+        let limit = history::author_limit(self.policy.quota);
+        while let Some(id) = self.history.next_eviction(&signed, limit) {
             self.forget_retired(id);
         }
     }

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use super::*;
-use crate::protocol::data::store::history::{MAX_VERSIONS, MAX_VERSIONS_BYTES};
+use crate::protocol::data::store::history::{MAX_VERSIONS, MAX_VERSIONS_BYTES, MIN_AUTHOR_LIMIT};
 
 fn history(store: &EntryStore, key: &str) -> Vec<Option<String>> {
     let entries = store.history(TOPICS, None, key);
@@ -78,6 +78,19 @@ fn flood_of_overwrites_keeps_history_bounded_and_spares_long_standing_value() {
         // Evicted entries release their blobs.
         assert!(store.blob_refs.iter().count() < kept.len());
     }
+}
+
+#[test]
+fn flood_of_tombstones_keeps_number_of_history_entries_bounded() {
+    let mut store = store(1);
+    set_quota(&mut store, Quota::new(4, 1 << 30));
+    let flood = (0..2 * MIN_AUTHOR_LIMIT.max_entries)
+        .map(|n| signed_at(4, after(n), TOPICS, &alloc::format!("{n}"), &None));
+    merge_at(&mut store, T0, &Vec::from_iter(flood));
+    assert_eq!(
+        store.history.iter().count() as u64,
+        MIN_AUTHOR_LIMIT.max_entries
+    );
 }
 
 #[test]
