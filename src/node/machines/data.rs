@@ -96,8 +96,8 @@ impl Node {
 
     /// Adds `amount`, which may be negative, to the counter `key`. Counters start at 0.
     ///
-    /// Concurrent increments by different members all count. An increment that has reached another
-    /// member is kept even if this bot is later restored from an older backup.
+    /// Concurrent increments by different members all count. An increment that has reached most
+    /// other members is kept even if this bot is later restored from an older backup.
     ///
     /// # Errors
     ///
