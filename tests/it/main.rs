@@ -9,6 +9,7 @@ mod determinism;
 mod diagram;
 mod hostile;
 mod manual;
+mod membership;
 mod memory;
 mod modules;
 mod network;
