@@ -166,6 +166,19 @@ impl Peer {
             .push_back(MembershipMessage::GetBlocks { from, anchor });
     }
 
+    /// Requests the blocks above the local `tip`.
+    fn catch_up_from(&mut self, now: Instant, tip: Checkpoint) {
+        self.request_blocks(now, SyncPurpose::CatchUp(tip), tip.height + 1, tip);
+    }
+
+    /// Returns `true` if the peer claims blocks above the local `tip`, and can be asked for them.
+    fn is_ahead_of(&self, tip: Checkpoint) -> bool {
+        !self.sync.is_diverged()
+            && self
+                .idle_tip()
+                .is_some_and(|peer_tip| peer_tip.height > tip.height)
+    }
+
     /// Returns the peer's tip if a block request can be sent to it.
     fn idle_tip(&self) -> Option<Checkpoint> {
         self.status
@@ -184,17 +197,11 @@ fn request_next_blocks(now: Instant, tip: Checkpoint, peers: Vec<&mut Peer>) -> 
         return Some(deadline);
     }
     // The peers take turns, so that one that lies or stalls delays the sync only once per turn.
-    let is_ahead = |peer: &&mut Peer| {
-        !peer.sync.is_diverged()
-            && peer
-                .idle_tip()
-                .is_some_and(|peer_tip| peer_tip.height > tip.height)
-    };
     let peer = peers
         .into_iter()
-        .filter(is_ahead)
+        .filter(|peer| peer.is_ahead_of(tip))
         .min_by_key(|peer| peer.sync.requested_at)?;
-    peer.request_blocks(now, SyncPurpose::CatchUp(tip), tip.height + 1, tip);
+    peer.catch_up_from(now, tip);
     Some(now + SYNC_TIMEOUT)
 }
 
@@ -222,8 +229,8 @@ impl Membership {
                 }
             }
         }
-        let ledger = &self.engine.as_ref()?.ledger;
-        let tip = ledger.tip();
+        let engine = self.engine.as_ref()?;
+        let (ledger, tip) = (&engine.ledger, engine.ledger.tip());
         for peer in self.peers.values_mut() {
             let Some(peer_tip) = peer.idle_tip() else {
                 continue;
@@ -238,6 +245,9 @@ impl Membership {
             if let Ancestry::Searching { common, differs } = peer.sync.ancestry {
                 let height = common.midpoint(differs) + 1;
                 peer.request_blocks(now, SyncPurpose::Compare(height), height, peer_tip);
+            } else if engine.is_starting() && peer.gossip.is_some() && peer.is_ahead_of(tip) {
+                // M-33: peers that stall must not use up the time before this bot signs.
+                peer.catch_up_from(now, tip);
             }
         }
         // M-44: anyone can open a restricted link, so a request there must not hold up one to a
@@ -474,7 +484,7 @@ impl Membership {
             self.out.notify(MembershipEvent::CheckpointFetched(Box::new(
                 preview.clone(),
             )));
-            self.staged = Some(StagedLedger { ledger, preview });
+            self.staged = Some(StagedLedger::new(ledger, &preview));
         }
     }
 }

@@ -93,8 +93,22 @@ fn unproved_claim_of_a_higher_tip_does_not_stop_consensus() {
 }
 
 #[test]
-fn stalling_peer_is_replaced_after_two_seconds() {
+fn starting_bot_fetches_blocks_without_waiting_for_a_stalling_member() {
     let mut community = community_with_laggard();
+    claim_high_tip(&mut community, 3, LinkAccess::Member);
+    community.link(0, 1);
+    community.reach(2, SECOND / 2);
+}
+
+#[test]
+fn stalling_peer_is_replaced_after_two_seconds() {
+    let mut community = Community::new(4, 1);
+    community.run_for(SECOND);
+    for peer in 1..4 {
+        community.unlink(0, peer);
+    }
+    community.submit(1, admission(0));
+    community.run_for(MINUTE);
     claim_high_tip(&mut community, 3, LinkAccess::Member);
     community.link(0, 1);
     community.run_for(2 * SECOND);
