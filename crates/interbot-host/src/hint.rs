@@ -81,9 +81,8 @@ impl Hint for MembershipError {
             Self::AmbiguousNumber(_) => {
                 "read it with `proposals`, then use this id in place of the number"
             }
-            Self::CheckpointNotFetched | Self::PreviewOutdated => {
-                "use `recover` or `follow` to see a current preview"
-            }
+            Self::PreviewOutdated => "read the new preview, and confirm again if you agree",
+            Self::CheckpointNotFetched => "use `recover` or `follow` to see a current preview",
             _ => return None,
         })
     }

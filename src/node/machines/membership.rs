@@ -324,7 +324,7 @@ impl Node {
     /// # Errors
     ///
     /// Returns an error if that checkpoint is not the one that was last prepared or fetched, or if
-    /// the members have changed since its preview.
+    /// it would undo a removal that happened after its preview. A new preview is then emitted.
     pub fn confirm_checkpoint(
         &mut self,
         now: Instant,

@@ -201,7 +201,8 @@ pub enum MembershipError {
     /// No preview of the checkpoint is pending. Prepare or fetch it first.
     #[error("that checkpoint has not been prepared or fetched")]
     CheckpointNotFetched,
-    /// The members have changed since the preview was shown. Prepare or fetch the checkpoint again.
-    #[error("the ledger has changed since the preview")]
+    /// A member was removed after the preview, and the checkpoint would reinstate it.
+    /// [`MembershipEvent::CheckpointFetched`] has a new preview, which the owner can confirm.
+    #[error("a member was removed after the preview, and the checkpoint would undo that")]
     PreviewOutdated,
 }

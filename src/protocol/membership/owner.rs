@@ -1,5 +1,6 @@
 //! The requests that a bot's owner makes, and the queries that inform them.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec;
@@ -12,7 +13,7 @@ use super::applicant::{Applicant, JoinState};
 use super::block::Checkpoint;
 use super::consensus::timeout_factor;
 use super::engine::Engine;
-use super::events::MembershipError;
+use super::events::{MembershipError, MembershipEvent};
 use super::evidence::Evidence;
 use super::governance::InvalidTransaction;
 use super::health::{Health, NextStep};
@@ -199,10 +200,7 @@ impl Membership {
             return Err(MembershipError::CheckpointKnown);
         }
         let preview = CheckpointPreview::new(current, &ledger);
-        self.staged = Some(StagedLedger {
-            ledger,
-            preview: preview.clone(),
-        });
+        self.staged = Some(StagedLedger::new(ledger, &preview));
         Ok(preview)
     }
 
@@ -238,7 +236,8 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// Returns an error if no such ledger is waiting, or its preview is no longer accurate.
+    /// Returns an error if no such ledger is waiting, or it would undo a removal that its preview
+    /// did not show.
     pub fn confirm_checkpoint(
         &mut self,
         now: Now,
@@ -254,13 +253,12 @@ impl Membership {
         }
         let staged = self
             .staged
-            .as_ref()
+            .as_mut()
             .filter(|staged| staged.ledger.tip() == checkpoint);
         let staged = staged.ok_or(MembershipError::CheckpointNotFetched)?;
-        if !staged
-            .preview
-            .has_same_effect(&CheckpointPreview::new(current, &staged.ledger))
-        {
+        if let Some(preview) = staged.renewed_preview(current) {
+            self.out
+                .notify(MembershipEvent::CheckpointFetched(Box::new(preview)));
             return Err(MembershipError::PreviewOutdated);
         }
         if let Some(staged) = self.staged.take() {
@@ -338,10 +336,9 @@ impl Membership {
 
     fn health_of(&self, now: Instant, engine: &Engine, reachable: &BTreeSet<BotId>) -> Health {
         let state = engine.state();
-        let is_stalled = engine
-            .driver
-            .started_at()
-            .is_some_and(|at| now.since(at) >= UNRESPONSIVE_AFTER * timeout_factor(state.validators().len()));
+        let is_stalled = engine.driver.started_at().is_some_and(|at| {
+            now.since(at) >= UNRESPONSIVE_AFTER * timeout_factor(state.validators().len())
+        });
         let (reachable, unreachable): (Vec<BotId>, Vec<BotId>) =
             state.validators().iter().partition(|key| {
                 **key == self.key.id

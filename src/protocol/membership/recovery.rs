@@ -13,6 +13,7 @@ use super::ledger::Ledger;
 use super::rules::Rules;
 use super::state::{MemberStatus, MembershipState};
 use crate::identity::BotId;
+use crate::time::UnixMillis;
 
 /// What would change on this bot if it followed a [`Checkpoint`].
 ///
@@ -39,6 +40,9 @@ pub struct CheckpointPreview {
     pub reinstated: Vec<BotId>,
     /// The bots that would be members, and that have never been members in this bot's ledger.
     pub admitted: Vec<BotId>,
+    /// The former members at the checkpoint whose data would be void from a different time than
+    /// now, each with that cutoff.
+    pub cutoffs: Vec<(BotId, UnixMillis)>,
     /// The rules at the checkpoint, or `None` if they equal the current rules.
     pub rules: Option<Rules>,
 }
@@ -66,21 +70,17 @@ impl CheckpointPreview {
             removed: members_missing_from(new, old).collect(),
             reinstated,
             admitted,
+            cutoffs: new
+                .former_members()
+                .filter(|(key, former)| {
+                    old.former_members
+                        .get(key)
+                        .is_none_or(|known| known.cutoff != former.cutoff)
+                })
+                .map(|(key, former)| (key, former.cutoff))
+                .collect(),
             rules: (old.rules() != new.rules()).then_some(*new.rules()),
         }
-    }
-
-    /// Returns `true` if the two previews differ at most in their block counts.
-    ///
-    /// A hostile quorum could otherwise prevent every confirmation by committing more blocks.
-    pub(super) fn has_same_effect(&self, other: &Self) -> bool {
-        let (dropped_blocks, added_blocks) = (self.dropped_blocks, self.added_blocks);
-        *self
-            == Self {
-                dropped_blocks,
-                added_blocks,
-                ..other.clone()
-            }
     }
 }
 
@@ -98,8 +98,30 @@ fn members_missing_from(
 /// A verified ledger that waits for the owner's confirmation.
 pub(super) struct StagedLedger {
     pub(super) ledger: Ledger,
-    /// The preview that the owner was shown.
-    pub(super) preview: CheckpointPreview,
+    /// The members of that ledger whose removal the owner has been warned would be undone.
+    reinstated: BTreeSet<BotId>,
+}
+
+impl StagedLedger {
+    /// Stages `ledger`, of which the owner is shown `preview`.
+    pub(super) fn new(ledger: Ledger, preview: &CheckpointPreview) -> Self {
+        Self {
+            ledger,
+            reinstated: preview.reinstated.iter().copied().collect(),
+        }
+    }
+
+    /// Returns a new preview if following the ledger would by now undo a removal that no earlier
+    /// preview has shown (M-55).
+    ///
+    /// Other changes to the `current` ledger do not count, and each member counts once. A hostile
+    /// quorum could otherwise prevent every confirmation by committing more blocks.
+    pub(super) fn renewed_preview(&mut self, current: &Ledger) -> Option<CheckpointPreview> {
+        let preview = CheckpointPreview::new(current, &self.ledger);
+        let shown = self.reinstated.len();
+        self.reinstated.extend(&preview.reinstated);
+        (self.reinstated.len() > shown).then_some(preview)
+    }
 }
 
 /// Returns a copy of `ledger` up to `height`, followed by a block that makes `voters` the only

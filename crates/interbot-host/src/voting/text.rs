@@ -188,6 +188,17 @@ pub fn describe_preview(state: &MembershipState, preview: &CheckpointPreview) ->
             ));
         }
     }
+    for (key, cutoff) in &preview.cutoffs {
+        let key = label(state, key);
+        lines.push(match cutoff.0 {
+            0 => format!("All data of {key} would be void."),
+            u64::MAX => format!("All data of {key} would be valid."),
+            _ => format!(
+                "The data of {key} after {} would be void.",
+                format_time(*cutoff)
+            ),
+        });
+    }
     if let Some(rules) = &preview.rules {
         let changes = rule_changes(state.rules(), rules).join(", ");
         lines.push(format!("The rules would change: {changes}."));

@@ -218,17 +218,49 @@ fn unknown_checkpoint_is_reported_and_changes_nothing() {
 }
 
 #[test]
-fn confirmation_fails_if_members_changed_since_preview() {
+fn confirmation_is_repeated_only_for_removal_that_no_preview_showed() {
     let mut community = Community::new(3);
     let preview = community
         .act(0, |node, now| node.prepare_recovery(now, [id(0)], None))
         .unwrap();
-    community.pass(&[0, 1], admission(9, MemberRole::Learner));
-    let result = community.act(0, |node, now| {
-        node.confirm_checkpoint(now, preview.checkpoint)
-    });
-    assert_eq!(result, Err(MembershipError::PreviewOutdated));
+    let confirm = |community: &mut Community| {
+        community.act(0, |node, now| {
+            node.confirm_checkpoint(now, preview.checkpoint)
+        })
+    };
+    community.pass(&[0, 1], community.removal(2));
+    assert_eq!(
+        confirm(&mut community),
+        Err(MembershipError::PreviewOutdated)
+    );
     assert_eq!(community.ledger(0).tip(), community.ledger(1).tip());
+    let Some(MembershipEvent::CheckpointFetched(renewed)) = community.events(0).last() else {
+        panic!("no new preview was emitted");
+    };
+    assert_eq!(renewed.reinstated, [id(2)]);
+
+    // Further blocks cannot keep the owner from recovering.
+    community.pass(&[0, 1], admission(9, MemberRole::Learner));
+    assert_eq!(confirm(&mut community), Ok(()));
+}
+
+#[test]
+fn preview_shows_cutoff_of_removal_that_this_bot_has_not_seen() {
+    let mut community = Community::new(3);
+    community.recover(0, &[0], None);
+    let cutoff = UnixMillis(0);
+    community
+        .act(0, |node, now| {
+            node.propose(now, Change::Remove { key: id(2), cutoff }, "")
+        })
+        .unwrap();
+    community.run(MINUTE);
+    let checkpoint = community.ledger(0).tip();
+    let preview = community.fetch(1, checkpoint, Some(0));
+    assert_eq!(
+        (preview.removed, preview.cutoffs),
+        (vec![id(2)], vec![(id(2), cutoff)])
+    );
 }
 
 #[test]
