@@ -113,8 +113,8 @@ fn default_crypto() -> Arc<dyn CryptoProvider> {
 impl Config {
     /// Creates a configuration for a community with a fixed member list, with default settings.
     ///
-    /// `wall_clock` is the current time. The node derives its incarnation number from it, which
-    /// keeps post ids unique even if the stored state is lost.
+    /// `wall_clock` is the current time. The node derives its incarnation number from it and from
+    /// random bits, which keeps post ids unique even if the stored state is lost or rolled back.
     #[must_use]
     pub fn new(
         community: CommunityId,

@@ -42,9 +42,9 @@ impl Node {
     /// returns its id.
     ///
     /// The post is sent once its sequence number is durable, which [`Event::Published`] reports.
-    /// Other members receive it as [`Event::Post`]. Posts are not stored: a member that connects
-    /// within two minutes still receives the post, but a later one gets an [`Event::PostGap`]. Use
-    /// [`Node::put`] for data that must last.
+    /// Other members receive it as [`Event::Post`]. Posts are not stored: a member that reconnects
+    /// within two minutes still receives the post. One that returns later, or that has crashed in
+    /// between, gets an [`Event::PostGap`]. Use [`Node::put`] for data that must last.
     ///
     /// # Errors
     ///

@@ -77,7 +77,8 @@ impl Node {
 
     /// Deletes `key` from a namespace of the shared data, by replicating a tombstone.
     ///
-    /// The deleted value stays in the [history](EntryStore::history) for 30 days.
+    /// The deleted value stays in the [history](EntryStore::history) for 30 days, within a size
+    /// limit.
     ///
     /// # Errors
     ///
@@ -136,8 +137,8 @@ impl Node {
     /// neighbour has fetched yet.
     ///
     /// Returns 0 if no neighbour replicates data. Wait a few seconds for the count to reach 0
-    /// before calling [`Node::shut_down`]; otherwise the blobs are unavailable until this bot is
-    /// back.
+    /// before calling [`Node::shut_down`]; otherwise those writes reach no other member until this
+    /// bot is back.
     #[must_use]
     pub fn pending_blobs(&self) -> usize {
         self.machines
@@ -157,8 +158,8 @@ impl Node {
     /// Requests the contents of a blob: a value of more than 1 KiB, which the replicated store
     /// refers to by its hash.
     ///
-    /// The blob is read from storage or fetched from a neighbour, and arrives as
-    /// [`DataEvent::Blob`](crate::DataEvent::Blob).
+    /// The blob is read from storage, or fetched from a neighbour if the stored copy is lost or
+    /// corrupted. It arrives as [`DataEvent::Blob`](crate::DataEvent::Blob).
     pub fn load_blob(&mut self, now: Instant, value: ValueHash) {
         let now = self.begin_input(now, |_| Input::LoadBlob(value));
         self.with_replica(now, |replica, now| replica.load_blob(now, value));

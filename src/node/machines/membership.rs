@@ -340,6 +340,9 @@ impl Node {
     ///
     /// The list is not replicated, so call this method on every bot. It has no effect if membership
     /// is decided by a ledger.
+    ///
+    /// Removing a member voids all its entries in the shared data, including its deletions, so the
+    /// values that those hid come back (E-3).
     pub fn set_members(&mut self, now: Instant, members: impl IntoIterator<Item = BotId>) {
         let members: BTreeSet<BotId> = members.into_iter().collect();
         let now = self.begin_input(now, |_| Input::SetMembers(members.clone()));

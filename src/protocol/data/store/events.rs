@@ -97,8 +97,9 @@ pub enum WriteError {
     /// the quota.
     ///
     /// They are collected within seconds if more than half of the members are online. Collecting
-    /// the tombstones of last-writer-wins keys needs all members. Retry later, remove members that
-    /// are gone for good, or raise the community's quota.
+    /// the tombstones of last-writer-wins keys needs all members. Retry later, raise the
+    /// community's quota, or remove members that are gone for good. With a fixed member list, a
+    /// removal voids all entries of the removed member.
     #[error("too many deleted entries are waiting for garbage collection")]
     GarbageLimitExceeded,
     /// The increment would take the counter, or what this bot has added to it since it started, out

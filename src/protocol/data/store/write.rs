@@ -145,7 +145,7 @@ impl EntryStore {
         Ok(signed)
     }
 
-    /// Returns `true` if `write` would evict none of this bot's entries (E-4.2).
+    /// Returns `true` if `write` would evict none of this bot's entries (E-4.3).
     pub(super) fn has_room_for(&self, write: &LocalWrite<'_>) -> bool {
         let old = self
             .index
