@@ -275,8 +275,8 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Returns an error if the ledger has no block at `height`, or if `voters` are not 1 to 100
-    /// members at that height.
+    /// Returns an error if the ledger has no block at `height`, if `voters` are not 1 to 100
+    /// members at that height, or if the ledger already contains this recovery.
     pub fn prepare_recovery(
         &mut self,
         now: Instant,

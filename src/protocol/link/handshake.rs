@@ -160,7 +160,7 @@ pub struct AuthenticatedPeer {
     pub peer: BotId,
     /// Whether the local bot is the client or the server of the link.
     pub side: Side,
-    /// Whether the client connected as a member or as an applicant for membership. Both handshake
+    /// Whether the client asked for a member link or a restricted link (L-18). Both handshake
     /// signatures cover this.
     pub kind: LinkKind,
     /// The negotiated cipher suite.

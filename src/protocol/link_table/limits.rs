@@ -29,11 +29,11 @@ pub struct Limits {
     /// With the overlay enabled, the limit is raised to at least twice the overlay's number of
     /// children plus 32, to leave room for standby and discovery links.
     pub max_inbound_links: usize,
-    /// Maximum number of open links from bots that are applying to join the community. Defaults to
-    /// 8.
+    /// Maximum number of inbound restricted links (L-18), which applicants, former members and
+    /// members with an outdated ledger open. Defaults to 8.
     ///
-    /// Each lasts at most 120 s, and carries at most 64 KiB from the applicant and 1 MiB to it. Set
-    /// this to 0 to refuse all applicants.
+    /// Each lasts at most 120 s, and carries at most 64 KiB from the peer and 1 MiB to it. Set this
+    /// to 0 to refuse all such links, and thus all applicants.
     pub max_restricted_links: usize,
     /// Maximum number of peers to which the host can ask the node to keep a link. Defaults to 64.
     pub max_dial_targets: usize,

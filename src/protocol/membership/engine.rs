@@ -683,7 +683,8 @@ impl Engine {
         }
     }
 
-    /// Executes the outputs of consensus. Returns `true` if a block was committed.
+    /// Executes the outputs of consensus. Returns `true` if a block was committed and this bot is
+    /// still a member, so that the next height can start.
     fn run_consensus(&mut self, now: Now, out: &mut ActionQueue) -> bool {
         while let Some(output) = self.driver.poll() {
             match output {

@@ -79,7 +79,8 @@ pub enum JoinStatus {
     Pending,
     /// The proposal with this number, at least 1, would admit the applicant.
     Voting(u64),
-    /// The proposal was closed without admitting the applicant.
+    /// The proposal was closed without admitting the applicant, or no voter proposed the admission
+    /// within two voting periods.
     Rejected,
     /// The applicant is a member.
     Member,

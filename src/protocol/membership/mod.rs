@@ -141,9 +141,11 @@ pub struct Membership {
     applicant: Option<Applicant>,
     /// `true` if the inviter could not supply the ledger of its own invitation.
     has_inviter_failed: bool,
+    /// The download of a checkpoint's ledger that is in progress.
     fetch: Option<Fetch>,
     /// The bot and addresses that the owner has named as the source of the fetched checkpoint.
     source: Option<(BotId, Vec<String>)>,
+    /// The ledger that waits for the owner's confirmation (M-55).
     staged: Option<StagedLedger>,
     /// The peer with which the caller has been asked to keep a restricted link.
     target: Option<BotId>,

@@ -187,7 +187,8 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// Returns an error if the ledger has no such block, or `voters` are not members there.
+    /// Returns an error if the ledger has no such block, `voters` are not members there, or the
+    /// ledger already contains this recovery.
     pub fn prepare_recovery(
         &mut self,
         voters: BTreeSet<BotId>,

@@ -163,8 +163,8 @@ impl StoredMembership {
             chain.push(committed);
         }
         chain.reverse();
-        // The local state names the tip of the last run. It tells that run's blocks from those of a
-        // checkpoint whose adoption was interrupted.
+        // The local state names the tip of the last run. It distinguishes that run's blocks from
+        // those of a checkpoint whose adoption was interrupted.
         let mut tip = anchor;
         if let Some(local) = self.local.as_ref().filter(|local| local.anchor == anchor) {
             let start = chain.len();

@@ -79,6 +79,8 @@ impl SyncLink {
         }
     }
 
+    /// Returns `true` if the peer's ledger is known to conflict, even if the first difference has
+    /// yet to be located.
     pub(super) fn is_diverged(&self) -> bool {
         self.ancestry != Ancestry::Compatible
     }
@@ -394,7 +396,7 @@ impl Membership {
     }
 
     /// Extends the ledger that `peer` is supplying for `checkpoint` (M-55). Returns `false` if the
-    /// peer does not have that ledger.
+    /// peer does not have that ledger. An outdated response is ignored, and yields `true`.
     fn download(
         &mut self,
         now: Now,

@@ -19,7 +19,8 @@ use crate::time::UnixMillis;
 pub type ValidatorIndex = u16;
 
 hash_id! {
-    /// The hash of a proposal's author, change and reason.
+    /// The hash of the bytes that a proposal's author signed: the branch id, the author and its
+    /// stamp, the change and the reason (M-10).
     ProposalHash
 }
 

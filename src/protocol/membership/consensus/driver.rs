@@ -3,7 +3,8 @@
 //! | duty | where |
 //! | --- | --- |
 //! | Log before sending, and never contradict the log | [`Driver::sign`], [`Driver::restart_core`] |
-//! | Relay and resend all validators' messages | [`DriverOutput::Relay`], `gossip.rs` |
+//! | Resend messages that a link has lost | `gossip.rs` |
+//! | Relay other validators' messages | [`DriverOutput::Relay`] |
 //! | Spread the polka behind a lock | [`Driver::relay_polka`] |
 //! | Sign only if there is a valid block | [`Driver::start`] |
 //! | Authenticate messages | [`Driver::handle_message`] |
@@ -509,8 +510,10 @@ impl Driver {
         for output in self.core.handle(input) {
             match output {
                 ConsensusOutput::ScheduleTimeout { round, step } => {
-                    self.timers
-                        .insert((round, step), now + timeout(round, step, self.params.validators));
+                    self.timers.insert(
+                        (round, step),
+                        now + timeout(round, step, self.params.validators),
+                    );
                 }
                 ConsensusOutput::GetValue { round } if self.active_signer().is_some() => {
                     self.outputs.push_back(DriverOutput::NeedBlock { round });

@@ -3,7 +3,7 @@
 //! Owners lose and regain interest. Bots crash, die, are partitioned and are restored from backups.
 //! Up to f voters are malicious. If the quorum is lost, owners recover the community, sometimes in
 //! two competing ways. Besides the harness's invariants, a run checks the properties in section 15
-//! of the specification: consent, vote integrity, revocation and liveness.
+//! of the specification: consent, the length of the voting period, revocation and liveness.
 
 mod adversary;
 mod checks;
