@@ -142,7 +142,7 @@ impl World {
                 };
                 let proposal = self.community.sign_proposal(attacker, round, None, &block);
                 messages.push(ConsensusMessage::Proposal(proposal));
-                block_id = Some(block.id()).filter(|_| victim % 3 != 0);
+                block_id = Some(block.id()).filter(|_| !victim.is_multiple_of(3));
             }
             for &bot in &validators {
                 for kind in [VoteKind::Prevote, VoteKind::Precommit] {
