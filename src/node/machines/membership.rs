@@ -275,8 +275,8 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Returns an error if the ledger has no block at `height`, or if `voters` are not 1 to 100
-    /// members at that height.
+    /// Returns an error if the ledger has no block at `height`, if `voters` are not 1 to 100
+    /// members at that height, or if the ledger already contains this recovery.
     pub fn prepare_recovery(
         &mut self,
         now: Instant,
@@ -340,6 +340,9 @@ impl Node {
     ///
     /// The list is not replicated, so call this method on every bot. It has no effect if membership
     /// is decided by a ledger.
+    ///
+    /// Removing a member voids all its entries in the shared data, including its deletions, so the
+    /// values that those hid come back (E-3).
     pub fn set_members(&mut self, now: Instant, members: impl IntoIterator<Item = BotId>) {
         let members: BTreeSet<BotId> = members.into_iter().collect();
         let now = self.begin_input(now, |_| Input::SetMembers(members.clone()));
