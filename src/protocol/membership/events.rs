@@ -201,8 +201,9 @@ pub enum MembershipError {
     /// No preview of the checkpoint is pending. Prepare or fetch it first.
     #[error("that checkpoint has not been prepared or fetched")]
     CheckpointNotFetched,
-    /// A member was removed after the preview, and the checkpoint would reinstate it.
-    /// [`MembershipEvent::CheckpointFetched`] has a new preview, which the owner can confirm.
+    /// A member was removed after the preview, and the checkpoint would reinstate it or change its
+    /// cutoff. [`MembershipEvent::CheckpointFetched`] has a new preview, which the owner can
+    /// confirm.
     #[error("a member was removed after the preview, and the checkpoint would undo that")]
     PreviewOutdated,
 }

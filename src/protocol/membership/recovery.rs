@@ -82,6 +82,14 @@ impl CheckpointPreview {
             rules: (old.rules() != new.rules()).then_some(*new.rules()),
         }
     }
+
+    /// Returns the bots that would be reinstated or get a different cutoff.
+    fn changed_removals(&self) -> impl Iterator<Item = BotId> {
+        self.reinstated
+            .iter()
+            .copied()
+            .chain(self.cutoffs.iter().map(|(key, _)| *key))
+    }
 }
 
 /// Returns the members of `other` that are not members in `state`.
@@ -98,8 +106,8 @@ fn members_missing_from(
 /// A verified ledger that waits for the owner's confirmation.
 pub(super) struct StagedLedger {
     pub(super) ledger: Ledger,
-    /// The members of that ledger whose removal the owner has been warned would be undone.
-    reinstated: BTreeSet<BotId>,
+    /// The bots for which a preview has shown that their removal or its cutoff would change.
+    shown: BTreeSet<BotId>,
 }
 
 impl StagedLedger {
@@ -107,20 +115,20 @@ impl StagedLedger {
     pub(super) fn new(ledger: Ledger, preview: &CheckpointPreview) -> Self {
         Self {
             ledger,
-            reinstated: preview.reinstated.iter().copied().collect(),
+            shown: preview.changed_removals().collect(),
         }
     }
 
-    /// Returns a new preview if following the ledger would by now undo a removal that no earlier
-    /// preview has shown (M-55).
+    /// Returns a new preview if following the ledger would by now undo a removal, or change its
+    /// cutoff, and no earlier preview has shown that (M-55).
     ///
-    /// Other changes to the `current` ledger do not count, and each member counts once. A hostile
+    /// Other changes to the `current` ledger do not count, and each bot counts once. A hostile
     /// quorum could otherwise prevent every confirmation by committing more blocks.
     pub(super) fn renewed_preview(&mut self, current: &Ledger) -> Option<CheckpointPreview> {
         let preview = CheckpointPreview::new(current, &self.ledger);
-        let shown = self.reinstated.len();
-        self.reinstated.extend(&preview.reinstated);
-        (self.reinstated.len() > shown).then_some(preview)
+        let shown_before = self.shown.len();
+        self.shown.extend(preview.changed_removals());
+        (self.shown.len() > shown_before).then_some(preview)
     }
 }
 
