@@ -469,7 +469,7 @@ impl Node {
             .membership
             .as_ref()
             .filter(|_| self.limits.max_restricted_links > 0);
-        match membership.and_then(|membership| membership.guest_priority(wall, peer, credentials)) {
+        match membership.and_then(|membership| membership.slot_priority(wall, peer, credentials)) {
             // L-18: a bot that serves no restricted links treats the client as an unknown member.
             None => AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO),
             Some(priority) if self.claim_restricted_slot(now, id, peer, priority) => {

@@ -17,7 +17,7 @@ use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::protocol::link::{CloseCode, CloseReason, HandshakeConfig, LinkKind, PeerParams};
 use crate::protocol::link_table::{DialState, DialTarget, LinkEntry, RestrictedLink};
-use crate::protocol::membership::GuestPriority;
+use crate::protocol::membership::SlotPriority;
 use crate::time::Instant;
 
 /// How long a restricted link keeps its slot against a peer of the same priority.
@@ -155,7 +155,7 @@ impl Node {
         now: Instant,
         id: LinkId,
         peer: BotId,
-        priority: GuestPriority,
+        priority: SlotPriority,
     ) -> bool {
         let is_slot = |entry: &LinkEntry| {
             entry.dialled.is_none()

@@ -10,7 +10,7 @@ use super::block::BlockId;
 use super::codec::{
     MAX_NAME_LEN, MAX_REASON_LEN, Signature, is_valid_key, is_valid_text, struct_codec, with_domain,
 };
-use super::governance::{InvalidTransaction, MAX_PROPOSALS_PER_AUTHOR};
+use super::governance::InvalidTransaction;
 use super::invitation::{InviteError, MAX_OPEN_INVITATIONS, TokenHash};
 use super::message::{JoinStatus, MembershipViolation};
 use super::state::MembershipState;
@@ -23,6 +23,8 @@ use crate::time::{Instant, Now, UnixMillis};
 /// The number of voting periods for which an inviter pursues a join request that has not been
 /// proposed, and remembers one that was rejected.
 const REQUEST_LIFETIME_PERIODS: u32 = 2;
+/// Maximum number of forwarded join requests per sponsor and voting period (M-53).
+const MAX_REQUESTS_PER_SPONSOR: usize = 4;
 
 /// A bot's request to join the community, with the member that invited it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -317,7 +319,7 @@ impl ForwardedRequests {
             .is_some_and(|held| {
                 held.signed.request == *request || now.instant.since(held.received_at) < period
             });
-        request.is_open(now.wall, state) && !is_known && occupied.count() < MAX_PROPOSALS_PER_AUTHOR
+        request.is_open(now.wall, state) && !is_known && occupied.count() < MAX_REQUESTS_PER_SPONSOR
     }
 
     /// Adds a verified request. Returns `false` if there is no room for it.

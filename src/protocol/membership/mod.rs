@@ -111,7 +111,7 @@ const OFFER_INTERVAL_PER_VALIDATOR: Duration = Duration::from_millis(2);
 
 /// The claim of a peer to one of the limited slots for restricted links, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum GuestPriority {
+pub enum SlotPriority {
     /// The peer is unknown and has presented no valid invitation.
     Unknown,
     /// The peer is a former member.
@@ -533,19 +533,19 @@ impl Membership {
     /// Returns the claim of `peer` to a restricted link, given its handshake `credentials`, or
     /// `None` if this bot accepts no such link from that peer (M-46).
     #[must_use]
-    pub fn guest_priority(
+    pub fn slot_priority(
         &self,
         wall: UnixMillis,
         peer: BotId,
         credentials: &[u8],
-    ) -> Option<GuestPriority> {
+    ) -> Option<SlotPriority> {
         let engine = self.engine.as_ref()?;
         if !engine.is_member() {
             // This bot may be the only one that has the block which ended its membership.
             let state = engine.state();
             let is_needed =
                 state.former_members.contains_key(&self.key.id) && state.member(&peer).is_some();
-            return is_needed.then_some(GuestPriority::Expected);
+            return is_needed.then_some(SlotPriority::Expected);
         }
         let status = engine
             .invitations
@@ -556,11 +556,11 @@ impl Membership {
         Some(
             if has_token || !matches!(status, JoinStatus::InvalidInvitation | JoinStatus::Rejected)
             {
-                GuestPriority::Expected
+                SlotPriority::Expected
             } else if engine.state().former_members.contains_key(&peer) {
-                GuestPriority::FormerMember
+                SlotPriority::FormerMember
             } else {
-                GuestPriority::Unknown
+                SlotPriority::Unknown
             },
         )
     }

@@ -152,34 +152,12 @@ impl StoredMembership {
         genesis: Checkpoint,
         anchor: Checkpoint,
     ) -> Result<Vec<CommittedBlock>, RestoreError> {
-        let mut chain = Vec::new();
-        let mut next = anchor;
-        while next != genesis {
-            let committed = self
-                .blocks
-                .remove(&next.id)
-                .ok_or_else(|| missing_block(next.id))?;
-            next = committed.block.parent;
-            chain.push(committed);
-        }
-        chain.reverse();
+        let mut chain = self.take_path(genesis, anchor)?;
         // The local state names the tip of the last run. It distinguishes that run's blocks from
         // those of a checkpoint whose adoption was interrupted.
-        let mut tip = anchor;
-        if let Some(local) = self.local.as_ref().filter(|local| local.anchor == anchor) {
-            let start = chain.len();
-            let mut next = local.tip;
-            while next != anchor {
-                let committed = self
-                    .blocks
-                    .remove(&next.id)
-                    .ok_or_else(|| missing_block(next.id))?;
-                next = committed.block.parent;
-                chain.push(committed);
-            }
-            chain[start..].reverse();
-            tip = local.tip;
-        }
+        let local = self.local.as_ref().filter(|local| local.anchor == anchor);
+        let mut tip = local.map_or(anchor, |local| local.tip);
+        chain.extend(self.take_path(anchor, tip)?);
         // M-23: a recovery block above the anchor was never confirmed.
         let certified = self
             .blocks
@@ -199,6 +177,26 @@ impl StoredMembership {
             chain.push(committed);
         }
         Ok(chain)
+    }
+
+    /// Removes and returns the blocks after `ancestor` up to and including `last`, in order.
+    fn take_path(
+        &mut self,
+        ancestor: Checkpoint,
+        last: Checkpoint,
+    ) -> Result<Vec<CommittedBlock>, RestoreError> {
+        let mut path = Vec::new();
+        let mut next = last;
+        while next != ancestor {
+            let committed = self
+                .blocks
+                .remove(&next.id)
+                .ok_or_else(|| missing_block(next.id))?;
+            next = committed.block.parent;
+            path.push(committed);
+        }
+        path.reverse();
+        Ok(path)
     }
 }
 

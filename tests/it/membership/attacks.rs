@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use interbot::protocol::membership::consensus::{ConsensusMessage, VoteKind};
 use interbot::protocol::membership::{
     BlockId, Bootstrap, Change, Checkpoint, CheckpointPreview, Choice, Departure, GossipItem,
-    GuestPriority, InvitationOptions, MemberRole, MembershipEvent, MembershipMessage, Token,
+    InvitationOptions, MemberRole, MembershipEvent, MembershipMessage, SlotPriority, Token,
 };
 
 use super::harness::{Community, MINUTE, SECOND, Simulation, admission};
@@ -98,9 +98,9 @@ fn validator_that_has_left_supplies_the_block_of_its_departure() {
         let wall = community.now(0).wall;
         community
             .machine(0)
-            .guest_priority(wall, community.id(bot), &[])
+            .slot_priority(wall, community.id(bot), &[])
     };
-    assert_eq!(priority(1), Some(GuestPriority::Expected));
+    assert_eq!(priority(1), Some(SlotPriority::Expected));
     assert_eq!(priority(outsider), None);
     community.link(1, 0);
     community.run_for(SECOND);
