@@ -245,6 +245,12 @@ pub fn describe_event(node: &Node, event: &MembershipEvent) -> Option<String> {
             )
         }
         MembershipEvent::JoinRequested(request) => describe_request(state, request),
+        MembershipEvent::Misbehaviour(evidence) if !evidence.is_equivocation() => format!(
+            "The membership history has forked at height {}, and {} is among the signers of both \
+             sides. It may have been misled. Agree with the other owners on a recovery.",
+            evidence.height(),
+            label(state, &evidence.voter())
+        ),
         MembershipEvent::Misbehaviour(evidence) => format!(
             "{} has signed two conflicting blocks at height {}. Its key may be stolen, run on two \
              computers, or have been restored from a backup. Ask its owner.",
