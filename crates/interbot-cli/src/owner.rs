@@ -13,9 +13,6 @@ use serde_json::json;
 use crate::run::{Fields, TerminalApp, say};
 use crate::{PeerAddress, calls, data, events, network, words};
 
-/// The number of closed proposals that `explain` lists.
-const LISTED_DECISIONS: usize = 10;
-
 /// One line of help per command. The first word is the command's name.
 const HELP: [&str; 23] = [
     "post TEXT: send a post to all members",
@@ -238,12 +235,9 @@ pub(crate) fn join_requests(node: &Node) -> Result<Vec<Fields>, String> {
         .collect())
 }
 
-/// Returns the fields of the ten closed proposals with the highest numbers, in ascending order.
+/// Returns the fields of all closed proposals, in ascending order.
 pub(crate) fn decisions(ledger: &Ledger) -> Vec<Fields> {
-    let latest = ledger.decisions().rev().take(LISTED_DECISIONS);
-    let mut fields: Vec<Fields> = latest.map(events::decision).collect();
-    fields.reverse();
-    fields
+    ledger.decisions().map(events::decision).collect()
 }
 
 /// Returns the fields of a closed proposal, including who voted how.
