@@ -52,18 +52,30 @@ pub(crate) async fn run(args: ImportArgs) -> Result<(), CliError> {
     crate::files::check_begun(&args.folder)?;
     // All of it, so that a mistake in the middle is found before anything is written.
     let entries = read(&args.file)?;
-    let (count, most) = (entries.len(), Quota::default().max_entries);
-    if count > most as usize {
-        let what = format!(
-            "{count} entries are more than the {most} keys that each bot may have: import a part with each of several bots"
-        );
-        return Err(CliError::Input(format!("{what}; nothing was written")));
-    }
     let mut builder = Community::open(args.folder).stop_on_signals();
     if let Some(listen) = args.listen {
         builder = builder.listen(listen);
     }
     let village = builder.start().await?;
+    let voted = village
+        .with(|node, _| {
+            node.ledger()
+                .map(|ledger| ledger.state().rules().max_entries)
+        })
+        .await;
+    let (count, limit) = (
+        entries.len() as u64,
+        voted.ok().flatten().unwrap_or(Quota::default().max_entries),
+    );
+    if count > limit {
+        village
+            .stop()
+            .await
+            .map_err(|error| CliError::System(error.to_string()))?;
+        return Err(CliError::Input(format!(
+            "{count} entries are more than the {limit} keys that each bot may have: raise the quota by vote, or import a part with each of several bots; nothing was written"
+        )));
+    }
     let (began, has_long) = (
         Instant::now(),
         entries.values().any(|value| value.len() > MAX_INLINE_LEN),
