@@ -455,6 +455,12 @@ impl OpenRequests {
             HeadEvent::Equivocation { .. } if event.member() == node.id() => {
                 self.warn("another bot runs with this bot's key: stop one of the two".into());
             }
+            HeadEvent::MembershipMismatch { member, .. } if node.ledger().is_none() => {
+                self.warn(format!(
+                    "{} has a different member list: give all bots the same one",
+                    member.short()
+                ));
+            }
             HeadEvent::ClockSkew { ahead_secs, .. } => {
                 let side = if *ahead_secs > 0 {
                     "ahead of"
