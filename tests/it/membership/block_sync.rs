@@ -119,9 +119,11 @@ fn stalling_peer_is_replaced_after_two_seconds() {
 #[test]
 fn stalling_members_that_reconnect_cannot_starve_block_sync() {
     let mut community = community_with_laggard();
-    // The honest peer has been asked before.
+    // The honest peer has been asked before, and the laggard completes its startup.
     community.link(0, 1);
     community.reach(2, SECOND);
+    community.set_present(0, 0..4);
+    community.run_for(10 * SECOND);
     claim_high_tip(&mut community, 3, LinkAccess::Member);
     community.run_for(SECOND / 2);
     // The remaining validators certify a block that bot 0 can obtain only from bot 1.

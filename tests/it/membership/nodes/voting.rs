@@ -359,3 +359,47 @@ fn voting_period_stands_still_without_quorum() {
         assert_eq!(community.health(index).suspended, []);
     }
 }
+
+#[test]
+fn amendment_changes_data_quota_on_all_members() {
+    let mut community = Community::new(3);
+    let set_quota = |community: &mut Community, max_entries| {
+        let mut rules = Rules::default();
+        rules.max_entries = max_entries;
+        community.pass(&[0, 1], Change::Amend(rules));
+        community.run(SECOND);
+    };
+    let put_third = |community: &mut Community| {
+        community.act(2, |node, now| node.put(now, FACTS, "c", "3", None))
+    };
+    set_quota(&mut community, 2);
+    community.put(2, "a", "1");
+    community.put(2, "b", "2");
+    assert!(put_third(&mut community).is_err());
+
+    set_quota(&mut community, 3);
+    assert_eq!(put_third(&mut community), Ok(()));
+    community.wait(MINUTE, |community| community.get(0, "c").is_some());
+}
+
+#[test]
+fn founders_linked_in_a_star_commit_first_block_right_after_startup_delay() {
+    for author in 0..5 {
+        let mut fixture = crate::voting_fixture::VotingFixture::new(5, |_, _| {});
+        let bots = fixture.bots.clone();
+        let submitted = fixture.net.with_node(bots[author], |node, now| {
+            node.propose(now, amendment(0), "")
+        });
+        submitted.expect("the bot is a voter");
+        // The fixture has run for 2 s of the 5 s (M-33).
+        fixture.net.run_for(5 * SECOND);
+        for bot in bots {
+            let height = fixture
+                .net
+                .node(bot)
+                .ledger()
+                .map(|ledger| ledger.tip().height);
+            assert!(height >= Some(1), "author {author}, {bot:?}");
+        }
+    }
+}

@@ -175,7 +175,7 @@ impl World {
     /// Checks that the `revoked` links have carried nothing about blocks after the removal (M-47).
     pub(super) fn check_revocation(&mut self, revoked: &BTreeMap<(usize, usize), u64>) {
         for (&(attacker, bot), &height) in revoked {
-            self.count("revoked link");
+            let mut messages = 0;
             for (_, message) in self
                 .community
                 .script(attacker)
@@ -189,6 +189,10 @@ impl World {
                     _ => false,
                 };
                 assert!(is_allowed, "bot {bot} sent {message:?} to a removed member");
+                messages += 1;
+            }
+            if messages > 0 {
+                self.count("revoked link");
             }
         }
     }
