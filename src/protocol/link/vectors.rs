@@ -529,6 +529,7 @@ fn reason_label(error: IdError) -> &'static str {
         IdError::NotCanonical => "not canonical",
         IdError::NotOnCurve => "not a key",
         IdError::WeakKey => "weak",
+        IdError::InvalidPem { .. } => unreachable!("the vectors contain no PEM files"),
     }
 }
 
