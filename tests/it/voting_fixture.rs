@@ -20,11 +20,14 @@ pub(crate) fn genesis(founders: usize, rules: Rules) -> Genesis {
         .expect("the genesis is valid")
 }
 
+/// Adjusts the configuration of the bot with the given index.
+type Configure = Box<dyn Fn(usize, &mut Config)>;
+
 /// Simulated bots with real cryptography and flight recorders, whose owners approve everything.
 pub(crate) struct VotingFixture {
     pub(crate) net: Network,
     pub(crate) bots: Vec<BotRef>,
-    configure: Box<dyn Fn(usize, &mut Config)>,
+    configure: Configure,
 }
 
 impl VotingFixture {

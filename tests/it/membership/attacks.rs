@@ -15,8 +15,12 @@ use super::harness::{Community, MINUTE, SECOND, Simulation, admission};
 fn recover_alone(community: &mut Community, bot: usize) {
     let voters = BTreeSet::from([community.id(bot)]);
     community.call(bot, |machine, now| {
-        let preview = machine.prepare_recovery(voters, None).unwrap();
-        machine.confirm_checkpoint(now, preview.checkpoint).unwrap();
+        let preview = machine
+            .prepare_recovery(voters, None)
+            .expect("the request is valid");
+        machine
+            .confirm_checkpoint(now, preview.checkpoint)
+            .expect("the request is valid");
     });
     community.run_for(10 * SECOND);
 }
@@ -26,7 +30,7 @@ fn fetch(community: &mut Community, bot: usize, checkpoint: Checkpoint) {
         .call(bot, |machine, now| {
             machine.fetch_checkpoint(now, checkpoint, None)
         })
-        .unwrap();
+        .expect("the request is valid");
 }
 
 fn fetched_preview(community: &Community, bot: usize) -> Option<&CheckpointPreview> {
@@ -87,7 +91,7 @@ fn validator_that_has_left_supplies_the_block_of_its_departure() {
     }));
     community
         .call(0, |machine, now| machine.leave(now, departure))
-        .unwrap();
+        .expect("the request is valid");
     community.run_until(MINUTE, |community| community.height(0) == 1);
     community.unlink(0, 1);
     community.run_for(SECOND / 2);
@@ -131,7 +135,7 @@ fn preview_of_checkpoint_with_a_candidate_lists_it_as_voter() {
     fetch(&mut community, 1, checkpoint);
     community.run_for(SECOND);
 
-    let preview = fetched_preview(&community, 1).unwrap();
+    let preview = fetched_preview(&community, 1).expect("the request is valid");
     assert!(preview.admitted.is_empty());
     assert!(preview.voters.contains(&community.id(accomplice)));
 }
@@ -172,13 +176,17 @@ fn redeemed_invitation_does_not_overturn_the_owners_no() {
     community.vote(0, proposal, Choice::No);
 
     community.bots[applicant].bootstrap = Bootstrap::Invitation {
-        invitation: Box::new(invitation.unwrap()),
+        invitation: Box::new(invitation.expect("the request is valid")),
         name: String::new(),
         reason: String::new(),
     };
     community.start(applicant);
     community.run_for(10 * SECOND);
     assert_eq!(community.ledger(applicant).tip(), community.ledger(0).tip());
-    let votes = &community.state(0).proposal(proposal.number).unwrap().votes;
+    let votes = &community
+        .state(0)
+        .proposal(proposal.number)
+        .expect("the request is valid")
+        .votes;
     assert_eq!(votes[&community.id(0)].choice, Choice::No);
 }
