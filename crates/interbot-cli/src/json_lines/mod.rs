@@ -415,7 +415,9 @@ impl JsonSession {
                     let fields = self
                         .village
                         .with(move |node, _| events::open_proposal(node, &open));
-                    ("proposed", fields.await.unwrap_or_default())
+                    // If the bot has stopped, the fields are unavailable.
+                    let Ok(fields) = fields.await else { continue };
+                    ("proposed", fields)
                 }
                 CommunityEvent::Admitted(member) => ("admitted", events::who(&member)),
                 CommunityEvent::Membership(event) => {
