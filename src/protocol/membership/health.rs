@@ -82,7 +82,11 @@ impl fmt::Display for Health {
         }
         write_list(f, "Unreachable", &self.unreachable)?;
         write_list(f, "Suspended", &self.suspended)?;
-        write_list(f, "On a different membership history", &self.diverged)
+        write_list(f, "On a different membership history", &self.diverged)?;
+        if !self.diverged.is_empty() {
+            f.write_str(" Agree with their owners on one checkpoint, and follow it.")?;
+        }
+        Ok(())
     }
 }
 

@@ -156,11 +156,15 @@ pub fn explain(state: &MembershipState, decision: &Decision) -> Vec<String> {
 /// Describes a forwarded join request, and the command that proposes it.
 #[must_use]
 pub fn describe_request(state: &MembershipState, request: &JoinRequest) -> String {
+    let reason = if request.reason.is_empty() {
+        String::new()
+    } else {
+        format!(": {:?}", request.reason)
+    };
     format!(
-        "{} has no vote, and asks the voters to {}: {:?}. To agree, type `propose admit {}`.",
+        "{} has no vote, and asks the voters to {}{reason}. To agree, type `propose admit {}`.",
         label(state, &request.sponsor),
         describe_change(state, &request.change()),
-        request.reason,
         request.applicant
     )
 }
