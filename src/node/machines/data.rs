@@ -33,7 +33,9 @@ impl Node {
     /// [`MergeKind`](crate::MergeKind) decides how the write combines with those of other
     /// members. If `expiry` is set, the entry disappears at that wall clock time.
     ///
-    /// The write is visible in [`Node::data`] immediately, and is replicated once it is durable.
+    /// The write is visible in [`Node::data`] immediately, and is replicated once it is durable,
+    /// that is, once [`Node::handle_persisted`] has confirmed every write requested up to this
+    /// call.
     ///
     /// # Errors
     ///

@@ -155,7 +155,8 @@ impl Node {
         })
     }
 
-    /// Withdraws one of this bot's open proposals. It keeps its slot until its voting period ends.
+    /// Withdraws one of this bot's open proposals. It still counts towards this bot's limit of four
+    /// proposals until its voting period ends.
     ///
     /// The result is reported as for [`Node::propose`].
     ///
