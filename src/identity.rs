@@ -259,8 +259,9 @@ impl Identity {
 
     /// Returns a copy of the identity. `Clone` is not implemented, to keep copies of the key
     /// explicit.
-    #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn duplicate(&self) -> Self {
+    #[cfg(feature = "internals")]
+    #[must_use]
+    pub fn duplicate(&self) -> Self {
         Self {
             seed: self.seed.clone(),
             id: self.id,
