@@ -158,6 +158,7 @@ impl Node {
         let is_on_ledger = |entry: &HeadEntry| {
             let epoch = entry.head.state().epoch;
             ledger.checkpoint_at(epoch.height.into()).map(epoch_of) == Some(epoch)
+                && !ledger.is_before_recovery(epoch.height.into())
         };
         let heads = self.machines.heads.iter();
         heads

@@ -35,6 +35,8 @@ pub struct Ledger {
     genesis_id: BlockId,
     /// The blocks from height 1 upwards.
     entries: Vec<LedgerEntry>,
+    /// The height of the latest recovery block, or 0 if there is none.
+    branch_height: u64,
     state: MembershipState,
     decisions: BTreeMap<u64, Decision>,
 }
@@ -49,6 +51,7 @@ impl Ledger {
             genesis,
             genesis_id: state.tip().id,
             entries: Vec::new(),
+            branch_height: 0,
             state,
             decisions: BTreeMap::new(),
         }
@@ -87,6 +90,12 @@ impl Ledger {
     #[must_use]
     pub fn contains(&self, checkpoint: Checkpoint) -> bool {
         self.checkpoint_at(checkpoint.height) == Some(checkpoint)
+    }
+
+    /// Returns `true` if a bot at `height` has yet to follow this ledger's latest recovery. It
+    /// cannot catch up without its owner (M-23).
+    pub(crate) const fn is_before_recovery(&self, height: u64) -> bool {
+        height < self.branch_height
     }
 
     /// Returns the closed proposal with this number, or `None` if it is open or does not exist.
@@ -180,6 +189,9 @@ impl Ledger {
                 self.decisions
                     .insert(decision.proposal.id.number, Decision::clone(decision));
             }
+        }
+        if committed.block.is_recovery() {
+            self.branch_height = state.tip().height;
         }
         self.entries.push(LedgerEntry {
             id: state.tip().id,

@@ -372,7 +372,7 @@ impl Membership {
                 let previous = peer.status.replace(PeerStatus { tip, round });
                 let is_new_tip = previous.is_none_or(|previous| previous.tip != tip);
                 if is_new_tip {
-                    self.is_reachable_stale |= peer.sync.is_diverged();
+                    self.is_reachable_stale = true;
                     peer.sync.reconsider();
                 }
                 match &mut peer.gossip {
@@ -625,7 +625,11 @@ impl Membership {
     fn reachable(&self, present: &BTreeSet<BotId>) -> BTreeSet<BotId> {
         let mut reachable = present.clone();
         for peer in self.peers.values().filter(|peer| peer.gossip.is_some()) {
-            if peer.sync.is_diverged() {
+            let is_left_behind = self
+                .ledger()
+                .zip(peer.status)
+                .is_some_and(|(ledger, status)| ledger.is_before_recovery(status.tip.height));
+            if peer.sync.is_diverged() || is_left_behind {
                 reachable.remove(&peer.id);
             } else {
                 reachable.insert(peer.id);

@@ -75,6 +75,7 @@ fn recovery_after_lost_quorum_keeps_community_and_data() {
             .any(|event| matches!(event, MembershipEvent::CheckpointFetched(_)))
     );
     assert_eq!(community.health(1).diverged, [id(0)]);
+    assert_eq!(community.health(0).unreachable, [id(1)]);
 
     let preview = community.fetch(1, checkpoint, None);
     assert_eq!((preview.dropped_blocks, preview.added_blocks), (0, 1));
