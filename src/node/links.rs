@@ -11,6 +11,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::io::{Event, Input};
+use super::router::OVERLAY_MESSAGE_TOKENS;
 use super::{Direction, Node};
 use crate::identity::BotId;
 use crate::ids::LinkId;
@@ -549,6 +550,7 @@ impl Node {
                 .notify_all(|machine| machine.handle_link_up(clocks, &link));
         } else if let Some(membership) = &mut self.machines.membership {
             membership.handle_link_up(clocks, id, link.peer, LinkAccess::Restricted);
+            self.send_fallbacks(now, id);
         }
         self.update_free_slots(now);
     }
@@ -608,6 +610,7 @@ impl Node {
                 .peer()
                 .is_some_and(|peer| self.members.contains(&peer));
         let was_member = !is_member && entry.restricted.as_ref().is_none_or(|link| link.is_demoted);
+        let dialled = entry.dialled;
         let is_allowed = |kind| match kind {
             MessageKind::BlockSync => true,
             MessageKind::Join => !is_member,
@@ -623,6 +626,9 @@ impl Node {
                 trace!(link = ?id, ?kind, "dropping message of a former member");
                 Ok(0)
             }
+            Some(MessageKind::Overlay) if dialled.is_some() => self
+                .handle_fallbacks(dialled, bytes)
+                .map(|()| OVERLAY_MESSAGE_TOKENS),
             _ => Err(PeerError::BadMessage),
         };
         match result {

@@ -55,7 +55,7 @@ mod router;
 #[cfg(all(test, feature = "sim"))]
 mod tests;
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -78,6 +78,7 @@ use crate::macros::redacted_debug;
 use crate::protocol::heads::{BotInfo, HeadVersion};
 use crate::protocol::link::{Capabilities, ChallengeCache, CloseCode, HandshakeConfig};
 use crate::protocol::link_table::LinkTable;
+use crate::protocol::overlay::Contact;
 use crate::time::{Instant, UnixMillis, WallClock};
 use crate::util::token_bucket::TokenBucket;
 
@@ -213,6 +214,9 @@ pub struct Node {
     departed: BTreeMap<BotId, HeadVersion>,
     /// The inviter or checkpoint source with which this bot keeps a restricted link.
     restricted_target: Option<RestrictedTarget>,
+    /// The members that this bot dials while it is applying, if its inviter is unreachable. The
+    /// first is the next to try.
+    fallbacks: VecDeque<Contact>,
     /// The metadata (version, addresses, features) that this bot advertises, as supplied by the
     /// host and before the names of registered commands are added.
     info: BotInfo,

@@ -252,7 +252,7 @@ impl Node {
 
     /// Returns the first usable address that a member advertises and how many more links the member
     /// accepts, or `None` if it advertises no usable address.
-    fn contact(&self, member: &BotId) -> Option<Contact> {
+    pub(super) fn contact(&self, member: &BotId) -> Option<Contact> {
         let heads = &self.machines.heads;
         let (info, entry) = (heads.info(member)?, heads.get(member)?);
         let address = info

@@ -10,14 +10,21 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::Node;
+use bytes::{Bytes, BytesMut};
+
 use super::machines::MachineId;
+use super::start::StartContext;
+use super::{Action, Node};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
-use crate::protocol::link::{CloseCode, CloseReason, HandshakeConfig, LinkKind, PeerParams};
+use crate::protocol::link::{
+    CloseCode, CloseReason, HandshakeConfig, LinkKind, PeerError, PeerParams,
+};
 use crate::protocol::link_table::{DialState, DialTarget, LinkEntry, RestrictedLink};
 use crate::protocol::membership::SlotPriority;
+use crate::protocol::overlay::{Contact, MAX_CONTACTS, OverlayMessage};
+use crate::storage;
 use crate::time::Instant;
 
 /// How long a restricted link keeps its slot against a peer of the same priority.
@@ -25,6 +32,21 @@ const SLOT_GRACE: Duration = Duration::from_secs(15);
 /// The delay before the inviter or the source of a checkpoint is redialled after a link has ended
 /// normally. It is short, so that an applicant learns of its admission within seconds (M-54).
 const REDIAL_DELAY: Duration = Duration::from_secs(1);
+
+/// The storage key of the CONTACTS message that an applicant has received from its inviter.
+const FALLBACKS_KEY: &[u8] = b"join/contacts";
+
+/// Restores the members that an applicant dials if its inviter is unreachable. A corrupted item is
+/// treated as missing.
+pub(super) fn restore_fallbacks(start: &mut StartContext<'_>) -> VecDeque<Contact> {
+    let item = start.stored.take(FALLBACKS_KEY).pop();
+    let body =
+        item.and_then(|(key, value)| storage::decode_item(&start.identity.id(), &key, &value).ok());
+    match body.map(|body| OverlayMessage::decode(&body)) {
+        Some(Ok(OverlayMessage::Contacts(contacts))) => contacts.into(),
+        _ => VecDeque::new(),
+    }
+}
 
 /// The inviter or checkpoint source with which the node keeps a restricted link.
 pub(super) struct RestrictedTarget {
@@ -64,12 +86,106 @@ impl Node {
         if !self.members.contains(&peer) {
             self.links.targets.remove(&peer);
         }
+        let fallbacks = core::mem::take(&mut self.fallbacks);
+        if !fallbacks.is_empty() {
+            self.persist(Bytes::from_static(FALLBACKS_KEY), Bytes::new());
+        }
+        if let Some(overlay) = &mut self.machines.overlay {
+            for contact in fallbacks {
+                overlay.add_contact(now, contact);
+            }
+        }
         for id in self
             .links
             .ids_where(|entry| entry.restricted.is_some() && entry.dialled == Some(peer))
         {
             self.close_restricted(now, id);
         }
+    }
+
+    /// Sends the addresses of some other members on an inbound restricted link, if the peer is an
+    /// applicant or a member (M-54).
+    pub(super) fn send_fallbacks(&mut self, now: Instant, id: LinkId) {
+        let is_expected = |entry: &&LinkEntry| {
+            entry
+                .restricted
+                .as_ref()
+                .is_some_and(|link| link.priority == SlotPriority::Expected as u8)
+        };
+        let Some(peer) = self
+            .links
+            .get(id)
+            .filter(is_expected)
+            .and_then(LinkEntry::peer)
+        else {
+            return;
+        };
+        let others = self
+            .present_members()
+            .into_iter()
+            .filter(|member| ![self.id(), peer].contains(member));
+        let contacts: Vec<Contact> = others
+            .filter_map(|member| self.contact(&member))
+            .take(MAX_CONTACTS)
+            .collect();
+        if !contacts.is_empty() {
+            self.send_encoded(now, id, |out| {
+                OverlayMessage::Contacts(contacts).encode(out)
+            });
+        }
+    }
+
+    /// Handles an overlay message on the outbound restricted link with `peer`. An applicant stores
+    /// the contacts that its inviter sends, and any other bot ignores them (M-54).
+    pub(super) fn handle_fallbacks(
+        &mut self,
+        peer: Option<BotId>,
+        bytes: &Bytes,
+    ) -> Result<(), PeerError> {
+        let Ok(OverlayMessage::Contacts(mut contacts)) = OverlayMessage::decode(bytes) else {
+            return Err(PeerError::BadMessage);
+        };
+        if self.join_state().is_none() || !peer.is_some_and(|peer| self.is_restricted_target(&peer))
+        {
+            return Ok(());
+        }
+        contacts.retain(|contact| {
+            contact.id != self.id() && BotId::from_bytes(*contact.id.as_bytes()).is_ok()
+        });
+        if !contacts.is_empty() && self.fallbacks != contacts {
+            self.fallbacks = contacts.clone().into();
+            let mut body = BytesMut::new();
+            OverlayMessage::Contacts(contacts).encode(&mut body);
+            let value = storage::encode_item(&self.id(), FALLBACKS_KEY, &body);
+            self.persist(Bytes::from_static(FALLBACKS_KEY), value);
+        }
+        Ok(())
+    }
+
+    /// Dials the next of an applicant's fallback members, unless it has a link with one (M-54).
+    fn dial_fallback(&mut self, now: Instant) {
+        let is_linked = self
+            .links
+            .iter()
+            .any(|(_, entry)| entry.peer().is_some_and(|peer| self.is_fallback(&peer)));
+        let Some(Contact {
+            id: peer, address, ..
+        }) = self.fallbacks.front().filter(|_| !is_linked).cloned()
+        else {
+            return;
+        };
+        self.fallbacks.rotate_left(1);
+        let link = self.links.dial(now, peer, &self.limits, &mut self.random);
+        self.outbox.push(Action::Dial {
+            link,
+            peer,
+            address,
+            untrusted_address: true,
+        });
+    }
+
+    fn is_fallback(&self, peer: &BotId) -> bool {
+        self.restricted_target.is_some() && self.fallbacks.iter().any(|contact| contact.id == *peer)
     }
 
     /// Closes a restricted link that has served its purpose, and redials a member without delay.
@@ -115,7 +231,10 @@ impl Node {
 
     /// Returns whether this bot dials `peer` as a member or asks for a restricted link.
     pub(super) fn outbound_link_kind(&self, peer: &BotId) -> LinkKind {
-        if self.is_restricted_target(peer) || self.rejected_by.contains(peer) {
+        if self.is_restricted_target(peer)
+            || self.is_fallback(peer)
+            || self.rejected_by.contains(peer)
+        {
             LinkKind::Restricted
         } else {
             LinkKind::Member
@@ -233,6 +352,7 @@ impl Node {
         if entry.opened_at.is_none() {
             restricted.addresses.rotate_left(1);
             target.address.clone_from(&restricted.addresses[0]);
+            self.dial_fallback(now);
         } else if let DialState::Waiting(at) = &mut target.state {
             // Restricted links have a limited lifetime and volume, so this is not a failure.
             target.failures = 0;

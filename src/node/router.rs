@@ -41,7 +41,7 @@ const PLUMTREE_BYTES_PER_TOKEN: usize = 64;
 const SCAN_REQUEST_TOKENS: usize = 50;
 /// The extra cost of an overlay maintenance message, in tokens of the link's rate limit (N-8). This
 /// allows a few hundred such messages per second, far more than an honest peer sends.
-const OVERLAY_MESSAGE_TOKENS: usize = 20;
+pub(super) const OVERLAY_MESSAGE_TOKENS: usize = 20;
 
 impl Node {
     /// Decodes a message received from a peer, and passes it to the state machine that handles its

@@ -189,6 +189,7 @@ impl Node {
             rejected_by: BTreeSet::new(),
             departed: BTreeMap::new(),
             restricted_target: None,
+            fallbacks: super::restricted::restore_fallbacks(&mut start),
             info: config.info,
             machines,
             work: PendingWork::default(),

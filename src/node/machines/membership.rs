@@ -207,7 +207,7 @@ impl Node {
     ///
     /// When the first bot presents it, this bot proposes that bot's admission and votes yes. If
     /// this bot is a learner, it forwards the request to the voters instead. This bot must be
-    /// online until the admission is decided.
+    /// online until the admission has been proposed.
     ///
     /// An invitation is a secret. Show it only once it is durable, that is, once
     /// [`Node::handle_persisted`] has confirmed every write that was requested up to this call.

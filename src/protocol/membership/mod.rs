@@ -802,6 +802,20 @@ impl Membership {
             None if self.has_inviter_failed => LedgerProgress::Mismatch,
             None => LedgerProgress::Missing,
         };
+        // Any member with the same tip can confirm the admission, in case the inviter is gone.
+        if let Some(engine) = self
+            .engine
+            .as_ref()
+            .filter(|_| progress == LedgerProgress::Member)
+        {
+            let confirms = |peer: &Peer| {
+                engine.state().member(&peer.id).is_some()
+                    && peer.round_at(engine.ledger.tip()).is_some()
+            };
+            if self.peers.values().any(confirms) {
+                applicant.handle_status(JoinStatus::Member);
+            }
+        }
         let Some(state) = applicant.update(progress) else {
             return;
         };

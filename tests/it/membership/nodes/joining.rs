@@ -245,3 +245,22 @@ fn new_member_links_with_member_that_missed_its_admission() {
     community.wait_for_status(15 * SECOND, &[2], new, Some(MemberStatus::Learner));
     community.assert_connected(new, 2);
 }
+
+#[test]
+fn applicant_whose_inviter_vanishes_learns_of_admission_from_another_member() {
+    for is_restarted in [false, true] {
+        let mut community = Community::new(4);
+        let invitation = community.invite(0, VOTER);
+        let applicant = community.apply(invitation);
+        let proposal = community.proposal_about(1, applicant);
+        community.run(10 * SECOND);
+        community.net.crash(bot(0));
+        if is_restarted {
+            community.restart(applicant);
+        }
+        community.run(5 * MINUTE);
+        community.vote(&[1, 2], proposal, Choice::Yes);
+        community.wait_for_status(2 * MINUTE, &[1, 2, 3, applicant], applicant, VALIDATOR);
+        assert_eq!(community.join_state(applicant), Some(JoinState::Member));
+    }
+}
