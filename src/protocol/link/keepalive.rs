@@ -140,8 +140,7 @@ impl Keepalive {
         }
     }
 
-    /// Suspends or resumes the link's keepalive timeouts. Resuming restarts all keepalive timers
-    /// (rule L-49).
+    /// Suspends or resumes the link's keepalive timeouts. Resuming restarts them (rule L-49).
     pub(super) fn set_paused(&mut self, now: Instant, paused: bool) {
         if self.paused && !paused {
             self.restart_timers(now);
@@ -184,6 +183,7 @@ impl Keepalive {
                 || self.probe_deadline.is_some())
         {
             self.late_timer_ignored = true;
+            self.last_sent = now;
             self.restart_timers(now);
             return Ok(false);
         }
@@ -208,11 +208,12 @@ impl Keepalive {
         }
     }
 
-    /// Restarts all keepalive timers at `now`, after a local delay for which the peer is not to
+    /// Restarts the keepalive timeouts at `now`, after a local delay for which the peer is not to
     /// blame.
+    ///
+    /// `last_sent` is kept, because the client's idle timeout runs on regardless.
     fn restart_timers(&mut self, now: Instant) {
         self.last_received = now;
-        self.last_sent = now;
         self.ping_sent_at = self.ping_sent_at.map(|_| now);
         self.probe_deadline = self.probe_deadline.map(|_| now + self.config.probe_timeout);
     }
@@ -250,21 +251,33 @@ mod tests {
     }
 
     #[test]
-    fn resuming_link_restarts_keepalive_timers_only_if_it_was_paused() {
-        let mut keepalive = Keepalive::new(KeepaliveConfig::default(), Side::Server, Instant::ZERO);
+    fn resuming_link_restarts_idle_timeout_only_if_it_was_paused() {
+        let mut keepalive = Keepalive::new(KeepaliveConfig::default(), Side::Client, Instant::ZERO);
         for (second, paused, wake_at) in [
-            (5, false, 10),
-            (6, true, 10),
-            (7, true, 10),
-            (8, false, 18),
-            (9, false, 18),
+            (5, false, Some(35)),
+            (6, true, None),
+            (7, true, None),
+            (8, false, Some(43)),
+            (9, false, Some(43)),
         ] {
             keepalive.set_paused(Instant::from_millis(second * 1000), paused);
             assert_eq!(
                 keepalive.wake_at(),
-                Some(Instant::from_millis(wake_at * 1000)),
+                wake_at.map(|second| Instant::from_millis(second * 1000)),
                 "second {second}"
             );
+        }
+    }
+
+    #[test]
+    fn server_that_keeps_pausing_and_resuming_still_pings() {
+        let mut keepalive = Keepalive::new(KeepaliveConfig::default(), Side::Server, Instant::ZERO);
+        for second in 1..=10 {
+            let now = Instant::from_millis(second * 1000);
+            keepalive.handle_received(now);
+            keepalive.set_paused(now, true);
+            keepalive.set_paused(now, false);
+            assert_eq!(keepalive.handle_timeout(now), Ok(second == 10));
         }
     }
 }
