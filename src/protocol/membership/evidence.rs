@@ -3,7 +3,9 @@
 use alloc::vec::Vec;
 
 use super::block::{Checkpoint, CommittedBlock};
-use super::codec::{Codec, Signature, struct_codec};
+#[cfg(feature = "serde")]
+use super::codec::Codec;
+use super::codec::{Signature, struct_codec};
 use super::consensus::Statement;
 use super::ledger::{Ledger, is_certified};
 use crate::crypto::CryptoProvider;
