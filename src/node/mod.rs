@@ -272,10 +272,13 @@ impl Node {
     /// was suspended.
     pub fn set_wall_clock(&mut self, now: Instant, wall: UnixMillis) {
         let now = self.begin_input(now, |_| Input::SetWallClock(wall));
+        let previous = self.wall_clock.at(now);
         self.wall_clock = WallClock {
             sampled_at: now,
             sample: wall,
         };
+        let clocks = self.clocks(now);
+        self.machines.heads.handle_clock_set(clocks, previous);
         for &id in MachineId::ALL {
             self.dispatch_timeout(self.clocks(now), id);
         }

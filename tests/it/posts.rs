@@ -131,6 +131,17 @@ fn restored_backup_repeats_no_post_although_clocks_differ() {
 }
 
 #[test]
+fn lost_storage_repeats_no_post_of_author_whose_clock_just_jumped_ahead() {
+    let (mut net, [relay, author, reader]) = star(4);
+    net.set_clock_offset(author, 3 * HOUR_MS);
+    publish(&mut net, author, 10, 10);
+    net.replace_disk(reader, true);
+    restart(&mut net, reader, relay);
+    publish(&mut net, author, 1, 10);
+    assert_eq!(delivered_and_skipped(&net, reader), (11, 10));
+}
+
+#[test]
 fn replay_by_only_neighbour_repeats_no_post_after_storage_loss() {
     for backup_lost in [false, true] {
         let mut net = Network::new(5);

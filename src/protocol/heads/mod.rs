@@ -53,7 +53,7 @@ use crate::identity::{BotId, CommunityId, Identity};
 use crate::ids::LinkId;
 use crate::macros::{debug, redacted_debug};
 use crate::protocol::{OpenLink, StateMachine};
-use crate::time::{Instant, Now};
+use crate::time::{Instant, Now, UnixMillis};
 
 /// The table of every member's newest signed status report (HEAD), and the gossip state machine
 /// that maintains it.
@@ -90,6 +90,8 @@ impl Heads {
     /// The first HEAD of a batch starts the timer, and later ones do not extend it.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) const RELAY_DELAY: Duration = Duration::from_millis(20);
+    /// The largest step of the wall clock, in milliseconds, that does not trigger a HEAD (H-3.1).
+    const MAX_SILENT_CLOCK_STEP_MS: u64 = 2_000;
 
     /// Creates the HEAD gossip state machine, and requests a write of its new incarnation (H-2).
     ///
@@ -274,6 +276,14 @@ impl Heads {
     pub(crate) fn report_last_post(&mut self, now: Now) {
         self.advance_time(now);
         self.local.is_changed |= self.local.state.last_post != self.local.published.last_post;
+        self.run_due_tasks();
+    }
+
+    /// Publishes a HEAD if the wall clock was set from `previous` to a noticeably different time
+    /// (H-3.1). Other members date this bot's posts by the time in its latest HEAD (P-20).
+    pub(crate) fn handle_clock_set(&mut self, now: Now, previous: UnixMillis) {
+        self.advance_time(now);
+        self.local.is_changed |= now.wall.0.abs_diff(previous.0) > Self::MAX_SILENT_CLOCK_STEP_MS;
         self.run_due_tasks();
     }
 
