@@ -642,7 +642,7 @@ impl Engine {
         for key in self.observer.due_removals(state, &local) {
             let change = Change::Remove {
                 key,
-                cutoff: now.wall,
+                cutoff: state.rules().default_cutoff(now.wall),
             };
             if self.submissions.used_slots(state, &local) < MAX_AUTOMATIC_PROPOSALS
                 && self

@@ -88,6 +88,8 @@ impl OwnerCommand {
     /// confirm CHECKPOINT
     /// ```
     ///
+    /// Without `cutoff`, a removal keeps what the member writes until the end of the voting period.
+    ///
     /// # Errors
     ///
     /// Returns a message for the owner if the line is malformed, or if it refers to an unknown or
@@ -293,7 +295,7 @@ fn parse_proposal(node: &Node, words: &[&str]) -> Result<OwnerCommand, String> {
         ["remove", bot, ref rest @ ..] => (
             Change::Remove {
                 key: find_bot(node, bot)?,
-                cutoff: wall_clock(),
+                cutoff: state.rules().default_cutoff(wall_clock()),
             },
             rest,
         ),

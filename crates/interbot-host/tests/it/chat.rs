@@ -1,6 +1,8 @@
 //! What people type in a chat, bans that members share, and who of them answers.
 
+use interbot::membership::Change;
 use interbot::{MembershipEvent, UnixMillis};
+use interbot_host::voting::OwnerCommand;
 use interbot_host::{
     BANS, BanError, ChatCommands, ChatLine, ChatReply, HostMask, MemberRole, wall_clock,
 };
@@ -217,6 +219,27 @@ async fn a_used_line_says_so_and_the_next_one_brings_all_that_the_bot_knew() {
     let ann = ChatCommands::new(ann);
     says_soon(&ann, "what milk", "milk = cold").await;
     assert_eq!(says(&ann, "what tea").await, "tea = hot");
+}
+
+#[tokio::test]
+async fn removal_voids_writes_during_the_vote_only_if_a_cutoff_is_given() {
+    let [ann, ..] = votes::three().await;
+    let tomorrow = UnixMillis(wall_clock().0 + 86_400_000);
+    for (line, voids) in [
+        ("propose remove bob", false),
+        ("propose remove bob cutoff=now", true),
+    ] {
+        let parsed = ann
+            .with(move |node, _| OwnerCommand::parse(node, line))
+            .await;
+        assert!(
+            matches!(parsed, Ok(Ok(OwnerCommand::Propose {
+                change: Change::Remove { cutoff, .. },
+                ..
+            })) if (cutoff < tomorrow) == voids),
+            "{line}: {parsed:?}"
+        );
+    }
 }
 
 #[tokio::test]

@@ -170,7 +170,9 @@ fn dead_member_of_four_is_proposed_for_removal_after_four_periods() {
     let proposals: Vec<_> = community.state(0).proposals().collect();
     assert!(!proposals.is_empty());
     for proposal in proposals {
-        assert!(matches!(proposal.change, Change::Remove { key, .. } if key == id(3)));
+        // If the member returns during the vote, what it writes must not become void.
+        assert!(matches!(proposal.change, Change::Remove { key, cutoff }
+            if key == id(3) && cutoff > community.wall_clock()));
         assert!(proposal.votes.is_empty());
     }
     let proposal = community.proposal_about(0, 3);
