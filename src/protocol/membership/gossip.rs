@@ -24,6 +24,9 @@ const MAX_OFFERED: usize = 4096;
 const MIN_RESERVATION: Duration = Duration::from_millis(500);
 /// A link asks for a reserved item once this multiple of its own last response time has passed.
 const RESERVATION_FACTOR: u32 = 3;
+/// The number of reservations for which an offer waits at most. Without this bound, malicious peers
+/// that take turns could renew the reservation of an item forever (M-37).
+const MAX_RESERVATIONS: u32 = 3;
 
 /// An item in the [`Inventory`].
 struct InventoryEntry {
@@ -88,6 +91,12 @@ struct PendingWant {
     is_sent: bool,
 }
 
+/// An item that a peer has offered.
+struct Offer {
+    id: ItemId,
+    received_at: Instant,
+}
+
 /// The gossip state of one member link.
 #[derive(Default)]
 pub(super) struct GossipLink {
@@ -102,8 +111,8 @@ pub(super) struct GossipLink {
     /// The peer's request that has yet to be answered.
     requested: Option<Vec<ItemId>>,
 
-    /// The ids that the peer has offered and that this bot may still need.
-    offered: VecDeque<ItemId>,
+    /// The items that the peer has offered and that this bot may still need.
+    offered: VecDeque<Offer>,
     /// `true` if offers were discarded because `offered` was full.
     has_overflowed: bool,
     /// `true` if the peer's latest offer was marked complete.
@@ -135,7 +144,7 @@ impl GossipLink {
 
     /// Starts offering the whole inventory again.
     pub(super) fn offer_again(&mut self) {
-        self.known = self.offered.iter().copied().collect();
+        self.known = self.offered.iter().map(|offer| offer.id).collect();
         self.has_sent_offer = false;
         self.rescan();
     }
@@ -148,6 +157,7 @@ impl GossipLink {
     /// Queues the offered ids that this bot lacks (M-36).
     pub(super) fn handle_have(
         &mut self,
+        now: Instant,
         ids: Vec<ItemId>,
         is_complete: bool,
         inventory: &Inventory,
@@ -159,7 +169,10 @@ impl GossipLink {
             } else if self.offered.len() >= MAX_OFFERED {
                 self.has_overflowed = true;
             } else if self.known.insert(id) {
-                self.offered.push_back(id);
+                self.offered.push_back(Offer {
+                    id,
+                    received_at: now,
+                });
             }
         }
     }
@@ -186,7 +199,10 @@ impl GossipLink {
             .ok_or(MembershipViolation::Unexpected)?;
         self.response_time = now.since(sent_at);
         for id in ids.drain(answered..).rev() {
-            self.offered.push_front(id);
+            self.offered.push_front(Offer {
+                id,
+                received_at: sent_at,
+            });
         }
         Ok(ids)
     }
@@ -290,11 +306,15 @@ pub(super) fn schedule_requests<'a>(
         // influence.
         let reservation = (RESERVATION_FACTOR * link.response_time).max(MIN_RESERVATION);
         let mut ids = Vec::new();
-        link.offered.retain(|id| {
+        link.offered.retain(|Offer { id, received_at }| {
             if inventory.contains(id) {
                 return false;
             }
-            match reserved.get(id).map(|since| *since + reservation) {
+            let deadline = *received_at + MAX_RESERVATIONS * reservation;
+            match reserved
+                .get(id)
+                .map(|since| deadline.min(*since + reservation))
+            {
                 Some(until) if until > now => {
                     retry_at = Some(retry_at.map_or(until, |at| at.min(until)))
                 }

@@ -443,7 +443,7 @@ impl Membership {
             .ok_or(MembershipViolation::Unexpected)?;
         match message {
             MembershipMessage::Have { ids, is_complete } if has_same_tip => {
-                gossip.handle_have(ids, is_complete, &engine.inventory);
+                gossip.handle_have(now.instant, ids, is_complete, &engine.inventory);
             }
             MembershipMessage::Want(ids) => gossip.handle_want(ids)?,
             MembershipMessage::Items { answered, items } => {

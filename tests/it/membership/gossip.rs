@@ -128,6 +128,33 @@ fn withholding_peers_that_reconnect_cannot_keep_an_item_away() {
 }
 
 #[test]
+fn fast_withholding_peers_cannot_keep_an_item_from_a_slow_link() {
+    let mut community = lone_bot();
+    let item = GossipItem::Operation(operation(&community, 1, 0));
+    // The honest peer takes about 400 ms to respond, so it defers to a request for 1.2 s.
+    community.link_config.latency = SECOND / 5;
+    community.take_over(3);
+    community.run_for(SECOND);
+    community.offer(3, 0, [GossipItem::Operation(operation(&community, 3, 1))]);
+    community.run_for(2 * SECOND);
+    community.link_config.latency = SECOND / 100;
+    for turn in 0..10 {
+        let attacker = 1 + turn % 2;
+        community.take_over(attacker);
+        community.script(attacker).is_withholding = true;
+        community.offer(attacker, 0, [item.clone()]);
+        if turn == 0 {
+            community.offer(3, 0, [item.clone()]);
+        }
+        community.run_for(SECOND * 6 / 10);
+        if turn == 3 {
+            assert_eq!(requests(&community, 3), 1, "the attack delays the request");
+        }
+    }
+    assert_eq!(requests(&community, 3), 2);
+}
+
+#[test]
 fn items_for_another_tip_are_ignored() {
     let mut community = lone_bot();
     let mut tip = community.ledger(0).tip();
