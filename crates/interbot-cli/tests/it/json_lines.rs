@@ -875,6 +875,14 @@ fn whoever_cannot_start_says_why_on_the_last_line() {
         "{last}"
     );
     assert_eq!(bot.child.as_mut().unwrap().wait().unwrap().code(), Some(2));
+}
+
+#[test]
+fn import_rejects_invalid_or_oversized_input_before_writing() {
+    let place = Place::new("rejected");
+    let mut bot = place.start("new", &["found"]);
+    bot.event("ready");
+    bot.end();
     let many: serde_json::Map<_, _> = (0..100_001)
         .map(|at| (at.to_string(), "x".into()))
         .collect();
