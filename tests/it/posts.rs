@@ -142,6 +142,20 @@ fn lost_storage_repeats_no_post_of_author_whose_clock_just_jumped_ahead() {
 }
 
 #[test]
+fn lost_storage_repeats_no_post_of_author_whose_clock_was_set_back() {
+    let (mut net, [relay, author, reader]) = star(4);
+    publish(&mut net, author, 10, 10);
+    net.replace_disk(reader, true);
+    net.restart(reader);
+    net.run_for(5 * SECOND);
+    net.set_clock_offset(author, -7 * HOUR_MS);
+    net.run_for(SECOND);
+    net.dial(reader, relay);
+    net.run_for(15 * SECOND);
+    assert_eq!(delivered_and_skipped(&net, reader), (10, 10));
+}
+
+#[test]
 fn replay_by_only_neighbour_repeats_no_post_after_storage_loss() {
     for backup_lost in [false, true] {
         let mut net = Network::new(5);

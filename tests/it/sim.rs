@@ -360,6 +360,8 @@ fn flooder_is_rate_limited() {
             },
         ),
     ];
+    // An adversary dates its posts in the future, so a bot that has just started may skip them.
+    net.run_for(400 * SECOND);
     net.dial(bots[1], bots[0]);
     net.dial(bots[2], bots[0]);
     net.run_for(65 * SECOND);

@@ -76,10 +76,14 @@ impl Horizon {
             return true;
         }
         let (head, max_age) = (heads.get(&id.author), self.age(now.instant, heads));
-        // A HEAD from before the horizon that reports the post dates it without any clock.
-        let is_reported = head
-            .as_ref()
-            .is_some_and(|entry| entry.age > max_age && id <= reported_post(entry));
+        // A HEAD from before the horizon that reports the post dates it without any clock. If a
+        // HEAD is dated before a post that it reports, the author's clock was set back in between,
+        // and the post could be of any age.
+        let is_reported = head.as_ref().is_some_and(|entry| {
+            let lead_ms = i128::from(post.time().0) - i128::from(entry.head.time().0);
+            let is_undated = lead_ms > ROUNDING_MS && max_age <= MAX_LIVE_HEAD_AGE;
+            id <= reported_post(entry) && (entry.age > max_age || is_undated)
+        });
         let offset_ms = head.map_or(0, |mut entry| {
             if max_age > MAX_LIVE_HEAD_AGE {
                 entry.age = entry.age.min(MAX_LIVE_HEAD_AGE);

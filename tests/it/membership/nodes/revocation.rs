@@ -45,6 +45,8 @@ fn removed_member_that_keeps_links_and_claims_later_height_is_cut_off() {
     let (thief, honest) = (0, [1, 2, 3]);
     let wiretap = Wiretap::new(thief);
     let mut community = Community::with(4, Some(thief), Some(wiretap.clone()));
+    // An adversary dates its posts in the future, so a bot that has just started may skip them.
+    community.run(7 * MINUTE);
     community.net.publish(bot(thief), b"as a member").unwrap();
     community.put(1, "topic", "public");
     community.run(SECOND);
