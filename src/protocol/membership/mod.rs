@@ -702,7 +702,8 @@ impl Membership {
         retry_at
     }
 
-    /// Updates what each peer may see, and signals the links that have messages or are finished.
+    /// Recomputes the join status and ledger status to report to each peer. Then emits
+    /// `HasMessages` for each link with pending output, and `Close` for each finished link.
     fn update_peers(&mut self, wall: UnixMillis) {
         for (&link, peer) in &mut self.peers {
             if let Some(engine) = &self.engine {
