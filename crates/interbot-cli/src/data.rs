@@ -213,9 +213,9 @@ fn why(node: &Node, place: &str) -> Result<(), String> {
     };
     let effective = read_value(data, wall_clock(), at.namespace, at.owner.as_ref(), at.key);
     let (rule, is_deleted) = match at.namespace.name() {
-        OWN => ("each bot writes its own", false),
-        BANS => ("a value holds once 2 voters say it", false),
-        _ => ("the newest word holds", effective.is_none()),
+        OWN => ("one value per author", false),
+        BANS => ("needs endorsements by 2 voters", false),
+        _ => ("last writer wins", effective.is_none()),
     };
     let holds = effective
         .as_ref()
