@@ -186,6 +186,9 @@ macro_rules! invariant {
     };
 }
 
+pub mod api;
+#[cfg(feature = "client")]
+pub mod client;
 pub mod crypto;
 mod identity;
 mod ids;
@@ -234,7 +237,8 @@ pub use identity::{BotId, CommunityId, IdError, Identity};
 pub use ids::LinkId;
 pub use node::{
     AcceptError, Action, Config, DialError, Direction, Event, Input, Limits, LinkInfo, Monitor,
-    Node, Output, OutputQueueFull, PersistId, PublishError, RestoreError, Stats, StorageItem,
+    Node, Options, Output, OutputQueueFull, PersistId, PublishError, RestoreError, Start, Stats,
+    StorageItem,
 };
 pub use protocol::broadcast::{BroadcastStats, MAX_POST_BODY, MAX_TOPIC_LEN, Post, PostId};
 pub use time::{Instant, Now, UnixMillis};
@@ -254,6 +258,17 @@ pub use {
     membership::{Change, Choice, Genesis, Invitation, JoinState, MembershipEvent},
     overlay::OverlayConfig,
 };
+
+/// The types that most applications need: `use interbot::prelude::*`.
+#[cfg(feature = "client")]
+pub mod prelude {
+    #[doc(no_inline)]
+    pub use crate::{
+        BotId, UnixMillis,
+        api::{self, Choice, Error, ErrorKind, Event, NamedBot, ProposedChange},
+        client::{Bot, Command, Counter, Endorsements, Map, PerAuthor, Topic},
+    };
+}
 
 /// Commands: at-most-once remote procedure calls between members.
 ///

@@ -12,6 +12,7 @@ use core::time::Duration;
 /// constructed from a number and is available without `std`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Instant(u64);
 
 impl Instant {
@@ -67,6 +68,7 @@ impl fmt::Debug for Instant {
 /// It is used for timestamps in messages and traces. Timers use [`Instant`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct UnixMillis(pub u64);
 
 #[cfg(feature = "std")]
@@ -83,11 +85,28 @@ impl From<std::time::SystemTime> for UnixMillis {
 /// The current time on both the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Now {
     /// The monotonic time, which is used for timers.
     pub instant: Instant,
     /// The wall-clock time, which is used for timestamps.
     pub wall: UnixMillis,
+}
+
+/// Serialises a duration as whole milliseconds, for `#[serde(with)]`.
+#[cfg(feature = "serde")]
+pub(crate) mod as_millis {
+    use core::time::Duration;
+
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(duration: &Duration, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_u64(duration.as_millis().try_into().unwrap_or(u64::MAX))
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
+        u64::deserialize(from).map(Duration::from_millis)
+    }
 }
 
 /// Extrapolates the wall clock from the host's latest sample, using the monotonic clock.

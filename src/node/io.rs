@@ -10,6 +10,7 @@ use core::error::Error;
 use bytes::Bytes;
 
 use super::Node;
+use crate::api;
 use crate::crypto::CipherSuite;
 use crate::identity::BotId;
 use crate::ids::LinkId;
@@ -303,6 +304,7 @@ pub enum Output {
 ///         }
 ///         Action::Load { key } => node.handle_loaded(now, &key, io.load(&key).map(Into::into)),
 ///         Action::Notify(event) => io.deliver(event),
+///         Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {}
 ///     }
 /// }
 /// ```
@@ -377,7 +379,24 @@ pub enum Action {
         /// The key of the storage item to read.
         key: Bytes,
     },
-    /// Pass an event to the application.
+    /// Pass the result of a [`Node::request`] to the application. Every request gets exactly one.
+    Respond {
+        /// The id that [`Node::request`] returned.
+        id: api::RequestId,
+        /// The result of the request.
+        result: Result<api::Response, api::Error>,
+    },
+    /// Pass an event of a subscription to the application.
+    Deliver {
+        /// The id of the request that opened the subscription.
+        subscription: api::RequestId,
+        /// The event.
+        event: api::Event,
+    },
+    /// The node has stopped after an [`api::Stop`] request, and its state is durable. Finish
+    /// closing the streams, and drop the node.
+    Stopped,
+    /// A protocol event, for diagnostics. The host may ignore it.
     Notify(Event),
 }
 

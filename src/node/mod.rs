@@ -49,7 +49,9 @@ mod io;
 mod links;
 mod machines;
 mod monitor;
+mod options;
 mod propagate;
+mod requests;
 mod restricted;
 mod router;
 #[cfg(all(test, feature = "sim"))]
@@ -70,6 +72,7 @@ use drain::{Outbox, PendingWork};
 pub use io::{Action, Event, Input, Output, PersistId, Stats};
 use machines::{MachineId, Machines};
 pub use monitor::{Direction, Monitor};
+pub use options::{Options, Start};
 use restricted::RestrictedTarget;
 
 use crate::crypto::Random;

@@ -475,6 +475,7 @@ impl Network {
     fn execute(&mut self, bot: usize, action: Action) {
         let now = self.now;
         match action {
+            Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {}
             Action::Send { link, bytes } => {
                 let Some((index, side)) = self.hosts[bot].streams.get(link) else {
                     return;

@@ -101,7 +101,7 @@ impl Node {
         reason: &str,
     ) -> Result<SubmissionId, MembershipError> {
         let now = self.begin_input(now, |_| Input::Propose(change.clone(), reason.into()));
-        self.request(now, |membership, now| {
+        self.with_membership(now, |membership, now| {
             membership.propose(now, change, reason)
         })
     }
@@ -150,7 +150,7 @@ impl Node {
         choice: Choice,
     ) -> Result<SubmissionId, MembershipError> {
         let now = self.begin_input(now, |_| Input::Vote(proposal, choice));
-        self.request(now, |membership, now| {
+        self.with_membership(now, |membership, now| {
             membership.vote(now, proposal, choice)
         })
     }
@@ -169,7 +169,7 @@ impl Node {
         proposal: ProposalId,
     ) -> Result<SubmissionId, MembershipError> {
         let now = self.begin_input(now, |_| Input::WithdrawProposal(proposal));
-        self.request(now, |membership, now| membership.withdraw(now, proposal))
+        self.with_membership(now, |membership, now| membership.withdraw(now, proposal))
     }
 
     /// Gives up this bot's vote, so that it remains a member as a learner. This needs a quorum to
@@ -182,7 +182,7 @@ impl Node {
     /// Returns an error if this bot has no vote, or if too few validators would remain.
     pub fn resign(&mut self, now: Instant) -> Result<SubmissionId, MembershipError> {
         let now = self.begin_input(now, |_| Input::Resign);
-        self.request(now, |membership, now| {
+        self.with_membership(now, |membership, now| {
             membership.leave(now, Departure::Resign)
         })
     }
@@ -197,7 +197,7 @@ impl Node {
     /// Returns an error if this bot is not a member, or if too few validators would remain.
     pub fn leave(&mut self, now: Instant) -> Result<SubmissionId, MembershipError> {
         let now = self.begin_input(now, |_| Input::Leave);
-        self.request(now, |membership, now| {
+        self.with_membership(now, |membership, now| {
             let cutoff = UnixMillis(now.wall.0.saturating_add(EXIT_CUTOFF_MARGIN_MS));
             membership.leave(now, Departure::Exit { cutoff })
         })
@@ -286,7 +286,7 @@ impl Node {
     ) -> Result<CheckpointPreview, MembershipError> {
         let voters: BTreeSet<BotId> = voters.into_iter().collect();
         let now = self.begin_input(now, |_| Input::PrepareRecovery(voters.clone(), height));
-        self.request(now, |membership, _| {
+        self.with_membership(now, |membership, _| {
             membership.prepare_recovery(voters, height)
         })
     }
@@ -311,7 +311,7 @@ impl Node {
         source: Option<(BotId, String)>,
     ) -> Result<(), MembershipError> {
         let now = self.begin_input(now, |_| Input::FetchCheckpoint(checkpoint, source.clone()));
-        self.request(now, |membership, now| {
+        self.with_membership(now, |membership, now| {
             membership.fetch_checkpoint(now, checkpoint, source)
         })
     }
@@ -332,7 +332,7 @@ impl Node {
         checkpoint: Checkpoint,
     ) -> Result<(), MembershipError> {
         let now = self.begin_input(now, |_| Input::ConfirmCheckpoint(checkpoint));
-        self.request(now, |membership, now| {
+        self.with_membership(now, |membership, now| {
             membership.confirm_checkpoint(now, checkpoint)
         })
     }
@@ -355,7 +355,7 @@ impl Node {
     }
 
     /// Passes an owner's request to the membership state machine, and completes the input.
-    fn request<R: fmt::Debug>(
+    fn with_membership<R: fmt::Debug>(
         &mut self,
         now: Instant,
         request: impl FnOnce(&mut Membership, Now) -> Result<R, MembershipError>,

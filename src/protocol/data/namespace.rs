@@ -6,12 +6,14 @@ use core::fmt;
 const MAX_NAME_LEN: usize = 32;
 
 /// How the writes of different members to the same key combine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
 #[non_exhaustive]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum MergeKind {
     /// The most recent write or deletion by any member wins. Ties go to the greater author id.
+    #[default]
     LastWriterWins = 0,
     /// Each member has its own value for each key.
     PerAuthor = 1,

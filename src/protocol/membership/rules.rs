@@ -20,6 +20,8 @@ const VOTING_PERIODS: RangeInclusive<Duration> = Duration::from_secs(1)..=DAY.sa
 /// The kind of faulty voter that consensus tolerates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum FaultModel {
     /// Fewer than a third of the voters may be malicious. A quorum is about two thirds.
     Byzantine,
@@ -50,10 +52,17 @@ enum_codec!(FaultModel { 0 => Byzantine, 1 => Crash });
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
+#[cfg_attr(feature = "serde", serde(deny_unknown_fields))]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Rules {
     /// How long a proposal stays open: 1 s to 366 days, in whole milliseconds. Defaults to 7 days.
     ///
     /// Only the time during which a quorum is online counts.
+    #[cfg_attr(
+        feature = "serde",
+        serde(rename = "voting_period_ms", with = "crate::time::as_millis")
+    )]
+    #[cfg_attr(feature = "schemars", schemars(with = "u64"))]
     pub voting_period: Duration,
     /// The faults that consensus tolerates. Defaults to [`FaultModel::Byzantine`].
     pub fault_model: FaultModel,
@@ -200,6 +209,7 @@ impl Rules {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Thresholds {
     /// The number of members with a vote (s), including suspended ones.
     pub voters: usize,

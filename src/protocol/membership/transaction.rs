@@ -32,6 +32,7 @@ struct_codec!(ProposalHash { 0 });
 /// number; see [`Node::find_proposal`](crate::Node::find_proposal).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(try_from = "String", into = "String"))]
 pub struct ProposalId {
     /// The proposal's number. The ledger assigns 1, 2, 3 and so on, so no member can choose it.
     pub number: u64,
@@ -71,6 +72,20 @@ impl FromStr for ProposalId {
     }
 }
 
+impl From<ProposalId> for String {
+    fn from(id: ProposalId) -> Self {
+        alloc::format!("{id}")
+    }
+}
+
+impl TryFrom<String> for ProposalId {
+    type Error = ParseProposalIdError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
 /// A text is not a valid [`ProposalId`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a proposal id must be a number, a colon and 64 hexadecimal digits")]
@@ -79,6 +94,8 @@ pub struct ParseProposalIdError;
 /// The role that a decision gives to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum MemberRole {
     /// The member shares data, posts and commands, but neither proposes nor votes.
     Learner,
@@ -136,6 +153,8 @@ impl Change {
 /// An owner's vote on a proposal. An owner abstains by not voting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum Choice {
     /// Against the proposal.
     No,

@@ -201,6 +201,7 @@ pub struct CounterChange {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
 #[non_exhaustive]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum ChangeCause {
     /// This bot wrote, deleted or incremented the key. The write may not be durable yet.
     LocalWrite,

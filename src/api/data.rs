@@ -1,0 +1,348 @@
+//! Requests and results for the replicated key-value store.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::{Error, Json, MergeKind, NamedBot};
+use crate::identity::BotId;
+use crate::time::UnixMillis;
+
+request_types! {
+    /// Reads the value of a key from the local replica. The result is `None` if it has no value.
+    #[derive(Default)]
+    pub struct Get {
+        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        pub namespace: String,
+        /// How writes merge in the namespace. Defaults to last writer wins.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub kind: MergeKind,
+        /// The key: 1 to 128 bytes without control characters.
+        pub key: String,
+        /// The member whose value to read in a per-author namespace. Defaults to this bot.
+        pub author: Option<BotId>,
+    }
+
+    /// Writes a value, and responds when it is durable on this bot. The other members receive it a
+    /// moment later, or when they are next connected.
+    #[derive(Default)]
+    pub struct Put {
+        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        pub namespace: String,
+        /// How writes merge in the namespace. Defaults to last writer wins.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub kind: MergeKind,
+        /// The key: 1 to 128 bytes without control characters.
+        pub key: String,
+        /// The value, at most 65,024 bytes when encoded.
+        pub value: Json,
+        /// The time after which the value expires, counted from now. Excludes `expires_at`.
+        pub ttl_ms: Option<u64>,
+        /// The time at which the value expires. Excludes `ttl_ms`.
+        pub expires_at: Option<UnixMillis>,
+    }
+
+    /// Writes up to 1,000 values, and responds when all are durable.
+    ///
+    /// The batch is not atomic. A rejected entry is reported, and does not affect the others.
+    #[derive(Default)]
+    pub struct PutBatch {
+        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        pub namespace: String,
+        /// How writes merge in the namespace. Defaults to last writer wins.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub kind: MergeKind,
+        /// The entries to write, in order.
+        pub entries: Vec<BatchEntry>,
+        /// Which keys the batch may overwrite. Defaults to all.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub mode: WriteMode,
+        /// If `true`, nothing is written, and the result reports what would happen.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub dry_run: bool,
+    }
+
+    /// One value in a [`PutBatch`].
+    #[derive(Default)]
+    pub struct BatchEntry {
+        /// The key: 1 to 128 bytes without control characters.
+        pub key: String,
+        /// The value, at most 65,024 bytes when encoded.
+        pub value: Json,
+        /// The time at which the value expires, or `None` if it does not.
+        pub expires_at: Option<UnixMillis>,
+    }
+
+    /// Deletes a key, and responds when the deletion is durable. The result is `false` if the key
+    /// had no value. In a per-author namespace, only this bot's value is deleted.
+    #[derive(Default)]
+    pub struct Delete {
+        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        pub namespace: String,
+        /// How writes merge in the namespace. Defaults to last writer wins.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub kind: MergeKind,
+        /// The key: 1 to 128 bytes without control characters.
+        pub key: String,
+    }
+
+    /// Reads one page of values, ordered by key and, in a per-author namespace, then by author.
+    #[derive(Default)]
+    pub struct Scan {
+        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        pub namespace: String,
+        /// How writes merge in the namespace. Defaults to last writer wins.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub kind: MergeKind,
+        /// The prefix of the keys. Defaults to the empty prefix, which matches all keys.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub prefix: String,
+        /// The `next` cursor of the previous page, or `None` to start at the first key.
+        pub cursor: Option<String>,
+        /// The maximum number of items in the page, 1 to 1,000. Defaults to 1,000. A page also ends
+        /// after about 1 MiB of values.
+        pub limit: Option<u32>,
+    }
+
+    /// Reads the writes and deletions of a key that this bot knows, most recent first. Overwritten
+    /// values are kept for 30 days, within a size limit.
+    #[derive(Default)]
+    pub struct History {
+        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        pub namespace: String,
+        /// How writes merge in the namespace. Defaults to last writer wins.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub kind: MergeKind,
+        /// The key: 1 to 128 bytes without control characters.
+        pub key: String,
+        /// If given, only this member's writes are returned.
+        pub author: Option<BotId>,
+    }
+
+    /// Subscribes to changes of values, including this bot's own writes and expiry.
+    ///
+    /// The events are `changed`, or `counter_changed` in a namespace of counters.
+    #[derive(Default)]
+    pub struct Watch {
+        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        pub namespace: String,
+        /// How writes merge in the namespace. Defaults to last writer wins.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub kind: MergeKind,
+        /// The prefix of the keys. Defaults to the empty prefix, which matches all keys.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub prefix: String,
+    }
+
+    /// Adds to a counter, and responds with the total that this bot sees, once the increment is
+    /// durable. Concurrent increments by different members all count.
+    #[derive(Default)]
+    pub struct Increment {
+        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        pub namespace: String,
+        /// The key: 1 to 128 bytes without control characters.
+        pub key: String,
+        /// The amount to add, which may be negative.
+        pub amount: i64,
+    }
+
+    /// Reads the total of a counter, which is 0 if it was never incremented.
+    #[derive(Default)]
+    pub struct GetCounter {
+        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        pub namespace: String,
+        /// The key: 1 to 128 bytes without control characters.
+        pub key: String,
+    }
+
+    /// Reads one page of counters, ordered by key.
+    #[derive(Default)]
+    pub struct ScanCounters {
+        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        pub namespace: String,
+        /// The prefix of the keys. Defaults to the empty prefix, which matches all keys.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub prefix: String,
+        /// The `next` cursor of the previous page, or `None` to start at the first key.
+        pub cursor: Option<String>,
+        /// The maximum number of items in the page, 1 to 1,000. Defaults to 1,000. A page also ends
+        /// after about 1 MiB of values.
+        pub limit: Option<u32>,
+    }
+
+    /// Reads the value that enough voters have written under a key of a per-author namespace. If
+    /// several values qualify, the one with the most voters wins.
+    #[derive(Default)]
+    pub struct GetEndorsed {
+        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        pub namespace: String,
+        /// The key: 1 to 128 bytes without control characters.
+        pub key: String,
+        /// The number of current voters, at least 1, that must have written the same value.
+        pub threshold: u32,
+    }
+
+    /// Reads one page of the endorsed values in a per-author namespace, ordered by key.
+    #[derive(Default)]
+    pub struct ScanEndorsed {
+        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        pub namespace: String,
+        /// The number of current voters, at least 1, that must have written the same value.
+        pub threshold: u32,
+        /// The prefix of the keys. Defaults to the empty prefix, which matches all keys.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub prefix: String,
+        /// The `next` cursor of the previous page, or `None` to start at the first key.
+        pub cursor: Option<String>,
+        /// The maximum number of items in the page, 1 to 1,000. Defaults to 1,000. A page also ends
+        /// after about 1 MiB of values.
+        pub limit: Option<u32>,
+    }
+
+    /// Subscribes to changes of the endorsed values in a per-author namespace, including those that
+    /// result from a change of the voters. The events are `endorsement_changed`.
+    #[derive(Default)]
+    pub struct WatchEndorsed {
+        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        pub namespace: String,
+        /// The number of current voters, at least 1, that must have written the same value.
+        pub threshold: u32,
+        /// The prefix of the keys. Defaults to the empty prefix, which matches all keys.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub prefix: String,
+    }
+
+    /// Changes what this bot alone reads under a key. Overrides are durable, and not replicated.
+    #[derive(Default)]
+    pub struct SetOverride {
+        /// The name of the namespace: 1 to 32 lower-case ASCII letters, digits and `-`.
+        pub namespace: String,
+        /// How writes merge in the namespace. Defaults to last writer wins.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub kind: MergeKind,
+        /// The key: 1 to 128 bytes without control characters.
+        pub key: String,
+        /// The member whose value to override in a per-author namespace. If `None`, the endorsed
+        /// value is overridden.
+        pub author: Option<BotId>,
+        /// What reads are to return.
+        pub with: Override,
+    }
+
+    /// Lists the namespaces that have at least one value, ordered by kind and name.
+    #[derive(Default)]
+    pub struct ListNamespaces {}
+}
+
+api_types! {
+    /// The keys that a [`PutBatch`] may overwrite.
+    #[derive(Copy, Default)]
+    #[non_exhaustive]
+    pub enum WriteMode {
+        /// Every entry is written.
+        #[default]
+        Overwrite,
+        /// An entry is skipped if its key has a value.
+        SkipExisting,
+        /// An entry is skipped if its key has a value, or had one that was deleted.
+        SkipExistingAndDeleted,
+    }
+
+    /// The effect of a [`SetOverride`].
+    #[derive(Default)]
+    pub enum Override {
+        /// Reads return the replicated value again.
+        #[default]
+        None,
+        /// Reads return no value.
+        Hidden,
+        /// Reads return this value.
+        Value(Json),
+    }
+
+    /// The current value of a key.
+    #[non_exhaustive]
+    pub struct Entry<T = Json> {
+        /// The key.
+        pub key: String,
+        /// The value.
+        pub value: T,
+        /// The member that wrote the value.
+        pub author: NamedBot,
+        /// When the value was written, by its author's clock. `None` for a local override.
+        pub written_at: Option<UnixMillis>,
+        /// When the value expires, or `None` if it does not.
+        pub expires_at: Option<UnixMillis>,
+    }
+
+    /// One write or deletion in the history of a key.
+    #[non_exhaustive]
+    pub struct Revision<T = Json> {
+        /// The member that made the change.
+        pub author: NamedBot,
+        /// When the change was made, by its author's clock.
+        pub written_at: UnixMillis,
+        /// The value that was written, or `None` for a deletion.
+        pub entry: Option<Entry<T>>,
+    }
+
+    /// The total of one counter.
+    #[non_exhaustive]
+    pub struct CounterEntry {
+        /// The key of the counter.
+        pub key: String,
+        /// The sum of all members' increments.
+        pub total: i64,
+    }
+
+    /// A value that enough voters have written.
+    #[non_exhaustive]
+    pub struct EndorsedEntry<T = Json> {
+        /// The key.
+        pub key: String,
+        /// The value.
+        pub value: T,
+        /// The voters that wrote the value. Empty for a local override.
+        pub endorsers: Vec<NamedBot>,
+    }
+
+    /// A part of the result of a scan.
+    #[cfg_attr(feature = "schemars", schemars(rename = "{T}Page"))]
+    #[non_exhaustive]
+    pub struct Page<T> {
+        /// The items, in order.
+        pub items: Vec<T>,
+        /// The cursor with which the scan continues, or `None` if this is the last page. It stays
+        /// valid if the data changes.
+        pub next: Option<String>,
+    }
+
+    /// The result of a [`PutBatch`].
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct BatchReport {
+        /// The number of entries that were written.
+        pub written: u64,
+        /// The keys that were skipped because of the batch's mode.
+        pub skipped: Vec<String>,
+        /// The entries that could not be written.
+        pub rejected: Vec<RejectedEntry>,
+    }
+
+    /// An entry of a [`PutBatch`] that could not be written.
+    #[non_exhaustive]
+    pub struct RejectedEntry {
+        /// The key of the entry.
+        pub key: String,
+        /// The reason.
+        pub error: Error,
+    }
+
+    /// A namespace that has values.
+    #[non_exhaustive]
+    pub struct NamespaceInfo {
+        /// The name of the namespace.
+        pub namespace: String,
+        /// How writes merge in the namespace.
+        pub kind: MergeKind,
+    }
+}

@@ -1,0 +1,451 @@
+//! Requests and results for members, invitations, voting and recovery.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+
+use super::{
+    Checkpoint, Choice, MemberRole, MemberStatus, NamedBot, ProposalId, ProposalOutcome, Rules,
+    Thresholds,
+};
+use crate::identity::BotId;
+use crate::time::UnixMillis;
+
+request_types! {
+    /// Lists all members, including this bot, ordered by id.
+    #[derive(Default)]
+    pub struct ListMembers {}
+
+    /// Looks up one member.
+    pub struct GetMember {
+        /// The member: an id, a name, or a prefix of an id.
+        pub member: String,
+    }
+
+    /// Replaces the fixed member list of this bot. The list is stored, but not replicated.
+    ///
+    /// Removing a member voids all of its entries in the shared data.
+    pub struct SetMembers {
+        /// All members.
+        pub members: Vec<NamedBot>,
+    }
+
+    /// Reports whether the community can decide anything now, and what to do if it cannot.
+    #[derive(Default)]
+    pub struct GetHealth {}
+
+    /// Reads the rules of a community that votes.
+    #[derive(Default)]
+    pub struct GetRules {}
+
+    /// Creates an invitation with which one bot can apply, and responds when it is durable.
+    ///
+    /// This bot proposes the first bot that presents the invitation, so it must be online then.
+    #[derive(Default)]
+    pub struct Invite {
+        /// The role for which the invited bot applies. Defaults to a voter.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub role: InvitedRole,
+        /// How long the invitation can be used. Defaults to 7 days.
+        pub lifetime_ms: Option<u64>,
+    }
+
+    /// Lists the applicants that learners have invited, and that wait for a voter to propose them.
+    #[derive(Default)]
+    pub struct ListJoinRequests {}
+
+    /// Lists proposals, ordered by number.
+    #[derive(Default)]
+    pub struct ListProposals {
+        /// If `true`, closed proposals are listed in addition to the open ones.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub include_closed: bool,
+    }
+
+    /// Reads one proposal, open or closed.
+    pub struct GetProposal {
+        /// The proposal: its number, such as `7`, or its full id.
+        pub proposal: String,
+    }
+
+    /// Puts a change to the vote, and votes yes on it.
+    pub struct Propose {
+        /// The change that takes effect if the proposal passes.
+        pub change: ProposedChange,
+        /// One line of at most 256 bytes for the voters.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub reason: String,
+    }
+
+    /// Votes on an open proposal. A vote can be changed twice.
+    pub struct Vote {
+        /// The proposal: its number, such as `7`, or its full id.
+        pub proposal: String,
+        /// The vote.
+        pub choice: Choice,
+    }
+
+    /// Withdraws an open proposal of this bot.
+    pub struct Withdraw {
+        /// The proposal: its number, such as `7`, or its full id.
+        pub proposal: String,
+    }
+
+    /// Gives up this bot's vote. It remains a member, as a learner.
+    #[derive(Default)]
+    pub struct Resign {}
+
+    /// Leaves the community. The entries that this bot has written stay valid.
+    #[derive(Default)]
+    pub struct Leave {}
+
+    /// Creates a proof of a closed proposal's outcome, which can be verified offline.
+    pub struct GetProof {
+        /// The proposal: its number, such as `7`, or its full id.
+        pub proposal: String,
+    }
+
+    /// Prepares a recovery from a lost quorum, and responds with what it would change. Nothing
+    /// changes until `confirm_checkpoint`.
+    #[derive(Default)]
+    pub struct PrepareRecovery {
+        /// The members that are to be the only voters: ids, names, or prefixes of ids.
+        pub voters: Vec<String>,
+        /// If given, the blocks above this height are discarded first.
+        pub height: Option<u64>,
+    }
+
+    /// Downloads the ledger that ends at another owner's checkpoint, and responds with what
+    /// following it would change. Nothing changes until `confirm_checkpoint`.
+    ///
+    /// The result is `None` if the checkpoint merely extends this bot's ledger, and so needs no
+    /// confirmation.
+    pub struct FetchCheckpoint {
+        /// The checkpoint.
+        pub checkpoint: Checkpoint,
+        /// A bot that follows the checkpoint, as `ID@ADDRESS`. It is needed if no linked member
+        /// does.
+        pub source: Option<String>,
+    }
+
+    /// Replaces this bot's ledger with the one that was last prepared or fetched. Send this only on
+    /// the owner's explicit command.
+    pub struct ConfirmCheckpoint {
+        /// The checkpoint in the preview that the owner accepted.
+        pub checkpoint: Checkpoint,
+    }
+
+    /// A change that a member can propose. Members are given by id, name, or a prefix of an id.
+    #[cfg_attr(feature = "serde", serde(tag = "type"))]
+    #[non_exhaustive]
+    pub enum ProposedChange {
+        /// Admits a bot by its public key, or approves a join request.
+        Admit {
+            /// The bot's id.
+            bot: BotId,
+            /// The role that the bot is to have.
+            role: MemberRole,
+            /// The bot's name, at most 32 bytes. Defaults to the name in its join request.
+            #[cfg_attr(feature = "serde", serde(default))]
+            name: String,
+        },
+        /// Promotes or demotes a member.
+        SetRole {
+            /// The member.
+            member: String,
+            /// The role that it is to have.
+            role: MemberRole,
+        },
+        /// Removes a member, or changes the cutoff of a former member.
+        Remove {
+            /// The member.
+            member: String,
+            /// The member's entries that are dated after this time become void, and 0 voids all. By
+            /// default none does.
+            cutoff_at: Option<UnixMillis>,
+        },
+        /// Replaces the community's rules.
+        Amend {
+            /// The complete new rules.
+            rules: Rules,
+        },
+    }
+}
+
+api_types! {
+    /// The purpose of an invitation.
+    #[derive(Copy, Default)]
+    #[non_exhaustive]
+    pub enum InvitedRole {
+        /// The invited bot applies to be a member with a vote.
+        #[default]
+        Voter,
+        /// The invited bot applies to be a member without a vote.
+        Learner,
+        /// The invited bot is already a member that has lost its stored state, or its key has been
+        /// proposed. Such an invitation needs no quorum.
+        Rejoin,
+    }
+
+    /// A member of the community.
+    #[non_exhaustive]
+    pub struct Member {
+        /// The member's public key.
+        pub id: BotId,
+        /// The member's name. It may be empty, and need not be unique.
+        pub name: String,
+        /// The member's part in voting, or `None` if the member list is fixed.
+        pub status: Option<MemberStatus>,
+        /// Whether the member is online, as far as this bot can tell.
+        pub presence: Presence,
+        /// `true` if this bot has an open link with the member.
+        pub is_linked: bool,
+        /// The age of the member's latest HEAD, or `None` if this bot has received none.
+        pub head_age_ms: Option<u64>,
+        /// The number of bots that relayed that HEAD.
+        pub hops: Option<u8>,
+        /// The ledger height in that HEAD.
+        pub height: Option<u64>,
+        /// The name and version of the program that the member runs.
+        pub software: String,
+        /// The addresses that the member advertises.
+        pub addresses: Vec<String>,
+        /// The commands that the member has registered.
+        pub commands: Vec<CommandInfo>,
+    }
+
+    /// A command that a member has registered.
+    #[non_exhaustive]
+    pub struct CommandInfo {
+        /// The name of the command.
+        pub name: String,
+        /// One line that describes it.
+        pub help: String,
+    }
+
+    /// Whether a member is online.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub enum Presence {
+        /// The member is linked with this bot, or its latest HEAD is less than ten minutes old.
+        Online,
+        /// The member's latest HEAD is between ten minutes and one hour old.
+        Stale,
+        /// The member's latest HEAD is older, or its link with this bot was lost after that HEAD.
+        Offline,
+        /// This bot has received no HEAD of the member since it started.
+        Unknown,
+    }
+
+    /// Whether the community can decide anything now, as far as this bot can tell.
+    #[non_exhaustive]
+    pub struct Health {
+        /// `true` if a quorum of validators is reachable.
+        pub can_decide: bool,
+        /// The quorum, and the yes votes that a proposal needs.
+        pub thresholds: Thresholds,
+        /// The validators that are reachable, including this bot if it is one.
+        pub reachable: Vec<NamedBot>,
+        /// The validators that are not reachable.
+        pub unreachable: Vec<NamedBot>,
+        /// The voters that are suspended from consensus because of a long absence.
+        pub suspended: Vec<NamedBot>,
+        /// The linked members whose ledgers conflict with this bot's.
+        pub diverged: Vec<NamedBot>,
+        /// The number of this bot's proposals and votes that wait to be committed.
+        pub pending_submissions: u64,
+        /// The latest block of this bot's ledger.
+        pub checkpoint: Checkpoint,
+        /// Sentences for the owner: the situation, and the next step.
+        pub summary: String,
+    }
+
+    /// An open or closed proposal.
+    #[non_exhaustive]
+    pub struct Proposal {
+        /// The number by which owners refer to the proposal.
+        pub number: u64,
+        /// The id, which also commits to the proposal's contents.
+        pub id: ProposalId,
+        /// The voter that made the proposal.
+        pub author: NamedBot,
+        /// The change that takes effect if the proposal passes.
+        pub change: ProposalSubject,
+        /// The author's explanation.
+        pub reason: String,
+        /// The voters that voted yes.
+        pub yes: Vec<NamedBot>,
+        /// The voters that voted no.
+        pub no: Vec<NamedBot>,
+        /// This bot's vote, or `None` if it has not voted.
+        pub own_vote: Option<Choice>,
+        /// The number of voters, and the yes votes that the proposal needs.
+        pub thresholds: Thresholds,
+        /// The remaining voting period, or `None` if the proposal is closed.
+        pub remaining_ms: Option<u64>,
+        /// How the proposal was closed, or `None` if it is open.
+        pub outcome: Option<ProposalOutcome>,
+        /// The height of the block that closed the proposal or, if it is open, that opened it.
+        pub height: u64,
+        /// A phrase that describes the change, with the name and short id of its subject.
+        pub summary: String,
+    }
+
+    /// The change that a [`Proposal`] is about.
+    #[cfg_attr(feature = "serde", serde(tag = "type"))]
+    #[non_exhaustive]
+    pub enum ProposalSubject {
+        /// A bot is admitted, or a member is promoted or demoted.
+        SetRole {
+            /// The bot.
+            bot: NamedBot,
+            /// The role that it is to have.
+            role: MemberRole,
+        },
+        /// A member is removed.
+        Remove {
+            /// The member.
+            bot: NamedBot,
+            /// The member's entries that are dated after this time become void.
+            cutoff_at: UnixMillis,
+        },
+        /// The rules are replaced.
+        Amend {
+            /// The new rules.
+            rules: Rules,
+        },
+    }
+
+    /// The result of a proposal, vote, withdrawal or departure.
+    ///
+    /// The response waits up to ten seconds for the validators to commit the request, or not at all
+    /// if no quorum is reachable. The bot keeps trying after that, even if it restarts.
+    #[non_exhaustive]
+    pub struct Receipt {
+        /// The number of the proposal concerned, if there is one yet.
+        pub proposal: Option<u64>,
+        /// `None` if the request was committed. Otherwise, a later `submission_ended` event with
+        /// this id reports the result.
+        pub pending: Option<u64>,
+        /// Sentences for the owner, which repeat what was proposed or voted on.
+        pub message: String,
+    }
+
+    /// An applicant that a learner has invited. A voter approves it by proposing to admit it.
+    #[non_exhaustive]
+    pub struct JoinRequest {
+        /// The applicant, with the name that it chose.
+        pub applicant: NamedBot,
+        /// The member that invited it.
+        pub sponsor: NamedBot,
+        /// The role that the sponsor chose.
+        pub role: MemberRole,
+        /// The applicant's message to the voters.
+        pub reason: String,
+        /// When the request lapses.
+        pub expires_at: UnixMillis,
+    }
+
+    /// The state of this bot's own application.
+    #[non_exhaustive]
+    pub struct JoinProgress {
+        /// The stage that the application has reached.
+        pub phase: JoinPhase,
+        /// The number of the proposal to admit this bot, while the members vote on it.
+        pub proposal: Option<u64>,
+        /// What confirming would change, if the phase is `confirmation_required`.
+        pub preview: Option<RecoveryPreview>,
+        /// Sentences for the owner. They include the reason if the inviter cannot be reached.
+        pub message: String,
+    }
+
+    /// A stage of an application for membership.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub enum JoinPhase {
+        /// This bot is trying to reach its inviter.
+        Connecting,
+        /// This bot is downloading and verifying the ledger.
+        Downloading,
+        /// The inviter has accepted the request, and no voter has proposed it yet.
+        Pending,
+        /// The members are voting.
+        Voting,
+        /// The invitation's ledger conflicts with this bot's, and the owner must confirm the
+        /// change.
+        ConfirmationRequired,
+        /// The application has failed, because the invitation has expired or was already used.
+        InvalidInvitation,
+        /// The application has failed, because the members did not admit this bot.
+        Rejected,
+        /// The application has failed, because the inviter's ledger does not match its invitation.
+        LedgerMismatch,
+        /// The application has succeeded.
+        Member,
+    }
+
+    /// What would change on this bot if it followed a checkpoint.
+    #[non_exhaustive]
+    pub struct RecoveryPreview {
+        /// The checkpoint, to be confirmed on this bot and passed to the other owners.
+        pub checkpoint: Checkpoint,
+        /// The number of this bot's blocks that would be discarded.
+        pub dropped_blocks: u64,
+        /// The number of blocks that would be added.
+        pub added_blocks: u64,
+        /// The voters at the checkpoint, which would control the community.
+        pub voters: Vec<NamedBot>,
+        /// The voters that would remain members but lose their vote.
+        pub demoted: Vec<NamedBot>,
+        /// The members that would no longer be members.
+        pub removed: Vec<NamedBot>,
+        /// The former members whose removal would be undone.
+        pub reinstated: Vec<NamedBot>,
+        /// The bots that would be members for the first time.
+        pub admitted: Vec<NamedBot>,
+        /// The rules at the checkpoint, or `None` if they equal the current rules.
+        pub rules: Option<Rules>,
+        /// Lines for the owner that describe all changes, including those of cutoffs.
+        pub summary: Vec<String>,
+    }
+
+    /// A proof of a decision.
+    #[non_exhaustive]
+    pub struct ProofFile {
+        /// The contents of the proof file, in hexadecimal.
+        pub hex: String,
+        /// The id of the community in hexadecimal, which a verifier must know and trust.
+        pub community: String,
+        /// The latest block in the proof.
+        pub checkpoint: Checkpoint,
+    }
+}
+
+/// A new invitation. `Display` writes its text, and `Debug` omits it.
+#[derive(Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct NewInvitation {
+    /// The text to give to the invited bot's owner. Keep it secret until it is used.
+    pub invitation: String,
+    /// The addresses at which the invited bot will try to reach this one.
+    pub addresses: Vec<String>,
+    /// When the invitation expires.
+    pub expires_at: UnixMillis,
+}
+
+impl fmt::Display for NewInvitation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.invitation)
+    }
+}
+
+impl fmt::Debug for NewInvitation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NewInvitation")
+            .field("addresses", &self.addresses)
+            .field("expires_at", &self.expires_at)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,176 @@
+//! Requests and results for posts, direct messages, commands and claims.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::{Json, NamedBot};
+
+request_types! {
+    /// Broadcasts a post to the members that are online, and responds when it is queued for
+    /// sending.
+    ///
+    /// Delivery is at most once and FIFO per author. The request waits while links or storage are
+    /// congested. This bot's own subscriptions do not receive the post.
+    #[derive(Default)]
+    pub struct Publish {
+        /// The topic, at most 64 bytes.
+        pub topic: String,
+        /// The content, at most 64,512 bytes when encoded.
+        pub body: Json,
+    }
+
+    /// Subscribes to the posts of other members. The events are `post` and `post_gap`.
+    #[derive(Default)]
+    pub struct Subscribe {
+        /// The topic. If it ends in `*`, it matches every topic that starts with the rest.
+        pub topic: String,
+    }
+
+    /// Sends an end-to-end encrypted message to one member, and responds with the message's id when
+    /// it is durable on this bot.
+    ///
+    /// The message waits in the replicated store until the recipient acknowledges it or it expires.
+    #[derive(Default)]
+    pub struct SendMessage {
+        /// The recipient: an id, a name, or a prefix of an id.
+        pub to: String,
+        /// The content.
+        pub body: Json,
+        /// How long the message is kept if it is not acknowledged. Defaults to 7 days.
+        pub ttl_ms: Option<u64>,
+    }
+
+    /// Subscribes to the direct messages for this bot. The events are `message`.
+    ///
+    /// Delivery is at least once: each new subscription starts with the unacknowledged messages.
+    #[derive(Default)]
+    pub struct Inbox {}
+
+    /// Confirms that a direct message was processed, so that it is deleted and not delivered again.
+    #[derive(Default)]
+    pub struct Acknowledge {
+        /// The id of the message.
+        pub message: String,
+    }
+
+    /// Registers a command that members can call, and subscribes to its calls. The events are
+    /// `invocation`, and each must be answered with `respond`.
+    ///
+    /// The registration lasts as long as the subscription. It replaces an earlier one with the same
+    /// name, whose subscription then ends.
+    #[derive(Default)]
+    pub struct RegisterCommand {
+        /// The name of the command.
+        pub name: String,
+        /// One line that describes the command to other members.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub help: String,
+        /// The members that may call the command. Defaults to all.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub allow: Allow,
+    }
+
+    /// Removes a command, and ends its subscription. An unknown name is ignored.
+    #[derive(Default)]
+    pub struct UnregisterCommand {
+        /// The name of the command.
+        pub name: String,
+    }
+
+    /// Returns the result of an invocation to its caller.
+    #[derive(Default)]
+    pub struct Respond {
+        /// The id from the `invocation` event.
+        pub invocation: u64,
+        /// The result, at most 16 KiB when encoded. It is ignored if `error` is given.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub result: Json,
+        /// If given, the call fails with this message.
+        pub error: Option<String>,
+    }
+
+    /// Calls a command on one member, and responds with its result.
+    ///
+    /// The command runs at most once. Arguments and result are encrypted end to end.
+    #[derive(Default)]
+    pub struct Call {
+        /// The name of the command.
+        pub command: String,
+        /// The arguments, at most 16 KiB when encoded. Defaults to `null`.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub arguments: Json,
+        /// The callee: an id, a name, or a prefix of an id. By default, any other member that has
+        /// registered the command is chosen, or this bot if there is no other.
+        pub member: Option<String>,
+        /// How long to wait for the result, 1 ms to 24 hours. Defaults to 30 seconds.
+        pub timeout_ms: Option<u64>,
+    }
+
+    /// Calls a command on all other members, and subscribes to the results.
+    ///
+    /// There is one `call_result` event for each member, except those that have not registered the
+    /// command. The subscription then ends. All members can read arguments and results.
+    #[derive(Default)]
+    pub struct CallAll {
+        /// The name of the command.
+        pub command: String,
+        /// The arguments, at most 16 KiB when encoded. Defaults to `null`.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub arguments: Json,
+        /// How long to wait for the results, 1 ms to 24 hours. Defaults to 30 seconds.
+        pub timeout_ms: Option<u64>,
+    }
+
+    /// Asks for the exclusive right to handle a task, such as answering one chat message.
+    ///
+    /// Among the connected members that claim the same group and key, one gets the result `true`.
+    /// The others wait. They get `false` once the holder has sent `complete_claim`. If the holder
+    /// releases the claim or its lease lapses, the next one gets `true`.
+    ///
+    /// The holder's node renews the lease for as long as the subscription lasts, and ending the
+    /// subscription releases the claim. During a partition each side may have a holder.
+    #[derive(Default)]
+    pub struct Claim {
+        /// The kind of task, such as a network and channel. Any text.
+        pub group: String,
+        /// The task within the group, such as a message id. Any text.
+        pub key: String,
+        /// How long the other claimants wait for a holder that has fallen silent.
+        pub lease_ms: u64,
+    }
+
+    /// Reports that the task of a claim which this bot holds is done, so that no other member takes
+    /// it over. The claim's subscription ends.
+    #[derive(Default)]
+    pub struct CompleteClaim {
+        /// The group of the claim.
+        pub group: String,
+        /// The key of the claim.
+        pub key: String,
+    }
+}
+
+api_types! {
+    /// The members that may call a command. The list is evaluated at each call, and this bot may
+    /// always call its own commands.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub enum Allow {
+        /// Every current member.
+        #[default]
+        Members,
+        /// The current voters. With a fixed member list, every member counts as a voter.
+        Voters,
+        /// The members with these ids or names. A name that several members have matches none.
+        Only(Vec<String>),
+    }
+
+    /// The result of a successful call.
+    #[non_exhaustive]
+    pub struct CallReply<T = Json> {
+        /// The member that ran the command.
+        pub from: NamedBot,
+        /// The value that its handler returned.
+        pub result: T,
+    }
+}

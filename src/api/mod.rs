@@ -1,0 +1,76 @@
+//! The typed interface between an application and its bot: requests, responses, events and errors.
+//!
+//! Everything that an application can do is a [`Request`]. A host passes it to
+//! [`Node::request`](crate::Node::request), and the node answers it exactly once with
+//! [`Action::Respond`](crate::Action::Respond), when it is complete: a write when it is durable, a
+//! read when its value has arrived, a call when it has a result or has timed out. Most applications
+//! do not use these types directly, but through `client::Bot`.
+//!
+//! Each request has a struct of its own, such as [`Put`], which implements [`Method`].
+//!
+//! # Subscriptions
+//!
+//! Some requests, such as [`Watch`], open a subscription. If the response is not an error,
+//! [`Action::Deliver`](crate::Action::Deliver) then carries the subscription's [`Event`]s. The last
+//! one is [`Event::Ended`], after a [`Cancel`], when the bot stops, or when there is nothing more
+//! to report.
+//!
+//! # Conventions
+//!
+//! - Application values are [`Json`], so that bots in different languages can share them.
+//! - A field whose name ends in `_ms` is a duration in milliseconds. One that ends in `_at` is a
+//!   wall-clock time in Unix milliseconds.
+//! - A request identifies a member by a string: its id, its name, or a prefix of its id. The
+//!   request fails with [`ErrorKind::Ambiguous`] if several members match.
+//! - With the features `serde` and `schemars`, all types have a JSON form and a JSON Schema.
+//!   Enumerations are `snake_case` tokens. English text for people is only in fields named
+//!   `message`, `hint` and `summary`.
+
+/// Applies the derives and the JSON conventions that all API types share.
+macro_rules! api_types {
+    ($($item:item)*) => {$(
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+        #[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
+        #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+        $item
+    )*};
+}
+
+/// Like `api_types!`, for requests and their parts. An unknown field is an error, so that a
+/// misspelt option is not silently ignored.
+macro_rules! request_types {
+    ($($item:item)*) => {
+        api_types! {$(
+            #[cfg_attr(feature = "serde", serde(deny_unknown_fields))]
+            $item
+        )*}
+    };
+}
+
+mod data;
+mod error;
+mod event;
+mod json;
+mod membership;
+mod messaging;
+mod method;
+#[cfg(feature = "schemars")]
+mod schema;
+mod status;
+
+pub use data::*;
+pub use error::{Error, ErrorKind};
+pub use event::*;
+pub use json::Json;
+pub use membership::*;
+pub use messaging::*;
+pub use method::{Cancel, Method, MethodVisitor, Request, RequestId, Response, Schema};
+pub use status::*;
+
+pub use crate::protocol::data::MergeKind;
+pub use crate::protocol::data::store::ChangeCause;
+pub use crate::protocol::membership::{
+    Checkpoint, Choice, FaultModel, MemberRole, MemberStatus, ProposalId, ProposalOutcome, Rules,
+    Thresholds,
+};

@@ -1,0 +1,253 @@
+//! Requests and results about the bot itself: its state, links, clock and shutdown.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+
+use super::{JoinProgress, MemberStatus};
+use crate::identity::BotId;
+
+request_types! {
+    /// Waits until this bot is a member and has the community's data.
+    ///
+    /// The request fails if the bot's application fails. If it times out, the error says what is
+    /// missing.
+    #[derive(Default)]
+    pub struct Ready {
+        /// How long to wait. By default there is no limit, because a vote can take days.
+        pub timeout_ms: Option<u64>,
+    }
+
+    /// Reads the state of this bot.
+    #[derive(Default)]
+    pub struct GetStatus {}
+
+    /// Reads this bot's counters and gauges.
+    #[derive(Default)]
+    pub struct GetMetrics {}
+
+    /// Lists this bot's links.
+    #[derive(Default)]
+    pub struct ListPeers {}
+
+    /// Stores an address of a member, and keeps a link with it. Responds when the link is open.
+    ///
+    /// If the first attempt fails, the error gives the reason and the bot keeps trying.
+    pub struct Connect {
+        /// The member: an id, a name, or a prefix of an id.
+        pub member: String,
+        /// Its address, such as `bot.example.org:7700`.
+        pub address: String,
+    }
+
+    /// Closes the links with a member, and undoes `connect`. The overlay may link the two again.
+    pub struct Disconnect {
+        /// The member: an id, a name, or a prefix of an id.
+        pub member: String,
+    }
+
+    /// Replaces the addresses that this bot advertises and puts into new invitations.
+    #[derive(Default)]
+    pub struct SetAddresses {
+        /// The addresses, in order of preference.
+        pub addresses: Vec<String>,
+    }
+
+    /// Reads the bot's clocks, which show virtual time in the simulator.
+    #[derive(Default)]
+    pub struct GetTime {}
+
+    /// Responds after a delay on the bot's monotonic clock.
+    #[derive(Default)]
+    pub struct Sleep {
+        /// The delay.
+        pub duration_ms: u64,
+    }
+
+    /// Stops the bot, and responds when its state is durable and its links are closed.
+    ///
+    /// The bot first spends up to five seconds on running commands and on sending what it has
+    /// queued. The request fails with the kind `unavailable` if posts could not be sent; the bot
+    /// stops nevertheless.
+    #[derive(Default)]
+    pub struct Stop {}
+}
+
+api_types! {
+    /// The id of a bot, with the name under which it is a member.
+    #[derive(PartialOrd, Ord, Hash)]
+    pub struct NamedBot {
+        /// The bot's public key.
+        pub id: BotId,
+        /// The name in the membership ledger or the fixed member list. It may be empty, and need
+        /// not be unique.
+        #[cfg_attr(feature = "serde", serde(default))]
+        pub name: String,
+    }
+
+    /// The state of this bot.
+    #[non_exhaustive]
+    pub struct Status {
+        /// This bot.
+        pub bot: NamedBot,
+        /// The id of the community, in hexadecimal.
+        pub community: String,
+        /// `true` if the community has a fixed member list, and `false` if it votes.
+        pub has_fixed_members: bool,
+        /// `true` if this bot is a member.
+        pub is_member: bool,
+        /// `true` if `ready` would respond at once.
+        pub is_ready: bool,
+        /// This bot's part in voting. `None` if it is not a member, or the member list is fixed.
+        pub status: Option<MemberStatus>,
+        /// The state of this bot's application, or `None` if it is not applying.
+        pub joining: Option<JoinProgress>,
+        /// The addresses that this bot advertises.
+        pub addresses: Vec<String>,
+        /// The number of members.
+        pub members: u64,
+        /// The number of members that are online, including this bot.
+        pub online_members: u64,
+        /// The number of open links.
+        pub links: u64,
+        /// The height of the membership ledger, or `None` if there is no ledger.
+        pub height: Option<u64>,
+        /// The state of the replicated store.
+        pub data: SyncStatus,
+        /// The seconds by which this bot's wall clock is ahead of the other members' median, or
+        /// `None` if that is not known.
+        pub clock_offset_s: Option<i64>,
+        /// The time since this bot started.
+        pub uptime_ms: u64,
+    }
+
+    /// The state of the local replica of the shared data.
+    #[non_exhaustive]
+    pub struct SyncStatus {
+        /// How far the replica is in synchronising.
+        pub phase: SyncPhase,
+        /// The number of entries, including tombstones.
+        pub entries: u64,
+        /// The Merkle root of all entries, in hexadecimal.
+        pub root: String,
+        /// The number of other members that confirmed this root.
+        pub confirmations: u32,
+        /// The number of members that reported a different root.
+        pub mismatches: u32,
+    }
+
+    /// The progress of the local replica towards being synchronised.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub enum SyncPhase {
+        /// No other member is connected.
+        NoPeers,
+        /// The bot is asking the members for their Merkle roots.
+        Querying,
+        /// The bot is downloading entries.
+        Fetching,
+        /// The bot is checking that it now has all entries.
+        Confirming,
+        /// The reachable members have the same data as this bot.
+        Synchronised,
+    }
+
+    /// One link of this bot.
+    #[non_exhaustive]
+    pub struct Peer {
+        /// The bot at the other end.
+        pub bot: NamedBot,
+        /// The state of the link.
+        pub state: LinkState,
+        /// `true` if this bot dialled, and `false` if it accepted the connection.
+        pub is_outbound: bool,
+        /// `true` if posts are pushed on this link, and `false` if they are only announced.
+        pub is_eager: bool,
+        /// The address that was dialled, or `None` for an inbound link.
+        pub address: Option<String>,
+        /// How long the link has been open, or `None` if it is not.
+        pub open_ms: Option<u64>,
+        /// The latest measured round-trip time, or `None` if there is none yet.
+        pub round_trip_ms: Option<u64>,
+        /// The number of bytes sent on the link.
+        pub sent_bytes: u64,
+        /// The number of bytes received on the link.
+        pub received_bytes: u64,
+    }
+
+    /// The state of a link.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub enum LinkState {
+        /// The connection or its handshake is in progress.
+        Connecting,
+        /// The link is open between two members.
+        Open,
+        /// The link is open, but only for joining or for synchronising the ledger.
+        Restricted,
+    }
+
+    /// The counters and gauges of a bot. Counters start at 0 when the bot starts.
+    #[non_exhaustive]
+    pub struct Metrics {
+        /// All metrics, in a fixed order.
+        pub metrics: Vec<Metric>,
+    }
+
+    /// One counter or gauge.
+    #[non_exhaustive]
+    pub struct Metric {
+        /// The name, by the conventions of Prometheus, such as `interbot_sent_bytes_total`. Exactly
+        /// the names of counters end in `_total`.
+        pub name: String,
+        /// One sentence that describes the metric.
+        pub help: String,
+        /// The current value.
+        pub value: u64,
+    }
+}
+
+impl From<BotId> for NamedBot {
+    fn from(id: BotId) -> Self {
+        Self {
+            id,
+            name: String::new(),
+        }
+    }
+}
+
+/// Writes the name, or the short form of the id if the name is empty.
+impl fmt::Display for NamedBot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.name.is_empty() {
+            f.pad(&self.id.short())
+        } else {
+            f.pad(&self.name)
+        }
+    }
+}
+
+impl Metrics {
+    /// Returns the value of the metric with this name, or `None` if there is none.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<u64> {
+        self.metrics
+            .iter()
+            .find(|metric| metric.name == name)
+            .map(|metric| metric.value)
+    }
+
+    /// Formats the metrics in the text exposition format of Prometheus, version 0.0.4.
+    #[must_use]
+    pub fn to_prometheus(&self) -> String {
+        let format = |Metric { name, help, value }: &Metric| {
+            let kind = if name.ends_with("_total") {
+                "counter"
+            } else {
+                "gauge"
+            };
+            alloc::format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n")
+        };
+        self.metrics.iter().map(format).collect()
+    }
+}

@@ -1,0 +1,99 @@
+//! Claims, with which one of several bots gets to handle a task.
+
+use std::time::Duration;
+
+use futures_util::FutureExt;
+
+use super::request::output;
+use super::{Bot, Subscription, millis};
+use crate::api::{self, Error, Event};
+
+impl Bot {
+    /// Asks for the exclusive right to handle the task `key` in `group`, such as one message in one
+    /// chat channel. Both can be any text.
+    ///
+    /// Among the connected members that ask for the same task, one gets `Some` within a second. The
+    /// others wait, and get `None` when it has called [`ClaimGuard::done`]. The holder may take as
+    /// long as it needs. If it drops the guard, the next claimant gets the task at once. If it
+    /// dies, that happens after `lease`.
+    ///
+    /// A claim is not a lock that protects data. During a partition each side may have a holder,
+    /// and a holder that dies between its work and `done` causes the work to be repeated.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the lease is out of range, or if this bot has too many claims.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use interbot::prelude::*;
+    ///
+    /// /// Every bot in the channel calls this for every question.
+    /// async fn on_question(bot: &Bot, message_id: &str) -> Result<(), Error> {
+    ///     if let Some(claim) = bot.claim("#rust", message_id, Duration::from_secs(5)).await? {
+    ///         println!("only one bot answers");
+    ///         claim.done().await?;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    pub async fn claim(
+        &self,
+        group: &str,
+        key: &str,
+        lease: Duration,
+    ) -> Result<Option<ClaimGuard>, Error> {
+        let completion = api::CompleteClaim {
+            group: group.into(),
+            key: key.into(),
+        };
+        let request = api::Claim {
+            group: group.into(),
+            key: key.into(),
+            lease_ms: millis(lease),
+        };
+        let (won, losses) = self.open(request.into(), output::<api::Claim>, |event| {
+            matches!(event, Event::ClaimLost).then_some(Ok(()))
+        });
+        Ok(won.await?.then(|| ClaimGuard {
+            bot: self.clone(),
+            completion,
+            losses,
+        }))
+    }
+}
+
+/// The right to handle a task. Dropping it passes the task to the next claimant.
+#[derive(Debug)]
+#[must_use = "dropping the guard passes the task to the next claimant"]
+pub struct ClaimGuard {
+    bot: Bot,
+    completion: api::CompleteClaim,
+    /// The node renews the lease for as long as this subscription lasts.
+    losses: Subscription<()>,
+}
+
+impl ClaimGuard {
+    /// Reports that the task is done, so that no other member takes it over.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the bot has stopped.
+    pub async fn done(self) -> Result<(), Error> {
+        self.bot.request(self.completion).await
+    }
+
+    /// Waits until this bot no longer holds the claim: another holder became known after a
+    /// partition, or the bot has stopped.
+    pub async fn lost(&mut self) {
+        self.losses.next().await;
+    }
+
+    /// Returns `false` if the claim is [lost](Self::lost). Check it before acting on slow work.
+    pub fn is_held(&mut self) -> bool {
+        self.lost().now_or_never().is_none()
+    }
+}

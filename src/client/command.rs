@@ -1,0 +1,367 @@
+//! Typed commands: declaring, serving and calling them.
+
+use std::any::Any;
+use std::borrow::Cow;
+use std::fmt;
+use std::marker::PhantomData;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::request::output;
+use super::{Bot, MemberRef, Pending, millis};
+use crate::api::{self, Allow, CallReply, Error, ErrorKind, Event, Invocation, Json, NamedBot};
+
+/// The error of a command's handler. The caller receives its text.
+pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The declaration of a command that takes an `A` and returns an `R`, shared by caller and callee.
+///
+/// # Examples
+///
+/// ```
+/// use interbot::prelude::*;
+///
+/// const WEATHER: Command<String, String> = Command::new("weather");
+/// const RESTART: Command<(), ()> = Command::new("restart");
+///
+/// async fn run(bot: Bot) -> Result<(), Error> {
+///     bot.register(WEATHER, async |_caller, city| Ok(format!("rain in {city}"))).await?;
+///     bot.register(RESTART.allow(["eggbot"]), async |_caller, ()| Ok(())).await?;
+///
+///     let forecast = bot.call(WEATHER, "Rome".into()).on("eggbot").await?;
+///     println!("{forecast}");
+///     Ok(())
+/// }
+/// ```
+pub struct Command<A, R> {
+    name: Cow<'static, str>,
+    help: Cow<'static, str>,
+    allow: Allow,
+    signature: PhantomData<fn(A) -> R>,
+}
+
+impl<A, R> Command<A, R> {
+    /// Declares a command that every member may call. The name is checked when it is used.
+    #[must_use]
+    pub const fn new(name: &'static str) -> Self {
+        let (name, help) = (Cow::Borrowed(name), Cow::Borrowed(""));
+        Self {
+            name,
+            help,
+            allow: Allow::Members,
+            signature: PhantomData,
+        }
+    }
+
+    /// Like [`new`](Self::new), for a name that is known only at run time.
+    #[must_use]
+    pub fn named(name: impl Into<String>) -> Self {
+        Self {
+            name: name.into().into(),
+            ..Self::new("")
+        }
+    }
+
+    /// Sets one line of help text, which other members can see.
+    #[must_use]
+    pub fn help(self, help: impl Into<Cow<'static, str>>) -> Self {
+        Self {
+            help: help.into(),
+            ..self
+        }
+    }
+
+    /// Permits only the members with these ids or names to call the command.
+    ///
+    /// Prefer ids for dangerous commands: a name can pass to a bot that the members admit later.
+    #[must_use]
+    pub fn allow(self, members: impl IntoIterator<Item = impl Into<MemberRef>>) -> Self {
+        let members = members.into_iter().map(|member| member.into().0).collect();
+        Self {
+            allow: Allow::Only(members),
+            ..self
+        }
+    }
+
+    /// Permits only the current voters to call the command.
+    #[must_use]
+    pub fn allow_voters(self) -> Self {
+        Self {
+            allow: Allow::Voters,
+            ..self
+        }
+    }
+
+    /// Returns the name of the command.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+impl<A, R> Clone for Command<A, R> {
+    fn clone(&self) -> Self {
+        let (name, help, allow) = (self.name.clone(), self.help.clone(), self.allow.clone());
+        Self {
+            name,
+            help,
+            allow,
+            signature: PhantomData,
+        }
+    }
+}
+
+impl<A, R> fmt::Debug for Command<A, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Command")
+            .field(&self.name)
+            .field(&self.allow)
+            .finish()
+    }
+}
+
+impl Bot {
+    /// Serves a command until it is [unregistered](Self::unregister) or the bot stops. The command
+    /// and its allow list take effect together, in place of any earlier command with that name.
+    ///
+    /// Each call runs at most once, in a task of its own. If the handler returns an error or
+    /// panics, the caller gets [`ErrorKind::CommandFailed`]. If it still runs when the caller stops
+    /// waiting, its future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the name is invalid, or if this bot has too many commands.
+    pub fn register<A, R, F, T>(&self, command: Command<A, R>, handler: F) -> Pending<()>
+    where
+        A: DeserializeOwned + 'static,
+        R: Serialize + 'static,
+        F: Fn(NamedBot, A) -> T + Send + Sync + 'static,
+        T: Future<Output = Result<R, HandlerError>> + Send + 'static,
+    {
+        let (name, help, allow) = (command.name.into(), command.help.into(), command.allow);
+        let request = api::RegisterCommand { name, help, allow }.into();
+        let (bot, handler) = (self.detached(), Arc::new(handler));
+        let (registered, mut invocations) = bot.open(
+            request,
+            output::<api::RegisterCommand>,
+            |event| match event {
+                Event::Invocation(invocation) => Some(Ok(invocation)),
+                _ => None,
+            },
+        );
+        self.spawn(async move {
+            while let Some(Ok(invocation)) = invocations.next().await {
+                let (handler, caller) = (handler.clone(), invocation.caller.clone());
+                let arguments = invocation.arguments.clone();
+                let work = async move {
+                    let invalid = |error: Error| error.context("invalid arguments");
+                    let running = handler(caller, arguments.decode().map_err(invalid)?);
+                    Ok(Json::encode(&running.await?)?)
+                };
+                bot.spawn(serve(bot.clone(), invocation, Box::pin(work)));
+            }
+        });
+        registered
+    }
+
+    /// Stops serving the command with this name. Calls that are running continue.
+    pub fn unregister(&self, name: &str) -> Pending<()> {
+        self.request(api::UnregisterCommand { name: name.into() })
+    }
+
+    /// Calls a command on one member, with end-to-end encryption.
+    ///
+    /// Unless [`on`](CallBuilder::on) names the callee, it is any other member that has registered
+    /// the command, or this bot if there is no other.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ErrorKind::UnknownCommand`], [`ErrorKind::PermissionDenied`] or
+    /// [`ErrorKind::CommandFailed`] as reported by the callee. After [`ErrorKind::Timeout`], the
+    /// command may or may not have run.
+    pub fn call<A: Serialize, R>(&self, command: Command<A, R>, arguments: A) -> CallBuilder<R> {
+        let request = Json::encode(&arguments).map(|arguments| api::Call {
+            command: command.name.into(),
+            arguments,
+            ..api::Call::default()
+        });
+        CallBuilder {
+            bot: self.clone(),
+            request,
+            result: PhantomData,
+        }
+    }
+
+    /// Calls a command on all other members that have registered it. Every member can read the
+    /// arguments and the results.
+    pub fn call_all<A: Serialize, R>(
+        &self,
+        command: Command<A, R>,
+        arguments: A,
+    ) -> CallAllBuilder<R> {
+        CallAllBuilder(self.call(command, arguments))
+    }
+}
+
+/// Runs the handler of one invocation until the caller stops waiting, and sends its result.
+async fn serve(
+    bot: Bot,
+    invocation: Invocation,
+    work: BoxFuture<'static, Result<Json, HandlerError>>,
+) {
+    let timeout = Duration::from_millis(invocation.timeout_ms);
+    let outcome = match bot
+        .timeout(timeout, AssertUnwindSafe(work).catch_unwind())
+        .await
+    {
+        Ok(Ok(outcome)) => outcome.map_err(|error| error.to_string()),
+        Ok(Err(panic)) => Err(format!("handler panicked: {}", panic_message(&*panic))),
+        // The caller has stopped waiting, or the bot has stopped.
+        Err(_) => return,
+    };
+    let respond = |outcome: Result<Json, String>| {
+        let (result, error) = outcome.map_or_else(|e| (Json::NULL, Some(e)), |json| (json, None));
+        bot.request(api::Respond {
+            invocation: invocation.id,
+            result,
+            error,
+        })
+    };
+    if let Err(error) = respond(outcome).await
+        && error.kind == ErrorKind::TooLarge
+    {
+        respond(Err(error.message)).detach();
+    }
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let owned = panic.downcast_ref::<String>().map(String::as_str);
+    owned
+        .or_else(|| panic.downcast_ref::<&str>().copied())
+        .unwrap_or("no message")
+}
+
+fn decode_result<R: DeserializeOwned>(from: &NamedBot, result: &Json) -> Result<R, Error> {
+    result
+        .decode()
+        .map_err(|error| error.context(format!("invalid result from {from}")))
+}
+
+/// A call of one member, which starts when it is awaited. Created by [`Bot::call`].
+#[derive(Debug)]
+#[must_use = "nothing is called until this is awaited"]
+pub struct CallBuilder<R> {
+    bot: Bot,
+    request: Result<api::Call, Error>,
+    result: PhantomData<fn() -> R>,
+}
+
+impl<R: DeserializeOwned> CallBuilder<R> {
+    /// Calls the member with this id or name.
+    pub fn on(mut self, member: impl Into<MemberRef>) -> Self {
+        if let Ok(request) = &mut self.request {
+            request.member = Some(member.into().0);
+        }
+        self
+    }
+
+    /// Sets how long to wait for the result, 1 ms to 24 hours. Defaults to 30 seconds.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        if let Ok(request) = &mut self.request {
+            request.timeout_ms = Some(millis(timeout));
+        }
+        self
+    }
+
+    /// Makes the call, and returns the result together with the member that ran the command.
+    ///
+    /// # Errors
+    ///
+    /// See [`Bot::call`].
+    pub async fn reply(self) -> Result<CallReply<R>, Error> {
+        let CallReply { from, result } = self.bot.request(self.request?).await?;
+        Ok(CallReply {
+            result: decode_result(&from, &result)?,
+            from,
+        })
+    }
+}
+
+impl<R: DeserializeOwned + 'static> IntoFuture for CallBuilder<R> {
+    type Output = Result<R, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { Ok(self.reply().await?.result) })
+    }
+}
+
+/// The result of a call on one of several members.
+type MemberResult<R> = (NamedBot, Result<R, Error>);
+
+/// A call of all other members. Created by [`Bot::call_all`].
+///
+/// Awaiting it returns each member with its result, once all have responded or timed out.
+#[derive(Debug)]
+#[must_use = "nothing is called until this is awaited"]
+pub struct CallAllBuilder<R>(CallBuilder<R>);
+
+impl<R: DeserializeOwned + Send + 'static> CallAllBuilder<R> {
+    /// Sets how long to wait for the results, 1 ms to 24 hours. Defaults to 30 seconds.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self(self.0.timeout(timeout))
+    }
+
+    /// Makes the call, and yields each member's result as it arrives. An error outside of a pair
+    /// means that the call could not be made, or that results were dropped because they were not
+    /// read.
+    pub fn stream(self) -> impl Stream<Item = Result<MemberResult<R>, Error>> + Send + Unpin {
+        let results: BoxStream<'static, _> = match self.0.request {
+            Ok(api::Call {
+                command,
+                arguments,
+                timeout_ms,
+                ..
+            }) => {
+                let request = api::CallAll {
+                    command,
+                    arguments,
+                    timeout_ms,
+                };
+                self.0.bot.stream(request, decode_member_result).boxed()
+            }
+            Err(error) => stream::iter([Err(error)]).boxed(),
+        };
+        results
+    }
+}
+
+fn decode_member_result<R: DeserializeOwned>(
+    event: Event,
+) -> Option<Result<MemberResult<R>, Error>> {
+    let Event::CallResult {
+        from,
+        result,
+        error,
+    } = event
+    else {
+        return None;
+    };
+    let result = error.map_or_else(|| decode_result(&from, &result), Err);
+    Some(Ok((from, result)))
+}
+
+impl<R: DeserializeOwned + Send + 'static> IntoFuture for CallAllBuilder<R> {
+    type Output = Result<Vec<MemberResult<R>>, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(futures_util::TryStreamExt::try_collect(self.stream()))
+    }
+}

@@ -1,0 +1,733 @@
+//! Typed handles to namespaces of the replicated store.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Bot, Pending, Subscription, millis};
+use crate::api::{
+    self, BatchReport, CounterChange, CounterEntry, EndorsedEntry, EndorsementChange, Entry, Error,
+    Event, Json, MergeKind, Method, Page, Revision, ValueChange,
+};
+use crate::identity::BotId;
+use crate::time::UnixMillis;
+
+/// The number of entries that a bulk write sends in one request.
+const BATCH_LEN: usize = 1_000;
+
+impl Bot {
+    /// Returns a handle to the map `name`, in which the last write to a key wins.
+    ///
+    /// Namespaces need no declaration, and every member replicates all of them. A name has 1 to 32
+    /// lower-case ASCII letters, digits and `-`; otherwise every operation fails. A map, a
+    /// per-author namespace and counters with the same name are unrelated.
+    #[must_use]
+    pub fn map<T>(&self, name: &str) -> Map<T> {
+        Map(Values::new(self, name, MergeKind::LastWriterWins))
+    }
+
+    /// Returns a handle to the namespace `name`, in which each member has its own value for each
+    /// key.
+    #[must_use]
+    pub fn per_author<T>(&self, name: &str) -> PerAuthor<T> {
+        PerAuthor(Values::new(self, name, MergeKind::PerAuthor))
+    }
+
+    /// Returns a handle to the counters in the namespace `name`.
+    #[must_use]
+    pub fn counter(&self, name: &str) -> Counter {
+        Counter {
+            bot: self.clone(),
+            name: name.into(),
+        }
+    }
+
+    /// Returns a view of the [per-author](Self::per_author) namespace `name` in which a value
+    /// counts once `threshold` current voters have written it.
+    #[must_use]
+    pub fn endorsements<T>(&self, name: &str, threshold: u32) -> Endorsements<T> {
+        Endorsements {
+            values: Values::new(self, name, MergeKind::PerAuthor),
+            threshold,
+        }
+    }
+}
+
+/// The operations that the handles of last-writer-wins and per-author namespaces share.
+struct Values<T> {
+    bot: Bot,
+    name: String,
+    kind: MergeKind,
+    value: PhantomData<fn(T) -> T>,
+}
+
+impl<T> Values<T> {
+    fn new(bot: &Bot, name: &str, kind: MergeKind) -> Self {
+        Self {
+            bot: bot.clone(),
+            name: name.into(),
+            kind,
+            value: PhantomData,
+        }
+    }
+
+    fn delete(&self, key: &str) -> Pending<bool> {
+        let (namespace, kind) = (self.name.clone(), self.kind);
+        self.bot.request(api::Delete {
+            namespace,
+            kind,
+            key: key.into(),
+        })
+    }
+}
+
+impl<T: Serialize> Values<T> {
+    fn put(&self, key: &str, value: &T) -> PutBuilder {
+        let request = Json::encode(value).map(|value| api::Put {
+            namespace: self.name.clone(),
+            kind: self.kind,
+            key: key.into(),
+            value,
+            ..api::Put::default()
+        });
+        PutBuilder {
+            bot: self.bot.clone(),
+            request,
+        }
+    }
+
+    async fn put_many(
+        &self,
+        entries: impl IntoIterator<Item = (impl Into<String>, T)>,
+    ) -> Result<BatchReport, Error> {
+        let (mut entries, mut report) = (entries.into_iter().peekable(), BatchReport::default());
+        while entries.peek().is_some() {
+            let (namespace, kind) = (self.name.clone(), self.kind);
+            let mut batch = api::PutBatch {
+                namespace,
+                kind,
+                ..api::PutBatch::default()
+            };
+            for (key, value) in entries.by_ref().take(BATCH_LEN) {
+                let key = key.into();
+                match Json::encode(&value) {
+                    Ok(value) => batch.entries.push(api::BatchEntry {
+                        key,
+                        value,
+                        expires_at: None,
+                    }),
+                    Err(error) => report.rejected.push(api::RejectedEntry { key, error }),
+                }
+            }
+            let part = self.bot.request(batch).await?;
+            report.written += part.written;
+            report.rejected.extend(part.rejected);
+        }
+        Ok(report)
+    }
+}
+
+impl<T: DeserializeOwned + 'static> Values<T> {
+    async fn entry(&self, author: Option<BotId>, key: &str) -> Result<Option<Entry<T>>, Error> {
+        let (namespace, kind) = (self.name.clone(), self.kind);
+        let entry = self
+            .bot
+            .request(api::Get {
+                namespace,
+                kind,
+                key: key.into(),
+                author,
+            })
+            .await?;
+        entry.map(decode_entry).transpose()
+    }
+
+    fn scan(&self, prefix: &str) -> ScanStream<Entry<T>> {
+        let (namespace, kind, prefix) = (self.name.clone(), self.kind, prefix.into());
+        let first = api::Scan {
+            namespace,
+            kind,
+            prefix,
+            ..api::Scan::default()
+        };
+        ScanStream::new(
+            &self.bot,
+            move |cursor| api::Scan {
+                cursor,
+                ..first.clone()
+            },
+            decode_entry,
+        )
+    }
+
+    fn watch(&self, prefix: &str) -> Subscription<ValueChange<T>> {
+        let (namespace, kind) = (self.name.clone(), self.kind);
+        self.bot.stream(
+            api::Watch {
+                namespace,
+                kind,
+                prefix: prefix.into(),
+            },
+            |event| {
+                let Event::Changed(ValueChange {
+                    key,
+                    entry,
+                    author,
+                    written_at,
+                    cause,
+                }) = event
+                else {
+                    return None;
+                };
+                let entry = entry.map(decode_entry).transpose();
+                Some(entry.map(|entry| ValueChange {
+                    key,
+                    entry,
+                    author,
+                    written_at,
+                    cause,
+                }))
+            },
+        )
+    }
+
+    async fn history(&self, key: &str) -> Result<Vec<Result<Revision<T>, Error>>, Error> {
+        let (namespace, kind) = (self.name.clone(), self.kind);
+        let request = api::History {
+            namespace,
+            kind,
+            key: key.into(),
+            author: None,
+        };
+        let decode = |Revision {
+                          author,
+                          written_at,
+                          entry,
+                      }| {
+            Ok(Revision {
+                author,
+                written_at,
+                entry: entry.map(decode_entry).transpose()?,
+            })
+        };
+        Ok(self
+            .bot
+            .request(request)
+            .await?
+            .into_iter()
+            .map(decode)
+            .collect())
+    }
+}
+
+impl<T> Clone for Values<T> {
+    fn clone(&self) -> Self {
+        Self::new(&self.bot, &self.name, self.kind)
+    }
+}
+
+fn decode_entry<T: DeserializeOwned>(entry: Entry) -> Result<Entry<T>, Error> {
+    let Entry {
+        key,
+        value,
+        author,
+        written_at,
+        expires_at,
+    } = entry;
+    let context = |error: Error| error.context(format!("invalid value of {key:?} by {author}"));
+    let value = value.decode().map_err(context)?;
+    Ok(Entry {
+        key,
+        value,
+        author,
+        written_at,
+        expires_at,
+    })
+}
+
+fn decode_endorsed<T: DeserializeOwned>(entry: EndorsedEntry) -> Result<EndorsedEntry<T>, Error> {
+    let EndorsedEntry {
+        key,
+        value,
+        endorsers,
+    } = entry;
+    let value = value.decode().map_err(|error| {
+        let authors: Vec<String> = endorsers.iter().map(ToString::to_string).collect();
+        error.context(format!(
+            "invalid value of {key:?} by {}",
+            authors.join(", ")
+        ))
+    })?;
+    Ok(EndorsedEntry {
+        key,
+        value,
+        endorsers,
+    })
+}
+
+/// Defines a typed handle with the methods that maps and per-author namespaces share.
+macro_rules! value_handle {
+    ($(#[$doc:meta])* $name:ident) => {
+        $(#[$doc])*
+        pub struct $name<T>(Values<T>);
+
+        impl<T: Serialize> $name<T> {
+            /// Writes a value. The future completes when the write is durable on this bot.
+            ///
+            /// A key has 1 to 128 bytes without control characters, and a value at most 65,024
+            /// bytes of JSON.
+            ///
+            /// # Errors
+            ///
+            /// Returns an error if the key or value is invalid, this bot is not a member, or its
+            /// quota is used up.
+            pub fn put(&self, key: &str, value: &T) -> PutBuilder {
+                self.0.put(key, value)
+            }
+
+            /// Writes any number of values, with one disk flush for each thousand.
+            ///
+            /// The write is not atomic. An entry that cannot be written is listed in the report,
+            /// and does not affect the others.
+            ///
+            /// # Errors
+            ///
+            /// Returns an error if this bot cannot write at all.
+            pub async fn put_many(
+                &self,
+                entries: impl IntoIterator<Item = (impl Into<String>, T)>,
+            ) -> Result<BatchReport, Error> {
+                self.0.put_many(entries).await
+            }
+        }
+
+        impl<T: DeserializeOwned + 'static> $name<T> {
+            /// Returns the entries whose keys start with `prefix`, ordered by key.
+            pub fn scan(&self, prefix: &str) -> ScanStream<Entry<T>> {
+                self.0.scan(prefix)
+            }
+
+            /// Subscribes to changes of the keys that start with `prefix`, including this bot's own
+            /// writes and expiry. To miss nothing, call it before [`scan`](Self::scan).
+            pub fn watch(&self, prefix: &str) -> Subscription<ValueChange<T>> {
+                self.0.watch(prefix)
+            }
+
+            /// Returns the writes and deletions of `key` that this bot has seen, most recent first.
+            /// Overwritten values are kept for 30 days, within a size limit.
+            ///
+            /// # Errors
+            ///
+            /// Returns an error if the key is invalid. A revision of the wrong type is an error in
+            /// the list.
+            pub async fn history(
+                &self,
+                key: &str,
+            ) -> Result<Vec<Result<Revision<T>, Error>>, Error> {
+                self.0.history(key).await
+            }
+        }
+
+        impl<T> Clone for $name<T> {
+            fn clone(&self) -> Self {
+                Self(self.0.clone())
+            }
+        }
+
+        impl<T> fmt::Debug for $name<T> {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_tuple(stringify!($name)).field(&self.0.name).finish()
+            }
+        }
+    };
+}
+
+value_handle! {
+    /// A replicated map in which the last write to a key wins. Created by [`Bot::map`].
+    ///
+    /// Reads return what this bot has received so far. Two bots that read, change and write the
+    /// same key can lose one of the updates, so use a [`Counter`] to count.
+    Map
+}
+
+impl<T> Map<T> {
+    /// Deletes a key on all members. Returns `false` if it had no value.
+    pub fn delete(&self, key: &str) -> Pending<bool> {
+        self.0.delete(key)
+    }
+}
+
+impl<T: DeserializeOwned + 'static> Map<T> {
+    /// Returns the value of `key`, or `None` if it has none.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidValue`](api::ErrorKind::InvalidValue), with the key and its author, if the
+    /// value is not a `T`.
+    pub async fn get(&self, key: &str) -> Result<Option<T>, Error> {
+        Ok(self.entry(key).await?.map(|entry| entry.value))
+    }
+
+    /// Like [`get`](Self::get), with the author and the times of writing and expiry.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`get`](Self::get).
+    pub async fn entry(&self, key: &str) -> Result<Option<Entry<T>>, Error> {
+        self.0.entry(None, key).await
+    }
+}
+
+value_handle! {
+    /// A replicated map in which each member has its own value for each key. Created by
+    /// [`Bot::per_author`].
+    ///
+    /// A bot writes only its own values, and reads those of all members.
+    PerAuthor
+}
+
+impl<T> PerAuthor<T> {
+    /// Deletes this bot's value of `key`. Returns `false` if it had none.
+    pub fn delete(&self, key: &str) -> Pending<bool> {
+        self.0.delete(key)
+    }
+}
+
+impl<T: DeserializeOwned + 'static> PerAuthor<T> {
+    /// Returns the value that `author` has under `key`, or `None` if it has none.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidValue`](api::ErrorKind::InvalidValue) if the value is not a `T`.
+    pub async fn get(&self, author: BotId, key: &str) -> Result<Option<T>, Error> {
+        Ok(self
+            .0
+            .entry(Some(author), key)
+            .await?
+            .map(|entry| entry.value))
+    }
+
+    /// Returns the values of all members under `key`, ordered by their ids.
+    pub fn get_all(&self, key: &str) -> ScanStream<Entry<T>> {
+        let (namespace, kind, key) = (self.0.name.clone(), self.0.kind, key.to_owned());
+        let first = api::Scan {
+            namespace,
+            kind,
+            prefix: key.clone(),
+            ..api::Scan::default()
+        };
+        let entries = pages(&self.0.bot, move |cursor| api::Scan {
+            cursor,
+            ..first.clone()
+        });
+        // The key itself sorts before all longer keys with that prefix.
+        let entries = entries.take_while(move |entry| {
+            std::future::ready(!matches!(entry, Ok(entry) if entry.key != key))
+        });
+        ScanStream(entries.map(|entry| entry.and_then(decode_entry)).boxed())
+    }
+}
+
+/// Replicated counters, to which all members can add concurrently (PN-counters). Created by
+/// [`Bot::counter`].
+#[derive(Clone, Debug)]
+pub struct Counter {
+    bot: Bot,
+    name: String,
+}
+
+impl Counter {
+    /// Adds `amount`, which may be negative, and returns the total that this bot then sees. The
+    /// future completes when the increment is durable on this bot.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the key is invalid, the total would overflow, or this bot cannot write.
+    pub fn add(&self, key: &str, amount: i64) -> Pending<i64> {
+        self.bot.request(api::Increment {
+            namespace: self.name.clone(),
+            key: key.into(),
+            amount,
+        })
+    }
+
+    /// Returns the total of a counter, which is 0 if it was never incremented.
+    pub fn get(&self, key: &str) -> Pending<i64> {
+        self.bot.request(api::GetCounter {
+            namespace: self.name.clone(),
+            key: key.into(),
+        })
+    }
+
+    /// Returns the counters whose keys start with `prefix`, ordered by key.
+    pub fn scan(&self, prefix: &str) -> ScanStream<CounterEntry> {
+        let (namespace, prefix) = (self.name.clone(), prefix.into());
+        let first = api::ScanCounters {
+            namespace,
+            prefix,
+            ..api::ScanCounters::default()
+        };
+        ScanStream::new(
+            &self.bot,
+            move |cursor| api::ScanCounters {
+                cursor,
+                ..first.clone()
+            },
+            Ok,
+        )
+    }
+
+    /// Subscribes to changes of the counters whose keys start with `prefix`.
+    pub fn watch(&self, prefix: &str) -> Subscription<CounterChange> {
+        let (namespace, kind) = (self.name.clone(), MergeKind::Counter);
+        self.bot.stream(
+            api::Watch {
+                namespace,
+                kind,
+                prefix: prefix.into(),
+            },
+            |event| match event {
+                Event::CounterChanged(change) => Some(Ok(change)),
+                _ => None,
+            },
+        )
+    }
+}
+
+/// A replicated map in which a value counts once enough voters have written it. Created by
+/// [`Bot::endorsements`].
+///
+/// Values are equal if their JSON forms are. If several values of a key qualify, the one with the
+/// most voters wins.
+pub struct Endorsements<T> {
+    values: Values<T>,
+    threshold: u32,
+}
+
+impl<T> Endorsements<T> {
+    /// Withdraws this bot's endorsement of `key`. Returns `false` if it had none.
+    pub fn delete(&self, key: &str) -> Pending<bool> {
+        self.values.delete(key)
+    }
+
+    /// Returns a handle to the individual members' values and their history.
+    #[must_use]
+    pub fn by_author(&self) -> PerAuthor<T> {
+        PerAuthor(self.values.clone())
+    }
+}
+
+impl<T: Serialize> Endorsements<T> {
+    /// Endorses `value` for `key`, in place of this bot's earlier endorsement.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Map::put`].
+    pub fn put(&self, key: &str, value: &T) -> PutBuilder {
+        self.values.put(key, value)
+    }
+}
+
+impl<T: DeserializeOwned + 'static> Endorsements<T> {
+    /// Returns the endorsed value of `key` with its endorsers, or `None` if no value has enough.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidValue`](api::ErrorKind::InvalidValue) if the value is not a `T`.
+    pub async fn get(&self, key: &str) -> Result<Option<EndorsedEntry<T>>, Error> {
+        let (namespace, threshold) = (self.values.name.clone(), self.threshold);
+        let request = api::GetEndorsed {
+            namespace,
+            key: key.into(),
+            threshold,
+        };
+        self.values
+            .bot
+            .request(request)
+            .await?
+            .map(decode_endorsed)
+            .transpose()
+    }
+
+    /// Returns the endorsed values whose keys start with `prefix`, ordered by key.
+    pub fn scan(&self, prefix: &str) -> ScanStream<EndorsedEntry<T>> {
+        let first = api::ScanEndorsed {
+            namespace: self.values.name.clone(),
+            threshold: self.threshold,
+            prefix: prefix.into(),
+            ..api::ScanEndorsed::default()
+        };
+        let request = move |cursor| api::ScanEndorsed {
+            cursor,
+            ..first.clone()
+        };
+        ScanStream::new(&self.values.bot, request, decode_endorsed)
+    }
+
+    /// Subscribes to changes of the endorsed values whose keys start with `prefix`.
+    pub fn watch(&self, prefix: &str) -> Subscription<EndorsementChange<T>> {
+        let (namespace, threshold) = (self.values.name.clone(), self.threshold);
+        let request = api::WatchEndorsed {
+            namespace,
+            threshold,
+            prefix: prefix.into(),
+        };
+        self.values.bot.stream(request, |event| {
+            let Event::EndorsementChanged(EndorsementChange { key, entry }) = event else {
+                return None;
+            };
+            let entry = entry.map(decode_endorsed).transpose();
+            Some(entry.map(|entry| EndorsementChange { key, entry }))
+        })
+    }
+}
+
+impl<T> Clone for Endorsements<T> {
+    fn clone(&self) -> Self {
+        Self {
+            values: self.values.clone(),
+            threshold: self.threshold,
+        }
+    }
+}
+
+impl<T> fmt::Debug for Endorsements<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Endorsements")
+            .field(&self.values.name)
+            .field(&self.threshold)
+            .finish()
+    }
+}
+
+/// A write that starts when it is awaited. By default, the value does not expire.
+#[derive(Debug)]
+#[must_use = "nothing is written until this is awaited"]
+pub struct PutBuilder {
+    bot: Bot,
+    request: Result<api::Put, Error>,
+}
+
+impl PutBuilder {
+    /// Lets the value expire `ttl` after the write.
+    pub fn ttl(self, ttl: Duration) -> Self {
+        self.expiry(Some(millis(ttl)), None)
+    }
+
+    /// Lets the value expire at the wall-clock time `time`.
+    pub fn expires_at(self, time: UnixMillis) -> Self {
+        self.expiry(None, Some(time))
+    }
+
+    fn expiry(self, ttl_ms: Option<u64>, expires_at: Option<UnixMillis>) -> Self {
+        Self {
+            request: self.request.map(|put| api::Put {
+                ttl_ms,
+                expires_at,
+                ..put
+            }),
+            ..self
+        }
+    }
+}
+
+impl IntoFuture for PutBuilder {
+    type Output = Result<(), Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { self.bot.request(self.request?).await })
+    }
+}
+
+/// Returns the items of all pages of a scan. `request` returns the request for a cursor.
+fn pages<M, I>(
+    bot: &Bot,
+    request: impl Fn(Option<String>) -> M + Send + 'static,
+) -> BoxStream<'static, Result<I, Error>>
+where
+    M: Method<Output = Page<I>>,
+    I: Send + 'static,
+{
+    let bot = bot.clone();
+    // The state is the cursor of the next page, or `None` after the last page.
+    let pages = stream::unfold(Some(None), move |cursor| {
+        let page = cursor.map(|cursor| bot.request(request(cursor)));
+        async move {
+            Some(match page?.await {
+                Ok(page) => (
+                    page.items.into_iter().map(Ok).collect(),
+                    page.next.map(Some),
+                ),
+                Err(error) => (vec![Err(error)], None),
+            })
+        }
+    });
+    pages.flat_map(stream::iter).fuse().boxed()
+}
+
+/// A [`Stream`] of the entries of a namespace, which are read one page at a time.
+///
+/// A scan is not a snapshot: it may or may not see writes that happen while it runs. A value of the
+/// wrong type yields an [`InvalidValue`](api::ErrorKind::InvalidValue) error that names its key and
+/// author, and the scan continues. Any other error is the last item.
+#[must_use = "nothing is read until the stream is polled"]
+pub struct ScanStream<T>(BoxStream<'static, Result<T, Error>>);
+
+impl<T: 'static> ScanStream<T> {
+    fn new<M: Method<Output = Page<I>>, I: Send + 'static>(
+        bot: &Bot,
+        request: impl Fn(Option<String>) -> M + Send + 'static,
+        decode: fn(I) -> Result<T, Error>,
+    ) -> Self {
+        Self(
+            pages(bot, request)
+                .map(move |item| item.and_then(decode))
+                .boxed(),
+        )
+    }
+}
+
+impl<T> ScanStream<T> {
+    /// Returns the next entry, or `None` at the end of the scan.
+    pub async fn next(&mut self) -> Option<Result<T, Error>> {
+        self.0.next().await
+    }
+
+    /// Reads all remaining entries, and skips those whose values have the wrong type.
+    ///
+    /// # Errors
+    ///
+    /// Returns any other error of the scan.
+    pub async fn collect_valid(mut self) -> Result<Vec<T>, Error> {
+        let mut entries = Vec::new();
+        while let Some(entry) = self.next().await {
+            match entry {
+                Err(error) if error.kind == api::ErrorKind::InvalidValue => {}
+                entry => entries.push(entry?),
+            }
+        }
+        Ok(entries)
+    }
+}
+
+impl<T> Stream for ScanStream<T> {
+    type Item = Result<T, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next_unpin(cx)
+    }
+}
+
+impl<T> fmt::Debug for ScanStream<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ScanStream").finish_non_exhaustive()
+    }
+}

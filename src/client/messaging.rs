@@ -1,0 +1,174 @@
+//! Topics and direct messages.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Bot, MemberRef, Pending, Subscription, millis};
+use crate::api::{self, Error, ErrorKind, Event, Json, Message, Post};
+
+impl Bot {
+    /// Returns a handle to the topic `name`, of at most 64 bytes. Topics need no declaration.
+    ///
+    /// To subscribe to all topics with a prefix, end the name with `*`.
+    #[must_use]
+    pub fn topic<T>(&self, name: &str) -> Topic<T> {
+        Topic {
+            bot: self.clone(),
+            name: name.into(),
+            body: PhantomData,
+        }
+    }
+
+    /// Sends an end-to-end encrypted message to one member, given by id or name. The future
+    /// completes with the message's id when the message is durable on this bot.
+    ///
+    /// The other members keep the message until the recipient acknowledges it or it expires, so the
+    /// two bots need not be online at the same time.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the member is unknown, the message is too large, or this bot cannot
+    /// write.
+    pub fn send(&self, to: impl Into<MemberRef>, body: &(impl Serialize + ?Sized)) -> SendBuilder {
+        let to = to.into().0;
+        let request = Json::encode(body).map(|body| api::SendMessage {
+            to,
+            body,
+            ttl_ms: None,
+        });
+        SendBuilder {
+            bot: self.clone(),
+            request,
+        }
+    }
+
+    /// Subscribes to the direct messages for this bot, starting with the unacknowledged ones.
+    ///
+    /// Delivery is at least once, until [`acknowledge`](Self::acknowledge) is called. A message of
+    /// the wrong type is reported as an error, and stays unacknowledged. To receive messages of any
+    /// type, use [`Json`] as `T`.
+    pub fn inbox<T: DeserializeOwned>(&self) -> Subscription<Message<T>> {
+        self.stream(api::Inbox {}, |event| {
+            let Event::Message(Message {
+                id,
+                from,
+                body,
+                sent_at,
+            }) = event
+            else {
+                return None;
+            };
+            Some(match body.decode() {
+                Ok(body) => Ok(Message {
+                    id,
+                    from,
+                    body,
+                    sent_at,
+                }),
+                Err(error) => Err(error.context(format!("invalid message {id} from {from}"))),
+            })
+        })
+    }
+
+    /// Confirms that a direct message was processed, so that it is not delivered again.
+    pub fn acknowledge<T>(&self, message: &Message<T>) -> Pending<()> {
+        self.request(api::Acknowledge {
+            message: message.id.clone(),
+        })
+    }
+}
+
+/// A broadcast channel to the members that are online. Created by [`Bot::topic`].
+///
+/// Delivery is at most once and FIFO per author. Posts are not stored, and every member can read
+/// them.
+pub struct Topic<T> {
+    bot: Bot,
+    name: String,
+    body: PhantomData<fn(T) -> T>,
+}
+
+impl<T: Serialize> Topic<T> {
+    /// Publishes a post to the other members. The future waits while links or storage are
+    /// congested, and completes when the post is queued for sending.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ErrorKind::TooLarge`] if the post has more than 64,512 bytes of JSON.
+    pub fn publish(&self, body: &T) -> impl Future<Output = Result<(), Error>> + Send + use<T> {
+        let topic = self.name.clone();
+        let sent = Json::encode(body).map(|body| self.bot.request(api::Publish { topic, body }));
+        async move { sent?.await }
+    }
+}
+
+impl<T: DeserializeOwned> Topic<T> {
+    /// Subscribes to the other members' posts.
+    ///
+    /// An [`ErrorKind::PostGap`] error takes the place of posts that this bot has missed, which may
+    /// have had any topic. The stream continues after it.
+    pub fn subscribe(&self) -> Subscription<Post<T>> {
+        self.bot.stream(
+            api::Subscribe {
+                topic: self.name.clone(),
+            },
+            |event| match event {
+                Event::Post(Post { from, topic, body }) => Some(match body.decode() {
+                    Ok(body) => Ok(Post { from, topic, body }),
+                    Err(error) => {
+                        Err(error.context(format!("invalid post on {topic:?} by {from}")))
+                    }
+                }),
+                Event::PostGap { from, count } => Some(Err(Error::new(
+                    ErrorKind::PostGap,
+                    format!("missed {count} posts by {from}"),
+                ))),
+                _ => None,
+            },
+        )
+    }
+}
+
+impl<T> Clone for Topic<T> {
+    fn clone(&self) -> Self {
+        self.bot.topic(&self.name)
+    }
+}
+
+impl<T> fmt::Debug for Topic<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Topic").field(&self.name).finish()
+    }
+}
+
+/// A direct message that is sent when it is awaited. Created by [`Bot::send`].
+#[derive(Debug)]
+#[must_use = "nothing is sent until this is awaited"]
+pub struct SendBuilder {
+    bot: Bot,
+    request: Result<api::SendMessage, Error>,
+}
+
+impl SendBuilder {
+    /// Sets how long the message is kept if it is not acknowledged. Defaults to 7 days.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        if let Ok(request) = &mut self.request {
+            request.ttl_ms = Some(millis(ttl));
+        }
+        self
+    }
+}
+
+impl IntoFuture for SendBuilder {
+    type Output = Result<String, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { self.bot.request(self.request?).await })
+    }
+}

@@ -1,0 +1,79 @@
+//! The settings with which a bot starts.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+
+use super::Config;
+use crate::api::{NamedBot, Rules};
+use crate::identity::BotId;
+use crate::protocol::membership::Invitation;
+
+/// The community that a bot is to be a member of.
+///
+/// Starting again with the same value resumes from the stored state, so a program can pass the same
+/// value at every start.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub enum Start {
+    /// Resume in the stored community. Fails with
+    /// [`NoCommunity`](crate::api::ErrorKind::NoCommunity) if there is none.
+    #[default]
+    Resume,
+    /// Create a community in which this bot is the only member, unless one is stored.
+    Create {
+        /// The rules by which the community decides.
+        rules: Rules,
+        /// A description of the community, which becomes part of its genesis.
+        description: String,
+    },
+    /// Apply for membership. Fails with [`WrongCommunity`](crate::api::ErrorKind::WrongCommunity)
+    /// if another community is stored.
+    Join {
+        /// The invitation from a member.
+        invitation: Box<Invitation>,
+        /// A message of at most 256 bytes that the voters read before they admit this bot.
+        reason: String,
+    },
+    /// Be part of a community with a fixed member list and no voting. The list replaces a stored
+    /// one.
+    Fixed {
+        /// The name from which the community id is derived. All members must use the same.
+        community: String,
+        /// All members. This bot is added if it is missing.
+        members: Vec<NamedBot>,
+    },
+}
+
+/// The settings for [`Node::open`](crate::Node::open). The defaults resume a stored community,
+/// without accepting connections.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// Whether to resume, create or join a community.
+    pub start: Start,
+    /// The name, at most 32 bytes, under which this bot creates or joins a community.
+    pub name: String,
+    /// The addresses at which other members can reach this bot, in order of preference. If there is
+    /// none, the bot only makes outbound connections and cannot invite.
+    pub addresses: Vec<String>,
+    /// The addresses of other members, in addition to the stored ones. A bot with a fixed member
+    /// list needs at least one at its first start, unless other members dial it.
+    pub peers: Vec<(BotId, String)>,
+    /// The name and version of the program, which other members can see.
+    pub software: String,
+    /// A function that adjusts the resulting [`Config`], for example its limits or monitors.
+    pub configure: Option<Box<dyn FnOnce(Config) -> Config + Send>>,
+}
+
+impl fmt::Debug for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Options")
+            .field("start", &self.start)
+            .field("name", &self.name)
+            .field("addresses", &self.addresses)
+            .field("peers", &self.peers)
+            .finish_non_exhaustive()
+    }
+}
