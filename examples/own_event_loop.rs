@@ -158,6 +158,7 @@ impl Player {
             }
             // `Load` occurs only with shared data.
             Action::Notify(_) | Action::Load { .. } => {}
+            Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {}
         }
     }
 

@@ -152,6 +152,7 @@ impl Bot {
             }
             // `Load` occurs only with shared data.
             Action::Notify(_) | Action::Load { .. } => {}
+            Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {}
         }
     }
 

@@ -127,6 +127,7 @@ impl Pair {
                     Action::PauseReading { .. }
                     | Action::ResumeReading { .. }
                     | Action::Load { .. } => {}
+                    Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {}
                 }
             }
         }

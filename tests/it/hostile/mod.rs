@@ -108,6 +108,7 @@ fn drain(node: &mut Node, now: Instant) -> Drained {
             Action::Notify(Event::Head(_)) => {}
             Action::Notify(event) => drained.events.push(event),
             Action::Dial { .. } | Action::Load { .. } => {}
+            Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {}
         }
     }
     drained

@@ -191,6 +191,7 @@ impl Harness {
                 | Action::ResumeReading { .. }
                 | Action::Load { .. } => {}
                 Action::Notify(_) => {}
+                Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {}
             }
         }
         outputs
