@@ -1,21 +1,24 @@
 //! Typed handles to namespaces of the replicated store.
 
+mod counter;
+mod endorsements;
+mod scan;
+
 use std::fmt;
 use std::marker::PhantomData;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
-use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use counter::Counter;
+pub use endorsements::Endorsements;
+pub use scan::ScanStream;
+
 use super::{Bot, Pending, Subscription, millis};
-use crate::api::{
-    self, BatchReport, CounterChange, CounterEntry, EndorsedEntry, EndorsementChange, Entry, Error,
-    Event, Json, MergeKind, Method, Page, Revision, ValueChange,
-};
+use crate::api::{self, BatchReport, Entry, Error, Event, Json, MergeKind, Revision, ValueChange};
 use crate::identity::BotId;
 use crate::time::UnixMillis;
 
@@ -38,25 +41,6 @@ impl Bot {
     #[must_use]
     pub fn per_author<T>(&self, name: &str) -> PerAuthor<T> {
         PerAuthor(Values::new(self, name, MergeKind::PerAuthor))
-    }
-
-    /// Returns a handle to the counters in the namespace `name`.
-    #[must_use]
-    pub fn counter(&self, name: &str) -> Counter {
-        Counter {
-            bot: self.clone(),
-            name: name.into(),
-        }
-    }
-
-    /// Returns a view of the [per-author](Self::per_author) namespace `name` in which a value
-    /// counts once `threshold` current voters have written it.
-    #[must_use]
-    pub fn endorsements<T>(&self, name: &str, threshold: u32) -> Endorsements<T> {
-        Endorsements {
-            values: Values::new(self, name, MergeKind::PerAuthor),
-            threshold,
-        }
     }
 }
 
@@ -252,26 +236,6 @@ fn decode_entry<T: DeserializeOwned>(entry: Entry) -> Result<Entry<T>, Error> {
     })
 }
 
-fn decode_endorsed<T: DeserializeOwned>(entry: EndorsedEntry) -> Result<EndorsedEntry<T>, Error> {
-    let EndorsedEntry {
-        key,
-        value,
-        endorsers,
-    } = entry;
-    let value = value.decode().map_err(|error| {
-        let authors: Vec<String> = endorsers.iter().map(ToString::to_string).collect();
-        error.context(format!(
-            "invalid value of {key:?} by {}",
-            authors.join(", ")
-        ))
-    })?;
-    Ok(EndorsedEntry {
-        key,
-        value,
-        endorsers,
-    })
-}
-
 /// Defines a typed handle with the methods that maps and per-author namespaces share.
 macro_rules! value_handle {
     ($(#[$doc:meta])* $name:ident) => {
@@ -423,7 +387,7 @@ impl<T: DeserializeOwned + 'static> PerAuthor<T> {
             prefix: key.clone(),
             ..api::Scan::default()
         };
-        let entries = pages(&self.0.bot, move |cursor| api::Scan {
+        let entries = scan::pages(&self.0.bot, move |cursor| api::Scan {
             cursor,
             ..first.clone()
         });
@@ -432,178 +396,6 @@ impl<T: DeserializeOwned + 'static> PerAuthor<T> {
             std::future::ready(!matches!(entry, Ok(entry) if entry.key != key))
         });
         ScanStream(entries.map(|entry| entry.and_then(decode_entry)).boxed())
-    }
-}
-
-/// Replicated counters, to which all members can add concurrently (PN-counters). Created by
-/// [`Bot::counter`].
-#[derive(Clone, Debug)]
-pub struct Counter {
-    bot: Bot,
-    name: String,
-}
-
-impl Counter {
-    /// Adds `amount`, which may be negative, and returns the total that this bot then sees. The
-    /// future completes when the increment is durable on this bot.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the key is invalid, the total would overflow, or this bot cannot write.
-    pub fn add(&self, key: &str, amount: i64) -> Pending<i64> {
-        self.bot.request(api::Increment {
-            namespace: self.name.clone(),
-            key: key.into(),
-            amount,
-        })
-    }
-
-    /// Returns the total of a counter, which is 0 if it was never incremented.
-    pub fn get(&self, key: &str) -> Pending<i64> {
-        self.bot.request(api::GetCounter {
-            namespace: self.name.clone(),
-            key: key.into(),
-        })
-    }
-
-    /// Returns the counters whose keys start with `prefix`, ordered by key.
-    pub fn scan(&self, prefix: &str) -> ScanStream<CounterEntry> {
-        let (namespace, prefix) = (self.name.clone(), prefix.into());
-        let first = api::ScanCounters {
-            namespace,
-            prefix,
-            ..api::ScanCounters::default()
-        };
-        ScanStream::new(
-            &self.bot,
-            move |cursor| api::ScanCounters {
-                cursor,
-                ..first.clone()
-            },
-            Ok,
-        )
-    }
-
-    /// Subscribes to changes of the counters whose keys start with `prefix`.
-    pub fn watch(&self, prefix: &str) -> Subscription<CounterChange> {
-        let (namespace, kind) = (self.name.clone(), MergeKind::Counter);
-        self.bot.stream(
-            api::Watch {
-                namespace,
-                kind,
-                prefix: prefix.into(),
-            },
-            |event| match event {
-                Event::CounterChanged(change) => Some(Ok(change)),
-                _ => None,
-            },
-        )
-    }
-}
-
-/// A replicated map in which a value counts once enough voters have written it. Created by
-/// [`Bot::endorsements`].
-///
-/// Values are equal if their JSON forms are. If several values of a key qualify, the one with the
-/// most voters wins.
-pub struct Endorsements<T> {
-    values: Values<T>,
-    threshold: u32,
-}
-
-impl<T> Endorsements<T> {
-    /// Withdraws this bot's endorsement of `key`. Returns `false` if it had none.
-    pub fn delete(&self, key: &str) -> Pending<bool> {
-        self.values.delete(key)
-    }
-
-    /// Returns a handle to the individual members' values and their history.
-    #[must_use]
-    pub fn by_author(&self) -> PerAuthor<T> {
-        PerAuthor(self.values.clone())
-    }
-}
-
-impl<T: Serialize> Endorsements<T> {
-    /// Endorses `value` for `key`, in place of this bot's earlier endorsement.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Map::put`].
-    pub fn put(&self, key: &str, value: &T) -> PutBuilder {
-        self.values.put(key, value)
-    }
-}
-
-impl<T: DeserializeOwned + 'static> Endorsements<T> {
-    /// Returns the endorsed value of `key` with its endorsers, or `None` if no value has enough.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`InvalidValue`](api::ErrorKind::InvalidValue) if the value is not a `T`.
-    pub async fn get(&self, key: &str) -> Result<Option<EndorsedEntry<T>>, Error> {
-        let (namespace, threshold) = (self.values.name.clone(), self.threshold);
-        let request = api::GetEndorsed {
-            namespace,
-            key: key.into(),
-            threshold,
-        };
-        self.values
-            .bot
-            .request(request)
-            .await?
-            .map(decode_endorsed)
-            .transpose()
-    }
-
-    /// Returns the endorsed values whose keys start with `prefix`, ordered by key.
-    pub fn scan(&self, prefix: &str) -> ScanStream<EndorsedEntry<T>> {
-        let first = api::ScanEndorsed {
-            namespace: self.values.name.clone(),
-            threshold: self.threshold,
-            prefix: prefix.into(),
-            ..api::ScanEndorsed::default()
-        };
-        let request = move |cursor| api::ScanEndorsed {
-            cursor,
-            ..first.clone()
-        };
-        ScanStream::new(&self.values.bot, request, decode_endorsed)
-    }
-
-    /// Subscribes to changes of the endorsed values whose keys start with `prefix`.
-    pub fn watch(&self, prefix: &str) -> Subscription<EndorsementChange<T>> {
-        let (namespace, threshold) = (self.values.name.clone(), self.threshold);
-        let request = api::WatchEndorsed {
-            namespace,
-            threshold,
-            prefix: prefix.into(),
-        };
-        self.values.bot.stream(request, |event| {
-            let Event::EndorsementChanged(EndorsementChange { key, entry }) = event else {
-                return None;
-            };
-            let entry = entry.map(decode_endorsed).transpose();
-            Some(entry.map(|entry| EndorsementChange { key, entry }))
-        })
-    }
-}
-
-impl<T> Clone for Endorsements<T> {
-    fn clone(&self) -> Self {
-        Self {
-            values: self.values.clone(),
-            threshold: self.threshold,
-        }
-    }
-}
-
-impl<T> fmt::Debug for Endorsements<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Endorsements")
-            .field(&self.values.name)
-            .field(&self.threshold)
-            .finish()
     }
 }
 
@@ -644,90 +436,5 @@ impl IntoFuture for PutBuilder {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move { self.bot.request(self.request?).await })
-    }
-}
-
-/// Returns the items of all pages of a scan. `request` returns the request for a cursor.
-fn pages<M, I>(
-    bot: &Bot,
-    request: impl Fn(Option<String>) -> M + Send + 'static,
-) -> BoxStream<'static, Result<I, Error>>
-where
-    M: Method<Output = Page<I>>,
-    I: Send + 'static,
-{
-    let bot = bot.clone();
-    // The state is the cursor of the next page, or `None` after the last page.
-    let pages = stream::unfold(Some(None), move |cursor| {
-        let page = cursor.map(|cursor| bot.request(request(cursor)));
-        async move {
-            Some(match page?.await {
-                Ok(page) => (
-                    page.items.into_iter().map(Ok).collect(),
-                    page.next.map(Some),
-                ),
-                Err(error) => (vec![Err(error)], None),
-            })
-        }
-    });
-    pages.flat_map(stream::iter).fuse().boxed()
-}
-
-/// A [`Stream`] of the entries of a namespace, which are read one page at a time.
-///
-/// A scan is not a snapshot: it may or may not see writes that happen while it runs. A value of the
-/// wrong type yields an [`InvalidValue`](api::ErrorKind::InvalidValue) error that names its key and
-/// author, and the scan continues. Any other error is the last item.
-#[must_use = "nothing is read until the stream is polled"]
-pub struct ScanStream<T>(BoxStream<'static, Result<T, Error>>);
-
-impl<T: 'static> ScanStream<T> {
-    fn new<M: Method<Output = Page<I>>, I: Send + 'static>(
-        bot: &Bot,
-        request: impl Fn(Option<String>) -> M + Send + 'static,
-        decode: fn(I) -> Result<T, Error>,
-    ) -> Self {
-        Self(
-            pages(bot, request)
-                .map(move |item| item.and_then(decode))
-                .boxed(),
-        )
-    }
-}
-
-impl<T> ScanStream<T> {
-    /// Returns the next entry, or `None` at the end of the scan.
-    pub async fn next(&mut self) -> Option<Result<T, Error>> {
-        self.0.next().await
-    }
-
-    /// Reads all remaining entries, and skips those whose values have the wrong type.
-    ///
-    /// # Errors
-    ///
-    /// Returns any other error of the scan.
-    pub async fn collect_valid(mut self) -> Result<Vec<T>, Error> {
-        let mut entries = Vec::new();
-        while let Some(entry) = self.next().await {
-            match entry {
-                Err(error) if error.kind == api::ErrorKind::InvalidValue => {}
-                entry => entries.push(entry?),
-            }
-        }
-        Ok(entries)
-    }
-}
-
-impl<T> Stream for ScanStream<T> {
-    type Item = Result<T, Error>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_next_unpin(cx)
-    }
-}
-
-impl<T> fmt::Debug for ScanStream<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ScanStream").finish_non_exhaustive()
     }
 }

@@ -1,0 +1,82 @@
+//! The handle of a namespace of counters.
+
+use super::ScanStream;
+use crate::api::{self, CounterChange, CounterEntry, Event, MergeKind};
+use crate::client::{Bot, Pending, Subscription};
+
+impl Bot {
+    /// Returns a handle to the counters in the namespace `name`.
+    #[must_use]
+    pub fn counter(&self, name: &str) -> Counter {
+        Counter {
+            bot: self.clone(),
+            name: name.into(),
+        }
+    }
+}
+
+/// Replicated counters, to which all members can add concurrently (PN-counters). Created by
+/// [`Bot::counter`].
+#[derive(Clone, Debug)]
+pub struct Counter {
+    bot: Bot,
+    name: String,
+}
+
+impl Counter {
+    /// Adds `amount`, which may be negative, and returns the total that this bot then sees. The
+    /// future completes when the increment is durable on this bot.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the key is invalid, the total would overflow, or this bot cannot write.
+    pub fn add(&self, key: &str, amount: i64) -> Pending<i64> {
+        self.bot.request(api::Increment {
+            namespace: self.name.clone(),
+            key: key.into(),
+            amount,
+        })
+    }
+
+    /// Returns the total of a counter, which is 0 if it was never incremented.
+    pub fn get(&self, key: &str) -> Pending<i64> {
+        self.bot.request(api::GetCounter {
+            namespace: self.name.clone(),
+            key: key.into(),
+        })
+    }
+
+    /// Returns the counters whose keys start with `prefix`, ordered by key.
+    pub fn scan(&self, prefix: &str) -> ScanStream<CounterEntry> {
+        let (namespace, prefix) = (self.name.clone(), prefix.into());
+        let first = api::ScanCounters {
+            namespace,
+            prefix,
+            ..api::ScanCounters::default()
+        };
+        ScanStream::new(
+            &self.bot,
+            move |cursor| api::ScanCounters {
+                cursor,
+                ..first.clone()
+            },
+            Ok,
+        )
+    }
+
+    /// Subscribes to changes of the counters whose keys start with `prefix`.
+    pub fn watch(&self, prefix: &str) -> Subscription<CounterChange> {
+        let (namespace, kind) = (self.name.clone(), MergeKind::Counter);
+        self.bot.stream(
+            api::Watch {
+                namespace,
+                kind,
+                prefix: prefix.into(),
+            },
+            |event| match event {
+                Event::CounterChanged(change) => Some(Ok(change)),
+                _ => None,
+            },
+        )
+    }
+}
