@@ -346,13 +346,16 @@ impl World {
 
     /// Delivers the oldest message from `peer` to `bot`. Returns `None` if there is none.
     fn deliver(&mut self, bot: usize, peer: usize) -> Option<()> {
-        use MembershipMessage::{Have, Items, Want};
+        use MembershipMessage::{Credit, Have, Items, Want};
         let end = self.bots[bot].links.get_mut(&peer)?;
         let message = MembershipMessage::decode(&end.inbox.pop_front()?)
             .expect("a bot sends well-formed messages");
         // M-48: the node drops the gossip that was in flight when the link became restricted.
         if end.access == LinkAccess::Member
-            || !matches!(message, Have { .. } | Want(_) | Items { .. })
+            || !matches!(
+                message,
+                Have { .. } | Credit { .. } | Want(_) | Items { .. }
+            )
         {
             let result = self.call(bot, |machine, now| {
                 machine.handle_message(now, LinkId(peer as u64), message.clone())
@@ -496,6 +499,7 @@ impl World {
             16..=18 => {
                 let item = self.forge(bot, kind % 20 - 16, a, b)?;
                 let offer = MembershipMessage::Have {
+                    lane: item.lane(),
                     ids: vec![item.id()],
                     is_complete: true,
                 };

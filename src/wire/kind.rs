@@ -46,7 +46,7 @@ table! {
     /// The tip of a bot's membership ledger, or a request or response for its blocks.
     BlockSync block_sync { STATUS = 16 GET_BLOCKS = 20 BLOCKS = 21 }
     /// Gossip of uncommitted membership transactions and of consensus messages.
-    MembershipGossip membership_gossip { HAVE = 17 WANT = 18 ITEMS = 19 }
+    MembershipGossip membership_gossip { HAVE = 17 WANT = 18 ITEMS = 19 CREDIT = 24 }
     /// An application for membership, or the inviter's report on it.
     Join join { JOIN = 22 JOIN_STATUS = 23 }
     /// A message that replicates the shared key-value store, by pushing entries or by Merkle-tree

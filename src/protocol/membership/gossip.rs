@@ -5,21 +5,23 @@
 //! requested from one peer at a time. Every bot therefore receives an item about once, whatever the
 //! topology and however slowly its peers respond. Links are reliable and every new link starts
 //! with a full offer, so no retransmission timer is needed.
+//!
+//! Offers are subject to credit-based flow control, like the streams of HTTP/2, so a receiver never
+//! has to discard one. Each [`GossipLane`] has its own credit and queue, which keeps consensus
+//! messages from waiting behind other items.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
-
+use super::inventory::{Inventory, InventoryEntry};
 use super::message::{
-    GossipItem, ItemId, MAX_IDS_PER_MESSAGE, MAX_PAYLOAD_LEN, MembershipMessage,
-    MembershipViolation, payload_part,
+    GossipLane, ItemId, MAX_IDS_PER_MESSAGE, MembershipMessage, MembershipViolation, OFFER_WINDOW,
 };
 use crate::time::Instant;
 
-/// Maximum number of offered ids that wait to be requested, per link (M-36).
-const MAX_OFFERED: usize = 4096;
+/// The smallest credit that is worth a message (M-36).
+const MIN_CREDIT: usize = OFFER_WINDOW / 4;
 /// The shortest time for which a request keeps other links from asking for the same item (M-37).
 const MIN_RESERVATION: Duration = Duration::from_millis(500);
 /// A link asks for a reserved item once this multiple of its own last response time has passed.
@@ -28,80 +30,72 @@ const RESERVATION_FACTOR: u32 = 3;
 /// that take turns could renew the reservation of an item forever (M-37).
 const MAX_RESERVATIONS: u32 = 3;
 
-/// An item in the [`Inventory`].
-struct InventoryEntry {
-    id: ItemId,
-    encoded: Bytes,
-    /// The round of a consensus message, and 0 for any other item.
-    round: u32,
-}
-
-/// The items that this bot offers to its peers. It only grows until the next block.
-#[derive(Default)]
-pub(super) struct Inventory {
-    entries: Vec<InventoryEntry>,
-    positions: BTreeMap<ItemId, usize>,
-}
-
-impl Inventory {
-    pub(super) fn insert(&mut self, item: &GossipItem) {
-        let id = item.id();
-        if self.contains(&id) {
-            return;
-        }
-        let round = match item {
-            GossipItem::Consensus(message) => message.round(),
-            _ => 0,
-        };
-        self.positions.insert(id, self.entries.len());
-        self.entries.push(InventoryEntry {
-            id,
-            encoded: payload_part(item),
-            round,
-        });
-    }
-
-    pub(super) fn contains(&self, id: &ItemId) -> bool {
-        self.positions.contains_key(id)
-    }
-
-    /// Returns the response to a request for `ids`, which covers as many of them as fit.
-    fn respond(&self, ids: &[ItemId]) -> MembershipMessage {
-        let (mut items, mut len, mut answered) = (Vec::new(), 0, 0);
-        for id in ids {
-            if let Some(&position) = self.positions.get(id) {
-                let encoded = &self.entries[position].encoded;
-                len += encoded.len();
-                if len > MAX_PAYLOAD_LEN {
-                    break;
-                }
-                items.push(encoded.clone());
-            }
-            answered += 1;
-        }
-        MembershipMessage::Items { answered, items }
-    }
-}
-
 /// A request for items that awaits its response.
 struct PendingWant {
-    ids: Vec<ItemId>,
+    offers: Vec<Offer>,
     sent_at: Instant,
     /// `false` while the request waits for room on the link.
     is_sent: bool,
 }
 
 /// An item that a peer has offered.
+#[derive(Clone, Copy)]
 struct Offer {
     id: ItemId,
+    lane: GossipLane,
     received_at: Instant,
+}
+
+/// This bot's offers in one lane of a link.
+#[derive(Default)]
+struct OutboundLane {
+    /// The number of the lane's inventory entries that have been considered for an offer.
+    cursor: usize,
+    /// The number of offered ids whose credit the peer has not returned.
+    outstanding: usize,
+}
+
+impl OutboundLane {
+    /// Returns the ids of the next `limit` or fewer `entries` that the peer needs, and adds them to
+    /// `known`. The cursor stops at the next entry that the peer needs, even if `limit` is 0.
+    fn take_ids(
+        &mut self,
+        entries: &[InventoryEntry],
+        known: &mut BTreeSet<ItemId>,
+        max_round: u32,
+        limit: usize,
+    ) -> Vec<ItemId> {
+        let limit = limit.min(OFFER_WINDOW - self.outstanding);
+        let mut ids = Vec::new();
+        while let Some(entry) = entries.get(self.cursor) {
+            if entry.round <= max_round && !known.contains(&entry.id) {
+                if ids.len() == limit {
+                    break;
+                }
+                known.insert(entry.id);
+                ids.push(entry.id);
+            }
+            self.cursor += 1;
+        }
+        self.outstanding += ids.len();
+        ids
+    }
+}
+
+/// The peer's offers in one lane of a link.
+#[derive(Default)]
+struct InboundLane {
+    /// The offers that wait to be requested.
+    queue: VecDeque<Offer>,
+    /// The number of offered ids whose credit this bot has not returned. It includes those in
+    /// `queue` and in the request in flight.
+    outstanding: usize,
 }
 
 /// The gossip state of one member link.
 #[derive(Default)]
 pub(super) struct GossipLink {
-    /// The number of inventory entries that have been considered for an offer to the peer.
-    cursor: usize,
+    outbound: [OutboundLane; GossipLane::ALL.len()],
     /// The ids that were offered in either direction, which need not be offered again.
     known: BTreeSet<ItemId>,
     /// `true` once a complete offer was sent, since the peer last forgot the offers.
@@ -111,10 +105,7 @@ pub(super) struct GossipLink {
     /// The peer's request that has yet to be answered.
     requested: Option<Vec<ItemId>>,
 
-    /// The items that the peer has offered and that this bot may still need.
-    offered: VecDeque<Offer>,
-    /// `true` if offers were discarded because `offered` was full.
-    has_overflowed: bool,
+    inbound: [InboundLane; GossipLane::ALL.len()],
     /// `true` if the peer's latest offer was marked complete.
     has_received_offer: bool,
     want: Option<PendingWant>,
@@ -134,47 +125,76 @@ impl GossipLink {
         }
     }
 
-    /// Forgets the offers in both directions, because this bot has a new tip and inventory.
+    /// Forgets the offers in both directions, because this bot has a new tip and inventory. Credit
+    /// belongs to the link, and is not reset.
     pub(super) fn reset(&mut self) {
-        self.offered.clear();
-        self.has_overflowed = false;
+        for lane in &mut self.inbound {
+            lane.queue.clear();
+        }
         self.has_received_offer = false;
         self.offer_again();
     }
 
     /// Starts offering the whole inventory again.
     pub(super) fn offer_again(&mut self) {
-        self.known = self.offered.iter().map(|offer| offer.id).collect();
+        self.known = self.queued().map(|offer| offer.id).collect();
         self.has_sent_offer = false;
-        self.rescan();
+        for lane in &mut self.outbound {
+            lane.cursor = 0;
+        }
     }
 
-    /// Reconsiders the items that were withheld because their round was too high for the peer.
-    pub(super) const fn rescan(&mut self) {
-        self.cursor = 0;
+    /// Reconsiders the messages that were withheld because their round was too high for the peer.
+    pub(super) const fn handle_new_round(&mut self) {
+        self.outbound[GossipLane::Consensus as usize].cursor = 0;
     }
 
-    /// Queues the offered ids that this bot lacks (M-36).
+    /// Charges an offer of `count` ids to the peer's credit, whichever tip it is for (M-36).
+    pub(super) const fn charge_offer(
+        &mut self,
+        lane: GossipLane,
+        count: usize,
+    ) -> Result<(), MembershipViolation> {
+        let outstanding = &mut self.inbound[lane as usize].outstanding;
+        if *outstanding + count > OFFER_WINDOW {
+            return Err(MembershipViolation::FlowControl);
+        }
+        *outstanding += count;
+        Ok(())
+    }
+
+    /// Queues the offered ids that this bot lacks. Call [`charge_offer`](Self::charge_offer) first.
     pub(super) fn handle_have(
         &mut self,
         now: Instant,
+        lane: GossipLane,
         ids: Vec<ItemId>,
         is_complete: bool,
         inventory: &Inventory,
     ) {
         self.has_received_offer = is_complete;
         for id in ids {
-            if inventory.contains(&id) {
-                self.known.insert(id);
-            } else if self.offered.len() >= MAX_OFFERED {
-                self.has_overflowed = true;
-            } else if self.known.insert(id) {
-                self.offered.push_back(Offer {
+            if self.known.insert(id) && !inventory.contains(&id) {
+                self.inbound[lane as usize].queue.push_back(Offer {
                     id,
+                    lane,
                     received_at: now,
                 });
             }
         }
+    }
+
+    /// Lets this bot offer `count` more ids in `lane` (M-36).
+    pub(super) fn handle_credit(
+        &mut self,
+        lane: GossipLane,
+        count: usize,
+    ) -> Result<(), MembershipViolation> {
+        let outstanding = &mut self.outbound[lane as usize].outstanding;
+        *outstanding = outstanding
+            .checked_sub(count)
+            .ok_or(MembershipViolation::FlowControl)?;
+        Ok(())
     }
 
     pub(super) fn handle_want(&mut self, ids: Vec<ItemId>) -> Result<(), MembershipViolation> {
@@ -190,21 +210,17 @@ impl GossipLink {
         now: Instant,
         answered: usize,
     ) -> Result<Vec<ItemId>, MembershipViolation> {
-        let is_expected = |want: &mut PendingWant| want.is_sent && answered <= want.ids.len();
-        let PendingWant {
-            mut ids, sent_at, ..
-        } = self
+        let is_expected = |want: &mut PendingWant| want.is_sent && answered <= want.offers.len();
+        let want = self
             .want
             .take_if(is_expected)
             .ok_or(MembershipViolation::Unexpected)?;
-        self.response_time = now.since(sent_at);
-        for id in ids.drain(answered..).rev() {
-            self.offered.push_front(Offer {
-                id,
-                received_at: sent_at,
-            });
+        self.response_time = now.since(want.sent_at);
+        let (answered, rest) = want.offers.split_at(answered);
+        for offer in rest.iter().rev() {
+            self.inbound[offer.lane as usize].queue.push_front(*offer);
         }
-        Ok(ids)
+        Ok(answered.iter().map(|offer| offer.id).collect())
     }
 
     /// Forgets those of `ids` that this bot has not stored, which keeps `known` bounded.
@@ -214,22 +230,20 @@ impl GossipLink {
         }
     }
 
-    /// Returns `true` once, when the peer should repeat the offers that did not fit.
-    pub(super) fn take_overflow(&mut self) -> bool {
-        self.offered.is_empty() && self.want.is_none() && core::mem::take(&mut self.has_overflowed)
-    }
-
     /// Returns `true` if this bot has fetched everything that the peer holds for it (M-33).
     pub(super) fn is_reconciled(&self) -> bool {
-        self.has_received_offer
-            && !self.has_overflowed
-            && self.offered.is_empty()
-            && self.want.is_none()
+        self.has_received_offer && self.want.is_none() && self.queued().next().is_none()
     }
 
-    /// Returns `true` if there may be something to offer.
+    /// Returns `true` if there may be something to offer, and credit for it.
     pub(super) fn needs_offer(&self, inventory: &Inventory) -> bool {
-        !self.is_offer_due && (!self.has_sent_offer || self.cursor < inventory.entries.len())
+        let has_credit = |lane| self.outbound[lane as usize].outstanding < OFFER_WINDOW;
+        let mut unscanned = self.unscanned_lanes(inventory).peekable();
+        let is_needed = match unscanned.peek() {
+            Some(_) => unscanned.any(has_credit),
+            None => !self.has_sent_offer,
+        };
+        is_needed && !self.is_offer_due
     }
 
     pub(super) const fn allow_offer(&mut self) {
@@ -240,10 +254,11 @@ impl GossipLink {
         self.is_offer_due
             || self.requested.is_some()
             || self.want.as_ref().is_some_and(|want| !want.is_sent)
+            || self.due_credit().is_some()
     }
 
-    /// Returns the next response, request or offer. `peer_round` is the peer's consensus round, or
-    /// `None` if the peer has a different tip and must not be offered anything.
+    /// Returns the next response, request, credit or offer. `peer_round` is the peer's consensus
+    /// round, or `None` if the peer has a different tip and must not be offered anything.
     pub(super) fn next_message(
         &mut self,
         inventory: &Inventory,
@@ -254,25 +269,73 @@ impl GossipLink {
         }
         if let Some(want) = self.want.as_mut().filter(|want| !want.is_sent) {
             want.is_sent = true;
-            return Some(MembershipMessage::Want(want.ids.clone()));
+            let ids = want.offers.iter().map(|offer| offer.id).collect();
+            return Some(MembershipMessage::Want(ids));
+        }
+        if let Some((lane, count)) = self.due_credit() {
+            self.inbound[lane as usize].outstanding -= count;
+            return Some(MembershipMessage::Credit { lane, count });
         }
         if !core::mem::take(&mut self.is_offer_due) {
             return None;
         }
-        let max_round = peer_round?.saturating_add(1);
-        let mut ids = Vec::new();
-        while let Some(entry) = inventory.entries.get(self.cursor)
-            && ids.len() < MAX_IDS_PER_MESSAGE
-        {
-            self.cursor += 1;
-            if entry.round <= max_round && self.known.insert(entry.id) {
-                ids.push(entry.id);
+        self.next_offer(inventory, peer_round?.saturating_add(1))
+    }
+
+    /// Returns an offer from the first lane that has both new items and credit, or an empty offer
+    /// if the peer has yet to learn that nothing remains (M-36).
+    fn next_offer(&mut self, inventory: &Inventory, max_round: u32) -> Option<MembershipMessage> {
+        let mut offer = None;
+        for lane in GossipLane::ALL {
+            let limit = if offer.is_none() {
+                MAX_IDS_PER_MESSAGE
+            } else {
+                0
+            };
+            let outbound = &mut self.outbound[lane as usize];
+            let ids = outbound.take_ids(inventory.lane(lane), &mut self.known, max_round, limit);
+            if !ids.is_empty() {
+                offer = Some((lane, ids));
             }
         }
-        let is_complete = self.cursor == inventory.entries.len();
-        let is_needed = !ids.is_empty() || !self.has_sent_offer;
+        let is_complete = self.unscanned_lanes(inventory).next().is_none();
+        let empty =
+            (is_complete && !self.has_sent_offer).then_some((GossipLane::Consensus, Vec::new()));
+        let (lane, ids) = offer.or(empty)?;
         (self.has_sent_offer, self.is_offer_due) = (is_complete, !is_complete);
-        is_needed.then_some(MembershipMessage::Have { ids, is_complete })
+        Some(MembershipMessage::Have {
+            lane,
+            ids,
+            is_complete,
+        })
+    }
+
+    /// Returns the lanes of `inventory` with entries that have not been considered for an offer.
+    fn unscanned_lanes(&self, inventory: &Inventory) -> impl Iterator<Item = GossipLane> {
+        GossipLane::ALL
+            .into_iter()
+            .filter(|&lane| self.outbound[lane as usize].cursor < inventory.lane(lane).len())
+    }
+
+    /// Returns the first lane whose credit should be returned now, with the number of its offered
+    /// ids that this bot has finished with (M-36).
+    fn due_credit(&self) -> Option<(GossipLane, usize)> {
+        GossipLane::ALL.into_iter().find_map(|lane| {
+            let InboundLane { queue, outstanding } = &self.inbound[lane as usize];
+            let in_flight = self.wanted().filter(|offer| offer.lane == lane).count();
+            let count = outstanding - queue.len() - in_flight;
+            (count >= MIN_CREDIT).then_some((lane, count))
+        })
+    }
+
+    /// Returns the peer's offers that wait to be requested.
+    fn queued(&self) -> impl Iterator<Item = &Offer> {
+        self.inbound.iter().flat_map(|lane| &lane.queue)
+    }
+
+    /// Returns the peer's offers that the request in flight asks for.
+    fn wanted(&self) -> impl Iterator<Item = &Offer> {
+        self.want.iter().flat_map(|want| &want.offers)
     }
 }
 
@@ -287,14 +350,14 @@ pub(super) fn schedule_requests<'a>(
     let mut links: Vec<&mut GossipLink> = links.collect();
     if links
         .iter()
-        .all(|link| link.want.is_some() || link.offered.is_empty())
+        .all(|link| link.want.is_some() || link.queued().next().is_none())
     {
         return None;
     }
     let mut reserved: BTreeMap<ItemId, Instant> = BTreeMap::new();
     for want in links.iter().filter_map(|link| link.want.as_ref()) {
-        for id in &want.ids {
-            let since = reserved.entry(*id).or_insert(want.sent_at);
+        for offer in &want.offers {
+            let since = reserved.entry(offer.id).or_insert(want.sent_at);
             *since = want.sent_at.max(*since);
         }
     }
@@ -305,32 +368,36 @@ pub(super) fn schedule_requests<'a>(
         // The delay depends on this link's speed, which the slow or malicious peer cannot
         // influence.
         let reservation = (RESERVATION_FACTOR * link.response_time).max(MIN_RESERVATION);
-        let mut ids = Vec::new();
-        link.offered.retain(|Offer { id, received_at }| {
-            if inventory.contains(id) {
+        let mut offers = Vec::new();
+        let mut keep_queued = |offer: &Offer| {
+            if inventory.contains(&offer.id) {
                 return false;
             }
-            let deadline = *received_at + MAX_RESERVATIONS * reservation;
+            let deadline = offer.received_at + MAX_RESERVATIONS * reservation;
             match reserved
-                .get(id)
+                .get(&offer.id)
                 .map(|since| deadline.min(*since + reservation))
             {
                 Some(until) if until > now => {
                     retry_at = Some(retry_at.map_or(until, |at| at.min(until)))
                 }
-                _ if ids.len() < MAX_IDS_PER_MESSAGE => {
-                    reserved.insert(*id, now);
-                    ids.push(*id);
+                _ if offers.len() < MAX_IDS_PER_MESSAGE => {
+                    reserved.insert(offer.id, now);
+                    offers.push(*offer);
                     return false;
                 }
                 _ => {}
             }
             true
-        });
-        if !ids.is_empty() {
+        };
+        // The lanes are in order of priority, and a response covers the first ids of its request.
+        for lane in &mut link.inbound {
+            lane.queue.retain(&mut keep_queued);
+        }
+        if !offers.is_empty() {
             link.last_want_at = now;
             link.want = Some(PendingWant {
-                ids,
+                offers,
                 sent_at: now,
                 is_sent: false,
             });

@@ -12,16 +12,18 @@ use super::consensus::ConsensusMessage;
 use super::genesis::InvalidGenesis;
 use super::governance::{InvalidBlock, InvalidTransaction};
 use super::invitation::Token;
-use super::transaction::{Attestation, SignedOperation};
+use super::transaction::{Attestation, Operation, SignedOperation};
 use crate::crypto::sha256;
 use crate::ids::hash_id;
 use crate::wire::number::block_sync::{BLOCKS, GET_BLOCKS, STATUS};
 use crate::wire::number::join::{JOIN, JOIN_STATUS};
-use crate::wire::number::membership_gossip::{HAVE, ITEMS, WANT};
+use crate::wire::number::membership_gossip::{CREDIT, HAVE, ITEMS, WANT};
 use crate::wire::{CborError, CborReader, CborWriter, DecodeError};
 
 /// Maximum number of item ids in a HAVE or WANT message (M-36, M-37).
 pub const MAX_IDS_PER_MESSAGE: usize = 256;
+/// The number of ids that a bot may offer in each lane of a link before it needs credit (M-36).
+pub const OFFER_WINDOW: usize = 1024;
 /// Maximum total length in bytes of the items or blocks in one message (M-37, M-44). Any single
 /// valid item, block or genesis fits.
 pub const MAX_PAYLOAD_LEN: usize = 16 * 1024;
@@ -31,6 +33,22 @@ const ITEM_ID_LEN: usize = 16;
 hash_id! {
     /// The truncated hash by which peers offer and request a [`GossipItem`].
     ItemId, 16
+}
+
+/// A class of [`GossipItem`]s that has its own flow control on each link (M-36).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GossipLane {
+    /// Block proposals, prevotes, precommits and polkas.
+    Consensus = 0,
+    /// Operations and attestations.
+    Mempool = 1,
+    /// The join requests that learners forward.
+    JoinRequests = 2,
+}
+
+impl GossipLane {
+    /// All lanes, in descending order of priority. A lane's position is its number on the wire.
+    pub const ALL: [Self; 3] = [Self::Consensus, Self::Mempool, Self::JoinRequests];
 }
 
 /// Something that members spread to each other until the next block is committed.
@@ -54,10 +72,40 @@ enum_codec!(GossipItem {
 });
 
 impl GossipItem {
-    /// Returns the id of the item (M-36).
+    /// Returns the lane in which the item is offered (M-36).
+    #[must_use]
+    pub const fn lane(&self) -> GossipLane {
+        match self {
+            Self::Consensus(_) => GossipLane::Consensus,
+            Self::Operation(_) | Self::Attestation(_) => GossipLane::Mempool,
+            Self::JoinRequest(_) => GossipLane::JoinRequests,
+        }
+    }
+
+    /// Returns the id by which peers offer and request the item.
+    ///
+    /// Operations and attestations that compete for one slot of the mempool share an id (M-34). A
+    /// signer therefore cannot make bots exchange variants for which they have no room.
     #[must_use]
     pub fn id(&self) -> ItemId {
         let input = match self {
+            Self::Operation(signed) => {
+                let slot: (u8, (u64, u8)) = match signed.operation {
+                    Operation::Propose { .. } => (0, (0, 0)),
+                    Operation::Vote {
+                        proposal, revision, ..
+                    } => (1, (proposal.number, revision)),
+                    Operation::Withdraw { proposal } => (2, (proposal.number, 0)),
+                    Operation::Leave { .. } => (3, (0, 0)),
+                    Operation::Activate { .. } => (4, (0, 0)),
+                };
+                with_domain("interbot operation id 1", signed.author.as_bytes(), &slot)
+            }
+            Self::Attestation(Attestation {
+                signer,
+                observation,
+                ..
+            }) => with_domain("interbot attestation id 1", signer.as_bytes(), observation),
             // Polkas for the same block and round are interchangeable, whichever quorum they hold.
             Self::Consensus(ConsensusMessage::Polka(polka)) => {
                 let subject = (polka.proposal.round, polka.proposal.block.id());
@@ -100,10 +148,21 @@ pub enum MembershipMessage {
     },
     /// Offers items (M-36).
     Have {
+        /// The lane to which the items belong, and whose credit they use.
+        lane: GossipLane,
         /// The ids of up to 256 items.
         ids: Vec<ItemId>,
-        /// `true` if the sender has now offered everything that it holds for the receiver.
+        /// `true` if the sender has now offered everything that it holds for the receiver, in all
+        /// lanes.
         is_complete: bool,
+    },
+    /// Lets the receiver offer more items, because the sender has finished with earlier offers
+    /// (M-36).
+    Credit {
+        /// The lane to which the credit applies.
+        lane: GossipLane,
+        /// The number of ids, 1 to 1,024.
+        count: usize,
     },
     /// Requests 1 to 256 offered items (M-37).
     Want(Vec<ItemId>),
@@ -152,15 +211,18 @@ impl MembershipMessage {
                 round: in_range(r.uint()?.try_into().ok())?,
                 resend: read_flag(r)?,
             },
-            (HAVE, 3) => Self::Have {
+            (HAVE, 4) => Self::Have {
+                lane: read_lane(r)?,
                 ids: read_ids(r)?,
                 is_complete: read_flag(r)?,
             },
+            (CREDIT, 3) => Self::Credit {
+                lane: read_lane(r)?,
+                count: read_count(r, OFFER_WINDOW)?,
+            },
             (WANT, 2) => Self::Want(in_range(Some(read_ids(r)?).filter(|ids| !ids.is_empty()))?),
             (ITEMS, 3) => {
-                let answered = usize::try_from(r.uint()?).ok();
-                let answered =
-                    in_range(answered.filter(|n| (1..=MAX_IDS_PER_MESSAGE).contains(n)))?;
+                let answered = read_count(r, MAX_IDS_PER_MESSAGE)?;
                 let items =
                     in_range(Some(read_payload(r, bytes)?).filter(|i| i.len() <= answered))?;
                 Self::Items { answered, items }
@@ -197,11 +259,22 @@ impl MembershipMessage {
                 w.array(5).uint(STATUS).uint(tip.height).bytes(&tip.id.0);
                 w.uint((*round).into()).uint((*resend).into());
             }
-            Self::Have { ids, is_complete } => {
-                w.array(3)
+            Self::Have {
+                lane,
+                ids,
+                is_complete,
+            } => {
+                w.array(4)
                     .uint(HAVE)
+                    .uint(*lane as u64)
                     .bytes(&join_ids(ids))
                     .uint((*is_complete).into());
+            }
+            Self::Credit { lane, count } => {
+                w.array(3)
+                    .uint(CREDIT)
+                    .uint(*lane as u64)
+                    .uint(*count as u64);
             }
             Self::Want(ids) => {
                 w.array(2).uint(WANT).bytes(&join_ids(ids));
@@ -252,6 +325,21 @@ fn read_flag(reader: &mut CborReader<'_>) -> Result<bool, CborError> {
         1 => Ok(true),
         _ => Err(CborError::OutOfRange),
     }
+}
+
+/// Reads a number from 1 to `max`.
+fn read_count(reader: &mut CborReader<'_>, max: usize) -> Result<usize, CborError> {
+    let count = usize::try_from(reader.uint()?).ok();
+    in_range(count.filter(|count| (1..=max).contains(count)))
+}
+
+fn read_lane(reader: &mut CborReader<'_>) -> Result<GossipLane, CborError> {
+    let number = reader.uint()?;
+    in_range(
+        GossipLane::ALL
+            .into_iter()
+            .find(|lane| *lane as u64 == number),
+    )
 }
 
 fn read_checkpoint(reader: &mut CborReader<'_>) -> Result<Checkpoint, CborError> {
@@ -319,6 +407,10 @@ pub enum MembershipViolation {
     /// before the response to the first.
     #[error("unexpected message")]
     Unexpected,
+    /// The peer has offered more ids than it has credit for, or has returned credit that this bot
+    /// has not used.
+    #[error("offer or credit beyond the flow control window")]
+    FlowControl,
     /// A signature is invalid, or was made for another community, branch, height or round.
     #[error("invalid signature")]
     InvalidSignature,

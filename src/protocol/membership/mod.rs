@@ -8,7 +8,7 @@
 //! | --- | --- | --- | --- |
 //! | Governance | `governance.rs`, `state.rs`, `ledger.rs` | what a block means | time, network, storage |
 //! | Consensus | `consensus/` | Tendermint for one height | what a block means |
-//! | Mempool | `mempool.rs`, `gossip.rs` | uncommitted transactions | consensus |
+//! | Mempool | `mempool.rs`, `inventory.rs`, `gossip.rs` | uncommitted transactions | consensus |
 //! | Observer | `observer.rs` | when to attest that time has passed | how attestations take effect |
 //! | Block sync | `sync.rs`, `recovery.rs` | how to fetch and verify blocks | |
 //! | Joining | `invitation.rs`, `admission.rs`, `applicant.rs` | invitations | |
@@ -29,6 +29,7 @@ mod genesis;
 mod gossip;
 pub mod governance;
 mod health;
+mod inventory;
 mod invitation;
 mod ledger;
 mod mempool;
@@ -72,8 +73,8 @@ pub use health::{Health, NextStep};
 pub use invitation::{Invitation, InvitationOptions, InviteError, Token, TokenHash};
 pub use ledger::Ledger;
 pub use message::{
-    GossipItem, ItemId, JoinStatus, MAX_IDS_PER_MESSAGE, MAX_PAYLOAD_LEN, MembershipMessage,
-    MembershipViolation,
+    GossipItem, GossipLane, ItemId, JoinStatus, MAX_IDS_PER_MESSAGE, MAX_PAYLOAD_LEN,
+    MembershipMessage, MembershipViolation, OFFER_WINDOW,
 };
 pub use peer::LinkAccess;
 use peer::{Peer, PeerStatus};
@@ -377,8 +378,8 @@ impl Membership {
                 }
                 match &mut peer.gossip {
                     Some(gossip) if is_new_tip || resend => gossip.offer_again(),
-                    Some(gossip) => gossip.rescan(),
-                    None => {}
+                    Some(gossip) if previous != peer.status => gossip.handle_new_round(),
+                    _ => {}
                 }
                 Ok(())
             }
@@ -420,7 +421,7 @@ impl Membership {
         }
     }
 
-    /// Handles a HAVE, WANT or ITEMS message (M-36 to M-38).
+    /// Handles a HAVE, CREDIT, WANT or ITEMS message (M-36 to M-38).
     fn handle_gossip(
         &mut self,
         now: Now,
@@ -442,9 +443,19 @@ impl Membership {
             .as_mut()
             .ok_or(MembershipViolation::Unexpected)?;
         match message {
-            MembershipMessage::Have { ids, is_complete } if has_same_tip => {
-                gossip.handle_have(now.instant, ids, is_complete, &engine.inventory);
+            MembershipMessage::Have {
+                lane,
+                ids,
+                is_complete,
+            } => {
+                gossip.charge_offer(lane, ids.len())?;
+                if has_same_tip {
+                    gossip.handle_have(now.instant, lane, ids, is_complete, &engine.inventory);
+                } else {
+                    trace!(?link, "dropping offer for another height");
+                }
             }
+            MembershipMessage::Credit { lane, count } => gossip.handle_credit(lane, count)?,
             MembershipMessage::Want(ids) => gossip.handle_want(ids)?,
             MembershipMessage::Items { answered, items } => {
                 let ids = gossip.handle_response(now.instant, answered)?;
@@ -468,7 +479,7 @@ impl Membership {
                     gossip.forget_missing(&ids, &engine.inventory);
                 }
             }
-            _ => trace!(?link, "dropping offer for another height"),
+            _ => return Err(MembershipViolation::Unexpected),
         }
         Ok(())
     }
@@ -716,7 +727,6 @@ impl Membership {
                     peer.join_status = join_status.map(|status| (status, true));
                 }
                 peer.visible_status = visible_status(engine, peer);
-                peer.needs_resend |= peer.gossip.as_mut().is_some_and(GossipLink::take_overflow);
             }
             if peer.has_message() {
                 if !core::mem::replace(&mut peer.is_notified, true) {

@@ -280,8 +280,16 @@ fn flood_of_proposals_occupies_one_mempool_slot() {
     let chain = Chain::new(5, Rules::default());
     let item = |cutoff| GossipItem::Operation(chain.sign_propose(2, remove(9, cutoff), ""));
     let mut subject = Subject::new(&chain, 0);
+    assert_eq!(subject.offer(item(0).encoded()), Ok(()));
     flood(&mut subject, |subject, number| {
-        assert_eq!(subject.offer(item(number as u64).encoded()), Ok(()))
+        let have = MembershipMessage::Have {
+            lane: GossipLane::Mempool,
+            ids: vec![item(number as u64).id()],
+            is_complete: true,
+        };
+        assert_eq!(subject.receive(subject.peer(), have), Ok(()));
+        let is_want = |(_, message): &_| matches!(message, MembershipMessage::Want(_));
+        assert!(!subject.sent.iter().any(is_want));
     });
     assert_eq!(subject.inventory(), [item(0).id()]);
 }

@@ -518,6 +518,7 @@ impl Subject {
             self.receive(
                 peer,
                 MembershipMessage::Have {
+                    lane: GossipLane::Consensus,
                     ids: Vec::new(),
                     is_complete: true,
                 },
@@ -562,12 +563,16 @@ impl Subject {
     /// Offers the encoded `item`, which may be malformed, and delivers it on request. Panics if the
     /// bot does not request it. After a violation, the link is replaced.
     pub(super) fn offer(&mut self, item: Vec<u8>) -> Result<(), MembershipViolation> {
-        let id = GossipItem::decode_exact(&item).map_or(ItemId([0; 16]), |item| item.id());
+        let (id, lane) = GossipItem::decode_exact(&item)
+            .map_or((ItemId([0; 16]), GossipLane::Mempool), |item| {
+                (item.id(), item.lane())
+            });
         let peer = self.peer();
         self.announce(peer, self.ledger().tip());
         self.receive(
             peer,
             MembershipMessage::Have {
+                lane,
                 ids: vec![id],
                 is_complete: true,
             },

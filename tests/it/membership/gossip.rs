@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use interbot::protocol::membership::consensus::VoteKind::{Precommit, Prevote};
 use interbot::protocol::membership::{
-    Attestation, BlockId, Choice, Codec, GossipItem, InvalidTransaction, ItemId, MembershipMessage,
-    MembershipViolation, Observation, Operation, SignedOperation,
+    Attestation, BlockId, Choice, Codec, GossipItem, GossipLane, InvalidTransaction, ItemId,
+    MembershipMessage, MembershipViolation, OFFER_WINDOW, Observation, Operation, SignedOperation,
 };
+use sha2::{Digest, Sha256};
 
 use super::harness::{Community, MINUTE, SECOND, Simulation, admission, proposal_item, vote_item};
 
@@ -36,8 +37,9 @@ fn operation(community: &Community, author: usize, number: usize) -> SignedOpera
 }
 
 /// Returns an offer of ids that belong to no item.
-fn bogus_offer(numbers: Range<u128>) -> MembershipMessage {
+fn bogus_offer(lane: GossipLane, numbers: Range<u128>) -> MembershipMessage {
     MembershipMessage::Have {
+        lane,
         ids: numbers.map(|number| ItemId(number.to_be_bytes())).collect(),
         is_complete: true,
     }
@@ -81,12 +83,9 @@ fn each_item_reaches_each_bot_about_once() {
 fn unanswered_request_blocks_further_requests_on_its_link() {
     let mut community = lone_bot();
     community.script(1).is_withholding = true;
+    community.offer(1, 0, []);
     for number in 0..10 {
-        community.offer(
-            1,
-            0,
-            [GossipItem::Operation(operation(&community, 1, number))],
-        );
+        community.send(1, 0, &bogus_offer(GossipLane::Mempool, number..number + 1));
         community.run_for(MINUTE);
     }
     assert_eq!(requests(&community, 1), 1);
@@ -168,7 +167,7 @@ fn items_for_another_tip_are_ignored() {
             resend: false,
         },
     );
-    community.send(1, 0, &bogus_offer(0..1));
+    community.send(1, 0, &bogus_offer(GossipLane::Mempool, 0..1));
     community.run_for(SECOND);
     assert_eq!(
         (requests(&community, 1), community.violations.len()),
@@ -197,7 +196,7 @@ fn response_without_request_closes_the_link() {
 fn response_with_another_item_closes_the_link() {
     let mut community = lone_bot();
     let [offered, sent] =
-        [0, 1].map(|number| GossipItem::Operation(operation(&community, 1, number)));
+        [1, 2].map(|author| GossipItem::Operation(operation(&community, author, 0)));
     community.offer(1, 0, [offered.clone()]);
     community
         .script(1)
@@ -291,7 +290,9 @@ fn only_a_higher_revision_replaces_a_pending_vote() {
         };
         GossipItem::Operation(community.sign_operation(1, community.state(0), vote))
     });
-    community.offer(1, 3, votes);
+    let [first, second, rival] = votes;
+    assert_eq!(second.id(), rival.id());
+    community.offer(1, 3, [first, second]);
     community.run_for(MINUTE);
     let vote = community
         .state(0)
@@ -302,6 +303,28 @@ fn only_a_higher_revision_replaces_a_pending_vote() {
         Some((Choice::No, 2))
     );
     assert_eq!(community.height(0), 3);
+}
+
+/// The test vectors cannot cover these ids, because neither operation is valid at a genesis.
+#[test]
+fn ids_of_vote_and_withdrawal_match_the_specification() {
+    let mut community = Community::new(4, 1);
+    let proposal = community.propose(0, admission(0));
+    let (choice, revision) = (Choice::No, 3);
+    let vote = Operation::Vote {
+        proposal,
+        choice,
+        revision,
+    };
+    for (operation, tag, revision) in [(vote, 1, 3), (Operation::Withdraw { proposal }, 2, 0)] {
+        let signed = community.sign_operation(0, community.state(0), operation);
+        let hash = Sha256::new()
+            .chain_update("interbot operation id 1\0")
+            .chain_update(signed.author.as_bytes())
+            .chain_update([tag, 0, 0, 0, 0, 0, 0, 0, 1, revision])
+            .finalize();
+        assert_eq!(GossipItem::Operation(signed).id().0, hash[..16]);
+    }
 }
 
 #[test]
@@ -319,24 +342,83 @@ fn transaction_outlives_its_author_in_the_mempools() {
     );
 }
 
-#[test]
-fn offers_beyond_the_queue_limit_are_requested_again() {
-    let mut community = lone_bot();
-    let resends = |community: &Community| {
-        community.count_received(1, |message| {
-            matches!(message, MembershipMessage::Status { resend: true, .. })
-        })
-    };
-    community.offer(1, 0, []);
-    let before = resends(&community);
-    // One request is in flight, and 4,096 ids are queued.
-    for (batches, expected) in [(17, 0), (18, 1)] {
-        for batch in 0..batches {
-            community.send(1, 0, &bogus_offer(batch * 256..(batch + 1) * 256));
-        }
-        community.run_for(5 * SECOND);
-        assert_eq!(resends(&community) - before, expected);
+/// Makes bot 1 use its whole credit in `lane` for an offer to bot 0 of ids that belong to no item.
+/// Each `batch` has different ids.
+fn fill_window(community: &mut Community, lane: GossipLane, batch: u32) {
+    let start = (u128::from(batch) * 3 + lane as u128) * OFFER_WINDOW as u128;
+    for first in (start..start + OFFER_WINDOW as u128).step_by(256) {
+        community.send(1, 0, &bogus_offer(lane, first..first + 256));
     }
+}
+
+#[test]
+fn offer_without_credit_closes_the_link() {
+    let mut community = lone_bot();
+    community.script(1).is_withholding = true;
+    community.offer(1, 0, []);
+    for lane in GossipLane::ALL {
+        fill_window(&mut community, lane, 0);
+    }
+    community.run_for(SECOND);
+    assert_eq!(community.violations, []);
+    community.send(1, 0, &bogus_offer(GossipLane::Mempool, 0..1));
+    community.run_for(SECOND);
+    assert_eq!(
+        community.violations,
+        [(1, 0, MembershipViolation::FlowControl)]
+    );
+}
+
+#[test]
+fn credit_that_was_not_used_closes_the_link() {
+    let mut community = lone_bot();
+    let (lane, count) = (GossipLane::Consensus, 1);
+    community.send(1, 0, &MembershipMessage::Credit { lane, count });
+    community.run_for(SECOND);
+    assert_eq!(
+        community.violations,
+        [(1, 0, MembershipViolation::FlowControl)]
+    );
+}
+
+#[test]
+fn credit_of_ignored_and_unavailable_ids_is_returned() {
+    let mut community = lone_bot();
+    // Bot 1 has sent no STATUS yet, so its first offers are ignored.
+    for batch in 0..2 {
+        fill_window(&mut community, GossipLane::Mempool, batch);
+        community.offer(1, 0, []);
+        community.run_for(SECOND);
+        let inbox = std::mem::take(&mut community.script(1).inbox);
+        let credits = inbox.iter().map(|(_, message)| match message {
+            MembershipMessage::Credit {
+                lane: GossipLane::Mempool,
+                count,
+            } => *count,
+            _ => 0,
+        });
+        assert_eq!(credits.sum::<usize>(), OFFER_WINDOW, "batch {batch}");
+    }
+}
+
+#[test]
+fn consensus_message_is_requested_before_items_offered_earlier() {
+    let mut community = lone_bot();
+    let vote = vote_item(community.sign_vote(1, community.state(0), Prevote, 0, None));
+    community.offer(1, 0, []);
+    fill_window(&mut community, GossipLane::Mempool, 0);
+    community.offer(1, 0, [vote.clone()]);
+    community.run_for(SECOND);
+    let mut wants = community
+        .script(1)
+        .inbox
+        .iter()
+        .filter_map(|(_, message)| match message {
+            MembershipMessage::Want(ids) => Some(ids[0]),
+            _ => None,
+        });
+    // The first request was sent before the vote was offered.
+    assert_eq!(wants.nth(1), Some(vote.id()));
 }
 
 /// Asserts that the memory of bot 0 is the same after a long `flood` as after a short one, and
@@ -407,14 +489,11 @@ fn flood_of_proposals_takes_bounded_memory() {
 
 #[test]
 fn flood_of_offers_takes_bounded_memory() {
-    for is_withholding in [false, true] {
-        let bytes = memory_after(1, |community, batch| {
-            community.script(1).is_withholding = is_withholding;
-            community.offer(1, 0, []);
-            for first in (0..20).map(|part| (20 * u128::from(batch) + part) * 256) {
-                community.send(1, 0, &bogus_offer(first..first + 256));
-            }
-        });
-        assert!(bytes < 320 << 10, "{bytes} bytes");
-    }
+    let bytes = memory_after(2, |community, batch| {
+        community.offer(1, 0, []);
+        for lane in GossipLane::ALL {
+            fill_window(community, lane, batch);
+        }
+    });
+    assert!(bytes < 320 << 10, "{bytes} bytes");
 }

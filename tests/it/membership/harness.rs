@@ -12,20 +12,21 @@
 //! - send their own consensus messages only once those are durable, and
 //! - never send a message that a peer treats as a violation.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::{CryptoProviders, Signer};
+use interbot::crypto::{CryptoProvider, CryptoProviders, Signer};
 use interbot::protocol::membership::consensus::{
     BlockProposal, ConsensusMessage, ConsensusVote, RoundStep, Statement, VoteKind,
 };
 use interbot::protocol::membership::{
     Block, BlockBody, BlockId, Bootstrap, Change, Checkpoint, Choice, Codec, Genesis, GossipItem,
-    ItemId, Ledger, LinkAccess, MAX_IDS_PER_MESSAGE, MAX_PAYLOAD_LEN, MemberRole, Membership,
-    MembershipAction, MembershipEvent, MembershipMessage, MembershipState, MembershipViolation,
-    Operation, ProposalId, Rules, Signature, SignedOperation, Transaction, ValidatorIndex,
+    GossipLane, ItemId, Ledger, LinkAccess, MAX_IDS_PER_MESSAGE, MAX_PAYLOAD_LEN, MemberRole,
+    Membership, MembershipAction, MembershipEvent, MembershipMessage, MembershipState,
+    MembershipViolation, Operation, ProposalId, Rules, Signature, SignedOperation, Transaction,
+    ValidatorIndex,
 };
 use interbot::sim::InsecureCrypto;
 use interbot::{BotId, Identity, Instant, LinkId, Now, UnixMillis};
@@ -93,6 +94,8 @@ pub(super) struct Community {
     pub(super) net: TestNetwork<Bytes, Dial>,
     pub(super) bots: Vec<Bot>,
     pub(super) genesis: Genesis,
+    /// The provider with which bots are started. Defaults to [`InsecureCrypto`].
+    pub(super) crypto: Arc<dyn CryptoProvider>,
     /// The properties of new links. The default latency is 20 ms.
     pub(super) link_config: LinkConfig,
     /// Removes items from ITEMS messages. Only a new link or tip makes up for the loss.
@@ -133,6 +136,7 @@ impl Community {
             net: TestNetwork::new(0, seed),
             bots: Vec::new(),
             genesis,
+            crypto: Arc::new(InsecureCrypto),
             link_config: LinkConfig::new(Duration::from_millis(20)),
             filter: None,
             violations: Vec::new(),
@@ -453,7 +457,8 @@ impl Community {
         self.net.send(from, link, encode(message));
     }
 
-    /// Makes the scripted bot `from` claim the tip of `to`, and offer it `items`.
+    /// Makes the scripted bot `from` claim the tip of `to`, and offer it `items` without regard to
+    /// credit.
     pub(super) fn offer(
         &mut self,
         from: usize,
@@ -466,24 +471,24 @@ impl Community {
             resend: false,
         };
         self.send(from, to, &status);
-        let mut ids = VecDeque::new();
+        let mut lanes = GossipLane::ALL.map(|_| Vec::new());
         for item in items {
-            ids.push_back(item.id());
+            lanes[item.lane() as usize].push(item.id());
             self.script(from)
                 .items
                 .insert(item.id(), item.encoded().into());
         }
-        loop {
-            let part = ids.drain(..ids.len().min(MAX_IDS_PER_MESSAGE)).collect();
-            let have = MembershipMessage::Have {
-                ids: part,
-                is_complete: ids.is_empty(),
-            };
-            self.send(from, to, &have);
-            if ids.is_empty() {
-                return;
+        let have = |lane, ids: &[ItemId]| MembershipMessage::Have {
+            lane,
+            ids: ids.to_vec(),
+            is_complete: ids.is_empty(),
+        };
+        for (lane, ids) in GossipLane::ALL.into_iter().zip(lanes) {
+            for part in ids.chunks(MAX_IDS_PER_MESSAGE) {
+                self.send(from, to, &have(lane, part));
             }
         }
+        self.send(from, to, &have(GossipLane::Consensus, &[]));
     }
 
     /// Makes the scripted bot `from` request everything that `to` has offered it, and returns the
@@ -596,6 +601,7 @@ impl Community {
         let is_gossip = matches!(
             message,
             MembershipMessage::Have { .. }
+                | MembershipMessage::Credit { .. }
                 | MembershipMessage::Want(_)
                 | MembershipMessage::Items { .. }
         );
@@ -804,7 +810,7 @@ impl Simulation for Community {
                     now,
                     local.bootstrap.clone(),
                     &Identity::from_seed(local.seed),
-                    &CryptoProviders::new(Arc::new(InsecureCrypto)),
+                    &CryptoProviders::new(self.crypto.clone()),
                     self.net.disk(bot).items.clone(),
                 )
                 .expect("the stored state is usable");

@@ -1,6 +1,7 @@
 //! Tests of join/leave voting.
 
 mod attacks;
+mod backlog;
 mod bad_input;
 mod block_sync;
 mod fixture;

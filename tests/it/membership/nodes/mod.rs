@@ -471,8 +471,15 @@ impl Community {
     fn gossip(&mut self, adversary: usize, tip: Checkpoint, item: &GossipItem) {
         let (round, resend, is_complete) = (0, false, true);
         self.send(adversary, &MembershipMessage::Status { tip, round, resend });
-        let ids = vec![item.id()];
-        self.send(adversary, &MembershipMessage::Have { ids, is_complete });
+        let (lane, ids) = (item.lane(), vec![item.id()]);
+        self.send(
+            adversary,
+            &MembershipMessage::Have {
+                lane,
+                ids,
+                is_complete,
+            },
+        );
         self.run(SECOND / 20);
         let items = vec![item.encoded().into()];
         self.send(adversary, &MembershipMessage::Items { answered: 1, items });

@@ -12,7 +12,7 @@ use super::super::fixture::{Chain, START, key};
 use super::{mixed_order_key, padded};
 
 fn messages(chain: &Chain) -> Vec<Value> {
-    use MembershipMessage::{Blocks, GetBlocks, Have, Items, Join, Status, Want};
+    use MembershipMessage::{Blocks, Credit, GetBlocks, Have, Items, Join, Status, Want};
     let tip = chain.ledger.tip();
     let items: Vec<GossipItem> = chain
         .sample_items()
@@ -55,6 +55,7 @@ fn messages(chain: &Chain) -> Vec<Value> {
         (
             "HAVE",
             Have {
+                lane: GossipLane::Mempool,
                 ids: ids.clone(),
                 is_complete: false,
             },
@@ -62,8 +63,16 @@ fn messages(chain: &Chain) -> Vec<Value> {
         (
             "HAVE without ids",
             Have {
+                lane: GossipLane::Consensus,
                 ids: Vec::new(),
                 is_complete: true,
+            },
+        ),
+        (
+            "CREDIT",
+            Credit {
+                lane: GossipLane::JoinRequests,
+                count: OFFER_WINDOW,
             },
         ),
         ("WANT", Want(ids.clone())),
@@ -133,8 +142,12 @@ fn refused() -> Vec<Value> {
             array(16, &[n(0), b(32), n(0), n(2)]),
         ),
         ("STATUS without resend", array(16, &[n(0), b(32), n(0)])),
-        ("HAVE with a truncated id", array(17, &[b(17), n(1)])),
-        ("HAVE with 257 ids", array(17, &[b(4112), n(1)])),
+        ("HAVE with a truncated id", array(17, &[n(0), b(17), n(1)])),
+        ("HAVE with 257 ids", array(17, &[n(0), b(4112), n(1)])),
+        ("HAVE in lane 3", array(17, &[n(3), b(16), n(1)])),
+        ("CREDIT in lane 3", array(24, &[n(3), n(1)])),
+        ("CREDIT of 0", array(24, &[n(0), n(0)])),
+        ("CREDIT of 1,025", array(24, &[n(0), n(1025)])),
         ("WANT without ids", array(18, &[b(0)])),
         ("ITEMS that answers no id", array(19, &[n(0), list(&[])])),
         (

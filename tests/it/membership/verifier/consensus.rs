@@ -98,6 +98,16 @@ impl Validator {
                     .clone()
                     .apply_operation(&reading.parse(bytes, Reader::signed_operation)?)?;
                 self.mempool.push(item.to_vec());
+                let (author_and_tag, fields) = bytes.split_at(33);
+                let (number, revision) = match author_and_tag[32] {
+                    1 => (&fields[..8], fields[41]),
+                    2 => (&fields[..8], 0),
+                    _ => (&[0; 8][..], 0),
+                };
+                if !reading.has(OperationIdCoversItem) {
+                    let slot = [author_and_tag, number, &[revision]];
+                    id = hash(&reading.labelled("interbot operation id 1", &slot));
+                }
             }
             (1, bytes) => reading.parse(bytes, |reader| {
                 let signer = reader.array()?;
@@ -108,6 +118,9 @@ impl Validator {
                     &reading.labelled("interbot attestation 1", &[&branch, bytes]),
                     &reader.array()?,
                 )?;
+                if !reading.has(AttestationIdCoversSignature) {
+                    id = hash(&reading.labelled("interbot attestation id 1", &[&signer, bytes]));
+                }
                 self.state.clone().apply_observation(&observation)
             })?,
             (2, bytes) => reading.parse(bytes, |reader| {

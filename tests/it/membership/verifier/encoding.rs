@@ -451,14 +451,16 @@ pub(super) fn check_message(reading: Reading, bytes: &[u8]) -> Option<()> {
         })
     };
     let (number, fields) = message.as_array()?.split_first()?;
-    match (uint(number, 16, 23)?, fields) {
+    match (uint(number, 16, 24)?, fields) {
         (16, [height, id, round, resend]) => {
             uint(height, 0, u64::MAX)?;
             size(id, 32, 32)?;
             uint(round, 0, u32::MAX.into())?;
             uint(resend, 0, 1).map(drop)
         }
-        (17, [ids, complete]) => uint(complete, 0, 1).and(require(size(ids, 0, 4096)? % 16 == 0)),
+        (17, [lane, ids, complete]) => uint(lane, 0, 2)
+            .and(uint(complete, 0, 1))
+            .and(require(size(ids, 0, 4096)? % 16 == 0)),
         (18, [ids]) => require(size(ids, 16, 4096)? % 16 == 0),
         (19, [answered, items]) => {
             require(items.as_array()?.len() as u64 <= uint(answered, 1, 256)?).and(batch(items))
@@ -476,6 +478,7 @@ pub(super) fn check_message(reading: Reading, bytes: &[u8]) -> Option<()> {
         (23, [status, number]) => {
             require((uint(status, 0, 4)? == 2) == (uint(number, 0, u64::MAX)? > 0))
         }
+        (24, [lane, count]) => uint(lane, 0, 2).and(uint(count, 1, 1024)).map(drop),
         _ => None,
     }
 }

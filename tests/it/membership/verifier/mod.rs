@@ -62,7 +62,8 @@ misreadings! {
         RecoveryMayBeCertified, RecoveryKeepsProposals, RecoveryPromotesFirst,
         RecoveryRestampsEveryone, BranchIdNeverChanges;
     check_proofs: ProofNamesItsCommunity, RecoveryNeedsNoCheckpoint, CheckpointNeedNotBeIncluded;
-    check_items: PolkaIdCoversSignatures, ValidRoundMayEqualRound, RecoveryMayBeProposed;
+    check_items: PolkaIdCoversSignatures, ValidRoundMayEqualRound, RecoveryMayBeProposed,
+        OperationIdCoversItem, AttestationIdCoversSignature;
     check_traces: LeaderByParentHeight, VotesStartTheHeight, TimeoutsDoNotGrow, FutureRoundsStored,
         OneProposalPerRound, SecondVotesStored, PolkaObeysVoteLimit, SkipAtFPlusOne,
         SkipCountsVotes, SkipOnlyOnPrevotes, LockEndsWithRound, LocksAreFinal, AnyPolkaUnlocks,
