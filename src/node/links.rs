@@ -23,14 +23,10 @@ use crate::protocol::link::{
 use crate::protocol::link_table::{
     AcceptError, DialError, LinkEntry, LinkInfo, LinkStage, OutputQueueFull, RestrictedLink,
 };
-use crate::protocol::membership::LinkAccess;
+use crate::protocol::membership::{LinkAccess, MemberStatus};
 use crate::time::Instant;
 use crate::wire::MessageKind;
 
-/// The maximum number of concurrent handshakes for restricted links. The oldest
-/// handshake is evicted, so that non-members who know the community id cannot occupy all handshake
-/// slots.
-const MAX_RESTRICTED_HANDSHAKES: usize = 16;
 /// The number of extra inbound links allowed when the overlay is enabled. They serve bots that use
 /// this one as a backup parent in the spanning tree, or that connect briefly to discover peers.
 const EXTRA_OVERLAY_LINKS: usize = 32;
@@ -331,16 +327,6 @@ impl Node {
         let is_restricted = link.and_then(Link::claimed_kind) == Some(LinkKind::Restricted);
         // L-17: check the rate limit before the key exchange and the signature.
         let is_allowed = self.handshake_limiter.try_consume(now);
-        if is_allowed
-            && is_restricted
-            && self.links.pending_restricted().count() >= MAX_RESTRICTED_HANDSHAKES
-        {
-            let oldest = self.links.pending_restricted().next();
-            if let Some(oldest) = oldest {
-                debug!(link = ?oldest, "evicting pending restricted handshake");
-                self.terminate_link(now, oldest, CloseReason::Local(CloseCode::Full));
-            }
-        }
         let Some(entry) = self.links.touch(id) else {
             return;
         };
@@ -438,11 +424,21 @@ impl Node {
             }
             // L-54, L-55: otherwise the existing link stays.
             Some(_) => AdmissionDecision::Refuse(CloseCode::AlreadyConnected, Duration::ZERO),
-            None if self.links.inbound_links() >= self.max_inbound_links() => {
+            None if self.links.inbound_links() >= self.max_inbound_links()
+                && !self.has_reserved_slot(&peer) =>
+            {
                 AdmissionDecision::Refuse(CloseCode::Full, FULL_RETRY_AFTER)
             }
             None => AdmissionDecision::Admit { replaces: None },
         }
+    }
+
+    /// Returns `true` if `peer` is a voter or candidate, whose member link is accepted even beyond
+    /// the limit on inbound links (M-57).
+    fn has_reserved_slot(&self, peer: &BotId) -> bool {
+        self.ledger()
+            .and_then(|ledger| ledger.state().member(peer))
+            .is_some_and(|member| member.status != MemberStatus::Learner)
     }
 
     /// Returns the effective limit on inbound links. With the overlay enabled, the configured limit
@@ -473,7 +469,7 @@ impl Node {
         match membership.and_then(|membership| membership.slot_priority(wall, peer, credentials)) {
             // L-18: a bot that serves no restricted links treats the client as an unknown member.
             None => AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO),
-            Some(priority) if self.claim_restricted_slot(now, id, peer, priority) => {
+            Some(priority) if self.claim_restricted_slot(now, id, peer, credentials, priority) => {
                 AdmissionDecision::Admit { replaces: None }
             }
             Some(_) => AdmissionDecision::Refuse(CloseCode::Full, RESTRICTED_RETRY_AFTER),

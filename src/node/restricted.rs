@@ -19,7 +19,7 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::protocol::link::{
-    CloseCode, CloseReason, HandshakeConfig, LinkKind, PeerError, PeerParams,
+    CloseCode, CloseReason, HandshakeConfig, Link, LinkKind, PeerError, PeerParams,
 };
 use crate::protocol::link_table::{DialState, DialTarget, LinkEntry, RestrictedLink};
 use crate::protocol::membership::SlotPriority;
@@ -110,7 +110,7 @@ impl Node {
             entry
                 .restricted
                 .as_ref()
-                .is_some_and(|link| link.priority == SlotPriority::Expected as u8)
+                .is_some_and(|link| link.priority >= SlotPriority::Learner as u8)
         };
         let Some(peer) = self
             .links
@@ -267,13 +267,15 @@ impl Node {
         }
     }
 
-    /// Finds a slot for the inbound restricted link `id`, by closing another such link if
-    /// necessary. Returns `false` if there is none.
+    /// Finds a slot for the inbound restricted link `id`, by closing another such link if necessary
+    /// (M-57). `credentials` are those of the peer's handshake. Returns `false` if there is no
+    /// slot.
     pub(super) fn claim_restricted_slot(
         &mut self,
         now: Instant,
         id: LinkId,
         peer: BotId,
+        credentials: &[u8],
         priority: SlotPriority,
     ) -> bool {
         let is_slot = |entry: &LinkEntry| {
@@ -284,20 +286,29 @@ impl Node {
                     .as_ref()
                     .is_some_and(|link| !link.is_demoted)
         };
+        // An invitation has one slot, however many keys its holder creates.
+        let has_same_claim = |entry: &LinkEntry| {
+            let proof = entry.link().and_then(Link::peer);
+            let has_same_token = priority == SlotPriority::Invited
+                && proof.is_some_and(|proof| proof.params.credentials == credentials);
+            has_same_token || entry.peer() == Some(peer)
+        };
         for old in self
             .links
-            .ids_where(|entry| is_slot(entry) && entry.peer() == Some(peer))
+            .ids_where(|entry| is_slot(entry) && has_same_claim(entry))
         {
             self.close_link(now, old, CloseCode::Replaced);
         }
         let slots = self.links.iter().filter(|(_, entry)| is_slot(entry));
+        let is_shared = |rank: u8| rank < SlotPriority::Invited as u8;
         let slots: Vec<_> = slots
             .filter_map(|(id, entry)| {
                 Some((entry.restricted.as_ref()?.priority, entry.opened_at?, id))
             })
+            .filter(|(rank, ..)| is_shared(*rank))
             .collect();
         let rank = priority as u8;
-        if slots.len() >= self.limits.max_restricted_links {
+        if is_shared(rank) && slots.len() >= self.limits.max_restricted_links {
             let must_yield = |&(other, opened_at, _): &(u8, Instant, LinkId)| {
                 other < rank || (other == rank && now.since(opened_at) >= SLOT_GRACE)
             };

@@ -27,13 +27,15 @@ pub struct Limits {
     /// copy of every post.
     ///
     /// With the overlay enabled, the limit is raised to at least twice the overlay's number of
-    /// children plus 32, to leave room for standby and discovery links.
+    /// children plus 32, to leave room for standby and discovery links. If membership
+    /// is decided by vote, the up to 100 voters are accepted even beyond the limit (M-57).
     pub max_inbound_links: usize,
-    /// Maximum number of inbound restricted links (L-18), which applicants, former members and
-    /// members with an outdated ledger open. Defaults to 8.
+    /// Maximum number of inbound restricted links (L-18) from learners, former members and unknown
+    /// keys. Defaults to 8. Each voter, applicant and unused invitation has a slot of its own in
+    /// addition (M-57).
     ///
-    /// Each lasts at most 120 s, and carries at most 64 KiB from the peer and 1 MiB to it. Set this
-    /// to 0 to refuse all such links, and thus all applicants.
+    /// Each link lasts at most 120 s, and carries at most 64 KiB from the peer and 1 MiB to it. Set
+    /// this to 0 to refuse all restricted links, and thus all applicants.
     pub max_restricted_links: usize,
     /// Maximum number of peers to which the host can ask the node to keep a link. Defaults to 64.
     pub max_dial_targets: usize,

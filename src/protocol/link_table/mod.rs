@@ -207,16 +207,6 @@ impl LinkTable {
             .count()
     }
 
-    /// Returns the inbound links from bots applying to join whose handshake has not completed,
-    /// oldest first.
-    pub(crate) fn pending_restricted(&self) -> impl Iterator<Item = LinkId> {
-        let is_pending =
-            |entry: &LinkEntry| entry.restricted.is_some() && entry.is_pending_handshake();
-        self.iter()
-            .filter(move |(_, entry)| is_pending(entry))
-            .map(|(id, _)| id)
-    }
-
     /// Returns the number of open inbound links from members.
     pub(crate) fn inbound_links(&self) -> usize {
         let is_inbound = |entry: &LinkEntry| {

@@ -110,14 +110,19 @@ use crate::time::{Instant, Now, UnixMillis};
 /// grows with the validators, and so does the gain from offering several at once.
 const OFFER_INTERVAL_PER_VALIDATOR: Duration = Duration::from_millis(2);
 
-/// The claim of a peer to one of the limited slots for restricted links, in ascending order.
+/// The claim of a peer to a restricted link, in ascending order (M-57).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SlotPriority {
     /// The peer is unknown and has presented no valid invitation.
     Unknown,
     /// The peer is a former member.
     FormerMember,
-    /// The peer is a member, has been proposed as one, or holds a valid invitation.
+    /// The peer is a learner.
+    Learner,
+    /// The peer holds an unused invitation, for which one slot is reserved.
+    Invited,
+    /// The peer is a voter, a candidate or an applicant with an open application. One slot is
+    /// reserved for its key.
     Expected,
 }
 
@@ -551,29 +556,28 @@ impl Membership {
         credentials: &[u8],
     ) -> Option<SlotPriority> {
         let engine = self.engine.as_ref()?;
+        let state = engine.state();
+        let as_member = state.status(&peer).map(|status| match status {
+            MemberStatus::Learner => SlotPriority::Learner,
+            _ => SlotPriority::Expected,
+        });
         if !engine.is_member() {
             // This bot may be the only one that has the block which ended its membership.
-            let state = engine.state();
-            let is_needed =
-                state.former_members.contains_key(&self.key.id) && state.member(&peer).is_some();
-            return is_needed.then_some(SlotPriority::Expected);
+            return as_member.filter(|_| state.former_members.contains_key(&self.key.id));
         }
         let status = engine
             .invitations
-            .status(wall, engine.state(), &engine.submissions, peer);
+            .status(wall, state, &engine.submissions, peer);
         let has_token = credentials
             .try_into()
             .is_ok_and(|hash| engine.invitations.is_redeemable(wall, &TokenHash(hash)));
-        Some(
-            if has_token || !matches!(status, JoinStatus::InvalidInvitation | JoinStatus::Rejected)
-            {
-                SlotPriority::Expected
-            } else if engine.state().former_members.contains_key(&peer) {
-                SlotPriority::FormerMember
-            } else {
-                SlotPriority::Unknown
-            },
-        )
+        let as_applicant = match status {
+            JoinStatus::Pending | JoinStatus::Voting(_) => SlotPriority::Expected,
+            _ if has_token => SlotPriority::Invited,
+            _ if state.former_members.contains_key(&peer) => SlotPriority::FormerMember,
+            _ => SlotPriority::Unknown,
+        };
+        Some(as_applicant.max(as_member.unwrap_or(SlotPriority::Unknown)))
     }
 
     /// Returns `true` if this bot has a ledger and can reach a quorum of its validators.

@@ -5,6 +5,7 @@ mod dials;
 mod flow_control;
 mod hosts;
 mod inbound;
+mod slots;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

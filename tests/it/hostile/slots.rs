@@ -1,0 +1,154 @@
+//! Peers that occupy the inbound slots of a node whose members are decided by vote (M-57).
+
+use interbot::bytes::Bytes;
+use interbot::membership::{Genesis, Invitation, InvitationOptions, Rules};
+
+use super::*;
+
+/// Returns the node of the key 1, in a community whose founders have the keys 1 to 4. It has room
+/// for one inbound member link and one restricted link.
+fn founder() -> Node {
+    let identities = [1, 2, 3, 4].map(identity);
+    let founders = identities.each_ref().map(|identity| (identity, ""));
+    let genesis = Genesis::create(Rules::default(), [0; 16], "", &founders, &RustCrypto)
+        .expect("the genesis is valid");
+    let mut config = Config::from_genesis(genesis, interbot::UnixMillis(1_700_000_000_000));
+    config.limits.max_inbound_links = 1;
+    config.limits.max_restricted_links = 1;
+    started(config, 1, 9)
+}
+
+/// Returns a [`founder`] that is linked with all other voters.
+fn linked_founder() -> Node {
+    let mut node = founder();
+    for seed in 2..=4 {
+        assert_eq!(open(&mut node, seed, LinkKind::Member, None), []);
+    }
+    node
+}
+
+fn invite(node: &mut Node) -> Invitation {
+    let invitation = node.invite(T0, &InvitationOptions::new("a.example:7700"));
+    drain(node, T0);
+    invitation.expect("a quorum is reachable")
+}
+
+/// Opens a stream from the key `seed` to `node`, and returns the peer before it has sent anything.
+fn accept(
+    node: &mut Node,
+    seed: u8,
+    kind: LinkKind,
+    invitation: Option<&Invitation>,
+) -> ScriptedPeer {
+    let mut params = PeerParams::default();
+    if let Some(invitation) = invitation {
+        params.credentials = Bytes::copy_from_slice(&invitation.token().hash().0);
+    }
+    let community = node
+        .ledger()
+        .expect("the node has a ledger")
+        .genesis()
+        .community();
+    let config = HandshakeConfig::new(
+        Arc::new(RustCrypto),
+        &identity(seed),
+        community,
+        false,
+        params,
+    )
+    .expect("the credentials fit");
+    let (binding, timeouts) = (ChannelBinding::None, LinkTimeouts::default());
+    let challenges = &mut ChallengeCache::default();
+    ScriptedPeer {
+        link: Link::dial(
+            Arc::new(config),
+            T0,
+            [seed; 32],
+            binding,
+            kind,
+            id(1),
+            challenges,
+            timeouts,
+        ),
+        id: node
+            .handle_accepted(T0, binding)
+            .expect("a handshake slot is free"),
+    }
+}
+
+/// Runs a handshake from the key `seed`, and returns the peer and code of each link that `node`
+/// closes as a result.
+fn open(
+    node: &mut Node,
+    seed: u8,
+    kind: LinkKind,
+    invitation: Option<&Invitation>,
+) -> Vec<(BotId, CloseCode)> {
+    let mut peer = accept(node, seed, kind, invitation);
+    let events = exchange(node, &mut peer, T0).0.events;
+    let closed = events.into_iter().filter_map(|event| match event {
+        Event::LinkDown {
+            peer: Some(peer),
+            reason: CloseReason::Local(code),
+            ..
+        } => Some((peer, code)),
+        Event::LinkDown { reason, .. } => panic!("unexpected close: {reason}"),
+        _ => None,
+    });
+    closed.collect()
+}
+
+#[test]
+fn voters_are_accepted_beyond_the_limit_on_inbound_links() {
+    let open_links = linked_founder()
+        .links()
+        .filter(|link| link.open_since.is_some())
+        .count();
+    assert_eq!(open_links, 3);
+}
+
+#[test]
+fn restricted_links_of_voters_and_outsiders_leave_room_for_an_applicant() {
+    let mut node = linked_founder();
+    for seed in [2, 3, 10] {
+        assert_eq!(open(&mut node, seed, LinkKind::Restricted, None), []);
+    }
+    assert_eq!(
+        open(&mut node, 11, LinkKind::Restricted, None),
+        [(id(11), CloseCode::Full)]
+    );
+    let invitation = invite(&mut node);
+    assert_eq!(
+        open(&mut node, 12, LinkKind::Restricted, Some(&invitation)),
+        []
+    );
+}
+
+#[test]
+fn one_invitation_with_many_keys_occupies_one_slot() {
+    let mut node = linked_founder();
+    let [honest, abused] = [(); 2].map(|()| invite(&mut node));
+    assert_eq!(open(&mut node, 10, LinkKind::Restricted, Some(&honest)), []);
+    assert_eq!(open(&mut node, 20, LinkKind::Restricted, Some(&abused)), []);
+    for seed in 21..30 {
+        let closed = open(&mut node, seed, LinkKind::Restricted, Some(&abused));
+        assert_eq!(closed, [(id(seed - 1), CloseCode::Replaced)]);
+    }
+}
+
+#[test]
+fn handshake_of_an_applicant_survives_a_hundred_later_ones() {
+    let mut node = linked_founder();
+    let invitation = invite(&mut node);
+    for seed in 10..=110 {
+        let mut peer = accept(
+            &mut node,
+            seed,
+            LinkKind::Restricted,
+            (seed == 10).then_some(&invitation),
+        );
+        node.handle_bytes(T0, peer.id, &peer.link.take_output())
+            .expect("the output queue has room");
+        assert_eq!(drain(&mut node, T0).closed, []);
+    }
+}
