@@ -1,15 +1,17 @@
 //! A fast crypto provider without any security, for simulations of thousands of bots.
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 
 use ed25519_dalek::SigningKey;
 use zeroize::Zeroizing;
 
+use super::end_to_end::ENCAPSULATED_KEY_LEN;
 use super::{Aead, CipherSuite, CryptoProvider, Ephemeral, Signer, TAG_LEN};
 
 /// A crypto provider that offers **no security at all**, for use in simulations.
 ///
-/// Signatures can be forged from the public key, and records are not encrypted. A
+/// Signatures can be forged from the public key, and nothing is encrypted. A
 /// non-cryptographic hash detects accidental corruption only. Requires the feature `sim`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct InsecureCrypto;
@@ -31,6 +33,24 @@ impl CryptoProvider for InsecureCrypto {
 
     fn aead(&self, _: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead> {
         Box::new(InsecureAead(mix(0, key)))
+    }
+
+    fn hpke_seal(
+        &self,
+        recipient: &[u8; 32],
+        info: &[u8],
+        plaintext: &[u8],
+        _: &[u8; 32],
+    ) -> Option<Vec<u8>> {
+        // The recipient's key takes the place of the encapsulated key.
+        let tag = InsecureAead(mix(2, recipient)).tag(0, info, plaintext);
+        Some([recipient, plaintext, &tag].concat())
+    }
+
+    fn hpke_open(&self, _: &[u8; 32], info: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+        let (recipient, rest) = sealed.split_at_checked(ENCAPSULATED_KEY_LEN)?;
+        let cipher = InsecureAead(mix(2, recipient));
+        Some(cipher.open(0, info, &mut rest.to_vec())?.to_vec())
     }
 }
 

@@ -5,20 +5,20 @@
 //! node uses it by default, wrapped in `CachingRustCrypto` if the feature `std` is enabled. The
 //! repository has an example provider based on aws-lc-rs in `benches/peers/src/aws_lc.rs`.
 //!
-//! SHA-256 and HKDF-SHA-256 are not pluggable.
+//! HPKE has a default implementation that a provider may replace. SHA-256 and HKDF-SHA-256 are not
+//! pluggable.
 
+#[cfg_attr(not(feature = "internals"), allow(unreachable_pub))]
+mod end_to_end;
 #[cfg(any(test, feature = "sim"))]
 mod insecure;
 #[cfg(feature = "std")]
 mod key_cache;
 mod keys;
 mod rust_crypto;
-#[cfg(feature = "internals")]
-mod sealed_box;
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
-#[cfg(feature = "internals")]
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -28,6 +28,10 @@ use hkdf::Hkdf;
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
+#[cfg(feature = "trace")]
+pub(crate) use end_to_end::DIRECT_MESSAGE_DOMAIN;
+#[cfg_attr(feature = "internals", visibility::make(pub))]
+pub(crate) use end_to_end::{HPKE_OVERHEAD, SealPurpose, Sealer};
 #[cfg(any(test, feature = "sim"))]
 pub use insecure::InsecureCrypto;
 #[cfg(test)]
@@ -38,8 +42,6 @@ pub use keys::passes_strict_checks;
 #[cfg_attr(feature = "internals", visibility::make(pub))]
 pub(crate) use keys::{is_canonical, is_small_order, is_wire_key};
 pub use rust_crypto::RustCrypto;
-#[cfg(feature = "internals")]
-pub use sealed_box::{SEALED_BOX_OVERHEAD, open, seal};
 
 /// Length in bytes of an AEAD authentication tag, in both cipher suites.
 pub const TAG_LEN: usize = 16;
@@ -104,6 +106,27 @@ pub trait CryptoProvider: fmt::Debug + Send + Sync {
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool;
     /// Creates an AEAD cipher of the given suite with the given key.
     fn aead(&self, suite: CipherSuite, key: &[u8; 32]) -> Box<dyn Aead>;
+    /// Encrypts `plaintext` to the Ed25519 public key `recipient` with HPKE (RFC 9180), as rule X-1
+    /// of the [specification](crate::manual::network) defines it.
+    ///
+    /// Returns the encapsulated key followed by the ciphertext, 48 bytes more than `plaintext`, or
+    /// `None` if the key is invalid. The ephemeral key must be derived from `secret` alone. The
+    /// default uses the `hpke` crate.
+    fn hpke_seal(
+        &self,
+        recipient: &[u8; 32],
+        info: &[u8],
+        plaintext: &[u8],
+        secret: &[u8; 32],
+    ) -> Option<Vec<u8>> {
+        end_to_end::seal(recipient, info, plaintext, secret)
+    }
+    /// Decrypts the output of [`hpke_seal`](Self::hpke_seal) with the recipient's Ed25519 seed.
+    ///
+    /// Returns `None` if decryption fails. The default uses the `hpke` crate.
+    fn hpke_open(&self, seed: &[u8; 32], info: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+        end_to_end::open(seed, info, sealed)
+    }
     /// Lets a session recorder capture non-secret random or derived bytes, and lets a replay
     /// overwrite them with the recorded ones.
     ///

@@ -112,6 +112,11 @@ pub(crate) enum CryptoRequest {
     /// Creation of a signature that the flight recording stores. Signatures for handshakes and
     /// posts are not stored.
     Sign,
+    /// An HPKE encryption. The flight recording stores the ciphertext.
+    HpkeSeal,
+    /// An HPKE decryption. The flight recording stores the plaintext, unless it is a direct
+    /// message.
+    HpkeOpen,
 }
 
 impl core::fmt::Display for CryptoRequest {
@@ -124,6 +129,8 @@ impl core::fmt::Display for CryptoRequest {
             Self::Compare => "comparison with a secret",
             Self::Open => "decryption",
             Self::Sign => "signature",
+            Self::HpkeSeal => "end-to-end encryption",
+            Self::HpkeOpen => "end-to-end decryption",
         })
     }
 }

@@ -41,6 +41,7 @@
 //! - **Secrets:** identity keys, seeds, shared secrets, traffic keys or channel bindings.
 //! - **Post bodies.** A post's signature could confirm a guess at its body, so only the first 8
 //!   bytes, which are its message id, are kept.
+//! - **The plaintext of direct messages,** sent or received.
 //! - **Invitation tokens,** used or not, at either end. Tokens are replaced by zeros in
 //!   invitations, storage items and messages. The inviter's token hashes are kept, because they do
 //!   not grant admission.

@@ -3,13 +3,16 @@
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
 use zeroize::Zeroizing;
 
 use super::{CryptoRequest, Recorder, redact};
-use crate::crypto::{Aead, CipherSuite, CryptoProvider, Ephemeral, RustCrypto, Signer, TAG_LEN};
+use crate::crypto::{
+    Aead, CipherSuite, CryptoProvider, Ephemeral, HPKE_OVERHEAD, RustCrypto, Signer, TAG_LEN,
+};
 
 /// Wraps a crypto provider and records its non-secret results, or substitutes the recorded ones
 /// during a replay.
@@ -69,6 +72,40 @@ impl CryptoProvider for RecordingCrypto {
             inner: self.inner.aead(suite, key),
             recorder: self.recorder.clone(),
         })
+    }
+
+    fn hpke_seal(
+        &self,
+        recipient: &[u8; 32],
+        info: &[u8],
+        plaintext: &[u8],
+        secret: &[u8; 32],
+    ) -> Option<Vec<u8>> {
+        let (request, len) = (CryptoRequest::HpkeSeal, plaintext.len() + HPKE_OVERHEAD);
+        if let Some(sealed) = self.recorder.replayed_response(request, len) {
+            return sealed.map(Vec::from);
+        }
+        let sealed = self.inner.hpke_seal(recipient, info, plaintext, secret);
+        self.recorder
+            .record_response(request, sealed.clone().map(Bytes::from));
+        sealed
+    }
+
+    fn hpke_open(&self, seed: &[u8; 32], info: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+        let len = sealed.len().saturating_sub(HPKE_OVERHEAD);
+        if let Some(text) = self
+            .recorder
+            .replayed_response(CryptoRequest::HpkeOpen, len)
+        {
+            return text.map(Vec::from);
+        }
+        let text = self.inner.hpke_open(seed, info, sealed);
+        let output = text
+            .as_deref()
+            .map(|text| redact::redact_unsealed(info, text));
+        self.recorder
+            .record_response(CryptoRequest::HpkeOpen, output);
+        text
     }
 
     fn observe_random(&self, bytes: &mut [u8]) {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::crypto::DIRECT_MESSAGE_DOMAIN;
 use crate::node::Input;
 use crate::protocol::broadcast::{MessageId, Post};
 use crate::protocol::link::ChannelBinding;
@@ -31,6 +32,16 @@ pub(super) fn redact_input(input: Input) -> Input {
         Input::Dialled(link, binding) => Input::Dialled(link, redacted(binding)),
         Input::Publish(topic, body) => Input::Publish(topic, alloc::vec![0; body.len()].into()),
         input => input,
+    }
+}
+
+/// Redacts the result of an HPKE decryption with the context `info` for the flight recording, by
+/// zeroing it if it is a direct message.
+pub(super) fn redact_unsealed(info: &[u8], text: &[u8]) -> Bytes {
+    if info.starts_with(DIRECT_MESSAGE_DOMAIN.as_bytes()) {
+        alloc::vec![0; text.len()].into()
+    } else {
+        Bytes::copy_from_slice(text)
     }
 }
 

@@ -8,6 +8,7 @@ mod crypto;
 mod determinism;
 mod diagram;
 mod hostile;
+mod hpke;
 mod manual;
 mod membership;
 mod memory;

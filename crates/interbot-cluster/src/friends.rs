@@ -10,7 +10,6 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use bytes::Bytes;
-use interbot::crypto;
 use interbot::macros::debug;
 use interbot::protocol::link::CloseCode;
 use interbot::storage;
@@ -21,7 +20,7 @@ use interbot::{BotId, LinkId, Now};
 use super::directory::{address_bytes, read_address};
 use super::events::{ClusterError, ClusterEvent, MAX_FRIENDS};
 use super::links::LinkPurpose;
-use super::message::{ClusterMessage, MAX_TEXT_LEN};
+use super::message::{ClusterMessage, MAX_TEXT_LEN, SEALED_INFO};
 use super::{Cluster, FRIEND_KEY_PREFIX, Timer};
 
 /// How long a bot waits for a friend to connect after sending it a call (a connection request).
@@ -381,7 +380,9 @@ impl Cluster {
         let text = [&self.own_id.as_bytes()[..], &message.to_bytes()].concat();
         let signature = self.sign("sealed", &[friend.as_bytes(), &text[..]].concat());
         let text = [&text[..], &signature].concat();
-        let sealed = crypto::seal(&*self.crypto, &mut self.random, friend.as_bytes(), &text);
+        let sealed =
+            self.crypto
+                .hpke_seal(friend.as_bytes(), SEALED_INFO, &text, &self.random.secret());
         let sealed = sealed.ok_or(ClusterError::InvalidFriend)?.into();
         self.send_via_controller(&ClusterMessage::Sealed {
             to: *friend,
@@ -392,7 +393,10 @@ impl Cluster {
     /// Handles an end-to-end encrypted (SEALED) message addressed to this bot. Drops the message
     /// unless it decrypts and its signature names this bot as the recipient.
     pub(super) fn handle_sealed(&mut self, sealed: &[u8]) {
-        let Some(text) = crypto::open(&*self.crypto, self.identity.seed(), sealed) else {
+        let Some(text) = self
+            .crypto
+            .hpke_open(self.identity.seed(), SEALED_INFO, sealed)
+        else {
             debug!("dropping SEALED that does not decrypt");
             return;
         };

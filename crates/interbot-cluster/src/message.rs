@@ -8,7 +8,7 @@ use core::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
 use interbot::BotId;
-use interbot::crypto::{SEALED_BOX_OVERHEAD, is_wire_key};
+use interbot::crypto::{HPKE_OVERHEAD, is_wire_key};
 use interbot::wire::number::cluster::{
     ACK, AVAILABILITY, BALLOT, CONTROLLERS, DIRECTORY, EQUIVOCATION, EXPECT, JOIN, JOIN_STATUS,
     LOOKUP, POLL, REFERRAL, RENEW, REQUEST_VOTE, SEALED, STALE_TERM, TEXT, VOTE,
@@ -29,7 +29,9 @@ pub(super) const MAX_ENTRY_POINTS: usize = 3;
 pub(super) const MAX_LISTED_CONTROLLERS: usize = 8;
 /// Maximum length in bytes of an end-to-end encrypted message between friends. It is the sum of the
 /// longest text, the header fields, the signature and the encryption overhead.
-const MAX_SEALED_LEN: usize = SEALED_BOX_OVERHEAD + 32 + 1 + 16 + 4 + MAX_TEXT_LEN + 64;
+const MAX_SEALED_LEN: usize = HPKE_OVERHEAD + 32 + 1 + 16 + 4 + MAX_TEXT_LEN + 64;
+/// The HPKE `info` of an end-to-end encrypted message between friends.
+pub(super) const SEALED_INFO: &[u8] = b"interbot cluster sealed box 1";
 
 /// A signed request for the public key that belongs to a bot handle, such as `ann#70tm60gc` (G-24).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -324,7 +326,7 @@ impl ClusterMessage {
             (2, CONTROLLERS) => Self::Controllers(read_members(r, MAX_LISTED_CONTROLLERS)?),
             (3, SEALED) => Self::Sealed {
                 to: read_key(r)?,
-                sealed: bytes.slice_ref(read_bounded(r, SEALED_BOX_OVERHEAD..=MAX_SEALED_LEN)?),
+                sealed: bytes.slice_ref(read_bounded(r, HPKE_OVERHEAD..=MAX_SEALED_LEN)?),
             },
             (3, LOOKUP) => Self::Lookup(read_lookup(r)?),
             (4, POLL) => Self::Poll(read_lookup(r)?, *r.byte_array()?),

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use bytes::{Bytes, BytesMut};
-use interbot::crypto::{CryptoProvider, Random, RustCrypto, seal};
+use interbot::crypto::{CryptoProvider, RustCrypto};
 use interbot::wire::CborWriter;
 use interbot::{BotId, CommunityId, Identity};
 use interbot_testkit::vectors::{check, hex};
@@ -16,7 +16,7 @@ use super::directory::{
 };
 use super::election::Term;
 use super::friends::FriendMessage;
-use super::message::{Applicant, ClusterMessage, KeyLookup};
+use super::message::{Applicant, ClusterMessage, KeyLookup, SEALED_INFO};
 
 /// Returns the bot id of the test key whose 32-byte seed repeats the byte `number`.
 fn key(number: u8) -> BotId {
@@ -102,13 +102,9 @@ fn messages() -> Vec<(&'static str, ClusterMessage)> {
     let text = [&key(4).as_bytes()[..], &call.to_bytes()].concat();
     let signature = sign(4, "sealed", &[key(1).as_bytes(), &text[..]].concat());
     let text = [&text[..], &signature].concat();
-    let sealed = seal(
-        &RustCrypto,
-        &mut Random::from_seed(&[7; 32]),
-        key(1).as_bytes(),
-        &text,
-    )
-    .expect("the key is valid");
+    let sealed = RustCrypto
+        .hpke_seal(key(1).as_bytes(), SEALED_INFO, &text, &[7; 32])
+        .expect("the key is valid");
     [
         (
             "JOIN",

@@ -6,7 +6,7 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use bytes::Bytes;
-use interbot::crypto::{self, Random, RustCrypto};
+use interbot::crypto::{CryptoProvider, RustCrypto};
 use interbot::protocol::link::CloseCode;
 use interbot::{BotId, Identity};
 use interbot_testkit::network::Simulation;
@@ -15,7 +15,7 @@ use super::SECOND;
 use super::harness::{ClusterNetwork, RELAY};
 use crate::friends::FriendMessage;
 use crate::links::LinkPurpose;
-use crate::message::ClusterMessage;
+use crate::message::{ClusterMessage, SEALED_INFO};
 use crate::{ClusterAction, ClusterError, ClusterEvent, MAX_TEXT_LEN};
 
 const SEALED: u8 = 92;
@@ -165,12 +165,7 @@ fn reacts_to(net: &mut ClusterNetwork, to: usize, text: &[u8]) -> bool {
         )
     };
     let before = state(net);
-    let sealed = crypto::seal(
-        &RustCrypto,
-        &mut Random::from_seed(&[1; 32]),
-        net.id(to).as_bytes(),
-        text,
-    );
+    let sealed = RustCrypto.hpke_seal(net.id(to).as_bytes(), SEALED_INFO, text, &[1; 32]);
     deliver(net, to, &sealed.expect("the key is valid").into());
     state(net) != before
 }
@@ -182,7 +177,8 @@ fn connection_request_reencrypted_to_another_recipient_is_ignored() {
     befriend(&mut net, ann, bob);
     befriend(&mut net, ann, other);
     let sealed = intercept_call(&mut net, ann, bob);
-    let text = crypto::open(&RustCrypto, net.bots[bob].identity.seed(), &sealed)
+    let text = RustCrypto
+        .hpke_open(net.bots[bob].identity.seed(), SEALED_INFO, &sealed)
         .expect("the box is sealed to bob");
     assert!(!reacts_to(&mut net, other, &text));
     assert!(reacts_to(&mut net, bob, &text));
