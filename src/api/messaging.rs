@@ -2,6 +2,7 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::{Json, NamedBot};
 
@@ -34,7 +35,7 @@ request_types! {
     pub struct SendMessage {
         /// The recipient: an id, a name, or a prefix of an id.
         pub to: String,
-        /// The content.
+        /// The content, at most 64,976 bytes when encoded.
         pub body: Json,
         /// How long the message is kept if it is not acknowledged. Defaults to 7 days.
         pub ttl_ms: Option<u64>,
@@ -43,6 +44,8 @@ request_types! {
     /// Subscribes to the direct messages for this bot. The events are `message`.
     ///
     /// Delivery is at least once: each new subscription starts with the unacknowledged messages.
+    /// Nothing is delivered until the bot has synchronised once after its start. While 100 messages
+    /// of one sender are unacknowledged, its further ones wait.
     #[derive(Default)]
     pub struct Inbox {}
 
@@ -109,7 +112,8 @@ request_types! {
     /// Calls a command on all other members, and subscribes to the results.
     ///
     /// There is one `call_result` event for each member, except those that have not registered the
-    /// command. The subscription then ends. All members can read arguments and results.
+    /// command. The subscription then ends. All members can read the arguments. The results are
+    /// encrypted end to end.
     #[derive(Default)]
     pub struct CallAll {
         /// The name of the command.
@@ -135,19 +139,28 @@ request_types! {
         pub group: String,
         /// The task within the group, such as a message id. Any text.
         pub key: String,
-        /// How long the other claimants wait for a holder that has fallen silent.
+        /// How long the other claimants wait for a holder that has fallen silent, from 1 second to
+        /// 24 hours.
         pub lease_ms: u64,
     }
 
     /// Reports that the task of a claim which this bot holds is done, so that no other member takes
-    /// it over. The claim's subscription ends.
+    /// it over. The claim's subscription ends. This also works for a claim that was lost.
     #[derive(Default)]
     pub struct CompleteClaim {
         /// The group of the claim.
         pub group: String,
         /// The key of the claim.
         pub key: String,
+        /// How long later claims of the task fail, from 1.2 seconds to 24 hours. Defaults to 10
+        /// minutes. Choose a few seconds if the key can recur for a new task.
+        pub retention_ms: Option<u64>,
     }
+}
+
+impl CompleteClaim {
+    /// How long later claims of a completed task fail, unless `retention_ms` is given.
+    pub const DEFAULT_RETENTION: Duration = Duration::from_secs(10 * 60);
 }
 
 api_types! {

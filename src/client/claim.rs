@@ -18,11 +18,14 @@ impl Bot {
     /// dies, that happens after `lease`.
     ///
     /// A claim is not a lock that protects data. During a partition each side may have a holder,
-    /// and a holder that dies between its work and `done` causes the work to be repeated.
+    /// and a holder that dies between its work and `done` causes the work to be repeated. Bots
+    /// that are more than 300 ms apart may count as partitioned; see the
+    /// [guarantees](crate::manual::network#guarantees-of-claims).
     ///
     /// # Errors
     ///
-    /// Returns an error if the lease is out of range, or if this bot has too many claims.
+    /// Returns an error if `lease` is not between 1 second and 24 hours, or if this bot has too
+    /// many claims.
     ///
     /// # Examples
     ///
@@ -49,6 +52,7 @@ impl Bot {
         let completion = api::CompleteClaim {
             group: group.into(),
             key: key.into(),
+            retention_ms: None,
         };
         let request = api::Claim {
             group: group.into(),
@@ -77,7 +81,8 @@ pub struct ClaimGuard {
 }
 
 impl ClaimGuard {
-    /// Reports that the task is done, so that no other member takes it over.
+    /// Reports that the task is done, so that no other member takes it over. Later claims of it
+    /// fail for 10 minutes.
     ///
     /// # Errors
     ///
@@ -86,8 +91,21 @@ impl ClaimGuard {
         self.bot.request(self.completion).await
     }
 
+    /// Reports that the task is done like [`done`](Self::done), but makes later claims of it fail
+    /// only for `retention`, which is raised to at least 1.2 seconds.
+    ///
+    /// Use this if the key can recur for a new task, like the text of an IRC message.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if `retention` exceeds 24 hours or the bot has stopped.
+    pub async fn done_for(mut self, retention: Duration) -> Result<(), Error> {
+        self.completion.retention_ms = Some(millis(retention));
+        self.done().await
+    }
+
     /// Waits until this bot no longer holds the claim: another holder became known after a
-    /// partition, or the bot has stopped.
+    /// partition, the process was paused for longer than the lease, or the bot has stopped.
     pub async fn lost(&mut self) {
         self.losses.next().await;
     }

@@ -73,7 +73,7 @@ pub enum SealPurpose<'a> {
 ///
 /// HPKE's base mode does not authenticate the sender. The caller must verify the signature of the
 /// envelope or entry that carries a ciphertext.
-pub struct Sealer {
+pub struct HpkeSealer {
     crypto: Arc<dyn CryptoProvider>,
     community: [u8; 32],
     local_id: [u8; 32],
@@ -82,7 +82,7 @@ pub struct Sealer {
     secret: Zeroizing<[u8; 32]>,
 }
 
-impl Sealer {
+impl HpkeSealer {
     /// Creates a sealer for the bot with the Ed25519 key pair `local_id` and `seed`. `secret` must
     /// be 32 fresh random bytes.
     #[must_use]
@@ -153,8 +153,8 @@ impl Sealer {
 /// The start of the HPKE `info` of a direct message.
 pub(crate) const DIRECT_MESSAGE_DOMAIN: &str = "interbot direct message 1\0";
 
-impl core::fmt::Debug for Sealer {
+impl core::fmt::Debug for HpkeSealer {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Sealer").finish_non_exhaustive()
+        f.debug_struct("HpkeSealer").finish_non_exhaustive()
     }
 }

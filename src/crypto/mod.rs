@@ -31,7 +31,7 @@ use zeroize::Zeroizing;
 #[cfg(feature = "trace")]
 pub(crate) use end_to_end::DIRECT_MESSAGE_DOMAIN;
 #[cfg_attr(feature = "internals", visibility::make(pub))]
-pub(crate) use end_to_end::{HPKE_OVERHEAD, SealPurpose, Sealer};
+pub(crate) use end_to_end::{HPKE_OVERHEAD, HpkeSealer, SealPurpose};
 #[cfg(any(test, feature = "sim"))]
 pub use insecure::InsecureCrypto;
 #[cfg(test)]

@@ -75,7 +75,7 @@ pub use monitor::{Direction, Monitor};
 pub use options::{Options, Start};
 use restricted::RestrictedTarget;
 
-use crate::crypto::Random;
+use crate::crypto::{HpkeSealer, Random};
 use crate::identity::BotId;
 use crate::macros::redacted_debug;
 use crate::protocol::heads::{BotInfo, HeadVersion};
@@ -200,6 +200,8 @@ pub struct Node {
     received_challenges: BTreeMap<BotId, ChallengeCache>,
     /// The secret key with which received handshake challenges are hashed before they are cached.
     challenge_cache_key: Zeroizing<[u8; 32]>,
+    /// Encrypts the calls and direct messages for one member.
+    sealer: HpkeSealer,
     machines: Machines,
     work: PendingWork,
     outbox: Outbox,
@@ -246,6 +248,7 @@ impl Node {
         if let Some(membership) = &mut self.machines.membership {
             membership.shut_down(clocks);
         }
+        self.machines.claims.shut_down(clocks);
         // S-2: push own posts over lazy links too, because this bot cannot answer a GRAFT later.
         self.machines.broadcast.flush_own_posts();
         self.machines.heads.report_last_post(self.clocks(now));

@@ -64,6 +64,7 @@ impl Node {
             broadcast,
             heads,
             commands,
+            claims,
             overlay,
             ..
         } = &mut self.machines;
@@ -83,6 +84,7 @@ impl Node {
         }
         broadcast.set_members(self.members.clone());
         commands.set_members(clocks, members.iter().copied());
+        claims.set_members(clocks, members.iter().copied());
         heads.set_members(clocks, epoch, members.iter().copied().collect());
         if let Some(overlay) = overlay {
             overlay.set_members(now, Arc::new(members));

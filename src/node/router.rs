@@ -10,11 +10,14 @@ use bytes::{Bytes, BytesMut};
 
 use super::machines::{MachineId, Machines};
 use super::{Action, Event, Node};
+use crate::crypto::SealPurpose;
+use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::{debug, trace};
 use crate::protocol::broadcast::{
     BroadcastAction, Envelope, PlumtreeAction, PlumtreeMessage, Post, PostDelivery, PostVerdict,
 };
+use crate::protocol::claims::{ClaimAction, ClaimMessage};
 use crate::protocol::commands::{CommandAction, CommandMessage};
 use crate::protocol::data::replica::DataMessageError;
 use crate::protocol::data::{DataAction, DataEvent, DataMessage};
@@ -161,8 +164,10 @@ impl Node {
                     Ok(()) | Err(_) => Ok(tokens),
                 }
             }
-            // Commands travel only inside envelopes, and clusters use separate links.
-            MessageKind::Command | MessageKind::Cluster => Err(PeerError::BadMessage),
+            // Commands and claims travel only inside envelopes, and clusters use separate links.
+            MessageKind::Command | MessageKind::Claim | MessageKind::Cluster => {
+                Err(PeerError::BadMessage)
+            }
         }
     }
 
@@ -222,6 +227,14 @@ impl Node {
                 let action = self.machines.commands.poll()?;
                 self.on_command_action(now, action);
             }
+            MachineId::Claims => match self.machines.claims.poll()? {
+                ClaimAction::Broadcast(message) => {
+                    self.send_envelope(now.instant, None, |out| message.encode(out))
+                }
+                ClaimAction::Notify(ticket, update) => {
+                    let _ = (ticket, update);
+                }
+            },
             MachineId::Data => {
                 // Garbage collection can delete thousands of storage items at once. Leave half of
                 // the output queue to the other state machines, except during shutdown.
@@ -276,12 +289,17 @@ impl Node {
                 PostDelivery::Post(post, link) => Event::Post { post, link },
                 PostDelivery::Gap { author, count } => Event::PostGap { author, count },
             }),
-            BroadcastAction::Envelope { from, body } => match CommandMessage::decode(&body) {
-                Ok(message) => self.machines.commands.handle_message(now, from, message),
+            BroadcastAction::Envelope {
+                from,
+                body,
+                is_sealed,
+            } => {
                 // K-8: the author is at fault, not the neighbour that relayed the envelope, so the
                 // link stays open.
-                Err(_) => debug!(%from, len = body.len(), "dropping envelope with malformed body"),
-            },
+                if self.dispatch_envelope(now, from, body, is_sealed).is_none() {
+                    debug!(%from, "dropping envelope with malformed body");
+                }
+            }
             BroadcastAction::Activity { is_local } => {
                 if let Some(overlay) = &mut self.machines.overlay {
                     overlay.handle_broadcast(now.instant, is_local);
@@ -289,6 +307,55 @@ impl Node {
             }
             BroadcastAction::Plumtree(action) => self.on_plumtree_action(now, action),
         }
+    }
+
+    /// Decrypts and decodes the body of an envelope, and passes it to its state machine. Returns
+    /// `None` if the body is invalid.
+    fn dispatch_envelope(
+        &mut self,
+        now: Now,
+        from: BotId,
+        mut body: Bytes,
+        is_sealed: bool,
+    ) -> Option<()> {
+        if is_sealed {
+            body = self
+                .sealer
+                .open(SealPurpose::Envelope, from.as_bytes(), &body)?
+                .into();
+        } else if let Ok(message) = ClaimMessage::decode(&body) {
+            self.machines.claims.handle_message(now, from, &message);
+            return Some(());
+        }
+        let message = CommandMessage::decode(&body).ok()?;
+        self.machines.commands.handle_message(now, from, message);
+        Some(())
+    }
+
+    /// Sends the message that `encode` writes in an envelope: encrypted for the member `to`,
+    /// or in plaintext to all members if `to` is `None`.
+    fn send_envelope(
+        &mut self,
+        now: Instant,
+        to: Option<BotId>,
+        encode: impl FnOnce(&mut BytesMut),
+    ) {
+        let mut plaintext = BytesMut::new();
+        encode(&mut plaintext);
+        let body = match to {
+            Some(to) => self
+                .sealer
+                .seal(SealPurpose::Envelope, to.as_bytes(), &plaintext),
+            None => Some(plaintext.into()),
+        };
+        let Some(body) = body else {
+            debug!(?to, "dropping envelope: recipient's key is invalid");
+            return;
+        };
+        let Machines {
+            broadcast, heads, ..
+        } = &mut self.machines;
+        broadcast.send_envelope(now, to, &body, heads);
     }
 
     /// Executes an action of the Plumtree broadcast protocol: sends a message, or reports a link's
@@ -387,11 +454,7 @@ impl Node {
     fn on_command_action(&mut self, now: Now, action: CommandAction) {
         match action {
             CommandAction::Send { to, message } => {
-                let mut body = BytesMut::new();
-                message.encode(&mut body);
-                self.machines
-                    .broadcast
-                    .send_envelope(now.instant, to, &body, &self.machines.heads);
+                self.send_envelope(now.instant, to, |out| message.encode(out))
             }
             CommandAction::Persist { write, key, value } => {
                 self.persist_tracked(MachineId::Commands, write, key, value)

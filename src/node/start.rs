@@ -12,7 +12,7 @@ use super::config::Config;
 use super::drain::{Outbox, PendingWork};
 use super::io::Event;
 use super::machines::Machines;
-use crate::crypto::{CryptoProviders, Random};
+use crate::crypto::{CryptoProviders, HpkeSealer, Random};
 use crate::identity::Identity;
 use crate::protocol::link::{ChallengeCache, HandshakeConfig, PeerParams};
 use crate::protocol::link_table::LinkTable;
@@ -181,6 +181,12 @@ impl Node {
             sent_challenges: ChallengeCache::default(),
             received_challenges: BTreeMap::new(),
             challenge_cache_key: start.random("strings").secret(),
+            sealer: HpkeSealer::new(
+                start.crypto.other.clone(),
+                config.community.as_bytes(),
+                (identity.id().as_bytes(), identity.seed()),
+                start.random("sealing").secret(),
+            ),
             outbox: Outbox::default(),
             last_persist_id: 0,
             publish_refused: false,

@@ -1,5 +1,5 @@
-//! The protocol state machines: links, broadcast, HEAD gossip, overlay, membership, shared data and
-//! commands.
+//! The protocol state machines: links, broadcast, HEAD gossip, overlay, membership, shared data,
+//! commands and claims.
 //!
 //! Each state machine is sans-IO and can be used and tested on its own. They never call each other;
 //! the router in `node/router.rs` connects them. `node/machines/README.md` explains how to add one.
@@ -24,6 +24,7 @@
 //! `persist_cursors` must be called after each input.
 
 pub mod broadcast;
+pub mod claims;
 pub mod commands;
 pub mod data;
 pub mod heads;

@@ -67,6 +67,8 @@ table! {
     Overlay overlay { POSITION = 63 ROLE = 64 REFUSE = 65 CONTACTS = 66 }
     /// Remote command calls and their responses, which travel inside envelopes.
     Command command { CALL = 70 READY = 71 STATUS = 72 QUERY = 73 }
+    /// Bids for tasks and leases on them, which travel inside envelopes.
+    Claim claim { CLAIMS = 74 }
     /// A message of the separate protocol in the crate `interbot-cluster`. That protocol has its
     /// own connections, so a node rejects these messages.
     Cluster cluster {

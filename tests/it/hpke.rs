@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use interbot::crypto::{CryptoProvider, HPKE_OVERHEAD, RustCrypto, SealPurpose, Sealer};
+use interbot::crypto::{CryptoProvider, HPKE_OVERHEAD, HpkeSealer, RustCrypto, SealPurpose};
 use interbot::{CommunityId, Identity};
 use interbot_testkit::vectors::{check, hex};
 use serde_json::json;
@@ -14,10 +14,10 @@ fn id(seed: u8) -> [u8; 32] {
 }
 
 /// Returns the sealer of the test key `seed`, in the run with the random secret `run`.
-fn sealer(seed: u8, community: &str, run: u8) -> Sealer {
+fn sealer(seed: u8, community: &str, run: u8) -> HpkeSealer {
     let community = CommunityId::from_name(community);
     let keys = (&id(seed), &[seed; 32]);
-    Sealer::new(
+    HpkeSealer::new(
         Arc::new(RustCrypto),
         community.as_bytes(),
         keys,

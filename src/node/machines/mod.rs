@@ -13,6 +13,7 @@ use super::start::StartContext;
 use super::{Config, RestoreError};
 use crate::protocol::StateMachine;
 use crate::protocol::broadcast::Broadcast;
+use crate::protocol::claims::Claims;
 use crate::protocol::commands::Commands;
 use crate::protocol::data::Replica;
 use crate::protocol::heads::Heads;
@@ -27,6 +28,7 @@ pub(super) enum MachineId {
     Heads,
     Overlay,
     Commands,
+    Claims,
     Data,
 }
 
@@ -38,6 +40,7 @@ impl MachineId {
         Self::Heads,
         Self::Overlay,
         Self::Commands,
+        Self::Claims,
         Self::Data,
     ];
 }
@@ -52,6 +55,7 @@ pub(super) struct Machines {
     /// disabled.
     pub(super) overlay: Option<Box<Overlay>>,
     pub(super) commands: Box<Commands>,
+    pub(super) claims: Box<Claims>,
     /// The replica of the shared data. `None` if shared data is disabled.
     pub(super) data: Option<Box<Replica>>,
 }
@@ -76,6 +80,7 @@ impl Machines {
             heads,
             overlay,
             commands,
+            claims: Box::new(Claims::new(start.identity.id(), start.now)),
             data,
         })
     }
@@ -97,6 +102,7 @@ impl Machines {
             MachineId::Heads => &mut *self.heads,
             MachineId::Overlay => self.overlay.as_deref_mut()?,
             MachineId::Commands => &mut *self.commands,
+            MachineId::Claims => &mut *self.claims,
             MachineId::Data => self.data.as_deref_mut()?,
         })
     }

@@ -132,7 +132,8 @@ impl EnvelopeState {
     /// Marks the sequence number of a verified envelope (signed command message) as seen in its
     /// author's anti-replay window.
     ///
-    /// Returns `false` if the envelope is for all members and exceeds the rate limit for those.
+    /// Returns `false` if the envelope is a call to all members and exceeds the rate limit for
+    /// those.
     pub(super) fn mark_seen(&mut self, now: Instant, envelope: &Envelope) -> bool {
         let EnvelopeSeq {
             incarnation, count, ..
@@ -148,7 +149,7 @@ impl EnvelopeState {
             author.seen = ReplayWindow::default();
         }
         author.seen.insert(u64::from(count) + 1);
-        envelope.recipient().is_some() || author.broadcast_limit.try_consume(now)
+        !envelope.is_broadcast() || author.broadcast_limit.try_consume(now)
     }
 
     /// Discards the anti-replay windows of message authors that are not in `members`.

@@ -14,7 +14,7 @@ use crate::macros::redacted_debug;
 use crate::time::UnixMillis;
 use crate::wire::number::envelope::ENVELOPE;
 use crate::wire::number::post::POST;
-use crate::wire::{CborError, CborReader, CborWriter};
+use crate::wire::{CborError, CborReader, CborWriter, MessageKind};
 
 /// Maximum size of a post's body in bytes (63 KiB).
 ///
@@ -210,8 +210,7 @@ pub struct EnvelopeSeq {
     pub count: u32,
 }
 
-/// A signed wrapper that carries a remote command request or response to one member or to all
-/// members.
+/// A signed wrapper that carries a command message or claims to one member or to all members.
 ///
 /// The payload is `author ‖ incarnation ‖ head_seq ‖ count ‖ recipient ‖ body`, with a `recipient`
 /// of zeros for all members.
@@ -275,10 +274,23 @@ impl Envelope {
             .map(BotId::from_bytes_unchecked)
     }
 
-    /// Returns the body of the envelope, an encoded command message.
+    /// Returns the body of the envelope: an encoded message, which is encrypted if the envelope has
+    /// a recipient.
     #[must_use]
     pub fn body(&self) -> Bytes {
         self.0.body(&ENVELOPE_KIND)
+    }
+
+    /// Returns `true` if the envelope carries claims, which are flooded on all links and bypass
+    /// Plumtree (C-2).
+    pub(super) fn is_flooded(&self) -> bool {
+        let body = &self.0.payload()[ENVELOPE_KIND.header_len..];
+        self.recipient().is_none() && MessageKind::of(body) == Some(MessageKind::Claim)
+    }
+
+    /// Returns `true` if Plumtree disseminates the envelope (S-8.1).
+    pub(super) fn is_broadcast(&self) -> bool {
+        self.recipient().is_none() && !self.is_flooded()
     }
 
     /// Returns the id under which Plumtree announces the envelope.

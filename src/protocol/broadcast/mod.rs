@@ -5,7 +5,8 @@
 //! - A [`Post`] goes to all members. Delivery is at most once and FIFO per author, also across
 //!   restarts, because the author's delivery cursor is persisted before the post is delivered.
 //!   Posts that are not delivered are reported as gaps.
-//! - An [`Envelope`] carries a command to one member or to all. Delivery is best effort.
+//! - An [`Envelope`] carries a command message or claims to one member or to all. Delivery is best
+//!   effort.
 //!
 //! [`Plumtree`] disseminates broadcasts. An envelope for one member uses the direct link if there
 //! is one, and otherwise the reverse path of that member's latest HEAD.
@@ -92,8 +93,11 @@ pub enum BroadcastAction {
     Envelope {
         /// The author of the envelope.
         from: BotId,
-        /// The body of the envelope, an encoded command message.
+        /// The body of the envelope.
         body: Bytes,
+        /// `true` if the envelope is addressed to this bot alone, so that its body is encrypted
+        ///
+        is_sealed: bool,
     },
     /// This bot has sent or received a new broadcast message. The overlay watches the gaps between
     /// received ones to detect an eclipse attack (N-7).
@@ -373,7 +377,7 @@ impl Broadcast {
         // S-7.1: the author must be another member.
         if from == self.local_id {
             trace!(?link, "dropping own envelope");
-            if to.is_none() {
+            if envelope.is_broadcast() {
                 self.plumtree.handle_duplicate(now, link, message_id);
             }
             return Ok(());
@@ -387,7 +391,7 @@ impl Broadcast {
         // S-7.3: replay protection.
         if self.envelopes.is_replay(envelope) {
             trace!(?link, %from, "dropping duplicate envelope");
-            if to.is_none() {
+            if envelope.is_broadcast() {
                 self.plumtree.handle_duplicate(now, link, message_id);
             }
             return Ok(());
@@ -418,6 +422,7 @@ impl Broadcast {
             self.outbox.push_back(BroadcastAction::Envelope {
                 from,
                 body: envelope.body(),
+                is_sealed: to.is_some(),
             });
         }
         if to != Some(self.local_id) {
@@ -688,10 +693,39 @@ impl Broadcast {
         heads: &Heads,
     ) {
         let bytes = envelope.message();
-        let Some(to) = envelope.recipient() else {
-            // S-8.1: an envelope for all members is broadcast.
+        if envelope.is_broadcast() {
+            // S-8.1
             return self.disseminate(now, from, envelope.message_id(), bytes);
+        }
+        let targets = match envelope.recipient() {
+            Some(to) => self.links_towards(to, from, retries, heads),
+            // C-2.2: flooding takes the fastest path, and does not wait for the repair of the tree.
+            None => {
+                let is_target = |(link, other): (&LinkId, &MemberLink)| {
+                    (Some(*link) != from && other.peer != envelope.author()).then_some(*link)
+                };
+                self.links.iter().filter_map(is_target).collect()
+            }
         };
+        for link in targets {
+            let bytes = bytes.clone();
+            self.outbox
+                .push_back(BroadcastAction::Plumtree(PlumtreeAction::Forward {
+                    link,
+                    bytes,
+                }));
+        }
+    }
+
+    /// Returns the links on which to send an envelope for the member `to`. `from` and `retries` are
+    /// as in [`Self::route_envelope`].
+    fn links_towards(
+        &self,
+        to: BotId,
+        from: Option<LinkId>,
+        retries: usize,
+        heads: &Heads,
+    ) -> Vec<LinkId> {
         let links = || self.links.iter().filter(|(link, _)| Some(**link) != from);
         let link_to = |peer: BotId| {
             links()
@@ -719,14 +753,7 @@ impl Broadcast {
                 .collect();
             targets.extend(others.get(retries % others.len().max(1)));
         }
-        for link in targets {
-            let bytes = bytes.clone();
-            self.outbox
-                .push_back(BroadcastAction::Plumtree(PlumtreeAction::Forward {
-                    link,
-                    bytes,
-                }));
-        }
+        targets
     }
 }
 

@@ -19,6 +19,7 @@
 mod clock;
 mod entry;
 mod ids;
+pub mod mailbox;
 mod namespace;
 mod policy;
 pub mod replica;

@@ -55,6 +55,12 @@ impl Namespace {
     /// The reserved namespace of garbage collection markers (E-9). [`Namespace::new`] rejects its
     /// name.
     pub(crate) const GC: Self = Self::from_valid(MergeKind::PerAuthor, b"_gc");
+    /// The reserved namespace of direct messages.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const MAIL: Self = Self::from_valid(MergeKind::PerAuthor, b"_mail");
+    /// The reserved namespace of the acknowledgements of direct messages.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) const ACK: Self = Self::from_valid(MergeKind::PerAuthor, b"_ack");
 
     /// Creates the id of the namespace with this merge kind and name.
     ///
@@ -112,6 +118,11 @@ impl Namespace {
         core::str::from_utf8(self.name_bytes()).unwrap_or_default()
     }
 
+    /// Returns `true` if the protocol itself uses the namespace, so that applications never see it.
+    pub(crate) const fn is_reserved(&self) -> bool {
+        self.name[0] == b'_'
+    }
+
     pub(super) fn name_bytes(&self) -> &[u8] {
         &self.name[..self.len.into()]
     }
@@ -131,7 +142,9 @@ impl Namespace {
             2 => MergeKind::Counter,
             _ => return None,
         };
-        let is_reserved = kind == Self::GC.kind && name == Self::GC.name_bytes();
+        let is_reserved = [Self::GC, Self::MAIL, Self::ACK]
+            .iter()
+            .any(|reserved| kind == reserved.kind && name == reserved.name_bytes());
         (is_reserved || is_valid_name(name)).then(|| Self::from_valid(kind, name))
     }
 

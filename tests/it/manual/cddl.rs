@@ -15,7 +15,7 @@ const MESSAGE: &str = "message";
 
 /// The test vector files to check against the CDDL schema: file name, JSON keys of the valid and
 /// the invalid messages, and CDDL rule.
-const VECTORS: [(&str, &str, &str, &str); 7] = [
+const VECTORS: [(&str, &str, &str, &str); 8] = [
     ("posts", "posts", "refused", MESSAGE),
     ("network", "envelopes", "", MESSAGE),
     ("network", "messages", "refused", MESSAGE),
@@ -23,6 +23,7 @@ const VECTORS: [(&str, &str, &str, &str); 7] = [
     ("data-messages", "messages", "refused", MESSAGE),
     ("membership-messages", "messages", "refused", MESSAGE),
     ("command-messages", "messages", "refused", ENVELOPE_BODY),
+    ("claims", "messages", "refused", "claims"),
 ];
 
 /// The names of the invalid test vectors that the CDDL schema cannot reject, because the constraint
@@ -51,13 +52,15 @@ const NOT_EXPRESSIBLE_IN_CDDL: [&str; 19] = [
 
 /// Integer fields that have no upper bound in the CDDL schema, each as message type number and
 /// index in the CBOR array.
-const UNBOUNDED_INTEGERS: [(u64, usize); 8] = [
+const UNBOUNDED_INTEGERS: [(u64, usize); 10] = [
     (16, 1),
     (20, 1),
     (20, 2),
     (23, 2),
     (52, 2),
     (70, 3),
+    (74, 4),
+    (74, 8),
     (49, 1),
     (49, 2),
 ];
@@ -149,7 +152,7 @@ fn test_vectors_match_cddl_schema_and_cover_every_message_type() {
         let message: Value = ciborium::from_reader(&bytes[..]).expect("valid CBOR");
         numbers.insert(number(message.as_array().expect("a message is an array")));
     }
-    let all = [1..=2, 16..=24, 41..=49, 51..=58, 60..=66, 70..=73];
+    let all = [1..=2, 16..=24, 41..=49, 51..=58, 60..=66, 70..=74];
     assert_eq!(numbers, all.into_iter().flatten().collect());
 }
 

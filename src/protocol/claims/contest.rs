@@ -1,0 +1,299 @@
+//! This bot's side of the competition for one task: waiting, bidding and holding (C-4 to C-8).
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{
+    Announcement, BIDDING_WINDOW, ClaimAction, ClaimUpdate, Claims, TaskId, TaskState, Ticket,
+};
+use crate::crypto::sha256;
+use crate::identity::BotId;
+use crate::macros::debug;
+use crate::time::{Instant, UnixMillis};
+
+/// If a bidding window's timer fires this late, the process was paused and may have unread bids in
+/// its sockets (C-4.4).
+const LATE_TIMER: Duration = Duration::from_millis(150);
+
+/// This bot's claims for one task.
+#[derive(Debug, Default)]
+pub(super) struct Contest {
+    /// The claims with their leases, oldest first. The first one is the one that bids or holds.
+    claims: VecDeque<(Ticket, Duration)>,
+    phase: ContestPhase,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum ContestPhase {
+    /// Another member bids for the task or holds it. The deadline is when that ends.
+    #[default]
+    Waiting,
+    /// The task is free, and the bid goes out with the next message. There is no deadline.
+    Ready,
+    /// The bid has been sent. The deadline is the end of the bidding window.
+    Bidding {
+        bid_at: UnixMillis,
+        is_extended: bool,
+    },
+    /// This bot holds the task. The deadline is the next renewal of the lease.
+    Holding {
+        bid_at: UnixMillis,
+        expires_at: Instant,
+    },
+}
+
+/// Returns the rank of a bid. The lowest rank wins (C-4.2).
+///
+/// The hash spreads simultaneous bids evenly over the members.
+fn rank(task: TaskId, author: BotId, bid_at: UnixMillis) -> (UnixMillis, [u8; 32]) {
+    (bid_at, sha256(&[&task.0, author.as_bytes()]))
+}
+
+impl Claims {
+    /// Returns `true` if this bot holds an unexpired lease on `task`.
+    pub(super) fn is_holding(&self, task: TaskId) -> bool {
+        matches!(
+            self.phase(task),
+            Some(ContestPhase::Holding { expires_at, .. }) if expires_at > self.now.instant
+        )
+    }
+
+    pub(super) fn add_claim(&mut self, task: TaskId, ticket: Ticket, lease: Duration) {
+        let contest = self.contests.entry(task).or_default();
+        contest.claims.push_back((ticket, lease));
+        self.tickets.insert(ticket, task);
+        self.update_contest(task);
+    }
+
+    /// Removes a claim without a notification. This bot's next claim for the task takes its place.
+    pub(super) fn remove_claim(&mut self, ticket: Ticket) {
+        let Some(task) = self.tickets.remove(&ticket) else {
+            return;
+        };
+        let Some(contest) = self.contests.get_mut(&task) else {
+            return;
+        };
+        let Some(index) = contest.claims.iter().position(|(own, _)| *own == ticket) else {
+            return;
+        };
+        contest.claims.remove(index);
+        let is_announced = match contest.phase {
+            ContestPhase::Holding { .. } => index == 0,
+            // The next claim inherits the bid.
+            ContestPhase::Bidding { .. } => contest.claims.is_empty(),
+            ContestPhase::Waiting | ContestPhase::Ready => false,
+        };
+        if is_announced {
+            contest.phase = ContestPhase::Waiting;
+            self.changed.insert(task);
+        }
+        self.update_contest(task);
+    }
+
+    pub(super) fn update_all_contests(&mut self) {
+        let tasks: Vec<TaskId> = self.contests.keys().copied().collect();
+        for task in tasks {
+            self.update_contest(task);
+        }
+    }
+
+    /// Applies the other members' announcements for `task` to this bot's claims.
+    pub(super) fn update_contest(&mut self, task: TaskId) {
+        let Some(contest) = self.contests.get(&task) else {
+            return;
+        };
+        let others = || self.table.get(self.now.instant, task);
+        if contest.claims.is_empty() || !self.members.contains(&self.local_id) {
+            return self.end_contest(task, ClaimUpdate::Lost, ClaimUpdate::Aborted);
+        }
+        // C-6.2
+        if others().any(|(_, other)| other.state == TaskState::Done) {
+            let holding = match self.finished_until(task) {
+                Some(_) => ClaimUpdate::Finished,
+                None => ClaimUpdate::Lost,
+            };
+            return self.end_contest(task, holding, ClaimUpdate::AlreadyDone);
+        }
+        let is_outranked = |state, bid_at| {
+            others().any(|(author, other)| {
+                other.state == state
+                    && rank(task, author, other.bid_at) < rank(task, self.local_id, bid_at)
+            })
+        };
+        let busy_until = others().map(|(_, other)| other.expires_at).max();
+        match contest.phase {
+            ContestPhase::Holding { bid_at, .. } => {
+                // C-8: of two holders that learn of each other, the later bidder gives way.
+                if is_outranked(TaskState::Held, bid_at) {
+                    debug!(?task, "giving up claim: another member holds it too");
+                    self.lose_lease(task);
+                }
+                return;
+            }
+            // C-4.3
+            ContestPhase::Bidding { bid_at, .. } => {
+                let is_held = others().any(|(_, other)| other.state == TaskState::Held);
+                if !is_held && !is_outranked(TaskState::Bid, bid_at) {
+                    return;
+                }
+            }
+            ContestPhase::Waiting | ContestPhase::Ready => {}
+        }
+        // C-4.1
+        self.deadlines.set(task, busy_until);
+        if busy_until.is_some() {
+            self.set_phase(task, ContestPhase::Waiting);
+        } else if self.members.len() == 1 {
+            self.win(task, self.now.wall);
+        } else {
+            self.set_phase(task, ContestPhase::Ready);
+            self.changed.insert(task);
+        }
+    }
+
+    /// Handles the end of a wait or a bidding window, or renews a lease.
+    pub(super) fn handle_deadline(&mut self, task: TaskId) {
+        let now = self.now.instant;
+        let delay = now.since(self.deadlines.get(task).unwrap_or(now));
+        match self.phase(task) {
+            // C-4.4. Extending only once lets a host with a coarse timer win too.
+            Some(ContestPhase::Bidding {
+                bid_at,
+                is_extended: false,
+            }) if delay > LATE_TIMER => {
+                let is_extended = true;
+                self.set_phase(
+                    task,
+                    ContestPhase::Bidding {
+                        bid_at,
+                        is_extended,
+                    },
+                );
+                self.deadlines.set(task, Some(now + BIDDING_WINDOW));
+                self.changed.insert(task);
+            }
+            Some(ContestPhase::Bidding { bid_at, .. }) => self.win(task, bid_at),
+            Some(ContestPhase::Holding { bid_at, expires_at }) if expires_at > now => {
+                self.start_lease(task, bid_at);
+            }
+            // C-5.2
+            Some(ContestPhase::Holding { .. }) => {
+                debug!(?task, "giving up claim: lease has lapsed");
+                self.lose_lease(task);
+            }
+            _ => self.update_contest(task),
+        }
+    }
+
+    /// Replaces this bot's bids by new ones, with new bidding windows.
+    pub(super) fn restart_bids(&mut self) {
+        for contest in self.contests.values_mut() {
+            if matches!(contest.phase, ContestPhase::Bidding { .. }) {
+                contest.phase = ContestPhase::Waiting;
+            }
+        }
+        self.update_all_contests();
+    }
+
+    /// Returns this bot's current state for `task`, which is about to be sent. If the announcement
+    /// is a new bid, its bidding window starts.
+    pub(super) fn announce(&mut self, task: TaskId) -> Announcement {
+        let now = self.now.instant;
+        if self.phase(task) == Some(ContestPhase::Ready) {
+            let (bid_at, is_extended) = (self.now.wall, false);
+            self.set_phase(
+                task,
+                ContestPhase::Bidding {
+                    bid_at,
+                    is_extended,
+                },
+            );
+            self.deadlines.set(task, Some(now + BIDDING_WINDOW));
+        }
+        let (state, until, bid_at) = match (self.phase(task), self.finished_until(task)) {
+            (_, Some(until)) => (TaskState::Done, until, UnixMillis(0)),
+            // The second window leaves time for the winner's announcement to arrive.
+            (Some(ContestPhase::Bidding { bid_at, .. }), _) => {
+                (TaskState::Bid, now + 2 * BIDDING_WINDOW, bid_at)
+            }
+            (Some(ContestPhase::Holding { bid_at, expires_at }), _) => {
+                (TaskState::Held, expires_at, bid_at)
+            }
+            _ => (TaskState::Released, now, UnixMillis(0)),
+        };
+        Announcement {
+            task,
+            state,
+            lifetime: until.since(now),
+            bid_at,
+        }
+    }
+
+    fn first_claim(&self, task: TaskId) -> Option<(Ticket, Duration)> {
+        self.contests.get(&task)?.claims.front().copied()
+    }
+
+    fn phase(&self, task: TaskId) -> Option<ContestPhase> {
+        Some(self.contests.get(&task)?.phase)
+    }
+
+    fn set_phase(&mut self, task: TaskId, phase: ContestPhase) {
+        if let Some(contest) = self.contests.get_mut(&task) {
+            contest.phase = phase;
+        }
+    }
+
+    fn win(&mut self, task: TaskId, bid_at: UnixMillis) {
+        self.start_lease(task, bid_at);
+        if let Some((ticket, _)) = self.first_claim(task) {
+            self.notify(ticket, ClaimUpdate::Won);
+        }
+    }
+
+    /// Starts or renews the lease on `task` (C-5.1).
+    fn start_lease(&mut self, task: TaskId, bid_at: UnixMillis) {
+        if let Some((_, lease)) = self.first_claim(task) {
+            let expires_at = self.now.instant + lease;
+            self.set_phase(task, ContestPhase::Holding { bid_at, expires_at });
+            self.deadlines.set(task, Some(self.now.instant + lease / 3));
+            self.changed.insert(task);
+        }
+    }
+
+    fn lose_lease(&mut self, task: TaskId) {
+        if let Some((ticket, _)) = self.first_claim(task) {
+            self.notify(ticket, ClaimUpdate::Lost);
+            self.remove_claim(ticket);
+        }
+    }
+
+    fn notify(&mut self, ticket: Ticket, update: ClaimUpdate) {
+        self.outbox.push_back(ClaimAction::Notify(ticket, update));
+    }
+
+    /// Ends all claims for `task`. The one that holds it gets the update `holding`, and the others
+    /// get `waiting`.
+    fn end_contest(&mut self, task: TaskId, holding: ClaimUpdate, waiting: ClaimUpdate) {
+        let Some(contest) = self.contests.remove(&task) else {
+            return;
+        };
+        self.deadlines.set(task, None);
+        let is_holding = matches!(contest.phase, ContestPhase::Holding { .. });
+        let is_bidding = matches!(contest.phase, ContestPhase::Bidding { .. });
+        if is_holding || (is_bidding && waiting == ClaimUpdate::Aborted) {
+            self.changed.insert(task);
+        }
+        for (index, (ticket, _)) in contest.claims.into_iter().enumerate() {
+            self.tickets.remove(&ticket);
+            self.notify(
+                ticket,
+                if is_holding && index == 0 {
+                    holding
+                } else {
+                    waiting
+                },
+            );
+        }
+    }
+}
