@@ -128,6 +128,19 @@ pub(crate) fn decode_item(local_id: &BotId, key: &[u8], value: &Bytes) -> Result
     Err(item_bot_id(contents).map_or(ItemError::Corrupted, ItemError::WrongIdentity))
 }
 
+/// Returns `true` if `item` is intact, and was written in a newer format than this library's.
+pub(crate) fn is_from_newer_version(StorageItem { key, value }: &StorageItem) -> bool {
+    value
+        .split_last_chunk::<CHECKSUM_LEN>()
+        .is_some_and(|(contents, found)| {
+            contents
+                .first()
+                .is_some_and(|version| *version > FORMAT_VERSION)
+                && !key.starts_with(BLOB_PREFIX.as_bytes())
+                && *found == checksum(key, contents)[..CHECKSUM_LEN]
+        })
+}
+
 /// Prefix of the storage keys of blobs, the values of shared data that are longer than 1 KiB.
 ///
 /// [`Node::restore`](crate::Node::restore) needs only the keys of these items. To save memory, a
@@ -142,6 +155,12 @@ pub struct StorageItem {
     pub key: Bytes,
     /// The value to store. The host must treat it as opaque.
     pub value: Bytes,
+}
+
+impl StorageItem {
+    /// Prefix of the keys of large values, which the node loads on demand. At a start, the host may
+    /// pass any non-empty value in place of the stored one.
+    pub const BLOB_PREFIX: &str = BLOB_PREFIX;
 }
 
 /// The storage items loaded at startup, by key.

@@ -56,7 +56,8 @@ request_types! {
         /// Which keys the batch may overwrite. Defaults to all.
         #[cfg_attr(feature = "serde", serde(default))]
         pub mode: WriteMode,
-        /// If `true`, nothing is written, and the result reports what would happen.
+        /// If `true`, nothing is written, and the result reports what would happen, except
+        /// that the quota is not checked.
         #[cfg_attr(feature = "serde", serde(default))]
         pub dry_run: bool,
     }

@@ -256,7 +256,7 @@ api_types! {
     }
 
     /// The class of a [`Warning`].
-    #[derive(Copy)]
+    #[derive(Copy, PartialOrd, Ord, Hash)]
     #[non_exhaustive]
     pub enum WarningKind {
         /// This bot's wall clock, or that of a member whose writes arrive, is wrong.
@@ -275,5 +275,43 @@ api_types! {
         DataDiverged,
         /// The host has a problem with its listener or addresses.
         Network,
+    }
+}
+
+impl Event {
+    /// Returns the name of the variant in `snake_case`, as in the JSON form.
+    #[must_use]
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Self::Changed { .. } => "changed",
+            Self::CounterChanged { .. } => "counter_changed",
+            Self::EndorsementChanged { .. } => "endorsement_changed",
+            Self::Post { .. } => "post",
+            Self::PostGap { .. } => "post_gap",
+            Self::Message { .. } => "message",
+            Self::Invocation { .. } => "invocation",
+            Self::CallResult { .. } => "call_result",
+            Self::ClaimLost { .. } => "claim_lost",
+            Self::Proposed { .. } => "proposed",
+            Self::Reminder { .. } => "reminder",
+            Self::Voted { .. } => "voted",
+            Self::Decided { .. } => "decided",
+            Self::MemberAdded { .. } => "member_added",
+            Self::MemberRemoved { .. } => "member_removed",
+            Self::MemberChanged { .. } => "member_changed",
+            Self::PresenceChanged { .. } => "presence_changed",
+            Self::SubmissionEnded { .. } => "submission_ended",
+            Self::JoinRequested { .. } => "join_requested",
+            Self::JoinProgress { .. } => "join_progress",
+            Self::CheckpointAdopted { .. } => "checkpoint_adopted",
+            Self::LinkUp { .. } => "link_up",
+            Self::LinkDown { .. } => "link_down",
+            Self::SyncChanged { .. } => "sync_changed",
+            Self::SyncProgress { .. } => "sync_progress",
+            Self::Merged { .. } => "merged",
+            Self::Warning { .. } => "warning",
+            Self::Lagged { .. } => "lagged",
+            Self::Ended { .. } => "ended",
+        }
     }
 }

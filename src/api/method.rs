@@ -108,6 +108,16 @@ macro_rules! methods {
             }
         }
 
+        impl Response {
+            /// Returns the name of the method whose result this is.
+            #[must_use]
+            pub const fn name(&self) -> &'static str {
+                match self {
+                    $(Self::$method(_) => $name,)*
+                }
+            }
+        }
+
         $(
             impl Method for $method {
                 const NAME: &'static str = $name;

@@ -55,6 +55,7 @@ mod json;
 mod membership;
 mod messaging;
 mod method;
+mod rules;
 #[cfg(feature = "schemars")]
 mod schema;
 mod status;

@@ -167,12 +167,15 @@ api_types! {
         pub address: Option<String>,
         /// How long the link has been open, or `None` if it is not.
         pub open_ms: Option<u64>,
-        /// The latest measured round-trip time, or `None` if there is none yet.
+        /// The round-trip time of the handshake, or `None` if the link is not open.
         pub round_trip_ms: Option<u64>,
         /// The number of bytes sent on the link.
         pub sent_bytes: u64,
         /// The number of bytes received on the link.
         pub received_bytes: u64,
+        /// The string that the dialling bot sent in the handshake, and that the other bot returned
+        /// reversed. `None` if the link is not open.
+        pub challenge: Option<String>,
     }
 
     /// The state of a link.

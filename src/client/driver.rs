@@ -138,7 +138,7 @@ impl Driver {
                     && (self.subscribers.remove(&request).is_some()
                         || self.replies.contains_key(&request))
                 {
-                    node.request(now, api::Cancel { request }.into());
+                    node.request(now, api::Cancel { request });
                 }
             }
             DriverMessage::Spawn(task) => match &mut self.spawner {
@@ -146,7 +146,7 @@ impl Driver {
                 None => self.tasks.push(task),
             },
             DriverMessage::Stop => {
-                node.request(now, api::Stop {}.into());
+                node.request(now, api::Stop {});
             }
         }
     }

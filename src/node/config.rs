@@ -102,7 +102,7 @@ pub struct Config {
 }
 
 /// Returns the crypto provider that a node uses unless the host supplies another.
-fn default_crypto() -> Arc<dyn CryptoProvider> {
+pub(super) fn default_crypto() -> Arc<dyn CryptoProvider> {
     #[cfg(feature = "std")]
     let provider = crate::crypto::CachingRustCrypto::default();
     #[cfg(not(feature = "std"))]

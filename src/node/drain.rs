@@ -14,6 +14,7 @@ use bytes::{Bytes, BytesMut};
 use super::io::{Action, Event, Input, Output, PersistId};
 use super::machines::MachineId;
 use super::{Direction, Node};
+use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::protocol::link::CloseCode;
@@ -39,6 +40,8 @@ enum NodeTimer {
     PublishRateLimit,
     /// The timer that resumes work which the node's processing loop had to postpone.
     DeferredWork,
+    /// The timer for the application's requests.
+    Requests,
 }
 
 impl NodeTimer {
@@ -47,6 +50,7 @@ impl NodeTimer {
             Self::Links,
             Self::PublishRateLimit,
             Self::DeferredWork,
+            Self::Requests,
         ])
     }
 }
@@ -88,6 +92,8 @@ enum QueuedOutput {
 #[derive(Default)]
 pub(super) struct Outbox {
     items: VecDeque<QueuedOutput>,
+    /// Copies of the queued events that have not been matched against the requests yet.
+    unhandled: VecDeque<Event>,
 }
 
 impl Outbox {
@@ -98,7 +104,31 @@ impl Outbox {
 
     /// Queues an event for the application.
     pub(super) fn notify(&mut self, event: Event) {
+        if !matches!(event, Event::PublishReady | Event::Published { .. }) {
+            self.unhandled.push_back(event.clone());
+        }
         self.push(Action::Notify(event));
+    }
+
+    /// Removes the oldest event that has not been matched against the requests yet.
+    pub(super) fn pop_unhandled(&mut self) -> Option<Event> {
+        self.unhandled.pop_front()
+    }
+
+    /// Marks the queued dials as trusted whose peer and address satisfy `is_trusted`.
+    pub(super) fn trust_dials(&mut self, is_trusted: impl Fn(&BotId, &str) -> bool) {
+        for item in &mut self.items {
+            if let QueuedOutput::Action(action) = item
+                && let Action::Dial {
+                    peer,
+                    address,
+                    untrusted_address,
+                    ..
+                } = &mut **action
+            {
+                *untrusted_address &= !is_trusted(peer, address);
+            }
+        }
     }
 
     /// Queues an [`Action::Send`] whose bytes are taken from the link when the host polls it.
@@ -129,6 +159,7 @@ impl Node {
             match timer {
                 NodeTimer::Machine(id) => self.dispatch_timeout(self.clocks(now), id),
                 NodeTimer::Links => self.run_link_timers(now),
+                NodeTimer::Requests => self.run_request_timers(now),
                 // `settle` handles both of these.
                 NodeTimer::PublishRateLimit | NodeTimer::DeferredWork => {}
             }
@@ -144,6 +175,7 @@ impl Node {
         let now = self.begin_input(now, |_| Input::Persisted(id));
         // A larger id can only be left over from a previous incarnation.
         if id.0 <= self.last_persist_id {
+            self.last_durable_id = self.last_durable_id.max(id.0);
             self.notify_persisted(now, id);
         }
         self.settle(now);
@@ -247,6 +279,10 @@ impl Node {
         if self.machines.broadcast.persist_cursors() {
             self.drain(now);
         }
+        if self.advance_stop(now) {
+            // This happens once in a node's life.
+            return self.settle(now);
+        }
         self.notify_publish_ready();
     }
 
@@ -257,10 +293,14 @@ impl Node {
         let clocks = self.clocks(now);
         while self.work.steps < MAX_STEPS {
             self.work.steps += 1;
-            let has_acted = MachineId::ALL
-                .iter()
-                .any(|id| self.poll_machine(clocks, *id));
-            if !(has_acted || self.fill_next_link(now) || self.propagate_next(now)) {
+            let has_acted = self.handle_next_event(now)
+                || MachineId::ALL
+                    .iter()
+                    .any(|id| self.poll_machine(clocks, *id))
+                || self.fill_next_link(now)
+                || self.propagate_next(now)
+                || self.advance_requests(now);
+            if !has_acted {
                 return true;
             }
         }
@@ -403,6 +443,8 @@ impl Node {
     /// Returns the time at which `timer` is due, or `None` if it is not armed.
     fn deadline(&mut self, timer: NodeTimer) -> Option<Instant> {
         match timer {
+            _ if self.has_stopped() => None,
+            NodeTimer::Requests => self.requests.wake_at(),
             NodeTimer::Machine(id) => {
                 let clocks = self.clocks(self.now);
                 let earliest = self.work.last_timeouts[id as usize] + TIMER_GRANULARITY;

@@ -133,19 +133,19 @@ impl Node {
     pub(super) fn dial_targets(&mut self, now: Instant) {
         let due: Vec<BotId> = self.links.due_dials(now).collect();
         for peer in due {
-            let link = self.links.dial(now, peer, &self.limits, &mut self.random);
-            let Some(target) = self.links.targets.get_mut(&peer) else {
+            let Some(address) = self
+                .links
+                .targets
+                .get(&peer)
+                .map(|target| target.address.clone())
+            else {
                 continue;
             };
-            target.state = DialState::Linked(link);
-            target.dialled_at = now;
-            let address = target.address.clone();
-            self.outbox.push(Action::Dial {
-                link,
-                peer,
-                address,
-                untrusted_address: false,
-            });
+            let link = self.start_dial(now, peer, address);
+            if let Some(target) = self.links.targets.get_mut(&peer) {
+                target.state = DialState::Linked(link);
+                target.dialled_at = now;
+            }
         }
     }
 

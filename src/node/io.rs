@@ -5,11 +5,10 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::error::Error;
 
 use bytes::Bytes;
 
-use super::Node;
+use super::{Node, Settings};
 use crate::api;
 use crate::crypto::CipherSuite;
 use crate::identity::BotId;
@@ -25,7 +24,7 @@ use crate::protocol::membership::{
     Change, Checkpoint, Choice, InvitationOptions, MembershipEvent, ProposalId,
 };
 use crate::storage::StorageItem;
-use crate::time::{Instant, UnixMillis};
+use crate::time::{Instant, Now, UnixMillis};
 
 /// A call of a [`Node`] method that changes the node, represented as data.
 ///
@@ -47,6 +46,16 @@ pub enum Input {
     Written(LinkId, usize),
     /// A call of [`Node::handle_disconnected`]: a stream has ended, or a dial has failed.
     Disconnected(LinkId),
+    /// Like [`Disconnected`](Self::Disconnected), with an explanation for the bot's owner, such as
+    /// `connection refused by bot.example.org:7700`.
+    Failed(LinkId, String),
+    /// The host has a problem that the bot's owner should know about. The node passes it to the
+    /// subscriptions to [`api::Events`].
+    Warning(api::Warning),
+    /// A call of [`Node::request`].
+    Request(Box<api::Request>),
+    /// The last step of [`Node::open`].
+    Opened(Box<Settings>),
     /// A call of [`Node::handle_loaded`] with the key and value of a storage item.
     Loaded(Bytes, Option<Bytes>),
     /// A call of [`Node::handle_timeout`].
@@ -130,32 +139,43 @@ pub enum Input {
 }
 
 impl Node {
-    /// Dispatches `input` to the corresponding `Node` method, and discards that method's return
-    /// value.
+    /// Reports that something has happened to a stream, to storage or to a timer.
+    ///
+    /// The node processes the input at once. [Poll](Self::poll) it afterwards, or after a batch of
+    /// inputs. An input that refers to a closed link or an unknown write is ignored.
     ///
     /// # Errors
     ///
-    /// Returns the error of the called method, if it fails.
+    /// Returns [`Busy`](api::ErrorKind::Busy) for [`Input::Bytes`], without consuming anything, if
+    /// 65,536 actions have not been polled. Poll until the node is idle, then pass the same bytes
+    /// again.
+    pub fn handle(&mut self, now: Now, input: Input) -> Result<(), api::Error> {
+        self.follow_wall_clock(now);
+        self.apply(now.instant, input)
+    }
+
+    /// Reports that a peer has opened a stream to this bot, and returns the id of the new link.
     ///
-    /// # Examples
+    /// `binding` ties the handshake to the stream's TLS session. Pass [`ChannelBinding::None`] for
+    /// a stream without TLS. If too many handshakes are pending, the node closes the oldest.
     ///
-    /// ```
-    /// # use interbot::{CommunityId, Config, Identity, Input, Instant, Node, UnixMillis};
-    /// # let identity = Identity::from_seed([1; 32]);
-    /// # let config = Config::new(CommunityId::from_name("example"), [], UnixMillis(1 << 40));
-    /// # let now = Instant::ZERO;
-    /// # let mut node = Node::new(config, &identity, [2; 32], now);
-    /// // Equivalent to `node.publish(now, b"hello")`.
-    /// node.handle(now, Input::Publish(String::new(), "hello".into()))?;
-    /// // This node has no ledger, so the call fails.
-    /// assert!(node.handle(now, Input::Leave).is_err());
-    /// # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
-    /// ```
-    pub fn handle(
-        &mut self,
-        now: Instant,
-        input: Input,
-    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+    /// # Errors
+    ///
+    /// Returns an error if the node has stopped, is configured to accept no links, or has not been
+    /// polled for too long. The host must then close the stream.
+    pub fn accept(&mut self, now: Now, binding: ChannelBinding) -> Result<LinkId, api::Error> {
+        self.follow_wall_clock(now);
+        Ok(self.handle_accepted(now.instant, binding)?)
+    }
+
+    /// Works like [`Node::handle`], but extrapolates the wall clock. A replay uses this, because
+    /// changes of the wall clock are recorded as inputs of their own.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of the method that `input` stands for.
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn apply(&mut self, now: Instant, input: Input) -> Result<(), api::Error> {
         match input {
             Input::Accepted(binding) => {
                 self.handle_accepted(now, binding)?;
@@ -164,6 +184,15 @@ impl Node {
             Input::Bytes(link, bytes) => self.handle_bytes(now, link, &bytes)?,
             Input::Written(link, bytes) => self.handle_written(now, link, bytes),
             Input::Disconnected(link) => self.handle_disconnected(now, link),
+            Input::Failed(link, cause) => self.handle_failed(now, link, cause),
+            Input::Warning(warning) => {
+                self.begin_input(now, |_| Input::Warning(warning.clone()));
+                self.announce_warning(warning);
+            }
+            Input::Request(request) => {
+                self.start_request(now, *request);
+            }
+            Input::Opened(settings) => self.apply_settings(now, *settings),
             Input::Loaded(key, value) => self.handle_loaded(now, &key, value),
             Input::Timeout => self.handle_timeout(now),
             Input::Persisted(id) => self.handle_persisted(now, id),
@@ -537,6 +566,8 @@ pub struct Stats {
     pub broadcast: BroadcastStats,
     /// The total number of bytes that were handed to the host in [`Action::Send`].
     pub sent_bytes: u64,
+    /// The total number of bytes that the host has passed in [`Input::Bytes`].
+    pub received_bytes: u64,
     /// The number of completed handshakes, inbound and outbound.
     pub handshakes: u64,
 }

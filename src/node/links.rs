@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::io::{Event, Input};
+use super::io::{Action, Event, Input};
 use super::router::OVERLAY_MESSAGE_TOKENS;
 use super::{Direction, Node};
 use crate::identity::BotId;
@@ -72,7 +72,7 @@ impl Node {
         binding: ChannelBinding,
     ) -> Result<LinkId, AcceptError> {
         let now = self.begin_input(now, |_| Input::Accepted(binding));
-        let link = self.accept(now, binding);
+        let link = self.accept_link(now, binding);
         self.finish_input(now, link)
     }
 
@@ -146,6 +146,7 @@ impl Node {
         });
         let result = self.check_output_capacity();
         if result.is_ok() {
+            self.links.count_received(id, bytes.len());
             if self.links.charge_restricted(id, bytes.len()) {
                 debug!(link = ?id, "restricted link exceeded its receive limit");
                 self.terminate_link(now, id, PeerError::RateLimitExceeded.into());
@@ -167,12 +168,14 @@ impl Node {
         let Some(entry) = self.links.get_mut(id) else {
             return;
         };
+        // A host cannot have written more than it was given.
+        let bytes = bytes.min(entry.send_queue.in_flight);
         let was_blocked = entry.handle_written(now, bytes, &self.limits);
         while let Some(post) = entry.send_queue.pop_written_post() {
             self.machines.broadcast.handle_post_sent(post);
         }
-        // Space in the send window matters only if messages were waiting for it.
-        if was_blocked {
+        // Space in the send window matters only if messages or a shutdown were waiting for it.
+        if was_blocked || self.is_draining() {
             let _ = self.links.touch(id);
             self.settle(now);
         }
@@ -184,6 +187,11 @@ impl Node {
     /// so the host releases the stream itself. The call is ignored if the link is already closed.
     pub fn handle_disconnected(&mut self, now: Instant, id: LinkId) {
         let now = self.begin_input(now, |_| Input::Disconnected(id));
+        self.handle_stream_end(now, id);
+    }
+
+    /// Removes a link whose stream has ended, and completes the input.
+    pub(super) fn handle_stream_end(&mut self, now: Instant, id: LinkId) {
         let Some(entry) = self.links.get(id) else {
             return;
         };
@@ -240,11 +248,38 @@ impl Node {
     /// still connect again.
     pub fn disconnect(&mut self, now: Instant, peer: BotId) {
         let now = self.begin_input(now, |_| Input::Disconnect(peer));
+        self.close_links_with(now, peer);
+        self.settle(now);
+    }
+
+    /// Stops redialling `peer` and closes all links with it.
+    pub(super) fn close_links_with(&mut self, now: Instant, peer: BotId) {
         self.links.targets.remove(&peer);
         for id in self.links.ids_where(|entry| entry.peer() == Some(peer)) {
             self.close_link(now, id, CloseCode::GoingAway);
         }
-        self.settle(now);
+    }
+
+    /// Creates an outbound link, and asks the host to open its stream. The address counts as
+    /// untrusted unless `peer` is a dial target or the owner has supplied the address.
+    pub(super) fn start_dial(&mut self, now: Instant, peer: BotId, address: String) -> LinkId {
+        let is_target = self
+            .links
+            .targets
+            .get(&peer)
+            .is_some_and(|target| target.address == address);
+        let untrusted_address = !is_target && !self.is_trusted_address(&peer, &address);
+        let link = self.links.dial(now, peer, &self.limits, &mut self.random);
+        if let Some(entry) = self.links.get_mut(link) {
+            entry.address = Some(address.as_str().into());
+        }
+        self.outbox.push(Action::Dial {
+            link,
+            peer,
+            address,
+            untrusted_address,
+        });
+        link
     }
 
     /// Closes a link and sends `code` to the peer. A peer that was passed to [`Node::dial`] is
@@ -269,8 +304,15 @@ impl Node {
 
     /// Creates the server side of an inbound link. If the limit of concurrent handshakes is
     /// reached, a pending handshake is evicted.
-    fn accept(&mut self, now: Instant, binding: ChannelBinding) -> Result<LinkId, AcceptError> {
+    fn accept_link(
+        &mut self,
+        now: Instant,
+        binding: ChannelBinding,
+    ) -> Result<LinkId, AcceptError> {
         self.check_output_capacity()?;
+        if self.work.is_shutting_down {
+            return Err(AcceptError::ShutDown);
+        }
         if self.is_client_only() {
             return Err(AcceptError::ClientOnly);
         }

@@ -40,7 +40,7 @@
 //! after a crash (rule P-7 of the [wire protocol](crate::manual::protocol)).
 
 // Declared first, so that the constructors lead the documentation of `Node`.
-mod start;
+mod open;
 
 mod config;
 mod drain;
@@ -54,9 +54,11 @@ mod propagate;
 mod requests;
 mod restricted;
 mod router;
+mod start;
 #[cfg(all(test, feature = "sim"))]
 mod tests;
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -73,17 +75,23 @@ pub use io::{Action, Event, Input, Output, PersistId, Stats};
 use machines::{MachineId, Machines};
 pub use monitor::{Direction, Monitor};
 pub use options::{Options, Start};
+use requests::Requests;
+pub use requests::Settings;
 use restricted::RestrictedTarget;
 
 use crate::crypto::{HpkeSealer, Random};
-use crate::identity::BotId;
+use crate::identity::{BotId, CommunityId};
 use crate::macros::redacted_debug;
 use crate::protocol::heads::{BotInfo, HeadVersion};
 use crate::protocol::link::{Capabilities, ChallengeCache, CloseCode, HandshakeConfig};
 use crate::protocol::link_table::LinkTable;
 use crate::protocol::overlay::Contact;
-use crate::time::{Instant, UnixMillis, WallClock};
+use crate::time::{Instant, Now, UnixMillis, WallClock};
 use crate::util::token_bucket::TokenBucket;
+
+/// The difference in milliseconds between the host's wall clock and the node's extrapolation above
+/// which the node adopts the former. That runs all timers, so jitter must not trigger it.
+const MAX_WALL_CLOCK_ERROR_MS: u64 = 100;
 
 /// The protocol state of one bot: its links, broadcast, HEAD gossip, overlay, membership, shared
 /// data and commands.
@@ -181,6 +189,7 @@ use crate::util::token_bucket::TokenBucket;
 pub struct Node {
     /// The identity key and the parameters that this bot presents in handshakes.
     handshake_config: Arc<HandshakeConfig>,
+    community: CommunityId,
     limits: Limits,
     /// The ids of the community's current members. If a ledger decides membership, the set is empty
     /// while this bot is not a member itself.
@@ -203,10 +212,13 @@ pub struct Node {
     /// Encrypts the calls and direct messages for one member.
     sealer: HpkeSealer,
     machines: Machines,
+    requests: Box<Requests>,
     work: PendingWork,
     outbox: Outbox,
     /// The id of the latest storage write that the node has requested with [`Action::Persist`].
     last_persist_id: u64,
+    /// The id of the latest storage write that the host has confirmed.
+    last_durable_id: u64,
     completed_handshakes: u64,
     /// `true` if a `publish` call has failed with `Busy`, and the node has yet to emit
     /// [`Event::PublishReady`] to signal that it can be retried.
@@ -242,6 +254,16 @@ impl Node {
     /// 0.
     pub fn shut_down(&mut self, now: Instant) {
         let now = self.begin_input(now, |_| Input::ShutDown);
+        self.close_down(now);
+        self.settle(now);
+    }
+
+    /// Implements [`Node::shut_down`], except for the final run of the state machines.
+    fn close_down(&mut self, now: Instant) {
+        if self.has_stopped() {
+            return;
+        }
+        self.begin_closing();
         self.work.is_shutting_down = true;
         self.links.targets.clear();
         let clocks = self.clocks(now);
@@ -268,7 +290,6 @@ impl Node {
             broadcast, heads, ..
         } = &mut self.machines;
         broadcast.persist_shutdown(clocks, heads);
-        self.settle(now);
     }
 
     /// Sets the wall clock, which timestamps shared data and limits invitations.
@@ -291,6 +312,15 @@ impl Node {
         self.settle(now);
     }
 
+    /// Adopts the host's wall clock if it has been set since the node last read it.
+    fn follow_wall_clock(&mut self, now: Now) {
+        let error = self.wall_clock.at(now.instant).0.abs_diff(now.wall.0);
+        // An outdated reading says nothing about the present.
+        if error > MAX_WALL_CLOCK_ERROR_MS && now.instant >= self.now && !self.has_stopped() {
+            self.set_wall_clock(now.instant, now.wall);
+        }
+    }
+
     /// Returns this bot's id, which is its public identity key.
     #[must_use]
     pub fn id(&self) -> BotId {
@@ -303,6 +333,7 @@ impl Node {
         Stats {
             broadcast: self.machines.broadcast.stats(),
             sent_bytes: self.links.sent_bytes,
+            received_bytes: self.links.received_bytes,
             handshakes: self.completed_handshakes,
         }
     }

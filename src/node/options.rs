@@ -2,13 +2,15 @@
 
 use alloc::boxed::Box;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::Config;
+use super::{Config, Monitor};
 use crate::api::{NamedBot, Rules};
+use crate::crypto::CryptoProvider;
 use crate::identity::BotId;
-use crate::protocol::membership::Invitation;
+use crate::protocol::membership::{Genesis, Invitation};
 
 /// The community that a bot is to be a member of.
 ///
@@ -28,6 +30,9 @@ pub enum Start {
         /// A description of the community, which becomes part of its genesis.
         description: String,
     },
+    /// Start as one of several founders that have signed this genesis. Fails with
+    /// [`WrongCommunity`](crate::api::ErrorKind::WrongCommunity) if another community is stored.
+    Genesis(Box<Genesis>),
     /// Apply for membership. Fails with [`WrongCommunity`](crate::api::ErrorKind::WrongCommunity)
     /// if another community is stored.
     Join {
@@ -47,7 +52,7 @@ pub enum Start {
 }
 
 /// The settings for [`Node::open`](crate::Node::open). The defaults resume a stored community,
-/// without accepting connections.
+/// without advertising an address.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Options {
@@ -56,14 +61,18 @@ pub struct Options {
     /// The name, at most 32 bytes, under which this bot creates or joins a community.
     pub name: String,
     /// The addresses at which other members can reach this bot, in order of preference. If there is
-    /// none, the bot only makes outbound connections and cannot invite.
+    /// none, other members do not dial this bot, and it cannot invite.
     pub addresses: Vec<String>,
     /// The addresses of other members, in addition to the stored ones. A bot with a fixed member
     /// list needs at least one at its first start, unless other members dial it.
     pub peers: Vec<(BotId, String)>,
     /// The name and version of the program, which other members can see.
     pub software: String,
-    /// A function that adjusts the resulting [`Config`], for example its limits or monitors.
+    /// The cryptographic primitives, or `None` for [`RustCrypto`](crate::crypto::RustCrypto).
+    pub crypto: Option<Arc<dyn CryptoProvider>>,
+    /// Hooks that observe the node's inputs and outputs, such as a flight recorder.
+    pub monitors: Vec<Arc<dyn Monitor>>,
+    /// A function that adjusts the resulting [`Config`], for example its limits.
     pub configure: Option<Box<dyn FnOnce(Config) -> Config + Send>>,
 }
 

@@ -89,6 +89,7 @@ impl Node {
         if let Some(overlay) = overlay {
             overlay.set_members(now, Arc::new(members));
         }
+        self.handle_members_changed(now);
     }
 
     /// Updates the node's member list, and the parameters that it announces in handshakes, from the
@@ -293,11 +294,8 @@ impl Node {
     #[cfg(feature = "internals")]
     #[must_use]
     pub fn is_online(&self, member: &BotId) -> bool {
-        let is_link = |entry: &LinkEntry| {
-            entry.is_open() && entry.restricted.is_none() && entry.peer() == Some(*member)
-        };
         *member == self.id()
-            || self.links.iter().any(|(_, entry)| is_link(entry))
+            || self.is_linked(member)
             || self
                 .machines
                 .heads
@@ -324,8 +322,12 @@ impl Node {
     /// Returns `true` if a HEAD is fresh, and arrived after its author's last link with this bot
     /// was lost.
     fn has_recent_head(&self, entry: &HeadEntry) -> bool {
-        entry.freshness() == Freshness::Fresh
-            && self.departed.get(&entry.head.author()) != Some(&entry.head.version())
+        entry.freshness() == Freshness::Fresh && !self.has_departed(entry)
+    }
+
+    /// Returns `true` if the author's link with this bot was lost after this HEAD arrived.
+    pub(super) fn has_departed(&self, entry: &HeadEntry) -> bool {
+        self.departed.get(&entry.head.author()) == Some(&entry.head.version())
     }
 }
 

@@ -12,9 +12,9 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
+use super::Node;
 use super::machines::MachineId;
 use super::start::StartContext;
-use super::{Action, Node};
 use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
@@ -175,13 +175,7 @@ impl Node {
             return;
         };
         self.fallbacks.rotate_left(1);
-        let link = self.links.dial(now, peer, &self.limits, &mut self.random);
-        self.outbox.push(Action::Dial {
-            link,
-            peer,
-            address,
-            untrusted_address: true,
-        });
+        self.start_dial(now, peer, address);
     }
 
     fn is_fallback(&self, peer: &BotId) -> bool {

@@ -12,6 +12,7 @@ use super::config::Config;
 use super::drain::{Outbox, PendingWork};
 use super::io::Event;
 use super::machines::Machines;
+use super::requests::Requests;
 use crate::crypto::{CryptoProviders, HpkeSealer, Random};
 use crate::identity::Identity;
 use crate::protocol::link::{ChallengeCache, HandshakeConfig, PeerParams};
@@ -173,6 +174,7 @@ impl Node {
         let mut node = Self {
             handshake_config: Arc::new(handshake_config.expect("empty credentials fit")),
             handshake_limiter: TokenBucket::new(config.limits.handshake_rate, now),
+            community: config.community,
             limits: config.limits,
             members: config.members,
             now,
@@ -189,6 +191,8 @@ impl Node {
             ),
             outbox: Outbox::default(),
             last_persist_id: 0,
+            last_durable_id: 0,
+            requests: Requests::new(now),
             publish_refused: false,
             completed_handshakes: 0,
             wall_clock: wall,

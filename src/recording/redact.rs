@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::api::{self, Json, Request};
 use crate::crypto::DIRECT_MESSAGE_DOMAIN;
 use crate::node::Input;
 use crate::protocol::broadcast::{MessageId, Post};
@@ -31,6 +32,14 @@ pub(super) fn redact_input(input: Input) -> Input {
         Input::Accepted(binding) => Input::Accepted(redacted(binding)),
         Input::Dialled(link, binding) => Input::Dialled(link, redacted(binding)),
         Input::Publish(topic, body) => Input::Publish(topic, alloc::vec![0; body.len()].into()),
+        Input::Request(mut request) => {
+            if let Request::Publish(api::Publish { body, .. })
+            | Request::SendMessage(api::SendMessage { body, .. }) = &mut *request
+            {
+                *body = Json::from_raw(alloc::vec![0; body.as_bytes().len()]);
+            }
+            Input::Request(request)
+        }
         input => input,
     }
 }

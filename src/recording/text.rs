@@ -16,6 +16,7 @@ pub(crate) fn input_line(input: &Input) -> String {
     let mut line = match input {
         Input::Bytes(link, bytes) => format!("Bytes({link:?}, {} bytes)", bytes.len()),
         Input::Publish(_, body) => format!("Publish({} bytes)", body.len()),
+        Input::Request(request) => format!("{request:?}"),
         input => format!("{input:?}"),
     };
     if let Some((end, _)) = line.char_indices().nth(MAX_LINE_CHARS) {
@@ -27,7 +28,7 @@ pub(crate) fn input_line(input: &Input) -> String {
 /// Summarises a node output as one line of text, for the flight recording.
 ///
 /// The summary contains only what a replay can reproduce: the length of ciphertext, no post bodies,
-/// and a hash of each storage item.
+/// no contents of responses or application events, and a hash of each storage item.
 pub(crate) fn output_line(output: &Output) -> String {
     match output {
         Output::Do(Action::Send { link, bytes }) => {
@@ -43,6 +44,16 @@ pub(crate) fn output_line(output: &Output) -> String {
             )
         }
         Output::Do(Action::Notify(event)) => format!("{event:?}"),
+        Output::Do(Action::Respond { id, result }) => match result {
+            Ok(response) => format!("Respond({}, {})", id.0, response.name()),
+            Err(error) => format!("Respond({}, {:?})", id.0, error.kind),
+        },
+        Output::Do(Action::Deliver {
+            subscription,
+            event,
+        }) => {
+            format!("Deliver({}, {})", subscription.0, event.name())
+        }
         Output::Do(action) => format!("{action:?}"),
         output => format!("{output:?}"),
     }

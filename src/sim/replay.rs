@@ -313,7 +313,7 @@ impl Replay {
         match (&mut self.node, input) {
             (Some(node), Some(input)) => {
                 // The player captures the return value.
-                let _ = node.handle(step.at, input);
+                let _ = node.apply(step.at, input);
             }
             (Some(_), None) => {}
             (None, _) => match start_node(&self.start) {

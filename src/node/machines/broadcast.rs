@@ -102,7 +102,7 @@ impl Node {
 
     /// Publishes a post through the broadcast state machine, unless the post is too large or
     /// backpressure blocks publishing.
-    fn try_publish(
+    pub(in crate::node) fn try_publish(
         &mut self,
         now: Instant,
         topic: &str,
@@ -138,7 +138,7 @@ impl Node {
 
     /// Returns `true` if this bot cannot publish a post now, because of slow storage, a full output
     /// queue, congestion on all links (P-10) or the per-author rate limit (P-15).
-    fn is_publish_blocked(&self) -> bool {
+    pub(in crate::node) fn is_publish_blocked(&self) -> bool {
         let (posts, bytes) = self.machines.broadcast.unpersisted_posts();
         posts >= self.limits.max_unpersisted_posts
             || bytes >= self.limits.max_unpersisted_bytes

@@ -74,7 +74,7 @@ impl Node {
 
     /// Registers a remotely callable command, unless adding it would make this bot's advertised
     /// metadata exceed its size limit.
-    fn try_register_command(
+    pub(in crate::node) fn try_register_command(
         &mut self,
         now: Instant,
         name: CommandName,

@@ -236,7 +236,7 @@ impl Node {
 
     /// Calls the closure `input` with the local replica of the key-value store and the current
     /// monotonic and wall-clock times. Returns `None` if the store is disabled.
-    fn with_replica<R>(
+    pub(in crate::node) fn with_replica<R>(
         &mut self,
         now: Instant,
         input: impl FnOnce(&mut Replica, Now) -> R,

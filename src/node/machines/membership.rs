@@ -101,7 +101,7 @@ impl Node {
         reason: &str,
     ) -> Result<SubmissionId, MembershipError> {
         let now = self.begin_input(now, |_| Input::Propose(change.clone(), reason.into()));
-        self.with_membership(now, |membership, now| {
+        self.run_owner_call(now, |membership, now| {
             membership.propose(now, change, reason)
         })
     }
@@ -150,7 +150,7 @@ impl Node {
         choice: Choice,
     ) -> Result<SubmissionId, MembershipError> {
         let now = self.begin_input(now, |_| Input::Vote(proposal, choice));
-        self.with_membership(now, |membership, now| {
+        self.run_owner_call(now, |membership, now| {
             membership.vote(now, proposal, choice)
         })
     }
@@ -169,7 +169,7 @@ impl Node {
         proposal: ProposalId,
     ) -> Result<SubmissionId, MembershipError> {
         let now = self.begin_input(now, |_| Input::WithdrawProposal(proposal));
-        self.with_membership(now, |membership, now| membership.withdraw(now, proposal))
+        self.run_owner_call(now, |membership, now| membership.withdraw(now, proposal))
     }
 
     /// Gives up this bot's vote, so that it remains a member as a learner. This needs a quorum to
@@ -182,7 +182,7 @@ impl Node {
     /// Returns an error if this bot has no vote, or if too few validators would remain.
     pub fn resign(&mut self, now: Instant) -> Result<SubmissionId, MembershipError> {
         let now = self.begin_input(now, |_| Input::Resign);
-        self.with_membership(now, |membership, now| {
+        self.run_owner_call(now, |membership, now| {
             membership.leave(now, Departure::Resign)
         })
     }
@@ -197,6 +197,14 @@ impl Node {
     /// Returns an error if this bot is not a member, or if too few validators would remain.
     pub fn leave(&mut self, now: Instant) -> Result<SubmissionId, MembershipError> {
         let now = self.begin_input(now, |_| Input::Leave);
+        let result = self.submit_exit(now);
+        self.finish_input(now, result)
+    }
+
+    pub(in crate::node) fn submit_exit(
+        &mut self,
+        now: Instant,
+    ) -> Result<SubmissionId, MembershipError> {
         self.with_membership(now, |membership, now| {
             let cutoff = UnixMillis(now.wall.0.saturating_add(EXIT_CUTOFF_MARGIN_MS));
             membership.leave(now, Departure::Exit { cutoff })
@@ -222,18 +230,26 @@ impl Node {
         options: &InvitationOptions,
     ) -> Result<Invitation, InviteError> {
         let now = self.begin_input(now, |_| Input::Invite(options.clone()));
+        let result = self.create_invitation(now, options);
+        // The invitation is a secret, so monitors see only its expiry time.
+        let _ = self.finish_input(now, result.as_ref().map(Invitation::expires_at));
+        result
+    }
+
+    pub(in crate::node) fn create_invitation(
+        &mut self,
+        now: Instant,
+        options: &InvitationOptions,
+    ) -> Result<Invitation, InviteError> {
         self.propagate_presence(now);
         let secret = self.random.secret();
         let token = Token::from_bytes(core::array::from_fn(|index| secret[index]));
         let (clocks, is_client_only) = (self.clocks(now), self.is_client_only());
-        let result = match &mut self.machines.membership {
+        match &mut self.machines.membership {
             None => Err(InviteError::NotAMember),
             Some(_) if is_client_only => Err(InviteError::ClientOnly),
             Some(membership) => membership.invite(clocks, token, options),
-        };
-        // The invitation is a secret, so monitors see only its expiry time.
-        let _ = self.finish_input(now, result.as_ref().map(Invitation::expires_at));
-        result
+        }
     }
 
     /// Returns the join requests that learners have forwarded, and that wait for a voter to
@@ -286,7 +302,7 @@ impl Node {
     ) -> Result<CheckpointPreview, MembershipError> {
         let voters: BTreeSet<BotId> = voters.into_iter().collect();
         let now = self.begin_input(now, |_| Input::PrepareRecovery(voters.clone(), height));
-        self.with_membership(now, |membership, _| {
+        self.run_owner_call(now, |membership, _| {
             membership.prepare_recovery(voters, height)
         })
     }
@@ -311,7 +327,7 @@ impl Node {
         source: Option<(BotId, String)>,
     ) -> Result<(), MembershipError> {
         let now = self.begin_input(now, |_| Input::FetchCheckpoint(checkpoint, source.clone()));
-        self.with_membership(now, |membership, now| {
+        self.run_owner_call(now, |membership, now| {
             membership.fetch_checkpoint(now, checkpoint, source)
         })
     }
@@ -332,7 +348,7 @@ impl Node {
         checkpoint: Checkpoint,
     ) -> Result<(), MembershipError> {
         let now = self.begin_input(now, |_| Input::ConfirmCheckpoint(checkpoint));
-        self.with_membership(now, |membership, now| {
+        self.run_owner_call(now, |membership, now| {
             membership.confirm_checkpoint(now, checkpoint)
         })
     }
@@ -348,23 +364,39 @@ impl Node {
         let members: BTreeSet<BotId> = members.into_iter().collect();
         let now = self.begin_input(now, |_| Input::SetMembers(members.clone()));
         if !self.has_ledger() {
-            self.members = Arc::new(members);
-            self.propagate_members(now);
+            self.replace_members(now, members);
         }
         self.settle(now);
     }
 
+    pub(in crate::node) fn replace_members(&mut self, now: Instant, members: BTreeSet<BotId>) {
+        self.members = Arc::new(members);
+        self.propagate_members(now);
+    }
+
     /// Passes an owner's request to the membership state machine, and completes the input.
-    fn with_membership<R: fmt::Debug>(
+    fn run_owner_call<R: fmt::Debug>(
+        &mut self,
+        now: Instant,
+        request: impl FnOnce(&mut Membership, Now) -> Result<R, MembershipError>,
+    ) -> Result<R, MembershipError> {
+        let result = self.with_membership(now, request);
+        self.finish_input(now, result)
+    }
+
+    /// Passes an owner's request to the membership state machine.
+    pub(in crate::node) fn with_membership<R>(
         &mut self,
         now: Instant,
         request: impl FnOnce(&mut Membership, Now) -> Result<R, MembershipError>,
     ) -> Result<R, MembershipError> {
         let clocks = self.clocks(now);
-        let result = match &mut self.machines.membership {
-            Some(membership) => request(membership, clocks),
-            None => Err(MembershipError::NoLedger),
-        };
-        self.finish_input(now, result)
+        request(
+            self.machines
+                .membership
+                .as_mut()
+                .ok_or(MembershipError::NoLedger)?,
+            clocks,
+        )
     }
 }

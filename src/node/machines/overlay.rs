@@ -7,13 +7,19 @@ use alloc::string::String;
 use crate::identity::BotId;
 use crate::macros::trace;
 use crate::node::start::StartContext;
-use crate::node::{Action, Config, Input, Node};
+use crate::node::{Config, Input, Node};
 use crate::protocol::overlay::{Contact, MAX_ADDRESS_LEN, Overlay};
 use crate::time::Instant;
 
 /// Creates the overlay and restores its address book. Returns `None` if the overlay is disabled.
 pub(super) fn init(config: &mut Config, start: &mut StartContext<'_>) -> Option<Box<Overlay>> {
-    let (own_id, settings) = (start.identity.id(), config.overlay.take()?);
+    let (own_id, mut settings) = (start.identity.id(), config.overlay.take()?);
+    if settings.address.is_none() {
+        let mut endpoints = config.info.endpoints.iter();
+        settings.address = endpoints
+            .find(|address| (1..=MAX_ADDRESS_LEN).contains(&address.len()))
+            .cloned();
+    }
     let overlay = Overlay::new(
         own_id,
         settings,
@@ -79,12 +85,6 @@ impl Node {
             }
             return;
         }
-        let link = self.links.dial(now, peer, &self.limits, &mut self.random);
-        self.outbox.push(Action::Dial {
-            link,
-            peer,
-            address,
-            untrusted_address: true,
-        });
+        self.start_dial(now, peer, address);
     }
 }

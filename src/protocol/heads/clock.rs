@@ -43,6 +43,26 @@ impl ClockCheck {
 }
 
 impl Heads {
+    /// Returns the seconds by which the local wall clock is ahead of the median of the other
+    /// members' clocks, or `None` if there is no fresh HEAD of another member.
+    pub(crate) fn clock_offset_secs(&self) -> Option<i64> {
+        let secs = |millis: u64| i64::try_from(millis / 1000).unwrap_or(i64::MAX);
+        let local_secs = secs(self.now.wall.0);
+        let others = self.iter().filter(|entry| {
+            entry.head.author() != self.local_id && entry.freshness() == Freshness::Fresh
+        });
+        let mut offsets: Vec<i64> = others
+            .map(|entry| {
+                local_secs - secs(entry.head.time().0) - secs(entry.age.as_millis() as u64)
+            })
+            .collect();
+        if offsets.is_empty() {
+            return None;
+        }
+        let middle = offsets.len() / 2;
+        Some(*offsets.select_nth_unstable(middle).1)
+    }
+
     /// Checks for local clock skew, if a check is due, by comparing the wall clock with the
     /// timestamps in other members' recent status reports (HEADs).
     ///
@@ -55,21 +75,9 @@ impl Heads {
         }
         self.clock.check_at = None;
         self.clock.last_check_at = Some(now);
-        let secs = |millis: u64| i64::try_from(millis / 1000).unwrap_or(i64::MAX);
-        let local_secs = secs(self.now.wall.0);
-        let others = self.iter().filter(|entry| {
-            entry.head.author() != self.local_id && entry.freshness() == Freshness::Fresh
-        });
-        let mut offsets: Vec<i64> = others
-            .map(|entry| {
-                local_secs - secs(entry.head.time().0) - secs(entry.age.as_millis() as u64)
-            })
-            .collect();
-        if offsets.is_empty() {
+        let Some(ahead_secs) = self.clock_offset_secs() else {
             return;
-        }
-        let middle = offsets.len() / 2;
-        let ahead_secs = *offsets.select_nth_unstable(middle).1;
+        };
         let is_skewed = ahead_secs.abs() > MAX_SKEW_SECS;
         if is_skewed && !self.clock.is_reported {
             self.notify(HeadEvent::ClockSkew {

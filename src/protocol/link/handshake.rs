@@ -173,6 +173,8 @@ pub struct AuthenticatedPeer {
     /// The hash of the complete handshake transcript (`th4` in the specification). Both peers
     /// compute the same value, and it is unique to the link.
     pub transcript: [u8; 32],
+    /// The random string that the client sent, and that the server returns reversed (L-24).
+    pub challenge: String,
 }
 
 redacted_debug!(AuthenticatedPeer: peer, side, kind, suite, channel_bound);
@@ -347,6 +349,7 @@ impl WaitConnectAck {
             opener: Opener::new(server),
         };
         let authenticated = AuthenticatedPeer {
+            challenge: self.challenge_string,
             peer: self.peer,
             side: Side::Client,
             kind: self.kind,
@@ -358,7 +361,6 @@ impl WaitConnectAck {
         Ok(WaitVerdict {
             authenticated,
             records,
-            challenge_string: self.challenge_string,
         })
     }
 
@@ -374,7 +376,6 @@ impl WaitConnectAck {
 pub(super) struct WaitVerdict {
     authenticated: AuthenticatedPeer,
     records: RecordLayer,
-    challenge_string: String,
 }
 
 impl WaitVerdict {
@@ -402,7 +403,7 @@ impl WaitVerdict {
         match Plaintext::decode(text)? {
             Plaintext::Ok(returned) => {
                 // L-4, L-26: compare in constant time.
-                let expected = reverse(&self.challenge_string);
+                let expected = reverse(&self.authenticated.challenge);
                 if !bool::from(expected.as_bytes().ct_eq(returned.as_bytes())) {
                     return Err(PeerError::BadChallenge.into());
                 }
@@ -570,6 +571,8 @@ impl WaitAck {
         let th4 = extend_transcript(&self.th3, &proof.id, params_bytes, &proof.signature);
         let ApplicationKeys { client, server } = self.keys.application(config.crypto.clone(), &th4);
         let authenticated = AuthenticatedPeer {
+            // The challenge arrives in the next record.
+            challenge: String::new(),
             peer: BotId::from_bytes_unchecked(proof.id),
             side: Side::Server,
             kind: self.kind,
@@ -613,6 +616,7 @@ impl WaitChallenge {
         if string == reversed {
             return Err(PeerError::BadChallenge);
         }
+        self.authenticated.challenge = string.into();
         Ok(PeerAuthenticated {
             authenticated: self.authenticated,
             records: self.records,

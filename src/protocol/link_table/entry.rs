@@ -41,6 +41,10 @@ pub(crate) struct LinkEntry {
     pub(crate) opened_at: Option<Instant>,
     /// The bot that this node tried to connect to, or `None` for an inbound link.
     pub(crate) dialled: Option<BotId>,
+    /// The address that this node dialled, or `None` for an inbound link.
+    pub(crate) address: Option<Box<str>>,
+    /// The number of bytes that the host has read from the stream.
+    pub(crate) received_bytes: u64,
     /// The id of the peer as authenticated by the handshake. It remains available after the link
     /// has closed.
     pub(crate) authenticated: Option<BotId>,
@@ -113,6 +117,8 @@ impl LinkEntry {
             rate_limited_until: None,
             opened_at: None,
             dialled,
+            address: None,
+            received_bytes: 0,
             authenticated: None,
             restricted: None,
         }

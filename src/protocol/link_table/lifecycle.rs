@@ -29,6 +29,9 @@ pub enum AcceptError {
     /// The node has the capability `CLIENT_ONLY`, so its host should not listen for connections.
     #[error("client-only node cannot accept connections")]
     ClientOnly,
+    /// The node has been shut down.
+    #[error("the node has been shut down")]
+    ShutDown,
     /// The node has no room for an inbound handshake and none to evict, because
     /// [`Limits::max_pending_handshakes`] is 0.
     #[error("too many pending handshakes")]
@@ -130,6 +133,14 @@ impl LinkTable {
         };
         if let Some(link) = self.touch(old).and_then(LinkEntry::link_mut) {
             link.probe(now);
+        }
+    }
+
+    /// Adds `bytes` to the number of bytes received on a link.
+    pub(crate) fn count_received(&mut self, id: LinkId, bytes: usize) {
+        if let Some(entry) = self.get_mut(id) {
+            entry.received_bytes += bytes as u64;
+            self.received_bytes += bytes as u64;
         }
     }
 

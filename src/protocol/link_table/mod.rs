@@ -79,6 +79,8 @@ pub(crate) struct LinkTable {
     pub(crate) penalties: Penalties,
     /// The total number of encrypted bytes that were passed to the host for sending.
     pub(crate) sent_bytes: u64,
+    /// The total number of encrypted bytes that the host has read from all links.
+    pub(crate) received_bytes: u64,
     last_id: u64,
 }
 

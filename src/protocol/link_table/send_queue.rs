@@ -59,7 +59,7 @@ pub(crate) struct SendQueue {
     /// them once the send queue drains.
     pub(crate) more_to_send: bool,
     /// Total bytes written on this link.
-    total_written: u64,
+    pub(crate) total_written: u64,
     /// This bot's posts that are encrypted but not yet written to the stream. Each is a sequence
     /// number and the stream offset at which the post ends.
     own_posts: VecDeque<(u64, u64)>,

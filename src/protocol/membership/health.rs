@@ -1,5 +1,6 @@
 //! A report for owners on whether their community can decide anything at present.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -60,6 +61,17 @@ impl Health {
 
 impl fmt::Display for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.describe(f, &BotId::short)
+    }
+}
+
+impl Health {
+    /// Writes the report's sentences, in which `name` supplies the text for each bot.
+    pub(crate) fn describe(
+        &self,
+        f: &mut dyn fmt::Write,
+        name: &dyn Fn(&BotId) -> String,
+    ) -> fmt::Result {
         if self.next_step == NextStep::Rejoin {
             return f.write_str("This bot is not a member. To join, it needs an invitation.");
         }
@@ -80,9 +92,9 @@ impl fmt::Display for Health {
             NextStep::WaitForStartup => f.write_str(" Decisions are possible in a few seconds.")?,
             NextStep::None | NextStep::Rejoin => f.write_str(" Decisions are possible.")?,
         }
-        write_list(f, "Unreachable", &self.unreachable)?;
-        write_list(f, "Suspended", &self.suspended)?;
-        write_list(f, "On a different membership history", &self.diverged)?;
+        write_list(f, "Unreachable", &self.unreachable, name)?;
+        write_list(f, "Suspended", &self.suspended, name)?;
+        write_list(f, "On a different membership history", &self.diverged, name)?;
         if !self.diverged.is_empty() {
             f.write_str(" Agree with their owners on one checkpoint, and follow it.")?;
         }
@@ -91,11 +103,16 @@ impl fmt::Display for Health {
 }
 
 /// Writes a sentence that lists `bots` under `label`, or nothing if there are none.
-fn write_list(f: &mut fmt::Formatter<'_>, label: &str, bots: &[BotId]) -> fmt::Result {
+fn write_list(
+    f: &mut dyn fmt::Write,
+    label: &str,
+    bots: &[BotId],
+    name: &dyn Fn(&BotId) -> String,
+) -> fmt::Result {
     if bots.is_empty() {
         return Ok(());
     }
-    let listed: Vec<_> = bots.iter().take(MAX_LISTED).map(BotId::short).collect();
+    let listed: Vec<_> = bots.iter().take(MAX_LISTED).map(name).collect();
     write!(f, " {label}: {}", listed.join(", "))?;
     match bots.len() - listed.len() {
         0 => f.write_str("."),

@@ -106,6 +106,16 @@ impl InvitationOptions {
             role: Some(MemberRole::Voter),
         }
     }
+
+    /// Appends those of `addresses` for which the invitation has room.
+    pub(crate) fn add_addresses(&mut self, addresses: &[String]) {
+        for address in addresses {
+            let used: usize = self.addresses.iter().map(|address| address.len() + 1).sum();
+            if used + address.len() <= MAX_ADDRESSES_LEN {
+                self.addresses.push(address.clone());
+            }
+        }
+    }
 }
 
 /// One line of text with which one bot can apply for membership. Keep it secret until it is used.

@@ -86,6 +86,7 @@ pub use state::{
     Decision, FormerMember, Member, MemberStatus, MembershipState, Proposal, ProposalOutcome,
     RecordedVote, Tally,
 };
+pub(crate) use store::StoredCommunity;
 #[cfg(feature = "trace")]
 pub(crate) use store::redact_item;
 use store::{ActionQueue, StoredMembership};

@@ -26,7 +26,7 @@ use super::consensus::ConsensusMessage;
 use super::engine::LocalState;
 use super::events::{MembershipAction, MembershipEvent};
 use super::genesis::Genesis;
-use crate::identity::BotId;
+use crate::identity::{BotId, CommunityId};
 use crate::storage::{self, ItemError, RestoreError};
 
 pub(super) const GENESIS_KEY: &[u8] = b"membership/genesis";
@@ -197,6 +197,41 @@ impl StoredMembership {
         }
         path.reverse();
         Ok(path)
+    }
+}
+
+/// The community that the stored state belongs to.
+#[derive(Clone, Copy)]
+pub(crate) enum StoredCommunity {
+    /// A ledger of this community is stored.
+    Ledger(CommunityId),
+    /// The bot has applied to this community, and has not downloaded its ledger yet.
+    Application(CommunityId),
+}
+
+impl StoredCommunity {
+    /// Reads the community of the bot `local` from the storage items that `find` returns by key.
+    /// Returns `None` if there is neither a genesis nor an intact application.
+    pub(crate) fn read<'a>(
+        local: &BotId,
+        find: impl Fn(&[u8]) -> Option<&'a Bytes>,
+    ) -> Result<Option<Self>, RestoreError> {
+        let items = [GENESIS_KEY, APPLICATION_KEY, LOCAL_KEY].into_iter();
+        let items = items.filter_map(|key| Some((Bytes::from_static(key), find(key)?.clone())));
+        let stored = StoredMembership::decode(local, items)?;
+        Ok(match (stored.genesis, stored.application) {
+            (Some(genesis), _) => Some(Self::Ledger(genesis.community())),
+            // The local state is written after the genesis.
+            (None, _) if stored.local.is_some() => {
+                return Err(RestoreError::Missing(
+                    String::from_utf8_lossy(GENESIS_KEY).into(),
+                ));
+            }
+            (None, Some(application)) => {
+                Some(Self::Application(application.invitation.community()))
+            }
+            (None, None) => None,
+        })
     }
 }
 

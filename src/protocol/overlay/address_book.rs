@@ -40,7 +40,7 @@ pub(super) const STORAGE_KEY: &[u8] = b"overlay/addresses";
 /// One member's address and dial history. To save memory, only a prefix of the member's id is
 /// stored.
 #[derive(Clone, Debug)]
-struct AddressEntry {
+pub(super) struct AddressEntry {
     id: ShortId,
     address: Box<str>,
     /// Last reported number of further links that the member accepts.
@@ -319,7 +319,7 @@ impl AddressBook {
             .map(|entry| entry.address.as_ref().into())
     }
 
-    fn entry(&mut self, id: &BotId) -> Option<&mut AddressEntry> {
+    pub(super) fn entry(&mut self, id: &BotId) -> Option<&mut AddressEntry> {
         let id = ShortId::from(id);
         self.entries.iter_mut().find(|entry| entry.id == id)
     }

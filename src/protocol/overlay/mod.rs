@@ -86,8 +86,9 @@ pub enum Topology {
 pub struct OverlayConfig {
     /// The shape of the overlay. Must be the same for all members of the community.
     pub topology: Topology,
-    /// The address at which other members can dial this bot, or `None` if it accepts no inbound
-    /// links.
+    /// The address at which other members can dial this bot. If `None`, a node uses the first
+    /// address that it advertises. A bot without any accepts children only while it has an inbound
+    /// link.
     pub address: Option<String>,
     /// Maximum number of children that this bot accepts in the spanning tree (hub mode). Defaults
     /// to 8, and 32 suits a dedicated hub.
@@ -98,7 +99,7 @@ pub struct OverlayConfig {
 }
 
 impl Default for OverlayConfig {
-    /// Returns the configuration of a bot in hub mode that has no address.
+    /// Returns the configuration of a bot in hub mode that accepts 8 children.
     fn default() -> Self {
         Self::new(Topology::Hub, None, 8)
     }
@@ -435,6 +436,16 @@ impl Overlay {
         let member = contact.id;
         self.insert_contact(contact, &member);
         self.run_due_tasks();
+    }
+
+    /// Returns `true` if the address book has an address of `member`.
+    pub(crate) fn has_contact(&mut self, member: &BotId) -> bool {
+        self.address_book.entry(member).is_some()
+    }
+
+    /// Replaces the address that this bot announces on new links.
+    pub(crate) fn set_address(&mut self, address: Option<String>) {
+        self.config.address = address;
     }
 
     /// Replaces the set of members, and discards the addresses of bots that are no longer members.

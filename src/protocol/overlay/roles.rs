@@ -466,10 +466,14 @@ impl Overlay {
 
     /// Returns how many spanning tree children or mesh neighbours this bot normally accepts,
     /// depending on the overlay topology.
-    const fn capacity(&self) -> usize {
+    fn capacity(&self) -> usize {
         match self.config.topology {
-            // A bot without an address accepts no inbound links.
-            _ if self.config.address.is_none() => 0,
+            // Without an address, only an inbound link shows that other members can reach this bot.
+            _ if self.config.address.is_none()
+                && self.links.iter().all(|state| state.is_outbound) =>
+            {
+                0
+            }
             Topology::Hub => self.config.children as usize,
             Topology::PeerToPeer => MAX_MESH_DEGREE,
         }

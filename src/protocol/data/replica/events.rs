@@ -68,6 +68,11 @@ pub enum DataEvent {
         /// and collected since it was read, or if storage has lost it and no neighbour has a copy.
         value: Option<Bytes>,
     },
+    /// Storage has lost or damaged a blob. The replica asks its neighbours for a copy.
+    BlobCorrupted {
+        /// Hash of the blob.
+        hash: ValueHash,
+    },
     /// A neighbour's Merkle root has differed from the local one for 5 minutes, and sync sessions
     /// do not resolve the difference.
     ///
@@ -95,6 +100,7 @@ impl DataEvent {
             Self::Progress { .. } => "progress",
             Self::Merged(_) => "merged",
             Self::Blob { .. } => "blob",
+            Self::BlobCorrupted { .. } => "blob_corrupted",
             Self::Diverged(_) => "diverged",
             Self::QuotaMismatch { .. } => "quota_mismatch",
         }

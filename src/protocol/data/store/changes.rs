@@ -76,6 +76,7 @@ impl EntryStore {
                         value: resolved.map(|resolved| resolved.value),
                         author: write.author(),
                         written_at: write.since().time(),
+                        expires_at: write.expiry(),
                         cause,
                     })
                 }

@@ -175,6 +175,8 @@ pub struct ValueChange {
     pub author: BotId,
     /// When `author` made that write or deletion, by its own clock.
     pub written_at: UnixMillis,
+    /// When the new value expires, or `None` if it does not.
+    pub expires_at: Option<UnixMillis>,
     /// What changed the value.
     pub cause: ChangeCause,
 }
@@ -273,6 +275,16 @@ impl ScanItem<'_> {
 pub struct ScanCursor {
     pub(super) key: String,
     pub(super) author: Option<BotId>,
+}
+
+impl ScanCursor {
+    /// Returns the position after the value of `key`, or after that of one author.
+    pub(crate) fn new(key: &str, author: Option<BotId>) -> Self {
+        Self {
+            key: key.into(),
+            author,
+        }
+    }
 }
 
 /// All writes to a key, and the value that results from them.

@@ -61,6 +61,30 @@ impl EntryStore {
         }
     }
 
+    /// Returns when the replicated value of `key` expires, or `None` if it does not. `author` is
+    /// interpreted as in [`get`](Self::get).
+    pub(crate) fn expiry(
+        &self,
+        namespace: Namespace,
+        author: Option<&BotId>,
+        key: &str,
+    ) -> Option<UnixMillis> {
+        self.latest_write(&key_path(namespace, key, author))?
+            .expiry()
+    }
+
+    /// Iterates over the applications' namespaces that have a replicated value, at a logarithmic
+    /// cost for each.
+    pub(crate) fn namespaces(&self) -> impl Iterator<Item = Namespace> {
+        let (mut start, end) = (Vec::new(), path_end(&[]));
+        let all = core::iter::from_fn(move || {
+            let namespace = self.index.visible_between(&start, &end).next()?.namespace();
+            start = path_end(&prefix_path(namespace, ""));
+            Some(namespace)
+        });
+        all.filter(|namespace| !namespace.is_reserved())
+    }
+
     /// Iterates over the values whose keys start with `prefix`, sorted by key and, in a per-author
     /// namespace, then by author.
     ///
@@ -389,6 +413,7 @@ impl EntryStore {
                 .map(|resolved| resolved.value),
             author: author.copied().unwrap_or(self.local_id),
             written_at: now,
+            expires_at: None,
             cause: ChangeCause::Override,
         }));
     }

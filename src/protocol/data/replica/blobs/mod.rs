@@ -290,6 +290,7 @@ impl Replica {
         let is_awaited = self.blobs.awaited.remove(&hash);
         if value.is_none() {
             debug!(?key, "stored blob is missing or corrupted");
+            self.notify(DataEvent::BlobCorrupted { hash });
             if is_awaited {
                 self.blobs.repairing.insert(hash);
             }

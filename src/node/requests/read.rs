@@ -1,0 +1,309 @@
+//! Reads of the shared data.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::blobs::MissingBlobs;
+use super::{Reply, invalid_argument};
+use crate::api::{self, Error, MergeKind, RequestId, Response};
+use crate::identity::BotId;
+use crate::node::Node;
+use crate::protocol::data::store::{ResolvedValue, ScanCursor, ValueSource, WriteError};
+use crate::protocol::data::{EntryStore, MAX_KEY_LEN, Namespace, is_valid_key};
+use crate::time::{Instant, UnixMillis};
+
+/// Maximum number of items in a page.
+const MAX_PAGE_ITEMS: u32 = 1_000;
+/// Total size of the values, in bytes, at which a page ends.
+const MAX_PAGE_BYTES: usize = 1 << 20;
+/// Separates the key from the author in the cursor of a per-author scan. No key contains it.
+const CURSOR_SEPARATOR: char = '\t';
+
+/// Returns the namespace of values with this name and kind.
+pub(super) fn value_namespace(kind: MergeKind, name: &str) -> Result<Namespace, Error> {
+    if kind == MergeKind::Counter {
+        return Err(WriteError::WrongMergeKind.into());
+    }
+    Ok(Namespace::new(kind, name)?)
+}
+
+/// Returns the namespace whose values are endorsed, after checking the `threshold`.
+pub(super) fn endorsed_namespace(name: &str, threshold: u32) -> Result<Namespace, Error> {
+    if threshold == 0 {
+        return Err(invalid_argument("the threshold must be at least 1"));
+    }
+    Ok(Namespace::new(MergeKind::PerAuthor, name)?)
+}
+
+pub(super) fn check_key(key: &str) -> Result<(), Error> {
+    if is_valid_key(key) {
+        Ok(())
+    } else {
+        Err(WriteError::InvalidKey.into())
+    }
+}
+
+pub(super) fn check_prefix(prefix: &str) -> Result<(), Error> {
+    if prefix.is_empty() || is_valid_key(prefix) {
+        return Ok(());
+    }
+    Err(invalid_argument(format!(
+        "invalid prefix: expected at most {MAX_KEY_LEN} bytes without control characters"
+    )))
+}
+
+/// Takes the items of one page. Returns them, and the cursor of the last one if more follow.
+fn take_page<T>(
+    items: impl Iterator<Item = T>,
+    limit: Option<u32>,
+    size: impl Fn(&T) -> usize,
+    cursor: impl Fn(&T) -> String,
+) -> Result<(Vec<T>, Option<String>), Error> {
+    let limit = limit.unwrap_or(MAX_PAGE_ITEMS);
+    if !(1..=MAX_PAGE_ITEMS).contains(&limit) {
+        return Err(invalid_argument(format!(
+            "the limit must be 1 to {MAX_PAGE_ITEMS}"
+        )));
+    }
+    let (mut page, mut bytes) = (Vec::new(), 0);
+    for item in items {
+        if page.len() >= limit as usize || bytes >= MAX_PAGE_BYTES {
+            let next = page.last().map(cursor);
+            return Ok((page, next));
+        }
+        bytes += size(&item);
+        page.push(item);
+    }
+    Ok((page, None))
+}
+
+fn parse_cursor(kind: MergeKind, cursor: &str) -> Result<ScanCursor, Error> {
+    if kind != MergeKind::PerAuthor {
+        return Ok(ScanCursor::new(cursor, None));
+    }
+    let parts = cursor.split_once(CURSOR_SEPARATOR);
+    parts
+        .and_then(|(key, author)| Some(ScanCursor::new(key, Some(author.parse().ok()?))))
+        .ok_or_else(|| invalid_argument("the cursor is not from a scan of this namespace"))
+}
+
+impl Node {
+    pub(super) fn store(&self) -> Result<&EntryStore, Error> {
+        Ok(self.data().ok_or(WriteError::Disabled)?)
+    }
+
+    /// Returns whose value a request refers to: `author` or this bot in a per-author namespace, and
+    /// `None` in any other.
+    pub(super) fn value_author(
+        &self,
+        namespace: Namespace,
+        author: Option<BotId>,
+    ) -> Option<BotId> {
+        (namespace.kind() == MergeKind::PerAuthor).then(|| author.unwrap_or(self.id()))
+    }
+
+    /// Reads a key. `author` is the result of [`Node::value_author`].
+    pub(super) fn read_entry(
+        &self,
+        wall: UnixMillis,
+        namespace: Namespace,
+        author: Option<BotId>,
+        key: &str,
+        missing: &mut MissingBlobs,
+    ) -> Option<api::Entry> {
+        let store = self.data()?;
+        let ResolvedValue { value, source } = store.get(wall, namespace, author.as_ref(), key)?;
+        let (writer, written_at) = match source {
+            ValueSource::Member(writer, version) => (writer, Some(version.time())),
+            _ => (author.unwrap_or(self.id()), None),
+        };
+        Some(api::Entry {
+            key: key.into(),
+            value: missing.add(value),
+            author: self.named(writer),
+            written_at,
+            expires_at: written_at.and_then(|_| store.expiry(namespace, author.as_ref(), key)),
+        })
+    }
+
+    /// Describes the endorsed value `resolved` of a key.
+    pub(super) fn endorsed_entry(
+        &self,
+        wall: UnixMillis,
+        namespace: Namespace,
+        key: &str,
+        resolved: ResolvedValue,
+        missing: &mut MissingBlobs,
+    ) -> api::EndorsedEntry {
+        let store = self
+            .data()
+            .filter(|_| resolved.source != ValueSource::LocalOverride);
+        let endorsers = store
+            .into_iter()
+            .flat_map(|store| store.endorsements(wall, namespace, key))
+            .filter(|signed| signed.value().as_ref() == Some(&resolved.value))
+            .map(|signed| self.named(signed.author()))
+            .collect();
+        api::EndorsedEntry {
+            key: key.into(),
+            value: missing.add(resolved.value),
+            endorsers,
+        }
+    }
+
+    pub(super) fn on_get(
+        &mut self,
+        now: Instant,
+        id: RequestId,
+        params: &api::Get,
+    ) -> Result<Reply, Error> {
+        let namespace = value_namespace(params.kind, &params.namespace)?;
+        check_key(&params.key)?;
+        self.store()?;
+        let author = self.value_author(namespace, params.author);
+        let (wall, mut missing) = (self.wall_clock.at(now), MissingBlobs::default());
+        let entry = self.read_entry(wall, namespace, author, &params.key, &mut missing);
+        Ok(self.reply_with_blobs(now, id, Response::Get(entry), missing))
+    }
+
+    pub(super) fn on_scan(
+        &mut self,
+        now: Instant,
+        id: RequestId,
+        params: &api::Scan,
+    ) -> Result<Reply, Error> {
+        let namespace = value_namespace(params.kind, &params.namespace)?;
+        check_prefix(&params.prefix)?;
+        let after = params
+            .cursor
+            .as_ref()
+            .map(|cursor| parse_cursor(params.kind, cursor));
+        let (wall, mut missing) = (self.wall_clock.at(now), MissingBlobs::default());
+        let (found, next) = take_page(
+            self.store()?
+                .scan(wall, namespace, &params.prefix, after.transpose()?.as_ref()),
+            params.limit,
+            |item| item.value.length(),
+            |item| match item.author {
+                Some(author) => format!("{}{CURSOR_SEPARATOR}{author}", item.key),
+                None => item.key.into(),
+            },
+        )?;
+        let items = found
+            .iter()
+            .filter_map(|item| {
+                self.read_entry(wall, namespace, item.author, item.key, &mut missing)
+            })
+            .collect();
+        Ok(self.reply_with_blobs(now, id, Response::Scan(api::Page { items, next }), missing))
+    }
+
+    pub(super) fn on_history(
+        &mut self,
+        now: Instant,
+        id: RequestId,
+        params: &api::History,
+    ) -> Result<Reply, Error> {
+        let namespace = value_namespace(params.kind, &params.namespace)?;
+        check_key(&params.key)?;
+        let mut missing = MissingBlobs::default();
+        let mut history = self
+            .store()?
+            .history(namespace, params.author.as_ref(), &params.key);
+        // E-8: a renewal repeats an earlier write.
+        history.dedup_by_key(|signed| (signed.author(), signed.since()));
+        let revisions = history.iter().map(|signed| {
+            let (author, written_at) = (self.named(signed.author()), signed.since().time());
+            let entry = signed.value().map(|value| api::Entry {
+                key: params.key.clone(),
+                value: missing.add(value),
+                author: author.clone(),
+                written_at: Some(written_at),
+                expires_at: signed.expiry(),
+            });
+            api::Revision {
+                author,
+                written_at,
+                entry,
+            }
+        });
+        let response = Response::History(revisions.collect());
+        Ok(self.reply_with_blobs(now, id, response, missing))
+    }
+
+    pub(super) fn on_get_counter(&self, params: &api::GetCounter) -> Result<Reply, Error> {
+        let namespace = Namespace::new(MergeKind::Counter, &params.namespace)?;
+        check_key(&params.key)?;
+        let total = self.store()?.counter(namespace, &params.key);
+        Ok(Reply::Now(Response::GetCounter(total)))
+    }
+
+    pub(super) fn on_scan_counters(&self, params: &api::ScanCounters) -> Result<Reply, Error> {
+        let namespace = Namespace::new(MergeKind::Counter, &params.namespace)?;
+        check_prefix(&params.prefix)?;
+        let counters = self
+            .store()?
+            .scan_counters(namespace, &params.prefix, params.cursor.as_deref())
+            .map(|(key, total)| api::CounterEntry {
+                key: key.into(),
+                total,
+            });
+        let (items, next) = take_page(counters, params.limit, |_| 0, |item| item.key.clone())?;
+        Ok(Reply::Now(Response::ScanCounters(api::Page {
+            items,
+            next,
+        })))
+    }
+
+    pub(super) fn on_get_endorsed(
+        &mut self,
+        now: Instant,
+        id: RequestId,
+        params: &api::GetEndorsed,
+    ) -> Result<Reply, Error> {
+        let namespace = endorsed_namespace(&params.namespace, params.threshold)?;
+        check_key(&params.key)?;
+        let (wall, mut missing) = (self.wall_clock.at(now), MissingBlobs::default());
+        let entry = self
+            .store()?
+            .endorsed(wall, namespace, &params.key, params.threshold)
+            .map(|value| self.endorsed_entry(wall, namespace, &params.key, value, &mut missing));
+        Ok(self.reply_with_blobs(now, id, Response::GetEndorsed(entry), missing))
+    }
+
+    pub(super) fn on_scan_endorsed(
+        &mut self,
+        now: Instant,
+        id: RequestId,
+        params: &api::ScanEndorsed,
+    ) -> Result<Reply, Error> {
+        let namespace = endorsed_namespace(&params.namespace, params.threshold)?;
+        check_prefix(&params.prefix)?;
+        let (wall, mut missing) = (self.wall_clock.at(now), MissingBlobs::default());
+        let after = params.cursor.as_deref();
+        let (found, next) = take_page(
+            self.store()?
+                .scan_endorsed(wall, namespace, &params.prefix, after, params.threshold),
+            params.limit,
+            |(_, resolved)| resolved.value.length(),
+            |(key, _)| String::from(*key),
+        )?;
+        let items = found
+            .into_iter()
+            .map(|(key, value)| self.endorsed_entry(wall, namespace, key, value, &mut missing))
+            .collect();
+        let response = Response::ScanEndorsed(api::Page { items, next });
+        Ok(self.reply_with_blobs(now, id, response, missing))
+    }
+
+    pub(super) fn on_list_namespaces(&self) -> Result<Reply, Error> {
+        let mut namespaces: Vec<Namespace> = self.store()?.namespaces().collect();
+        namespaces.sort_unstable();
+        let infos = namespaces.iter().map(|namespace| api::NamespaceInfo {
+            namespace: namespace.name().into(),
+            kind: namespace.kind(),
+        });
+        Ok(Reply::Now(Response::ListNamespaces(infos.collect())))
+    }
+}

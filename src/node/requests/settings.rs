@@ -1,0 +1,218 @@
+//! What a node stores so that it can resume without the options of its first start.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use super::invalid_argument;
+use crate::api::{Error, NamedBot};
+use crate::identity::{BotId, CommunityId};
+use crate::node::{Input, Node};
+use crate::protocol::membership::MAX_NAME_LEN;
+use crate::storage::{self, ItemError};
+use crate::time::Instant;
+use crate::wire::{CborError, CborReader, CborWriter};
+
+/// Maximum number of stored addresses. The oldest that is not pinned makes room for a new one.
+const MAX_KNOWN_PEERS: usize = 256;
+
+/// An address of another bot that came from the owner, and not from the network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub(super) struct KnownPeer {
+    pub(super) id: BotId,
+    pub(super) address: String,
+    /// `true` if the owner wants a permanent link.
+    pub(super) is_pinned: bool,
+}
+
+/// The settings that [`Node::open`] derives from its options and from the stored state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub struct Settings {
+    /// The name that this bot was last started with.
+    pub(in crate::node) name: String,
+    /// The community, if its member list is fixed. A ledger identifies its community itself.
+    pub(in crate::node) fixed_community: Option<CommunityId>,
+    /// The fixed member list, including this bot, with the members' names.
+    fixed_members: BTreeMap<BotId, String>,
+    /// The known addresses, oldest first.
+    pub(super) peers: Vec<KnownPeer>,
+    /// The submissions whose receipts said that an event would report the result.
+    pub(super) pending_submissions: BTreeSet<u64>,
+}
+
+impl Settings {
+    pub(in crate::node) const STORAGE_KEY: &[u8] = b"node/settings";
+
+    /// Checks that `name` can be the name of a member.
+    pub(in crate::node) fn check_name(name: &str) -> Result<(), Error> {
+        if name.len() <= MAX_NAME_LEN && !name.chars().any(char::is_control) {
+            return Ok(());
+        }
+        Err(invalid_argument(format!(
+            "invalid name {name:?}: expected at most {MAX_NAME_LEN} bytes without control characters"
+        )))
+    }
+
+    /// Replaces the fixed member list, and adds this bot to it. Changes nothing on error.
+    pub(in crate::node) fn set_fixed_members(
+        &mut self,
+        local_id: BotId,
+        members: Vec<NamedBot>,
+    ) -> Result<(), Error> {
+        for member in &members {
+            Self::check_name(&member.name)?;
+        }
+        self.fixed_members = members
+            .into_iter()
+            .map(|member| (member.id, member.name))
+            .collect();
+        self.fixed_members.entry(local_id).or_default();
+        Ok(())
+    }
+
+    pub(in crate::node) fn fixed_ids(&self) -> impl Iterator<Item = BotId> {
+        self.fixed_members.keys().copied()
+    }
+
+    /// Returns the name of `id` in the fixed member list, or `None` if it has none.
+    pub(super) fn fixed_name(&self, id: &BotId) -> Option<&str> {
+        self.fixed_members
+            .get(id)
+            .map(String::as_str)
+            .filter(|name| !name.is_empty())
+    }
+
+    /// Returns `true` if the owner has supplied this address for `id`.
+    fn is_known(&self, id: &BotId, address: &str) -> bool {
+        self.peers
+            .iter()
+            .any(|peer| peer.id == *id && peer.address == address)
+    }
+
+    /// Adds an address from the owner. Returns `false` if it was known already.
+    pub(in crate::node) fn add_peer(&mut self, id: BotId, address: String) -> bool {
+        if self.is_known(&id, &address) {
+            return false;
+        }
+        if self.peers.len() >= MAX_KNOWN_PEERS {
+            let oldest = self.peers.iter().position(|peer| !peer.is_pinned);
+            self.peers.remove(oldest.unwrap_or(0));
+        }
+        self.peers.push(KnownPeer {
+            id,
+            address,
+            is_pinned: false,
+        });
+        true
+    }
+
+    /// Makes `address` the only known address of `id`, and asks for a permanent link.
+    pub(super) fn pin_peer(&mut self, id: BotId, address: String) {
+        self.peers.retain(|peer| peer.id != id);
+        self.add_peer(id, address);
+        self.set_pinned(&id, true);
+    }
+
+    pub(super) fn set_pinned(&mut self, id: &BotId, is_pinned: bool) {
+        for peer in self.peers.iter_mut().filter(|peer| peer.id == *id) {
+            peer.is_pinned = is_pinned;
+        }
+    }
+
+    fn encode(&self, local_id: &BotId) -> Bytes {
+        let mut body = BytesMut::new();
+        let mut writer = CborWriter(&mut body);
+        let community = self.fixed_community.as_ref();
+        writer.bytes(self.name.as_bytes());
+        writer.bytes(community.map_or(&[], |community| community.as_bytes()));
+        writer.array(self.fixed_members.len() as u64);
+        for (id, name) in &self.fixed_members {
+            writer.bytes(id.as_bytes()).bytes(name.as_bytes());
+        }
+        writer.array(self.peers.len() as u64);
+        for KnownPeer {
+            id,
+            address,
+            is_pinned,
+        } in &self.peers
+        {
+            writer
+                .bytes(id.as_bytes())
+                .bytes(address.as_bytes())
+                .uint((*is_pinned).into());
+        }
+        writer.array(self.pending_submissions.len() as u64);
+        for submission in &self.pending_submissions {
+            writer.uint(*submission);
+        }
+        storage::encode_item(local_id, Self::STORAGE_KEY, &body)
+    }
+
+    /// Decodes the storage item [`Self::STORAGE_KEY`] of the bot `local_id`.
+    pub(in crate::node) fn decode(local_id: &BotId, value: &Bytes) -> Result<Self, ItemError> {
+        let body = storage::decode_item(local_id, Self::STORAGE_KEY, value)?;
+        Self::read(CborReader::new(&body)).map_err(|_| ItemError::Corrupted)
+    }
+
+    fn read(mut reader: CborReader<'_>) -> Result<Self, CborError> {
+        let text = |reader: &mut CborReader<'_>| {
+            String::from_utf8(reader.bytes()?.into()).map_err(|_| CborError::OutOfRange)
+        };
+        let id = |reader: &mut CborReader<'_>| {
+            reader
+                .byte_array()
+                .map(|id| BotId::from_bytes_unchecked(*id))
+        };
+        let mut settings = Self {
+            name: text(&mut reader)?,
+            fixed_community: reader.bytes()?.try_into().ok().map(CommunityId::from_bytes),
+            ..Self::default()
+        };
+        for _ in 0..reader.array()? {
+            settings
+                .fixed_members
+                .insert(id(&mut reader)?, text(&mut reader)?);
+        }
+        for _ in 0..reader.array()? {
+            settings.peers.push(KnownPeer {
+                id: id(&mut reader)?,
+                address: text(&mut reader)?,
+                is_pinned: reader.uint()? != 0,
+            });
+        }
+        for _ in 0..reader.array()? {
+            settings.pending_submissions.insert(reader.uint()?);
+        }
+        reader.end()?;
+        Ok(settings)
+    }
+}
+
+impl Node {
+    /// Applies and stores the settings with which [`Node::open`] has started this node.
+    pub(in crate::node) fn apply_settings(&mut self, now: Instant, settings: Settings) {
+        let now = self.begin_input(now, |_| Input::Opened(settings.clone().into()));
+        self.requests.is_in_use = true;
+        self.requests.settings = settings;
+        self.save_settings();
+        self.use_known_peers(now);
+        self.outbox
+            .trust_dials(|peer, address| self.requests.settings.is_known(peer, address));
+        self.settle(now);
+    }
+
+    pub(super) fn save_settings(&mut self) {
+        let value = self.requests.settings.encode(&self.id());
+        self.persist(Bytes::from_static(Settings::STORAGE_KEY), value);
+    }
+
+    /// Returns `true` if the owner has supplied this address for `peer`.
+    pub(in crate::node) fn is_trusted_address(&self, peer: &BotId, address: &str) -> bool {
+        self.requests.settings.is_known(peer, address)
+    }
+}

@@ -1,0 +1,169 @@
+//! Writes of the shared data.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+
+use super::read::{check_key, value_namespace};
+use super::{Reply, invalid_argument};
+use crate::api::{self, Error, ErrorKind, MergeKind, Override, Response, WriteMode};
+use crate::node::Node;
+use crate::protocol::data::store::WriteError;
+use crate::protocol::data::{MAX_VALUE_LEN, Namespace, Replica};
+use crate::time::{Instant, Now, UnixMillis};
+
+/// Maximum number of entries in a batch. The node does nothing else while it signs them.
+const MAX_BATCH_ENTRIES: usize = 1_000;
+
+/// Checks what can be checked of `entry` without writing it.
+fn check_entry(wall: UnixMillis, entry: &api::BatchEntry) -> Result<(), Error> {
+    check_key(&entry.key)?;
+    if entry.value.as_bytes().len() > MAX_VALUE_LEN {
+        return Err(WriteError::ValueTooLarge.into());
+    }
+    if entry.expires_at.is_some_and(|expiry| expiry <= wall) {
+        return Err(WriteError::AlreadyExpired.into());
+    }
+    Ok(())
+}
+
+impl Node {
+    /// Runs a write on the replica of the shared data.
+    fn write_data(
+        &mut self,
+        now: Instant,
+        write: impl FnOnce(&mut Replica, Now) -> Result<(), WriteError>,
+    ) -> Result<(), WriteError> {
+        self.with_replica(now, write)
+            .unwrap_or(Err(WriteError::Disabled))
+    }
+
+    pub(super) fn on_put(&mut self, now: Instant, params: api::Put) -> Result<Reply, Error> {
+        let namespace = value_namespace(params.kind, &params.namespace)?;
+        let wall = self.wall_clock.at(now);
+        let expiry = match (params.ttl_ms, params.expires_at) {
+            (Some(_), Some(_)) => {
+                return Err(invalid_argument(
+                    "`ttl_ms` and `expires_at` exclude each other",
+                ));
+            }
+            (Some(ttl), None) => Some(UnixMillis(wall.0.saturating_add(ttl))),
+            (None, expiry) => expiry,
+        };
+        self.require_membership()?;
+        self.write_data(now, |replica, now| {
+            replica.put(
+                now,
+                namespace,
+                &params.key,
+                params.value.into_bytes(),
+                expiry,
+            )
+        })?;
+        Ok(Reply::Durable(Response::Put(())))
+    }
+
+    pub(super) fn on_put_batch(
+        &mut self,
+        now: Instant,
+        params: api::PutBatch,
+    ) -> Result<Reply, Error> {
+        let namespace = value_namespace(params.kind, &params.namespace)?;
+        if params.entries.len() > MAX_BATCH_ENTRIES {
+            let message = format!("a batch has at most {MAX_BATCH_ENTRIES} entries");
+            return Err(Error::new(ErrorKind::TooLarge, message));
+        }
+        self.require_membership()?;
+        let wall = self.wall_clock.at(now);
+        let author = self.value_author(namespace, None);
+        let mut report = api::BatchReport::default();
+        // The keys that a dry run would have written so far.
+        let mut planned = BTreeSet::<String>::new();
+        for entry in params.entries {
+            let (store, key) = (self.store()?, &entry.key);
+            let exists = || {
+                planned.contains(key) || store.get(wall, namespace, author.as_ref(), key).is_some()
+            };
+            let is_skipped = match params.mode {
+                WriteMode::Overwrite => false,
+                WriteMode::SkipExisting => exists(),
+                WriteMode::SkipExistingAndDeleted => {
+                    exists() || !store.history(namespace, author.as_ref(), key).is_empty()
+                }
+            };
+            if is_skipped {
+                report.skipped.push(entry.key);
+                continue;
+            }
+            let result = check_entry(wall, &entry).and_then(|()| {
+                if params.dry_run {
+                    planned.insert(key.clone());
+                    return Ok(());
+                }
+                let value = entry.value.clone().into_bytes();
+                Ok(self.write_data(now, |replica, now| {
+                    replica.put(now, namespace, key, value, entry.expires_at)
+                })?)
+            });
+            match result {
+                Ok(()) => report.written += 1,
+                Err(error) => report.rejected.push(api::RejectedEntry {
+                    key: entry.key,
+                    error,
+                }),
+            }
+        }
+        Ok(Reply::Durable(Response::PutBatch(report)))
+    }
+
+    pub(super) fn on_delete(&mut self, now: Instant, params: &api::Delete) -> Result<Reply, Error> {
+        let namespace = value_namespace(params.kind, &params.namespace)?;
+        self.require_membership()?;
+        let has_deleted = match self.write_data(now, |replica, now| {
+            replica.delete(now, namespace, &params.key)
+        }) {
+            Ok(()) => true,
+            Err(WriteError::NotFound) => false,
+            Err(error) => return Err(error.into()),
+        };
+        Ok(Reply::Durable(Response::Delete(has_deleted)))
+    }
+
+    pub(super) fn on_increment(
+        &mut self,
+        now: Instant,
+        params: &api::Increment,
+    ) -> Result<Reply, Error> {
+        let namespace = Namespace::new(MergeKind::Counter, &params.namespace)?;
+        self.require_membership()?;
+        self.write_data(now, |replica, now| {
+            replica.increment(now, namespace, &params.key, params.amount)
+        })?;
+        let total = self.store()?.counter(namespace, &params.key);
+        Ok(Reply::Durable(Response::Increment(total)))
+    }
+
+    pub(super) fn on_set_override(
+        &mut self,
+        now: Instant,
+        params: api::SetOverride,
+    ) -> Result<Reply, Error> {
+        let namespace = value_namespace(params.kind, &params.namespace)?;
+        check_key(&params.key)?;
+        let author = params
+            .author
+            .filter(|_| params.kind == MergeKind::PerAuthor);
+        let (author, key) = (author.as_ref(), &params.key);
+        self.write_data(now, |replica, now| match params.with {
+            Override::None => {
+                replica.clear_override(now, namespace, author, key);
+                Ok(())
+            }
+            Override::Hidden => replica.set_override(now, namespace, author, key, None),
+            Override::Value(value) => {
+                replica.set_override(now, namespace, author, key, Some(value.into_bytes()))
+            }
+        })?;
+        Ok(Reply::Durable(Response::SetOverride(())))
+    }
+}
