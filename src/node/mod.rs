@@ -82,6 +82,7 @@ use restricted::RestrictedTarget;
 use crate::crypto::{HpkeSealer, Random};
 use crate::identity::{BotId, CommunityId};
 use crate::macros::redacted_debug;
+use crate::protocol::data::mailbox::Mailbox;
 use crate::protocol::heads::{BotInfo, HeadVersion};
 use crate::protocol::link::{Capabilities, ChallengeCache, CloseCode, HandshakeConfig};
 use crate::protocol::link_table::LinkTable;
@@ -211,6 +212,8 @@ pub struct Node {
     challenge_cache_key: Zeroizing<[u8; 32]>,
     /// Encrypts the calls and direct messages for one member.
     sealer: HpkeSealer,
+    /// The index of the direct messages for this bot.
+    mailbox: Mailbox,
     machines: Machines,
     requests: Box<Requests>,
     work: PendingWork,

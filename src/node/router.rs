@@ -231,9 +231,7 @@ impl Node {
                 ClaimAction::Broadcast(message) => {
                     self.send_envelope(now.instant, None, |out| message.encode(out))
                 }
-                ClaimAction::Notify(ticket, update) => {
-                    let _ = (ticket, update);
-                }
+                ClaimAction::Notify(ticket, update) => self.on_claim_update(ticket, update),
             },
             MachineId::Data => {
                 // Garbage collection can delete thousands of storage items at once. Leave half of

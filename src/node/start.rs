@@ -15,6 +15,7 @@ use super::machines::Machines;
 use super::requests::Requests;
 use crate::crypto::{CryptoProviders, HpkeSealer, Random};
 use crate::identity::Identity;
+use crate::protocol::data::mailbox::Mailbox;
 use crate::protocol::link::{ChallengeCache, HandshakeConfig, PeerParams};
 use crate::protocol::link_table::LinkTable;
 use crate::protocol::membership::Bootstrap;
@@ -189,6 +190,7 @@ impl Node {
                 (identity.id().as_bytes(), identity.seed()),
                 start.random("sealing").secret(),
             ),
+            mailbox: Mailbox::new(identity.id()),
             outbox: Outbox::default(),
             last_persist_id: 0,
             last_durable_id: 0,

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use super::Reply;
-use crate::api::{Error, ErrorKind, Request, RequestId, Response};
+use crate::api::{Error, Request, RequestId, Response};
 use crate::node::Node;
 use crate::time::Instant;
 
@@ -61,14 +61,11 @@ impl Node {
             Request::Respond(params) => self.on_respond(now, params),
             Request::Call(params) => self.on_call(now, id, params),
             Request::CallAll(params) => self.on_call_all(now, id, params),
-            Request::SendMessage(_)
-            | Request::Inbox(_)
-            | Request::Acknowledge(_)
-            | Request::Claim(_)
-            | Request::CompleteClaim(_) => Err(Error::new(
-                ErrorKind::InvalidState,
-                "this request is not supported",
-            )),
+            Request::SendMessage(params) => self.on_send(now, &params),
+            Request::Inbox(_) => self.on_inbox(now, id),
+            Request::Acknowledge(params) => self.on_acknowledge(now, &params),
+            Request::Claim(params) => self.on_claim(now, id, &params),
+            Request::CompleteClaim(params) => self.on_complete_claim(now, &params),
 
             Request::ListMembers(_) => answer(Response::ListMembers(self.list_members())),
             Request::GetMember(params) => {

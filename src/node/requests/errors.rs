@@ -3,6 +3,7 @@
 use crate::api::{Error, ErrorKind};
 use crate::identity::IdError;
 use crate::protocol::broadcast::PublishError;
+use crate::protocol::claims::ClaimError;
 use crate::protocol::commands::{CallError, InvalidCommandName, RespondError};
 use crate::protocol::data::InvalidNamespace;
 use crate::protocol::data::store::WriteError;
@@ -69,6 +70,12 @@ classify! {
         CallError::InvalidTimeout => InvalidArgument,
         CallError::TooManyCalls => Busy: "try again after some calls have finished",
         _ => Unavailable,
+    }
+
+    ClaimError {
+        ClaimError::InvalidDuration => InvalidArgument,
+        ClaimError::TooManyClaims => Busy: "try again after some claims have ended",
+        ClaimError::NotAMember => NotAMember,
     }
 
     RespondError {

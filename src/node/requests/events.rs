@@ -180,6 +180,7 @@ impl Node {
     }
 
     fn handle_data_event(&mut self, now: Instant, event: DataEvent) {
+        self.update_mailbox(now, &event);
         match event {
             DataEvent::Store(StoreEvent::Changed(change)) => self.report_value_change(now, &change),
             DataEvent::Store(StoreEvent::CounterChanged(change)) => {

@@ -165,7 +165,9 @@ impl Node {
             return is_applying.then_some(membership_deadline);
         }
         match request {
-            Request::Publish(_) if !self.requests.readiness.has_linked && !self.is_alone() => {
+            Request::Publish(_) | Request::Claim(_)
+                if !self.requests.readiness.has_linked && !self.is_alone() =>
+            {
                 self.first_links_deadline()
             }
             Request::Call(call) if call.member.is_none() && !self.is_offered(&call.command) => {

@@ -11,17 +11,20 @@
 //! | `subscriptions.rs`, `watch.rs` | Subscriptions, and the ordered events of watches |
 //! | `read.rs`, `write.rs`, `blobs.rs` | Shared data |
 //! | `calls.rs`, `handlers.rs` | Outgoing and incoming command calls |
+//! | `inbox.rs`, `claims.rs` | Direct messages and claims |
 //! | `members.rs`, `proposals.rs`, `voting.rs`, `recovery.rs` | Membership |
 //! | `status.rs`, `peers.rs`, `settings.rs`, `stop.rs` | The bot itself |
 //! | `errors.rs`, `text.rs` | Error kinds, hints and sentences for owners |
 
 mod blobs;
 mod calls;
+mod claims;
 mod dispatch;
 mod errors;
 mod events;
 mod handlers;
 mod held;
+mod inbox;
 mod members;
 mod peers;
 mod proposals;
@@ -50,6 +53,7 @@ use self::blobs::BlobLoads;
 use self::events::EventFeed;
 use self::handlers::Handlers;
 use self::held::HeldRequests;
+use self::inbox::Inboxes;
 use self::status::Readiness;
 use self::stop::StopPhase;
 use self::subscriptions::Subscription;
@@ -124,6 +128,7 @@ pub(super) struct Requests {
     topics: BTreeMap<RequestId, String>,
     feed: EventFeed,
     handlers: Handlers,
+    inboxes: Inboxes,
     readiness: Readiness,
     settings: Settings,
     /// The latest preview of a checkpoint that waits for the owner's confirmation.
@@ -232,6 +237,8 @@ impl Node {
         match request {
             // These free resources. Only `Stop` can stay pending, for a few seconds.
             Request::Cancel(_) | Request::Respond(_) => Ok(()),
+            // Otherwise another bot would repeat the work.
+            Request::CompleteClaim(_) if self.is_draining() => Ok(()),
             Request::Stop(_) if !is_full || requests.stop.is_running() => Ok(()),
             _ if is_full => Err(busy(MAX_PENDING_REQUESTS, "unanswered requests")),
             _ if !self.accepts_requests() => Err(Error::stopped()),

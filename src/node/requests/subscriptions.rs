@@ -22,6 +22,10 @@ pub(super) enum Subscription {
     Command(CommandName),
     /// The results of a call to all members.
     CallAll,
+    /// Direct messages.
+    Inbox,
+    /// A claim, which is waiting or held.
+    Claim,
 }
 
 impl Node {
@@ -66,6 +70,8 @@ impl Node {
                 requests.topics.remove(&id);
             }
             Some(Subscription::Command(name)) => self.remove_handler(id, &name),
+            Some(Subscription::Inbox) => requests.inboxes.unsubscribe(id),
+            Some(Subscription::Claim) => self.release_claim(id),
             Some(Subscription::CallAll) => {
                 requests.awaited.remove(&id);
             }

@@ -29,7 +29,7 @@ fn check_entry(wall: UnixMillis, entry: &api::BatchEntry) -> Result<(), Error> {
 
 impl Node {
     /// Runs a write on the replica of the shared data.
-    fn write_data(
+    pub(super) fn write_data(
         &mut self,
         now: Instant,
         write: impl FnOnce(&mut Replica, Now) -> Result<(), WriteError>,

@@ -14,7 +14,7 @@ use core::fmt;
 
 use bytes::Bytes;
 
-use super::store::WriteError;
+use super::store::{ValueChange, WriteError};
 use super::{Namespace, Replica, SignedEntry};
 use crate::identity::BotId;
 use crate::macros::debug;
@@ -118,9 +118,11 @@ impl Mailbox {
 
     /// Builds the index, unless that has already been done. Call this when the replica has become
     /// synchronised: before that, a restored bot may lack its own acknowledgements.
-    pub fn open(&mut self, now: Now, replica: &mut Replica) {
+    ///
+    /// Returns `true` if this call has built the index.
+    pub fn open(&mut self, now: Now, replica: &mut Replica) -> bool {
         if core::mem::replace(&mut self.is_open, true) {
-            return;
+            return false;
         }
         // This bot's own acknowledgements are spread over the whole namespace.
         for (namespace, prefix) in [
@@ -135,18 +137,19 @@ impl Mailbox {
                 self.reconcile(now, replica, id);
             }
         }
+        true
     }
 
-    /// Handles a change of `author`'s entry for `key` in `_mail` or `_ack`. Returns the member
+    /// Handles a change of an entry in `_mail` or `_ack`. Returns the member
     /// whose [deliverable](Self::deliverable) messages may have changed.
     pub fn handle_change(
         &mut self,
         now: Now,
         replica: &mut Replica,
-        (namespace, author, key): (Namespace, BotId, &str),
+        change: &ValueChange,
     ) -> Option<BotId> {
         let id = self
-            .id_of(namespace, author, key)
+            .id_of(change.namespace, change.author, &change.key)
             .filter(|_| self.is_open)?;
         self.reconcile(now, replica, id);
         Some(id.peer)
@@ -173,6 +176,13 @@ impl Mailbox {
                     number,
                 })
             })
+    }
+
+    /// Returns `true` if the index lists `id` as a message for this bot that is not acknowledged.
+    #[must_use]
+    pub fn is_unacknowledged(&self, id: MailId) -> bool {
+        let queue = self.senders.get(&id.peer);
+        queue.is_some_and(|queue| queue.unacknowledged.contains(&id.number))
     }
 
     /// Returns the entry of a message for this bot, or `None` if it is deleted, expired or unknown.
