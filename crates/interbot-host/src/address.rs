@@ -1,145 +1,223 @@
-//! Checks addresses: whether they can be dialled, where they lead, and who has how many
-//! connections.
+//! Validation, filtering and discovery of `HOST:PORT` addresses.
 
-use std::collections::HashMap;
-use std::net::IpAddr;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::num::NonZeroU16;
 
-/// Why nobody can dial an address.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum AddressError {
-    /// This text is not a host and a port.
-    #[error("`{0}` is no address that others can dial: write HOST:PORT, such as example.org:7700")]
-    Form(String),
-    /// One can only listen at this host, such as `0.0.0.0`.
-    #[error(
-        "{0} means every address of a machine, and leads nobody there: name the one at which others reach it"
-    )]
-    Unspecified(String),
-}
+use interbot::api::{Error, ErrorKind};
+use interbot::util::address::is_public;
 
-/// Checks that a text names one machine and a port, such as `example.org:7700` or
-/// `[2001:db8::7]:7700`. No name is looked up.
+/// Maximum number of IP addresses that are tried for one name that a peer supplied. It bounds the
+/// connections that a Byzantine member can direct at third parties.
+const MAX_UNTRUSTED_CANDIDATES: usize = 4;
+
+/// Checks that other bots could dial `address`, such as `example.org:7700` or `[2001:db8::7]:7700`.
+/// Names are not resolved.
 ///
 /// # Errors
-/// [`AddressError`].
-pub fn check_address(text: &str) -> Result<(), AddressError> {
-    let form = || AddressError::Form(text.to_owned());
-    let (host, _) = text
-        .rsplit_once(':')
-        .filter(|(_, port)| port.parse::<NonZeroU16>().is_ok())
-        .ok_or_else(form)?;
-    let is_odd =
-        |letter: char| ",/@:[]".contains(letter) || letter.is_whitespace() || letter.is_control();
-    let ip = match host
+///
+/// Fails with [`ErrorKind::InvalidArgument`] if `address` is not a host and a non-zero port, or if
+/// the host is unspecified, such as `0.0.0.0`.
+pub fn check_address(address: &str) -> Result<(), Error> {
+    let invalid = |problem, hint| {
+        let message = format!("`{}` {problem}", address.escape_debug());
+        Err(Error::new(ErrorKind::InvalidArgument, message).with_hint(hint))
+    };
+    match host(address) {
+        None => invalid(
+            "is not an address that other bots can dial",
+            "write HOST:PORT, such as example.org:7700",
+        ),
+        Some(host)
+            if host
+                .parse()
+                .is_ok_and(|ip: IpAddr| ip.to_canonical().is_unspecified()) =>
+        {
+            invalid(
+                "is valid only for listening",
+                "give the name or IP address at which other bots reach this computer",
+            )
+        }
+        Some(_) => Ok(()),
+    }
+}
+
+/// Returns `true` if `address` cannot be reached from the internet, because its host is `localhost`
+/// or a private, loopback, link-local or carrier-grade NAT address. Names are not resolved.
+#[must_use]
+pub fn is_private_address(address: &str) -> bool {
+    host(address)
+        .is_some_and(|host| host == "localhost" || host.parse().is_ok_and(|ip| !is_public(ip)))
+}
+
+/// Returns the host of `address`, without the brackets and zone of an IPv6 address, or `None` if
+/// `address` is not `HOST:PORT`.
+pub(crate) fn host(address: &str) -> Option<&str> {
+    let (host, port) = address.rsplit_once(':')?;
+    port.parse::<NonZeroU16>().ok()?;
+    if let Some(literal) = host
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'))
     {
-        // Behind a `%` stands the interface.
-        Some(inside) => Some(IpAddr::V6(
-            inside
-                .split_once('%')
-                .map_or(inside, |(ip, _)| ip)
-                .parse()
-                .map_err(|_| form())?,
-        )),
-        None if host.is_empty() || host.contains(is_odd) => return Err(form()),
-        None => host.parse().ok(),
+        let ip = literal.split_once('%').map_or(literal, |(ip, _zone)| ip);
+        return ip.parse::<Ipv6Addr>().is_ok().then_some(ip);
+    }
+    let is_invalid = |c: char| ",/@:[]".contains(c) || c.is_whitespace() || c.is_control();
+    (!host.is_empty() && !host.contains(is_invalid)).then_some(host)
+}
+
+/// Returns the IP address from which this computer currently reaches other networks, preferring
+/// IPv4, or `None` if it has no such route. No packet is sent.
+#[must_use]
+pub fn local_ip() -> Option<IpAddr> {
+    // The destinations are documentation addresses (RFC 5737, RFC 3849), so they take the default
+    // route.
+    let source = |local: IpAddr, remote: IpAddr| {
+        let socket = UdpSocket::bind((local, 0)).ok()?;
+        socket.connect((remote, 9)).ok()?;
+        Some(socket.local_addr().ok()?.ip())
     };
-    if ip.is_some_and(|ip| ip.to_canonical().is_unspecified()) {
-        Err(AddressError::Unspecified(host.to_owned()))
-    } else {
-        Ok(())
-    }
+    source(
+        Ipv4Addr::UNSPECIFIED.into(),
+        Ipv4Addr::new(192, 0, 2, 1).into(),
+    )
+    .or_else(|| {
+        source(
+            Ipv6Addr::UNSPECIFIED.into(),
+            Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
+        )
+    })
 }
 
-/// Whether a bot connects there because another member says so. What means this machine, its own
-/// wire or many at once is no way to a bot elsewhere, but may be one to a service that trusts its
-/// neighbours. A bot whose owner keeps it on this machine, as in tests and demos, finds the others
-/// there.
-pub(super) fn is_believed(address: IpAddr, is_local: bool) -> bool {
-    match address.to_canonical() {
-        address if address.is_loopback() => is_local,
-        IpAddr::V4(ip) => {
-            !(ip.is_link_local() || ip.is_multicast() || ip.is_broadcast() || ip.octets()[0] == 0)
+/// Returns the address at which other bots can reach a listener that is bound to `local`.
+///
+/// If `local` is unspecified, such as `0.0.0.0:7700`, this is the [`local_ip`]. Returns `None` if
+/// the computer has no address that the listener serves.
+#[must_use]
+pub fn reachable_address(local: SocketAddr) -> Option<SocketAddr> {
+    if !local.ip().is_unspecified() {
+        return Some(local);
+    }
+    let ip = local_ip().filter(|ip| ip.is_ipv4() || local.is_ipv6())?;
+    Some(SocketAddr::new(ip, local.port()))
+}
+
+/// The IP addresses that a dial may connect to.
+///
+/// A Byzantine member could advertise an address that makes every bot connect to a service that
+/// trusts its own computer or link, such as a cloud's metadata service (server-side request
+/// forgery). So addresses from peers are filtered, after their names have been resolved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AddressFilter {
+    /// Permits everything. For an address that the bot's owner supplied.
+    Trusted,
+    /// Permits no loopback, link-local, multicast, broadcast or unspecified address.
+    Untrusted,
+    /// Like [`Untrusted`](Self::Untrusted), but permits loopback addresses. For a bot that listens
+    /// on loopback itself, as in tests.
+    UntrustedLocal,
+}
+
+impl AddressFilter {
+    /// Returns the filter for an [`Action::Dial`](interbot::Action::Dial) with this
+    /// `untrusted_address` flag, on a bot whose listener is bound to `listener`.
+    #[must_use]
+    pub fn for_dial(untrusted_address: bool, listener: Option<SocketAddr>) -> Self {
+        match (untrusted_address, listener) {
+            (false, _) => Self::Trusted,
+            (true, Some(local)) if local.ip().is_loopback() => Self::UntrustedLocal,
+            (true, _) => Self::Untrusted,
         }
-        IpAddr::V6(ip) => !(ip.is_unicast_link_local() || ip.is_multicast() || ip.is_unspecified()),
     }
-}
 
-/// Which of these connections makes room for another: the oldest of the
-/// [owner](interbot::util::address::owner) who has most. They are in the order in which they came.
-pub(super) fn who_yields(owners: &[IpAddr]) -> Option<usize> {
-    let mut counts = HashMap::<IpAddr, usize>::new();
-    owners
-        .iter()
-        .for_each(|owner| *counts.entry(*owner).or_default() += 1);
-    (0..owners.len())
-        .rev()
-        .max_by_key(|at| counts[&owners[*at]])
+    /// Returns `true` if a dial may connect to `ip`.
+    #[must_use]
+    pub fn permits(self, ip: IpAddr) -> bool {
+        match ip.to_canonical() {
+            _ if self == Self::Trusted => true,
+            ip if ip.is_loopback() => self == Self::UntrustedLocal,
+            IpAddr::V4(ip) => {
+                !(ip.is_link_local()
+                    || ip.is_multicast()
+                    || ip.is_broadcast()
+                    || ip.octets()[0] == 0)
+            }
+            IpAddr::V6(ip) => {
+                !(ip.is_unicast_link_local() || ip.is_multicast() || ip.is_unspecified())
+            }
+        }
+    }
+
+    /// Returns the permitted results of a name lookup, in the order in which to try them: IPv6 and
+    /// IPv4 alternate (RFC 8305, section 4). Unless the filter is [`Trusted`](Self::Trusted), there
+    /// are at most four.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`io::ErrorKind::PermissionDenied`] if no address is permitted.
+    pub fn select(
+        self,
+        resolved: impl IntoIterator<Item = SocketAddr>,
+    ) -> io::Result<Vec<SocketAddr>> {
+        let (mut permitted, mut family_counts) = (Vec::new(), [0, 0]);
+        for address in resolved
+            .into_iter()
+            .filter(|address| self.permits(address.ip()))
+        {
+            let rank = &mut family_counts[usize::from(address.is_ipv4())];
+            permitted.push((*rank, address));
+            *rank += 1;
+        }
+        if permitted.is_empty() {
+            let message = "another member supplied this address, and it is local or reserved";
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, message));
+        }
+        // Sort by the rank within the address family. The resolver's order breaks ties.
+        permitted.sort_by_key(|(rank, _)| *rank);
+        if self != Self::Trusted {
+            permitted.truncate(MAX_UNTRUSTED_CANDIDATES);
+        }
+        Ok(permitted.into_iter().map(|(_, address)| address).collect())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use interbot::util::address::source_prefix;
 
     #[test]
-    fn others_dial_one_machine_at_one_port() {
-        for good in [
+    fn check_address_accepts_only_one_dialable_host_and_port() {
+        for valid in [
             "example.org:7000",
             "192.0.2.7:1",
             "[2001:db8::7]:65535",
             "[fe80::1%lo]:7000",
-            "süß.example:7000",
         ] {
-            assert_eq!(check_address(good), Ok(()));
+            assert!(check_address(valid).is_ok(), "{valid}");
         }
-        for wrong in [
+        let malformed = [
             "",
-            "nowhere",
-            ":7000",
+            "name",
+            ":1",
             "a:0",
             "a:65536",
             "a:1,b:2",
             "http://a:1",
             "a b:1",
-            "id@a:1",
             "2001:db8::7",
-        ] {
-            assert_eq!(check_address(wrong), Err(AddressError::Form(wrong.into())));
-        }
-        for every in [
-            "0.0.0.0:7000",
-            "0.0.0.0:+1",
-            "[::]:7000",
-            "[::ffff:0.0.0.0]:7000",
-        ] {
-            assert!(
-                matches!(check_address(every), Err(AddressError::Unspecified(_))),
-                "{every}"
-            );
+        ];
+        for invalid in malformed
+            .into_iter()
+            .chain(["0.0.0.0:1", "[::]:1", "[::ffff:0.0.0.0]:1"])
+        {
+            assert!(check_address(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn another_members_word_leads_nobody_into_its_own_machine() {
-        let is_believed =
-            |text: &str, is_local| super::is_believed(text.parse().unwrap(), is_local);
-        for public in ["192.0.2.7", "10.0.0.7", "2001:db8::7", "fd00::7"] {
-            assert!(
-                is_believed(public, false) && is_believed(public, true),
-                "{public}"
-            );
-        }
-        for loopback in ["127.0.0.1", "127.8.8.8", "::1", "::ffff:127.0.0.1"] {
-            assert!(
-                !is_believed(loopback, false) && is_believed(loopback, true),
-                "{loopback}"
-            );
-        }
-        for odd in [
+    fn untrusted_filters_refuse_local_and_reserved_addresses() {
+        use AddressFilter::{Trusted, Untrusted, UntrustedLocal};
+        let reserved = [
             "0.0.0.0",
             "0.1.2.3",
             "169.254.169.254",
@@ -148,36 +226,48 @@ mod tests {
             "::",
             "fe80::1",
             "ff02::1",
+        ];
+        for (addresses, expected) in [
+            (
+                &["192.0.2.7", "10.0.0.7", "2001:db8::7", "fd00::7"][..],
+                [true, true, true],
+            ),
+            (
+                &["127.0.0.1", "127.8.8.8", "::1", "::ffff:127.0.0.1"],
+                [true, true, false],
+            ),
+            (&reserved, [true, false, false]),
         ] {
-            assert!(!is_believed(odd, false) && !is_believed(odd, true), "{odd}");
+            for address in addresses {
+                let permits = |filter: AddressFilter| filter.permits(address.parse().unwrap());
+                assert_eq!(
+                    [Trusted, UntrustedLocal, Untrusted].map(permits),
+                    expected,
+                    "{address}"
+                );
+            }
         }
     }
 
     #[test]
-    fn whoever_has_most_connections_makes_room() {
-        let all = |texts: &[&str]| {
-            texts
-                .iter()
-                .map(|text| source_prefix(text.parse().unwrap()))
-                .collect::<Vec<_>>()
+    fn select_for_an_untrusted_name_filters_interleaves_and_truncates() {
+        let parse = |all: &[&str]| -> Vec<SocketAddr> {
+            all.iter().map(|text| text.parse().unwrap()).collect()
         };
-        assert_eq!(who_yields(&[]), None);
+        let resolved = parse(&[
+            "[::1]:1",
+            "[fd00::1]:1",
+            "[fd00::2]:1",
+            "[fd00::3]:1",
+            "[fd00::4]:1",
+            "10.0.0.1:1",
+        ]);
         assert_eq!(
-            who_yields(&all(&["192.0.2.1", "192.0.2.2", "192.0.2.3"])),
-            Some(0)
+            AddressFilter::Untrusted.select(resolved).unwrap(),
+            parse(&["[fd00::1]:1", "10.0.0.1:1", "[fd00::2]:1", "[fd00::3]:1"])
         );
-        assert_eq!(
-            who_yields(&all(&["192.0.2.1", "192.0.2.2", "::ffff:192.0.2.2"])),
-            Some(1)
-        );
-        assert_eq!(
-            who_yields(&all(&[
-                "2001:db8::1",
-                "192.0.2.1",
-                "2001:db8:0:1::1",
-                "2001:db8:0:1::2"
-            ])),
-            Some(2)
-        );
+        AddressFilter::Untrusted
+            .select(parse(&["127.0.0.1:22"]))
+            .unwrap_err();
     }
 }

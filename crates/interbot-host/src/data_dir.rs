@@ -1,0 +1,145 @@
+//! The directory with a bot's key and stored state.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use interbot::Identity;
+use interbot::api::{Error, ErrorKind};
+
+use crate::files::{self, DirLock};
+use crate::{FileStorage, random_seed, read_key, write_key};
+
+pub(crate) const KEY: &str = "key";
+pub(crate) const STATE: &str = "state";
+/// The state of a finished migration that has yet to replace [`STATE`].
+pub(crate) const NEXT_STATE: &str = "state.next";
+
+/// A bot's data directory, locked against use by a second bot.
+///
+/// | entry | content |
+/// | --- | --- |
+/// | `key` | The bot's secret key; see [`read_key`]. It cannot be replaced, so back it up. |
+/// | `lock` | An empty file that is locked while the directory is in use. |
+/// | `state/` | The membership ledger and the shared data; see [`FileStorage`]. |
+/// | `migration/` | The state of an unfinished move to another community. |
+/// | `state.previous-N/` | The state from before a move. It is never read, and may be deleted. |
+///
+/// Only the owner can read new files. If the process runs as root, they are given to the owner of
+/// the directory.
+///
+/// # Examples
+///
+/// ```
+/// use interbot_host::{DataDir, Storage};
+///
+/// # let temp = tempfile::tempdir()?;
+/// # let path = temp.path().join("bot");
+/// let dir = DataDir::open_or_create(&path)?;
+/// println!("this bot is {}", dir.identity().id());
+/// assert_eq!(dir.storage()?.load()?, []);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct DataDir {
+    path: PathBuf,
+    identity: Identity,
+    lock: DirLock,
+}
+
+impl DataDir {
+    /// Opens and locks an existing data directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ErrorKind::NoCommunity`] if no bot has used the directory, and otherwise like
+    /// [`open_or_create`](Self::open_or_create).
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, Error> {
+        let path = path.as_ref();
+        if !exists(&path.join(KEY))? && !exists(&path.join(STATE))? {
+            let message = format!("{} holds no bot", path.display());
+            return Err(Error::new(ErrorKind::NoCommunity, message)
+                .with_hint("check the path, or create or join a community first"));
+        }
+        Self::open_or_create(path)
+    }
+
+    /// Opens and locks a data directory. If no bot has used it, creates it with a new key.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ErrorKind::InUse`] if the directory is locked, with [`ErrorKind::Io`] if it
+    /// cannot be accessed, and with [`ErrorKind::StorageCorrupted`] if its key is invalid or lost.
+    /// A new key is never generated next to stored state.
+    pub fn open_or_create(path: impl AsRef<Path>) -> Result<Self, Error> {
+        let io_error = |error| files::error(path.as_ref(), &error);
+        // The program may change its working directory later.
+        let path = std::path::absolute(&path).map_err(io_error)?;
+        files::create_private_dir(&path).map_err(io_error)?;
+        let lock = DirLock::acquire(&path)?;
+        install_next_state(&path).map_err(io_error)?;
+        let key = path.join(KEY);
+        if !exists(&key)? {
+            if exists(&path.join(STATE))? {
+                let message = format!("the key file {} is missing", key.display());
+                return Err(Error::new(ErrorKind::StorageCorrupted, message).with_hint(
+                    "restore it from a backup, or join again with an empty data directory",
+                ));
+            }
+            write_key(&key, &Identity::from_seed(random_seed()))?;
+        }
+        Ok(Self {
+            identity: read_key(key)?,
+            path,
+            lock,
+        })
+    }
+
+    /// Returns the absolute path of the directory.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the bot's key pair.
+    #[must_use]
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// Opens the stored state, verifies it, and repairs it if necessary. This reads all of it once.
+    ///
+    /// The directory stays locked until both this value and the storage have been dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ErrorKind::UnsupportedVersion`] if a newer version of this crate wrote the
+    /// state, with [`ErrorKind::WrongCommunity`] if it belongs to another key, and with
+    /// [`ErrorKind::StorageFull`] or [`ErrorKind::Io`] if it cannot be written.
+    pub fn storage(&self) -> Result<FileStorage, Error> {
+        FileStorage::open(self.path.join(STATE), &self.identity, self.lock.clone())
+    }
+}
+
+fn exists(path: &Path) -> Result<bool, Error> {
+    path.try_exists()
+        .map_err(|error| files::error(path, &error))
+}
+
+/// Replaces the state in the locked directory `dir` by that of a finished migration, if there is
+/// one. Returns the path under which the previous state is kept.
+pub(crate) fn install_next_state(dir: &Path) -> io::Result<Option<PathBuf>> {
+    let (state, next) = (dir.join(STATE), dir.join(NEXT_STATE));
+    if !next.try_exists()? {
+        return Ok(None);
+    }
+    let mut previous = None;
+    if state.try_exists()? {
+        let mut paths = (1_u32..).map(|number| dir.join(format!("{STATE}.previous-{number}")));
+        previous = paths.find(|path| !path.exists());
+    }
+    if let Some(previous) = &previous {
+        files::rename(&state, previous)?;
+    }
+    files::rename(&next, &state)?;
+    Ok(previous)
+}

@@ -1,0 +1,141 @@
+//! File system operations for secret, durable files.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use interbot::api::{Error, ErrorKind};
+
+/// How often, and at which interval, a lock is tried. A child process that another thread spawns
+/// holds copies of all open files until it has started.
+const LOCK_ATTEMPTS: u32 = 20;
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
+/// An exclusive lock on a directory. It is released when the last clone is dropped or the process
+/// ends.
+#[derive(Clone, Debug)]
+pub(crate) struct DirLock {
+    _file: Arc<File>,
+}
+
+impl DirLock {
+    pub(crate) fn acquire(dir: &Path) -> Result<Self, Error> {
+        let path = dir.join("lock");
+        let file = match create_private(&path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                OpenOptions::new().write(true).open(&path)
+            }
+            created => created,
+        };
+        let file = file.map_err(|cause| error(&path, &cause))?;
+        for _ in 0..LOCK_ATTEMPTS {
+            match file.try_lock() {
+                Ok(()) => {
+                    return Ok(Self {
+                        _file: Arc::new(file),
+                    });
+                }
+                Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_RETRY_INTERVAL),
+                Err(TryLockError::Error(cause)) => return Err(error(&path, &cause)),
+            }
+        }
+        let message = format!("{} is in use by a running bot", dir.display());
+        Err(Error::new(ErrorKind::InUse, message)
+            .with_hint("stop that bot first, or give each bot its own data directory"))
+    }
+}
+
+/// Creates a file that only its owner can read. Fails if the file exists.
+pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create_new(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let file = options.open(path)?;
+    inherit_owner(path)?;
+    Ok(file)
+}
+
+/// Creates a directory that only its owner can enter, and its missing parents, unless it exists.
+pub(crate) fn create_private_dir(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    create_private_dir(parent(path))?;
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    // Recursive mode tolerates that another process has just created the directory.
+    builder.recursive(true).create(path)?;
+    inherit_owner(path)?;
+    sync_parent(path)
+}
+
+/// Gives a file that root has created to the owner of its directory, so that a service's user can
+/// still open the files after root has run the bot.
+fn inherit_owner(path: &Path) -> io::Result<()> {
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::{MetadataExt, lchown};
+        let dir = parent(path).metadata()?;
+        if path.symlink_metadata()?.uid() == 0 && dir.uid() != 0 {
+            // Some file systems and containers do not permit this. The file is usable regardless.
+            let _ = lchown(path, Some(dir.uid()), Some(dir.gid()));
+        }
+    }
+    Ok(())
+}
+
+/// Renames a file or directory durably.
+pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync_parent(to)
+}
+
+pub(crate) fn remove_if_exists(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    // Other systems cannot open a directory.
+    if cfg!(unix) {
+        File::open(parent(path))?.sync_all()?;
+    }
+    Ok(())
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+        .unwrap_or(Path::new("."))
+}
+
+/// Returns the error for a failed operation on the file or directory `path`.
+pub(crate) fn error(path: &Path, cause: &io::Error) -> Error {
+    storage_error(&path.display().to_string(), cause)
+}
+
+/// Returns the error for a failed operation on `subject`, with advice for the bot's owner.
+pub(crate) fn storage_error(subject: &str, cause: &io::Error) -> Error {
+    use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+    let (kind, hint) = match cause.kind() {
+        StorageFull | QuotaExceeded | FileTooLarge => (
+            ErrorKind::StorageFull,
+            "free some disk space and start the bot again; all confirmed writes are intact",
+        ),
+        io::ErrorKind::InvalidData => (
+            ErrorKind::StorageCorrupted,
+            "check the disk, or move the data directory to another one",
+        ),
+        _ => (
+            ErrorKind::Io,
+            "check that the disk works, and that this user may write to the data directory",
+        ),
+    };
+    Error::new(kind, format!("cannot use {subject}: {cause}")).with_hint(hint)
+}

@@ -1,0 +1,318 @@
+//! Copies the values that are in effect from one community to another, through the client API.
+//!
+//! Copying is idempotent, so that an interrupted migration can be repeated.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use interbot::api::{self, BatchEntry, Entry, Error, ErrorKind, MergeKind, WriteMode};
+use interbot::client::Bot;
+use serde::{Deserialize, Serialize};
+
+/// The map in the new community that records how much of each counter has been carried over.
+const COUNTER_JOURNAL: &str = "migrated-counters";
+/// How long the journal prevents a counter from being added twice.
+const COUNTER_JOURNAL_TTL: Duration = Duration::from_secs(90 * 86_400);
+/// Number of keys of each kind that the text of a report lists.
+const MAX_LISTED_KEYS: usize = 10;
+
+/// What a [`Migration`](super::Migration) did with the values of the old community. `Display`
+/// writes a summary for the bot's owner.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MigrationReport {
+    /// The number of values and counters that are now in effect in the new community.
+    pub taken: u64,
+    /// The keys for which the new community has kept its own value, or its own deletion.
+    pub kept: Vec<ValueKey>,
+    /// The values that could not be written in the new community.
+    pub dropped: Vec<DroppedValue>,
+    /// `true` if the old community has other members and has not confirmed that the bot left.
+    pub is_still_member: bool,
+    /// The directory that holds the state from before the move.
+    pub previous_state: Option<PathBuf>,
+}
+
+/// The location of a value in the shared data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ValueKey {
+    /// The name of the namespace.
+    pub namespace: String,
+    /// The key within the namespace.
+    pub key: String,
+}
+
+/// A value that a migration could not carry over.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DroppedValue {
+    /// The location of the value.
+    pub value: ValueKey,
+    /// The reason, such as an exhausted quota.
+    pub error: Error,
+}
+
+impl fmt::Display for ValueKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.key)
+    }
+}
+
+impl fmt::Display for DroppedValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.value, self.error)
+    }
+}
+
+impl fmt::Display for MigrationReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "The bot has moved. Values taken along: {}.", self.taken)?;
+        write_list(
+            f,
+            "Keys where the new community's version was kept",
+            &self.kept,
+        )?;
+        write_list(f, "Values dropped", &self.dropped)?;
+        if self.is_still_member {
+            f.write_str("\nThe old community still lists this bot. Ask its members to remove it.")?;
+        }
+        match &self.previous_state {
+            Some(path) => write!(f, "\nThe previous data is in {}.", path.display()),
+            None => Ok(()),
+        }
+    }
+}
+
+fn write_list(f: &mut fmt::Formatter<'_>, title: &str, items: &[impl fmt::Display]) -> fmt::Result {
+    if items.is_empty() {
+        return Ok(());
+    }
+    let listed: Vec<_> = items
+        .iter()
+        .take(MAX_LISTED_KEYS)
+        .map(ToString::to_string)
+        .collect();
+    let rest = if items.len() > listed.len() {
+        ", …"
+    } else {
+        "."
+    };
+    write!(f, "\n{title}: {}: {}{rest}", items.len(), listed.join(", "))
+}
+
+/// Copies all values that `source` reads to `target`, which has the same key in another community.
+pub(super) async fn copy_values(source: &Bot, target: &Bot) -> Result<MigrationReport, Error> {
+    let (community, mut report) = (source.status().await?.community, MigrationReport::default());
+    for api::NamespaceInfo {
+        namespace, kind, ..
+    } in source.request(api::ListNamespaces {}).await?
+    {
+        let mut copier = Copier {
+            source,
+            target,
+            namespace: &namespace,
+            kind,
+            report: &mut report,
+        };
+        match kind {
+            MergeKind::Counter => copier.copy_counters(&community).await?,
+            _ if namespace == COUNTER_JOURNAL => {}
+            _ => copier.copy_entries().await?,
+        }
+    }
+    Ok(report)
+}
+
+/// Copies one namespace.
+struct Copier<'a> {
+    source: &'a Bot,
+    target: &'a Bot,
+    namespace: &'a str,
+    kind: MergeKind,
+    report: &'a mut MigrationReport,
+}
+
+impl Copier<'_> {
+    async fn copy_entries(&mut self) -> Result<(), Error> {
+        let mut scan = api::Scan {
+            namespace: self.namespace.into(),
+            kind: self.kind,
+            ..api::Scan::default()
+        };
+        loop {
+            let page = self.source.request(scan.clone()).await?;
+            let mut batch = Vec::new();
+            for entry in page.items {
+                if self.kind == MergeKind::PerAuthor && entry.author.id != self.target.id() {
+                    let message = format!("only {} can write this value", entry.author);
+                    self.drop_value(entry.key, Error::new(ErrorKind::PermissionDenied, message));
+                } else if entry.written_at.is_none() {
+                    self.copy_override(entry).await?;
+                } else {
+                    let Entry {
+                        key,
+                        value,
+                        expires_at,
+                        ..
+                    } = entry;
+                    batch.push(BatchEntry {
+                        key,
+                        value,
+                        expires_at,
+                    });
+                }
+            }
+            self.write_new(batch).await?;
+            if page.next.is_none() {
+                return Ok(());
+            }
+            scan.cursor = page.next;
+        }
+    }
+
+    /// A local override stays local.
+    async fn copy_override(&mut self, entry: Entry) -> Result<(), Error> {
+        let request = api::SetOverride {
+            namespace: self.namespace.into(),
+            kind: self.kind,
+            key: entry.key,
+            author: (self.kind == MergeKind::PerAuthor).then_some(entry.author.id),
+            with: api::Override::Value(entry.value),
+        };
+        self.target.request(request).await?;
+        self.report.taken += 1;
+        Ok(())
+    }
+
+    /// Writes the entries whose keys no other member of the new community has written or deleted.
+    async fn write_new(&mut self, entries: Vec<BatchEntry>) -> Result<(), Error> {
+        let skipped = self
+            .write(entries.clone(), WriteMode::SkipExistingAndDeleted)
+            .await?;
+        let mut outdated = Vec::new();
+        for entry in entries
+            .into_iter()
+            .filter(|entry| skipped.contains(&entry.key))
+        {
+            let (namespace, key) = (self.namespace.into(), entry.key.clone());
+            match self
+                .target
+                .request(api::Get {
+                    namespace,
+                    kind: self.kind,
+                    key,
+                    author: None,
+                })
+                .await?
+            {
+                Some(existing) if existing.value == entry.value => self.report.taken += 1,
+                // An interrupted attempt wrote it, and the value has changed since.
+                Some(existing) if existing.author.id == self.target.id() => outdated.push(entry),
+                _ => self.report.kept.push(self.location(entry.key)),
+            }
+        }
+        self.write(outdated, WriteMode::Overwrite).await.map(drop)
+    }
+
+    /// Writes a batch, and returns the keys that `mode` has skipped.
+    async fn write(
+        &mut self,
+        entries: Vec<BatchEntry>,
+        mode: WriteMode,
+    ) -> Result<Vec<String>, Error> {
+        if entries.is_empty() {
+            return Ok(Vec::new());
+        }
+        let namespace = self.namespace.into();
+        let batch = api::PutBatch {
+            namespace,
+            kind: self.kind,
+            entries,
+            mode,
+            dry_run: false,
+        };
+        let result = self.target.request(batch).await?;
+        self.report.taken += result.written;
+        for rejected in result.rejected {
+            self.drop_value(rejected.key, rejected.error);
+        }
+        Ok(result.skipped)
+    }
+
+    /// Adds the totals of the counters. `community` is the id of the old community.
+    async fn copy_counters(&mut self, community: &str) -> Result<(), Error> {
+        let counters = self
+            .source
+            .counter(self.namespace)
+            .scan("")
+            .collect_valid()
+            .await?;
+        // Concurrent requests share a flush of the disk.
+        for chunk in counters.chunks(100) {
+            let additions: Vec<_> = chunk
+                .iter()
+                .map(|counter| self.add_once(community, counter))
+                .collect();
+            for (counter, result) in chunk.iter().zip(join_all(additions).await) {
+                match result {
+                    Ok(()) => self.report.taken += 1,
+                    Err(error)
+                        if matches!(
+                            error.kind,
+                            ErrorKind::QuotaExceeded | ErrorKind::InvalidArgument
+                        ) =>
+                    {
+                        self.drop_value(counter.key.clone(), error);
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the part of a counter's total that the journal does not list as carried over.
+    async fn add_once(&self, community: &str, counter: &api::CounterEntry) -> Result<(), Error> {
+        let name = format!("{community}/{}/{}", self.namespace, counter.key);
+        let key = blake3::hash(name.as_bytes()).to_hex()[..32].to_owned();
+        let journal = self.target.map::<i64>(COUNTER_JOURNAL);
+        let carried = journal.get(&key).await.ok().flatten().unwrap_or(0);
+        if counter.total == carried {
+            return Ok(());
+        }
+        // The two requests are sent together, so that they are written in one batch.
+        let added = self
+            .target
+            .counter(self.namespace)
+            .add(&counter.key, counter.total.saturating_sub(carried));
+        let recorded = journal
+            .put(&key, &counter.total)
+            .ttl(COUNTER_JOURNAL_TTL)
+            .await;
+        added.await?;
+        // A full quota matters only if it has prevented the addition.
+        recorded.or_else(|error| {
+            if error.kind == ErrorKind::QuotaExceeded {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        })
+    }
+
+    fn drop_value(&mut self, key: String, error: Error) {
+        self.report.dropped.push(DroppedValue {
+            value: self.location(key),
+            error,
+        });
+    }
+
+    fn location(&self, key: String) -> ValueKey {
+        ValueKey {
+            namespace: self.namespace.into(),
+            key,
+        }
+    }
+}

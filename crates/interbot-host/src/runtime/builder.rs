@@ -1,0 +1,410 @@
+//! Configures and starts a bot.
+
+use std::fmt;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use interbot::api::{Error, ErrorKind, NamedBot, Rules};
+use interbot::client::{self, Bot, Command, HandlerError, Pending};
+use interbot::link::Capabilities;
+use interbot::{BotId, Config, Identity, Invitation, Monitor, Node, Options, Start};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::event_loop::{EventLoop, Network};
+use super::storage_thread::{StorageThread, damage_warnings};
+use super::{shutdown_signal, unblock};
+use crate::files::storage_error;
+use crate::transport::tcp::{Listen, TcpTransport};
+use crate::transport::{BoxFuture, Transport};
+use crate::{Clock, DataDir, Storage, blocking, check_address, has_aes, random_seed};
+
+type Registration = Box<dyn FnOnce(&Bot) -> Pending<()> + Send>;
+type TransportFactory =
+    Box<dyn FnOnce(&Identity) -> BoxFuture<'static, io::Result<Arc<dyn Transport>>> + Send>;
+
+/// Where a bot keeps its key and its state.
+enum Location {
+    Dir(PathBuf),
+    Custom(Identity, Box<dyn Storage>),
+}
+
+impl Location {
+    /// Returns the key and the storage. Blocks.
+    fn open(self, may_create: bool) -> Result<(Identity, Box<dyn Storage>), Error> {
+        let dir = match self {
+            Self::Custom(identity, storage) => return Ok((identity, storage)),
+            Self::Dir(path) if may_create => DataDir::open_or_create(path)?,
+            Self::Dir(path) => DataDir::open(path)?,
+        };
+        Ok((dir.identity().duplicate(), Box::new(dir.storage()?)))
+    }
+}
+
+/// Configures a bot, and starts it on tokio.
+///
+/// [`create`](Self::create), [`join`](Self::join) and [`fixed_members`](Self::fixed_members) choose
+/// the community at the first start. They can stay in the program, because later starts resume from
+/// the stored state. Without one of them the bot only resumes, so a mistyped or unmounted directory
+/// is an error and never becomes a new bot.
+///
+/// See the [crate documentation](crate) for an example.
+#[must_use = "the bot does not run until it is started"]
+pub struct Builder {
+    location: Location,
+    /// An error is a malformed invitation, which `start` reports.
+    start: Result<Start, Error>,
+    options: Options,
+    rules: Option<Rules>,
+    description: String,
+    reason: String,
+    listen: Option<Listen>,
+    transports: Vec<TransportFactory>,
+    commands: Vec<Registration>,
+    configure: Vec<Box<dyn FnOnce(Config) -> Config + Send>>,
+    stops_on_signals: bool,
+}
+
+impl Builder {
+    /// Prepares a bot that keeps its key and state in the [data directory](DataDir) `dir`.
+    pub fn new(dir: impl Into<PathBuf>) -> Self {
+        Self::at(Location::Dir(dir.into()))
+    }
+
+    /// Prepares a bot whose key and storage the program provides. No two running bots may have the
+    /// same key or storage.
+    pub fn with_storage(identity: Identity, storage: impl Storage) -> Self {
+        Self::at(Location::Custom(identity, Box::new(storage)))
+    }
+
+    fn at(location: Location) -> Self {
+        Self {
+            location,
+            start: Ok(Start::Resume),
+            options: Options::default(),
+            rules: None,
+            description: String::new(),
+            reason: String::new(),
+            listen: None,
+            transports: Vec::new(),
+            commands: Vec::new(),
+            configure: Vec::new(),
+            stops_on_signals: false,
+        }
+    }
+
+    /// Sets the name, at most 32 bytes, under which this bot creates or joins a community.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.options.name = name.into();
+        self
+    }
+
+    /// Sets the name and version of the program, which the other members can see.
+    pub fn software(mut self, software: impl Into<String>) -> Self {
+        self.options.software = software.into();
+        self
+    }
+
+    /// Accepts connections on `IP:PORT`, such as `0.0.0.0:7700`. Port 0 chooses a free port.
+    ///
+    /// A bot that does not listen can be a full member, but cannot invite others.
+    pub fn listen(mut self, address: impl Into<String>) -> Self {
+        self.listen = Some(Listen::Address(address.into()));
+        self
+    }
+
+    /// Like [`listen`](Self::listen), with a socket that is already bound, for example by systemd.
+    pub fn listener(mut self, listener: std::net::TcpListener) -> Self {
+        self.listen = Some(Listen::Socket(listener));
+        self
+    }
+
+    /// Adds a `HOST:PORT` at which other bots reach the listener, such as `bot.example.org:7700`.
+    ///
+    /// By default the bot advertises the computer's current IP address, and follows its changes.
+    /// That is wrong behind a NAT router or in a container.
+    pub fn advertise(mut self, address: impl Into<String>) -> Self {
+        self.options.addresses.push(address.into());
+        self
+    }
+
+    /// Creates a community in which this bot is the only member, unless it already has one.
+    pub fn create(self) -> Self {
+        self.start_as(Start::Create {
+            rules: Rules::default(),
+            description: String::new(),
+        })
+    }
+
+    /// Applies for membership with the text of an invitation. [`Bot::ready`] waits for the vote.
+    ///
+    /// The start fails if the bot belongs to another community; see
+    /// [`Migration`](crate::Migration).
+    pub fn join(mut self, invitation: impl ToString) -> Self {
+        let invitation = parse_invitation(&invitation.to_string());
+        self.start = invitation.map(|invitation| Start::Join {
+            invitation: invitation.into(),
+            reason: String::new(),
+        });
+        self
+    }
+
+    /// Calls [`join`](Self::join) if there is an invitation, and [`create`](Self::create)
+    /// otherwise.
+    pub fn create_or_join(self, invitation: Option<impl ToString>) -> Self {
+        match invitation {
+            Some(invitation) => self.join(invitation),
+            None => self.create(),
+        }
+    }
+
+    /// Takes part in the community named `community`, which has a fixed member list and no voting.
+    ///
+    /// All members must be given the same name and list. Use [`connect`](Self::connect) to tell
+    /// this bot where one of the others is.
+    pub fn fixed_members(
+        self,
+        community: impl Into<String>,
+        members: impl IntoIterator<Item = impl Into<NamedBot>>,
+    ) -> Self {
+        let members = members.into_iter().map(Into::into).collect();
+        self.start_as(Start::Fixed {
+            community: community.into(),
+            members,
+        })
+    }
+
+    /// Chooses the community in any way that the node supports, such as from a genesis with several
+    /// founders.
+    pub fn start_as(mut self, start: Start) -> Self {
+        self.start = Ok(start);
+        self
+    }
+
+    /// Sets the rules of a community that this bot [creates](Self::create). Later they change only
+    /// by vote.
+    pub fn rules(mut self, rules: Rules) -> Self {
+        self.rules = Some(rules);
+        self
+    }
+
+    /// Sets the description of a community that this bot [creates](Self::create).
+    pub fn description(mut self, description: impl Into<String>) -> Self {
+        self.description = description.into();
+        self
+    }
+
+    /// Sets the message, at most 256 bytes, that the voters read when this bot [joins](Self::join).
+    pub fn reason(mut self, reason: impl Into<String>) -> Self {
+        self.reason = reason.into();
+        self
+    }
+
+    /// Adds an address of another member. The bot learns the remaining addresses by gossip.
+    pub fn connect(mut self, member: BotId, address: impl Into<String>) -> Self {
+        self.options.peers.push((member, address.into()));
+        self
+    }
+
+    /// Serves a command like [`Bot::register`], from before the first link opens.
+    pub fn command<A, R, F, T>(mut self, command: Command<A, R>, handler: F) -> Self
+    where
+        A: DeserializeOwned + 'static,
+        R: Serialize + 'static,
+        F: Fn(NamedBot, A) -> T + Send + Sync + 'static,
+        T: Future<Output = Result<R, HandlerError>> + Send + 'static,
+    {
+        self.commands
+            .push(Box::new(|bot| bot.register(command, handler)));
+        self
+    }
+
+    /// Adds a transport, which `open` creates from the bot's key during the start.
+    ///
+    /// An address is dialled with the first transport that supports it, and TCP comes last.
+    pub fn transport<T, F>(mut self, open: impl FnOnce(&Identity) -> F + Send + 'static) -> Self
+    where
+        T: Transport,
+        F: Future<Output = io::Result<T>> + Send + 'static,
+    {
+        self.transports.push(Box::new(|identity| {
+            let transport = open(identity);
+            Box::pin(async { Ok(Arc::new(transport.await?) as Arc<dyn Transport>) })
+        }));
+        self
+    }
+
+    /// Adjusts the node's configuration, for example its limits. Several calls apply in order.
+    pub fn configure(mut self, change: impl FnOnce(Config) -> Config + Send + 'static) -> Self {
+        self.configure.push(Box::new(change));
+        self
+    }
+
+    /// Adds an observer of the node's inputs, outputs and messages, such as a flight recorder.
+    pub fn monitor(self, monitor: Arc<dyn Monitor>) -> Self {
+        self.configure(|mut config| {
+            config.monitors.push(monitor);
+            config
+        })
+    }
+
+    /// Stops the bot gracefully on the signals of [`shutdown_signal`].
+    ///
+    /// These signals then no longer end the process, so the program must exit when
+    /// [`Bot::stopped`] completes or its subscriptions end.
+    pub fn stop_on_signals(mut self) -> Self {
+        self.stops_on_signals = true;
+        self
+    }
+
+    /// Starts the bot in a task of the current tokio runtime, which needs I/O and time enabled.
+    ///
+    /// The future completes when the stored state is loaded. A new member is not admitted yet at
+    /// that point; see [`Bot::ready`].
+    ///
+    /// # Errors
+    ///
+    /// After an error nothing is running, and no stored state is lost.
+    ///
+    /// | kind | cause |
+    /// | --- | --- |
+    /// | [`InvalidArgument`](ErrorKind::InvalidArgument) | An address, invitation, name, rule or command is malformed. |
+    /// | [`NoCommunity`](ErrorKind::NoCommunity) | There is nothing to resume. |
+    /// | [`WrongCommunity`](ErrorKind::WrongCommunity) | The stored state belongs to another community or key. |
+    /// | [`InUse`](ErrorKind::InUse) | Another bot or program has the directory or the port. |
+    /// | [`UnsupportedVersion`](ErrorKind::UnsupportedVersion) | A newer version wrote the stored state. |
+    /// | [`StorageCorrupted`](ErrorKind::StorageCorrupted) | The key is lost, or damage cannot be repaired. |
+    /// | [`StorageFull`](ErrorKind::StorageFull), [`Io`](ErrorKind::Io) | The system refused an operation. |
+    pub async fn start(self) -> Result<Bot, Error> {
+        let Self {
+            location,
+            mut options,
+            ..
+        } = self;
+        options.start = self.start?;
+        match &mut options.start {
+            Start::Create { rules, description } => {
+                *rules = self.rules.unwrap_or(*rules);
+                description.push_str(&self.description);
+            }
+            Start::Join { reason, .. } => reason.push_str(&self.reason),
+            _ => {}
+        }
+        let is_tcp_only = self.transports.is_empty();
+        let peer_addresses = options
+            .peers
+            .iter()
+            .map(|(_, address)| address)
+            .filter(|_| is_tcp_only);
+        for address in options.addresses.iter().chain(peer_addresses) {
+            check_address(address)?;
+        }
+
+        // The directory comes before the port: if a bot is started twice, it is the better clue.
+        let may_create = !matches!(options.start, Start::Resume);
+        let (identity, mut storage) = unblock(move || location.open(may_create)).await?;
+        let tcp = TcpTransport::new(self.listen, std::mem::take(&mut options.addresses))?;
+        let listener = tcp.local_address();
+        let mut transports = Vec::new();
+        for open in self.transports {
+            transports.push(
+                open(&identity)
+                    .await
+                    .map_err(io_error("cannot start a transport"))?,
+            );
+        }
+        transports.push(Arc::new(tcp));
+        let mut network = Network {
+            transports: transports.into(),
+            listener,
+            addresses: Vec::new(),
+        };
+        network.refresh_addresses();
+        options.addresses.clone_from(&network.addresses);
+        let is_client_only = is_tcp_only && listener.is_none();
+        options.configure = Some(Box::new(move |config| {
+            let config = host_defaults(config, is_client_only);
+            self.configure
+                .into_iter()
+                .fold(config, |config, change| change(config))
+        }));
+
+        let clock = Clock::start();
+        let (node, storage) = unblock(move || {
+            let items = storage
+                .load()
+                .map_err(|error| storage_error("the stored state", &error))?;
+            let mut node = Node::open(options, &identity, random_seed(), clock.now(), items)?;
+            for warning in damage_warnings(&mut *storage) {
+                node.handle(clock.now(), warning)?;
+            }
+            Ok((node, StorageThread::spawn(storage)?))
+        })
+        .await?;
+        let signal = self.stops_on_signals.then(shutdown_signal).transpose();
+        let signal = signal
+            .map_err(io_error("cannot handle signals"))?
+            .map(|signal| Box::pin(signal) as _);
+
+        let (bot, mut driver) = client::channel(&node);
+        driver.set_spawner(|task| drop(tokio::spawn(task)));
+        let registrations: Vec<_> = self
+            .commands
+            .into_iter()
+            .map(|register| register(&bot))
+            .collect();
+        EventLoop::new(node, driver, clock, storage, network, signal).spawn();
+        if let Err(error) = futures_util::future::try_join_all(registrations).await {
+            let _ = bot.stop().await;
+            return Err(error);
+        }
+        Ok(bot)
+    }
+
+    /// Starts the bot on a thread of its own, for a program without an async runtime.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`start`](Self::start).
+    pub fn start_blocking(self) -> Result<blocking::Bot, Error> {
+        blocking::Bot::start(self)
+    }
+}
+
+impl fmt::Debug for Builder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Builder")
+            .field("options", &self.options)
+            .field("listen", &self.listen)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Applies the settings that depend on this computer and process.
+fn host_defaults(mut config: Config, is_client_only: bool) -> Config {
+    config.prefer_aes = has_aes();
+    if is_client_only {
+        config.capabilities = Capabilities::CLIENT_ONLY;
+    }
+    #[cfg(feature = "tracing")]
+    if tracing::level_filters::LevelFilter::current() != tracing::level_filters::LevelFilter::OFF {
+        let tracer = interbot::trace::Tracer::new(|event| interbot::trace::emit(&event));
+        config.monitors.push(Arc::new(tracer));
+    }
+    config
+}
+
+pub(crate) fn parse_invitation(text: &str) -> Result<Invitation, Error> {
+    text.trim().parse().map_err(|error| {
+        Error::new(
+            ErrorKind::InvalidArgument,
+            format!("invalid invitation: {error}"),
+        )
+        .with_hint("copy the whole invitation again; it starts with `ibot1`")
+    })
+}
+
+pub(crate) fn io_error(context: &'static str) -> impl FnOnce(io::Error) -> Error {
+    move |error| Error::new(ErrorKind::Io, error).context(context)
+}

@@ -1,0 +1,374 @@
+//! The task that owns a node, and connects it to its streams, storage, timers and handles.
+
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use futures_executor::block_on;
+use interbot::api::{self, Error};
+use interbot::client::Driver;
+use interbot::{Action, Input, Instant, LinkId, Node, Output};
+use tokio::sync::mpsc;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Sleep;
+
+use super::storage_thread::StorageThread;
+use super::streams::Streams;
+use crate::transport::{self, BoxFuture, Connection, DialTarget, Transport, listener};
+use crate::{AddressFilter, Clock};
+
+/// How often the host checks whether its addresses have changed, and the node whether the wall
+/// clock was set.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the task may work without yielding to the other tasks of its thread.
+const TIME_SLICE: Duration = Duration::from_millis(5);
+/// Number of accepted connections that can wait for the node.
+const ACCEPT_QUEUE_LEN: usize = 64;
+
+/// The transports of a bot, and what it knows about its own addresses.
+pub(super) struct Network {
+    pub(super) transports: Arc<[Arc<dyn Transport>]>,
+    /// The address to which the TCP listener is bound.
+    pub(super) listener: Option<SocketAddr>,
+    /// The addresses of all transports when they were last checked.
+    pub(super) addresses: Vec<String>,
+}
+
+impl Network {
+    /// Updates [`addresses`](Self::addresses), and returns `true` if they have changed.
+    pub(super) fn refresh_addresses(&mut self) -> bool {
+        let current: Vec<_> = self
+            .transports
+            .iter()
+            .flat_map(|transport| transport.addresses())
+            .collect();
+        // While the network is down, the last addresses are the best guess.
+        let has_changed = !current.is_empty() && current != self.addresses;
+        if has_changed {
+            self.addresses = current;
+        }
+        has_changed
+    }
+}
+
+pub(super) struct EventLoop {
+    node: Node,
+    driver: Driver,
+    clock: Clock,
+    storage: StorageThread,
+    network: Network,
+    streams: Streams,
+    listeners: JoinSet<()>,
+    accepted: mpsc::Receiver<Connection>,
+    dials: JoinSet<(LinkId, io::Result<Connection>)>,
+    /// The dials that the node is still waiting for.
+    pending_dials: HashMap<LinkId, AbortHandle>,
+    /// The streams of closed links that are delivering their last bytes.
+    closing: JoinSet<()>,
+    /// Completes when the process is asked to end.
+    signal: Option<BoxFuture<'static, ()>>,
+    timer: Pin<Box<Sleep>>,
+    /// The time for which `timer` is set. It is moved only to earlier times, which is rare.
+    timer_at: Instant,
+    /// The node's latest deadline.
+    wake_at: Option<Instant>,
+    check_at: Instant,
+    is_stopped: bool,
+}
+
+impl EventLoop {
+    pub(super) fn new(
+        node: Node,
+        driver: Driver,
+        clock: Clock,
+        storage: StorageThread,
+        network: Network,
+        signal: Option<BoxFuture<'static, ()>>,
+    ) -> Self {
+        let (sender, accepted) = mpsc::channel(ACCEPT_QUEUE_LEN);
+        let serve = |transport: &Arc<_>| listener::serve(Arc::clone(transport), sender.clone());
+        Self {
+            listeners: network.transports.iter().map(serve).collect(),
+            check_at: clock.now().instant + CHECK_INTERVAL,
+            node,
+            driver,
+            clock,
+            storage,
+            network,
+            streams: Streams::default(),
+            accepted,
+            dials: JoinSet::new(),
+            pending_dials: HashMap::new(),
+            closing: JoinSet::new(),
+            signal,
+            timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
+            timer_at: Instant::ZERO,
+            wake_at: None,
+            is_stopped: false,
+        }
+    }
+
+    /// Runs the node in a new task until it stops.
+    pub(super) fn spawn(self) {
+        let mut guard = StopOnDrop(Some(self));
+        tokio::spawn(async move {
+            let Some(event_loop) = &mut guard.0 else {
+                return;
+            };
+            let outcome = event_loop.run().await;
+            if let Some(event_loop) = guard.0.take() {
+                event_loop.close(outcome).await;
+            }
+        });
+    }
+
+    /// Returns when the node has stopped, or the storage has failed.
+    async fn run(&mut self) -> Result<(), Error> {
+        let mut yield_at = Instant::ZERO;
+        self.drain();
+        while !self.is_stopped {
+            self.storage.submit();
+            poll_fn(|cx| self.poll_progress(cx)).await?;
+            if self.clock.until(yield_at).is_zero() {
+                tokio::task::yield_now().await;
+                yield_at = self.clock.now().instant + TIME_SLICE;
+            }
+        }
+        while self.storage.submit() {
+            poll_fn(|cx| self.storage.poll_batch(cx)).await?;
+        }
+        Ok(())
+    }
+
+    /// Polls each source of inputs once, so that none can starve another.
+    fn poll_progress(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        let mut inputs = match self.storage.poll_batch(cx) {
+            Poll::Ready(inputs) => inputs?,
+            Poll::Pending => Vec::new(),
+        };
+        // Requests and received bytes cause writes, so they wait while the disk is behind.
+        let may_take_work = !self.storage.is_congested();
+        let mut has_progress = !inputs.is_empty();
+        has_progress |= may_take_work
+            && self
+                .driver
+                .poll_requests(cx, &mut self.node, self.clock.now())
+                .is_ready();
+        if self
+            .signal
+            .as_mut()
+            .is_some_and(|signal| signal.as_mut().poll(cx).is_ready())
+        {
+            self.signal = None;
+            self.request(api::Stop {});
+            has_progress = true;
+        }
+        has_progress |= self.poll_new_connections(cx, &mut inputs);
+        if has_progress {
+            self.drain();
+        }
+        self.streams.poll(cx, may_take_work, &mut inputs);
+        // The timer comes last, so that bytes that arrived during a suspension keep their link
+        // alive.
+        if self.poll_timer(cx) {
+            inputs.push(Input::Timeout);
+        }
+        if !has_progress && inputs.is_empty() {
+            return Poll::Pending;
+        }
+        for input in inputs {
+            if let Input::Disconnected(link) = input {
+                self.close_link(link);
+            }
+            // The node rejects only inputs that are late, or that arrive while its output queue is
+            // full. The first are harmless, and draining after each input rules out the second.
+            let _ = self.node.handle(self.clock.now(), input);
+            self.drain();
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Handles one accepted connection and one finished dial. Returns `false` if there is neither.
+    fn poll_new_connections(&mut self, cx: &mut Context<'_>, inputs: &mut Vec<Input>) -> bool {
+        let mut has_progress = false;
+        if let Poll::Ready(Some(connection)) = self.accepted.poll_recv(cx) {
+            has_progress = true;
+            // If the node refuses the connection, dropping it closes it.
+            if let Ok(link) = self.node.accept(self.clock.now(), connection.binding) {
+                self.streams.insert(link, connection.stream);
+            }
+        }
+        if let Poll::Ready(Some(dial)) = self.dials.poll_join_next(cx) {
+            has_progress = true;
+            if let Ok((link, result)) = dial
+                && self.pending_dials.remove(&link).is_some()
+            {
+                inputs.push(match result {
+                    Ok(connection) => {
+                        self.streams.insert(link, connection.stream);
+                        Input::Dialled(link, connection.binding)
+                    }
+                    Err(cause) => Input::Failed(link, cause.to_string()),
+                });
+            }
+        }
+        has_progress
+    }
+
+    /// Returns `true` if the node is to handle a timeout. Otherwise arranges to wake the task then.
+    fn poll_timer(&mut self, cx: &mut Context<'_>) -> bool {
+        let now = self.clock.now().instant;
+        let deadline = self
+            .wake_at
+            .map_or(self.check_at, |at| at.min(self.check_at));
+        if now >= self.check_at {
+            self.check_at = now + CHECK_INTERVAL;
+            if self.network.refresh_addresses() {
+                self.request(api::SetAddresses {
+                    addresses: self.network.addresses.clone(),
+                });
+            }
+        }
+        if now >= deadline {
+            return true;
+        }
+        if deadline < self.timer_at || self.timer.is_elapsed() {
+            self.timer_at = deadline;
+            self.timer
+                .as_mut()
+                .reset(tokio::time::Instant::now() + deadline.since(now));
+        }
+        self.timer.as_mut().poll(cx).is_ready()
+    }
+
+    /// Makes a request on the host's own behalf. The driver ignores the response.
+    fn request(&mut self, request: impl Into<api::Request>) {
+        let request: api::Request = request.into();
+        self.node.request(self.clock.now(), request);
+    }
+
+    /// Executes the node's actions until it is idle.
+    fn drain(&mut self) {
+        self.wake_at = loop {
+            match self.node.poll() {
+                Output::Do(action) => self.execute(action),
+                Output::Idle { wake_at } => break wake_at,
+            }
+        };
+    }
+
+    fn execute(&mut self, action: Action) {
+        match action {
+            Action::Send { link, bytes } => self.streams.send(link, &bytes),
+            Action::CloseLink { link } => self.close_link(link),
+            Action::Dial {
+                link,
+                peer,
+                address,
+                untrusted_address,
+            } => {
+                let filter = AddressFilter::for_dial(untrusted_address, self.network.listener);
+                let dial = transport::dial(
+                    self.network.transports.clone(),
+                    DialTarget {
+                        peer,
+                        address,
+                        filter,
+                    },
+                );
+                let task = self.dials.spawn(async move { (link, dial.await) });
+                self.pending_dials.insert(link, task);
+            }
+            Action::PauseReading { link } => self.streams.set_paused(link, true),
+            Action::ResumeReading { link } => self.streams.set_paused(link, false),
+            Action::Persist { id, item } => self.storage.write(id, item),
+            Action::Load { key } => self.storage.read(key),
+            Action::Respond { id, result } => self.driver.respond(id, result),
+            Action::Deliver {
+                subscription,
+                event,
+            } => self.driver.deliver(subscription, event),
+            Action::Stopped => self.is_stopped = true,
+            Action::Notify(_) => {}
+        }
+    }
+
+    fn close_link(&mut self, link: LinkId) {
+        if let Some(dial) = self.pending_dials.remove(&link) {
+            dial.abort();
+        }
+        if let Some(stream) = self.streams.remove(link) {
+            while self.closing.try_join_next().is_some() {}
+            self.closing.spawn(stream.close());
+        }
+    }
+
+    /// Releases the port and the data directory, and then reports `outcome` to the handles.
+    async fn close(mut self, outcome: Result<(), Error>) {
+        // Links remain only after a failure. What they are waiting for will never be durable.
+        drop(self.streams);
+        self.listeners.shutdown().await;
+        self.dials.shutdown().await;
+        drop(self.accepted);
+        while self.closing.join_next().await.is_some() {}
+        for transport in self.network.transports.iter() {
+            transport.close().await;
+        }
+        drop(self.network);
+        self.storage.close().await;
+        self.driver.close(outcome);
+    }
+
+    /// Stops the node as far as that is possible without a runtime: its writes become durable, and
+    /// the streams get what they accept at once. Blocks until the storage is closed.
+    fn stop_without_runtime(mut self) {
+        if self.flush_without_runtime().is_ok() {
+            let _ = self.node.handle(self.clock.now(), Input::ShutDown);
+            let _ = self.flush_without_runtime();
+        }
+        block_on(self.storage.close());
+    }
+
+    fn flush_without_runtime(&mut self) -> Result<(), Error> {
+        loop {
+            while let Output::Do(action) = self.node.poll() {
+                match action {
+                    Action::Dial { .. } => {}
+                    Action::CloseLink { link } => drop(self.streams.remove(link)),
+                    action => self.execute(action),
+                }
+            }
+            let mut inputs = Vec::new();
+            self.streams
+                .poll(&mut Context::from_waker(Waker::noop()), false, &mut inputs);
+            inputs.retain(|input| matches!(input, Input::Written(..)));
+            if self.storage.submit() {
+                inputs.extend(block_on(poll_fn(|cx| self.storage.poll_batch(cx)))?);
+            }
+            if inputs.is_empty() {
+                return Ok(());
+            }
+            for input in inputs {
+                let _ = self.node.handle(self.clock.now(), input);
+            }
+        }
+    }
+}
+
+/// Stops the node if its task is dropped, which happens when `main` returns before the bot stopped.
+struct StopOnDrop(Option<EventLoop>);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        if let Some(event_loop) = self.0.take()
+            && !std::thread::panicking()
+        {
+            event_loop.stop_without_runtime();
+        }
+    }
+}

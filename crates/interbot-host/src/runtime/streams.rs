@@ -1,0 +1,203 @@
+//! The byte streams of all links. The node's task polls them itself, because waking a task per
+//! stream would cost more than the node spends on most messages.
+
+use std::collections::VecDeque;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker, ready};
+use std::time::Duration;
+
+use interbot::bytes::{Buf, Bytes, BytesMut};
+use interbot::{Input, LinkId};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+
+use crate::IO_CHUNK_LEN;
+use crate::transport::ByteStream;
+
+/// Number of inputs after which polling stops, so that the node's actions are executed.
+const MAX_INPUTS: usize = 32;
+/// How long a closed link may take to deliver its last bytes.
+const LINGER: Duration = Duration::from_secs(2);
+
+/// The streams of the open links, which are polled in round-robin order.
+#[derive(Default)]
+pub(super) struct Streams {
+    streams: VecDeque<LinkStream>,
+    read_buffer: Vec<u8>,
+}
+
+impl Streams {
+    pub(super) fn insert(&mut self, link: LinkId, stream: Box<dyn ByteStream>) {
+        self.streams.push_back(LinkStream {
+            link,
+            stream,
+            waker: FlagWaker::new(Waker::noop().clone()),
+            unsent: BytesMut::new(),
+            unflushed: 0,
+            is_paused: false,
+        });
+    }
+
+    /// Removes a link's stream, after writing what it accepts without blocking.
+    pub(super) fn remove(&mut self, link: LinkId) -> Option<LinkStream> {
+        let index = self.streams.iter().position(|stream| stream.link == link)?;
+        let mut stream = self.streams.remove(index)?;
+        // If the runtime is shutting down, the task that closes the stream never runs.
+        while let Poll::Ready(Ok(_)) = stream.poll_write(&mut Context::from_waker(Waker::noop())) {}
+        Some(stream)
+    }
+
+    pub(super) fn send(&mut self, link: LinkId, bytes: &[u8]) {
+        if let Some(stream) = self.get(link) {
+            stream.unsent.extend_from_slice(bytes);
+        }
+    }
+
+    pub(super) fn set_paused(&mut self, link: LinkId, is_paused: bool) {
+        if let Some(stream) = self.get(link) {
+            stream.is_paused = is_paused;
+        }
+    }
+
+    fn get(&mut self, link: LinkId) -> Option<&mut LinkStream> {
+        self.streams.iter_mut().find(|stream| stream.link == link)
+    }
+
+    /// Writes to the streams, reads from them if `may_read`, and appends the results to `inputs`.
+    /// If it appends nothing, the task is woken when a stream is ready.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>, may_read: bool, inputs: &mut Vec<Input>) {
+        self.read_buffer.resize(IO_CHUNK_LEN, 0);
+        for _ in 0..self.streams.len() {
+            if inputs.len() >= MAX_INPUTS {
+                break;
+            }
+            self.streams[0].poll(cx, may_read.then_some(&mut self.read_buffer), inputs);
+            self.streams.rotate_left(1);
+        }
+    }
+}
+
+/// The stream of one link.
+pub(super) struct LinkStream {
+    link: LinkId,
+    stream: Box<dyn ByteStream>,
+    waker: Arc<FlagWaker>,
+    unsent: BytesMut,
+    /// Number of bytes that the stream has accepted, but may still be buffering.
+    unflushed: usize,
+    is_paused: bool,
+}
+
+impl LinkStream {
+    /// Writes, and reads once if there is a `buffer`.
+    fn poll(&mut self, cx: &mut Context<'_>, buffer: Option<&mut [u8]>, inputs: &mut Vec<Input>) {
+        if !self.waker.task.will_wake(cx.waker()) {
+            self.waker = FlagWaker::new(cx.waker().clone());
+        }
+        if !self.waker.is_woken.swap(false, Ordering::AcqRel) && self.unsent.is_empty() {
+            return;
+        }
+        let waker = Waker::from(self.waker.clone());
+        let cx = &mut Context::from_waker(&waker);
+        let has_write_failed = loop {
+            match self.poll_write(cx) {
+                Poll::Ready(Ok(len)) => inputs.push(Input::Written(self.link, len)),
+                Poll::Ready(Err(_)) => break true,
+                Poll::Pending => break false,
+            }
+        };
+        let mut buffer = buffer.filter(|_| !self.is_paused).map(ReadBuf::new);
+        let read = buffer
+            .as_mut()
+            .map(|buffer| Pin::new(&mut self.stream).poll_read(cx, buffer));
+        // Only a pending read has registered the waker.
+        if !matches!(read, Some(Poll::Pending)) {
+            self.waker.is_woken.store(true, Ordering::Release);
+        }
+        match (read, buffer.as_ref().map(ReadBuf::filled)) {
+            // A peer that has closed the stream may have sent its reason, so that is read first.
+            (Some(Poll::Ready(Ok(()))), Some(bytes @ [_, ..])) => {
+                inputs.push(Input::Bytes(self.link, Bytes::copy_from_slice(bytes)));
+            }
+            (None | Some(Poll::Pending), _) if !has_write_failed => {}
+            _ => inputs.push(Input::Disconnected(self.link)),
+        }
+    }
+
+    /// Writes and flushes the next chunk, and returns its length. Is pending if there is none.
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        if self.unflushed == 0 {
+            if self.unsent.is_empty() {
+                return Poll::Pending;
+            }
+            let chunk = &self.unsent[..self.unsent.len().min(IO_CHUNK_LEN)];
+            self.unflushed = ready!(Pin::new(&mut self.stream).poll_write(cx, chunk))?;
+            if self.unflushed == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.unsent.advance(self.unflushed);
+        }
+        ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
+        Poll::Ready(Ok(std::mem::take(&mut self.unflushed)))
+    }
+
+    /// Writes the remaining bytes and closes the stream, within [`LINGER`].
+    pub(super) async fn close(self) {
+        let (mut reader, mut writer) = tokio::io::split(self.stream);
+        let write = async {
+            writer.write_all(&self.unsent).await?;
+            writer.shutdown().await
+        };
+        // Closing a TCP socket with unread data resets it, which discards the data in flight.
+        let drain = async { tokio::io::copy(&mut reader, &mut tokio::io::sink()).await };
+        let _ = tokio::time::timeout(LINGER, async { tokio::join!(write, drain) }).await;
+    }
+}
+
+/// Wakes the node's task, and records that this stream needs to be polled.
+struct FlagWaker {
+    is_woken: AtomicBool,
+    task: Waker,
+}
+
+impl FlagWaker {
+    fn new(task: Waker) -> Arc<Self> {
+        Arc::new(Self {
+            is_woken: AtomicBool::new(true),
+            task,
+        })
+    }
+}
+
+impl Wake for FlagWaker {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.is_woken.store(true, Ordering::Release);
+        self.task.wake_by_ref();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stream_that_rejects_writes_is_read_to_its_end() {
+        let (link, full) = (LinkId(1), io::Cursor::new(Box::<[u8]>::default()));
+        let mut streams = Streams::default();
+        streams.insert(link, Box::new(tokio::io::join(&b"bye"[..], full)));
+        streams.send(link, b"hello");
+        let (mut cx, mut inputs) = (Context::from_waker(Waker::noop()), Vec::new());
+        streams.poll(&mut cx, true, &mut inputs);
+        streams.poll(&mut cx, true, &mut inputs);
+        assert_eq!(
+            inputs,
+            [Input::Bytes(link, "bye".into()), Input::Disconnected(link)]
+        );
+    }
+}

@@ -1,0 +1,360 @@
+//! Storage in two [redb](https://www.redb.org) databases, with automatic repair.
+//!
+//! `items.v1.redb` holds all items. `backup.v1.redb` holds a second copy of the few *essential*
+//! ones, without which the bot would not know its community or where to find it. Each batch is
+//! committed to the first file, and then its essential items to the second.
+//!
+//! A damaged file is renamed, and a new one is built from its intact [frames](frame) and from the
+//! other file. Every step can be repeated, so a repair survives a crash or a full disk.
+
+mod database;
+mod frame;
+mod salvage;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fmt, fs, io};
+
+use interbot::api::{Error, ErrorKind};
+use interbot::bytes::Bytes;
+use interbot::storage::FORMAT_VERSION;
+use interbot::{BotId, Identity, StorageItem};
+
+use self::database::{Database, Failure, Lookup, catch_damage, number};
+use self::frame::Marker;
+use super::Storage;
+use crate::files::{self, DirLock};
+
+/// The prefixes of the keys that are copied to the backup. The consensus log is left out, because
+/// it changes often and peers return its messages (M-33).
+const ESSENTIAL_PREFIXES: [&[u8]; 8] = [
+    b"join/",
+    b"membership/anchor",
+    b"membership/application",
+    b"membership/block/",
+    b"membership/genesis",
+    b"membership/local",
+    b"node/",
+    b"overlay/",
+];
+
+/// The [`Storage`] in a bot's data directory, as returned by
+/// [`DataDir::storage`](crate::DataDir::storage).
+///
+/// It uses the embedded database redb with a cache of 4 MiB, and verifies all checksums when it is
+/// opened. Large values are read on demand.
+///
+/// Damage is repaired when it is found, and [reported](Storage::take_damage_reports). The
+/// membership ledger and the addresses of other members are stored twice, in separate files. Of the
+/// other items, a repair keeps all that are intact, and the node fetches missing shared data from
+/// other members.
+pub struct FileStorage {
+    dir: StateDir,
+    /// `None` after a failed repair.
+    files: Option<Databases>,
+    damage_reports: Vec<String>,
+    /// Declared last, so that the databases are closed before the lock is released.
+    _lock: DirLock,
+}
+
+impl FileStorage {
+    /// Opens or creates the databases in the directory `path`, and repairs them if necessary.
+    pub(crate) fn open(path: PathBuf, identity: &Identity, lock: DirLock) -> Result<Self, Error> {
+        let dir = StateDir {
+            path,
+            owner: identity.id(),
+            marker: Marker::new(identity),
+        };
+        let io_error = |error| files::error(&dir.path, &error);
+        files::create_private_dir(&dir.path).map_err(io_error)?;
+        if let Some(version) = dir.newer_version().map_err(io_error)? {
+            let message = format!(
+                "{} has storage format {version}, but this program supports only format {FORMAT_VERSION}",
+                dir.path.display()
+            );
+            return Err(Error::new(ErrorKind::UnsupportedVersion, message)
+                .with_hint("start the newer version of this program again; nothing was changed"));
+        }
+        let mut damage_reports = Vec::new();
+        let files = match dir.open(&mut damage_reports) {
+            Ok(files) => files,
+            Err(OpenError::Failure(failure)) => return Err(io_error(failure.into_io())),
+            Err(OpenError::WrongIdentity) => {
+                let message = format!(
+                    "the stored state in {} was not written with the key of {}",
+                    dir.path.display(),
+                    dir.owner
+                );
+                return Err(Error::new(ErrorKind::WrongCommunity, message)
+                    .with_hint("put this bot's own key file back, or use another data directory"));
+            }
+        };
+        Ok(Self {
+            dir,
+            files: Some(files),
+            damage_reports,
+            _lock: lock,
+        })
+    }
+
+    /// Runs `operation`. If it finds damage, rebuilds the databases and runs it once more.
+    fn with_repair<T>(
+        &mut self,
+        operation: impl Fn(&mut Databases) -> Result<T, Failure>,
+    ) -> io::Result<T> {
+        let files = self
+            .files
+            .as_mut()
+            .ok_or_else(|| io::Error::other("a repair has failed"))?;
+        let symptom = match catch_damage(|| operation(files)) {
+            Err(Failure::Damaged(symptom)) => symptom,
+            result => return result.map_err(Failure::into_io),
+        };
+        self.close();
+        // The damage may be in either file. Opening verifies the backup.
+        self.dir
+            .set_aside(ITEMS, &symptom, &mut self.damage_reports)?;
+        let files = self
+            .dir
+            .open(&mut self.damage_reports)
+            .map_err(|error| match error {
+                OpenError::Failure(failure) => failure.into_io(),
+                OpenError::WrongIdentity => io::Error::other("the stored state was replaced"),
+            })?;
+        catch_damage(|| operation(self.files.insert(files))).map_err(Failure::into_io)
+    }
+
+    fn close(&mut self) {
+        // redb commits once more when it is dropped, which can meet a damaged page.
+        let _ = catch_damage(|| {
+            self.files = None;
+            Ok(())
+        });
+    }
+}
+
+impl Storage for FileStorage {
+    fn load(&mut self) -> io::Result<Vec<StorageItem>> {
+        self.with_repair(|files| files.items.list(b""))
+    }
+
+    fn read(&mut self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        match self.with_repair(|files| files.items.get(key))? {
+            Lookup::Found { value, .. } => Ok(Some(value)),
+            Lookup::Missing => Ok(None),
+            // The node deletes the item and fetches it again, so the file needs no repair.
+            Lookup::Damaged => {
+                self.damage_reports.push(format!(
+                    "A value in {} is damaged. It is fetched again if another member has it.",
+                    self.dir.file(ITEMS, "redb").display()
+                ));
+                Ok(None)
+            }
+        }
+    }
+
+    fn write(&mut self, items: &[StorageItem]) -> io::Result<()> {
+        self.with_repair(|files| {
+            let frames = || number(items, files.items.sequence);
+            let is_essential = |key: &[u8]| {
+                ESSENTIAL_PREFIXES
+                    .iter()
+                    .any(|prefix| key.starts_with(prefix))
+            };
+            let essential: Vec<_> = frames().filter(|frame| is_essential(frame.key)).collect();
+            files.items.write(frames())?;
+            if !essential.is_empty() {
+                files.backup.write(essential)?;
+            }
+            Ok(())
+        })
+    }
+
+    fn take_damage_reports(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.damage_reports)
+    }
+}
+
+impl Drop for FileStorage {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+impl fmt::Debug for FileStorage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FileStorage")
+            .field("path", &self.dir.path)
+            .finish_non_exhaustive()
+    }
+}
+
+struct Databases {
+    items: Database,
+    backup: Database,
+}
+
+/// The name of the database with all items.
+const ITEMS: &str = "items";
+/// The name of the database with the second copy of the essential items.
+const BACKUP: &str = "backup";
+
+enum OpenError {
+    Failure(Failure),
+    WrongIdentity,
+}
+
+impl From<Failure> for OpenError {
+    fn from(failure: Failure) -> Self {
+        Self::Failure(failure)
+    }
+}
+
+/// The directory of the databases.
+struct StateDir {
+    path: PathBuf,
+    owner: BotId,
+    marker: Marker,
+}
+
+impl StateDir {
+    /// The format version is part of the file name, where damage to the contents cannot change it.
+    fn file(&self, name: &str, extension: &str) -> PathBuf {
+        self.path
+            .join(format!("{name}.v{FORMAT_VERSION}.{extension}"))
+    }
+
+    /// Returns the format version of a database that is too new for this program, if there is one.
+    fn newer_version(&self) -> io::Result<Option<u64>> {
+        let version = |path: &Path| -> Option<u64> {
+            let name = path.file_name()?.to_str()?.strip_suffix(".redb")?;
+            name.rsplit_once(".v")?.1.parse().ok()
+        };
+        let mut newest = None;
+        for entry in fs::read_dir(&self.path)? {
+            newest = newest.max(version(&entry?.path()));
+        }
+        Ok(newest.filter(|version| *version > FORMAT_VERSION.into()))
+    }
+
+    /// Opens both databases, rebuilds those that are damaged or missing, and makes their essential
+    /// items equal.
+    fn open(&self, reports: &mut Vec<String>) -> Result<Databases, OpenError> {
+        let backup = self.open_intact(BACKUP, reports)?;
+        let items = self.open_intact(ITEMS, reports)?;
+        if items.is_none() && backup.is_some() && reports.is_empty() {
+            reports.push(format!(
+                "{} was missing, and has been rebuilt. Shared data is fetched from other members.",
+                self.file(ITEMS, "redb").display()
+            ));
+        }
+        let mut items = match items {
+            Some(items) => items,
+            None => self.rebuild(ITEMS, backup.as_ref())?,
+        };
+        let mut backup = match backup {
+            Some(backup) => backup,
+            None => self.rebuild(BACKUP, Some(&items))?,
+        };
+        // After a crash the backup can lack the last batch. If it is ahead, the other file was
+        // rolled back, or has not been written since the last copy.
+        if backup.sequence > items.sequence {
+            if copy_essential(&backup, &mut items)? {
+                reports.push(format!(
+                    "{} was outdated. The membership has been restored from its second copy.",
+                    self.file(ITEMS, "redb").display()
+                ));
+            }
+        } else {
+            copy_essential(&items, &mut backup)?;
+        }
+        items.sequence = items.sequence.max(backup.sequence);
+        Ok(Databases { items, backup })
+    }
+
+    /// Opens the database `name`. Returns `None` if it is missing, or damaged and now set aside.
+    fn open_intact(
+        &self,
+        name: &str,
+        reports: &mut Vec<String>,
+    ) -> Result<Option<Database>, OpenError> {
+        let opened = Database::open(&self.file(name, "redb"), self.marker).and_then(|database| {
+            database.as_ref().map(list_essential).transpose()?;
+            Ok(database)
+        });
+        match opened {
+            Ok(Some(database)) if database.owner != *self.owner.as_bytes() => {
+                Err(OpenError::WrongIdentity)
+            }
+            Err(Failure::Damaged(symptom)) => {
+                self.set_aside(name, &symptom, reports)
+                    .map_err(Failure::Io)?;
+                Ok(None)
+            }
+            opened => Ok(opened?),
+        }
+    }
+
+    fn set_aside(&self, name: &str, symptom: &str, reports: &mut Vec<String>) -> io::Result<()> {
+        let (path, damaged) = (self.file(name, "redb"), self.file(name, "damaged"));
+        files::rename(&path, &damaged)?;
+        reports.push(format!(
+            "{} was damaged ({symptom}), and has been rebuilt from its intact items. Missing shared \
+             data is fetched from other members. Check the disk; {} can then be deleted.",
+            path.display(),
+            damaged.display()
+        ));
+        Ok(())
+    }
+
+    /// Builds the database `name` from the damaged files, if any, and from the `intact` other one.
+    fn rebuild(&self, name: &str, intact: Option<&Database>) -> Result<Database, Failure> {
+        let unfinished = self.file(name, "new");
+        let mut database = Database::create(&unfinished, self.owner, self.marker)?;
+        if name == ITEMS {
+            salvage::salvage(&self.file(ITEMS, "damaged"), self.marker, &mut database)?;
+        }
+        match intact {
+            Some(intact) => _ = copy_essential(intact, &mut database)?,
+            None => salvage::salvage(&self.file(BACKUP, "damaged"), self.marker, &mut database)?,
+        }
+        files::rename(&unfinished, &self.file(name, "redb"))?;
+        Ok(database)
+    }
+}
+
+fn list_essential(database: &Database) -> Result<BTreeMap<Bytes, Bytes>, Failure> {
+    let mut items = BTreeMap::new();
+    for prefix in ESSENTIAL_PREFIXES {
+        items.extend(
+            database
+                .list(prefix)?
+                .into_iter()
+                .map(|item| (item.key, item.value)),
+        );
+    }
+    Ok(items)
+}
+
+/// Makes the essential items of `target` equal to those of `source`. Returns `true` if they
+/// differed.
+fn copy_essential(source: &Database, target: &mut Database) -> Result<bool, Failure> {
+    let (mut outdated, mut changes) = (list_essential(target)?, Vec::new());
+    for (key, value) in list_essential(source)? {
+        if outdated.remove(&key).as_ref() != Some(&value) {
+            changes.push(StorageItem { key, value });
+        }
+    }
+    changes.extend(outdated.into_keys().map(|key| StorageItem {
+        key,
+        value: Bytes::new(),
+    }));
+    if changes.is_empty() {
+        return Ok(false);
+    }
+    let sequence = target.sequence.max(source.sequence);
+    target.write(number(&changes, sequence))?;
+    Ok(true)
+}

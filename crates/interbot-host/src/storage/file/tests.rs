@@ -1,0 +1,347 @@
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use interbot::api::ErrorKind;
+use interbot::bytes::Bytes;
+use interbot::{Identity, StorageItem};
+use tempfile::TempDir;
+
+use super::FileStorage;
+use crate::Storage;
+use crate::files::DirLock;
+
+const ITEMS: &str = "items.v1.redb";
+const BACKUP: &str = "backup.v1.redb";
+const ENTRIES: usize = 100;
+
+fn try_open(dir: &Path, seed: u8) -> Result<FileStorage, interbot::api::Error> {
+    FileStorage::open(
+        dir.into(),
+        &Identity::from_seed([seed; 32]),
+        DirLock::acquire(dir)?,
+    )
+}
+
+fn open(dir: &Path) -> FileStorage {
+    try_open(dir, 1).unwrap()
+}
+
+fn item(key: &str, value: impl Into<Bytes>) -> StorageItem {
+    StorageItem {
+        key: key.to_owned().into(),
+        value: value.into(),
+    }
+}
+
+fn essential_items() -> Vec<StorageItem> {
+    vec![
+        item("membership/block/01", "the first block"),
+        item("membership/genesis", "the genesis"),
+        item("overlay/addresses", "the address book"),
+    ]
+}
+
+/// Returns shared data and the essential items, in key order.
+fn sample_items() -> Vec<StorageItem> {
+    let entry = |n| {
+        item(
+            &format!("data/entry/{n:03}"),
+            format!("value {n:03} ").repeat(10),
+        )
+    };
+    (0..ENTRIES).map(entry).chain(essential_items()).collect()
+}
+
+/// Returns a directory whose closed databases hold [`sample_items`].
+fn populated() -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    open(dir.path()).write(&sample_items()).unwrap();
+    dir
+}
+
+/// Copies the files in `dir`. If they are open, the copy is what a crash would leave.
+fn snapshot(dir: &Path) -> TempDir {
+    let copy = tempfile::tempdir().unwrap();
+    for name in [ITEMS, BACKUP] {
+        fs::copy(dir.join(name), copy.path().join(name)).unwrap();
+    }
+    copy
+}
+
+fn modify(path: PathBuf, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = fs::read(&path).unwrap();
+    change(&mut bytes);
+    // Writing in place also affects a database that is open.
+    fs::write(path, bytes).unwrap();
+}
+
+/// Flips one bit in every occurrence of `text`.
+fn damage(path: PathBuf, text: &str) {
+    modify(path, |bytes| {
+        let offsets: Vec<_> = memchr::memmem::find_iter(bytes, text).collect();
+        assert!(!offsets.is_empty(), "{text} is not in the file");
+        for offset in offsets {
+            bytes[offset] ^= 1;
+        }
+    });
+}
+
+#[test]
+fn reopened_storage_has_the_latest_values_and_loads_no_blobs() {
+    let (dir, blob) = (tempfile::tempdir().unwrap(), vec![7; 60_000]);
+    let mut storage = open(dir.path());
+    let first = [
+        item("a", "old"),
+        item("b", "gone"),
+        item("data/blob/1", blob.clone()),
+        item("data/blob/2", "gone"),
+    ];
+    storage.write(&first).unwrap();
+    storage
+        .write(&[
+            item("a", "newer"),
+            item("a", "new"),
+            item("b", ""),
+            item("data/blob/2", ""),
+        ])
+        .unwrap();
+    drop(storage);
+
+    let mut storage = open(dir.path());
+    assert_eq!(
+        storage.load().unwrap(),
+        [item("a", "new"), item("data/blob/1", vec![0])]
+    );
+    assert_eq!(storage.read(b"data/blob/1").unwrap(), Some(blob.into()));
+    assert_eq!(storage.read(b"data/blob/2").unwrap(), None);
+    assert_eq!(storage.take_damage_reports(), [""; 0]);
+}
+
+/// Flips bits throughout the used parts of both files, after a clean close and after a crash.
+fn check_bit_flips(flips_per_file: usize) {
+    let closed = populated();
+    let crashed = {
+        let mut storage = open(closed.path());
+        // redb treats damage in the last commit before a crash as a torn write, and discards it.
+        storage
+            .write(&[item("posts/counter", "1"), item("posts/counter", "")])
+            .unwrap();
+        snapshot(closed.path())
+    };
+    let (expected, mut repairs) = (sample_items(), 0);
+    for (original, name) in [(&closed, ITEMS), (&crashed, ITEMS), (&closed, BACKUP)] {
+        let bytes = fs::read(original.path().join(name)).unwrap();
+        let used: Vec<_> = (0..bytes.len())
+            .filter(|&offset| bytes[offset] != 0)
+            .collect();
+        // redb's header is small, so it gets flips of its own.
+        let header = used
+            .iter()
+            .take_while(|&&offset| offset < 320)
+            .step_by(400 / flips_per_file + 1);
+        for &offset in header.chain(used.iter().step_by(used.len() / flips_per_file + 1)) {
+            let dir = snapshot(original.path());
+            modify(dir.path().join(name), |bytes| {
+                bytes[offset] ^= 1 << (offset % 8)
+            });
+            let mut storage = open(dir.path());
+            let found = storage.load().unwrap();
+            let context = format!("{name}, byte {offset}");
+            assert!(
+                found
+                    .iter()
+                    .all(|item| expected.contains(item) || item.key == "posts/counter"),
+                "{context}"
+            );
+            assert!(
+                essential_items().iter().all(|item| found.contains(item)),
+                "{context}"
+            );
+            let lost = expected.iter().filter(|item| !found.contains(item)).count();
+            let reports = storage.take_damage_reports();
+            assert!(
+                lost <= usize::from(!reports.is_empty()),
+                "{context}: {lost} lost, {reports:?}"
+            );
+            repairs += reports.len();
+        }
+    }
+    assert!(
+        repairs >= flips_per_file,
+        "only {repairs} flips were noticed"
+    );
+}
+
+#[test]
+fn flipped_bit_costs_at_most_one_entry_and_no_essential_item() {
+    check_bit_flips(8);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn flipped_bit_at_thousands_of_offsets_costs_at_most_one_entry() {
+    check_bit_flips(1_000);
+}
+
+#[test]
+fn destroyed_file_costs_no_essential_item() {
+    let destructions: [fn(PathBuf); 4] = [
+        |path| fs::remove_file(path).unwrap(),
+        |path| modify(path, Vec::clear),
+        |path| modify(path, |bytes| bytes.truncate(5_000)),
+        |path| modify(path, |bytes| bytes.fill(0xa5)),
+    ];
+    for destroy in destructions {
+        let dir = populated();
+        for name in [ITEMS, BACKUP, ITEMS] {
+            destroy(dir.path().join(name));
+            let found = open(dir.path()).load().unwrap();
+            assert!(found.ends_with(&essential_items()), "{name}");
+        }
+    }
+}
+
+#[test]
+fn different_damage_in_both_files_costs_nothing() {
+    let dir = populated();
+    damage(dir.path().join(ITEMS), "the genesis");
+    damage(dir.path().join(BACKUP), "the first block");
+    let mut storage = open(dir.path());
+    assert_eq!(storage.load().unwrap(), sample_items());
+    assert_eq!(storage.take_damage_reports().len(), 2);
+}
+
+#[test]
+fn salvage_prefers_the_latest_version_and_ignores_frames_inside_values() {
+    let (dir, foreign) = (populated(), tempfile::tempdir().unwrap());
+    let forged: Vec<_> = (0..500).map(|_| item("data/entry/000", "forged")).collect();
+    try_open(foreign.path(), 2).unwrap().write(&forged).unwrap();
+    let mut file = fs::read(foreign.path().join(ITEMS)).unwrap();
+    let end = memchr::memmem::find(&file, b"forged").unwrap() + 100;
+    let blob = item(
+        "data/blob/1",
+        file.drain(end - 200..end).collect::<Vec<_>>(),
+    );
+    open(dir.path())
+        .write(&[
+            item("data/entry/000", "latest"),
+            blob.clone(),
+            item("posts/shutdown", "1"),
+        ])
+        .unwrap();
+    damage(dir.path().join(ITEMS), "value 050");
+
+    let mut storage = open(dir.path());
+    assert_eq!(
+        storage.read(b"data/entry/000").unwrap(),
+        Some("latest".into())
+    );
+    assert_eq!(storage.read(&blob.key).unwrap(), Some(blob.value));
+    assert_eq!(storage.read(b"data/entry/050").unwrap(), None);
+    assert_eq!(storage.read(b"posts/shutdown").unwrap(), None);
+    assert!(dir.path().join("items.v1.damaged").exists());
+}
+
+/// Writes blobs, and reads enough of them to push all other pages out of the cache.
+fn evict_cache(storage: &mut FileStorage) {
+    let blobs: Vec<_> = (0..150)
+        .map(|n| item(&format!("data/blob/x{n:03}"), vec![1; 60_000]))
+        .collect();
+    storage.write(&blobs).unwrap();
+    for blob in blobs.iter().chain(&blobs) {
+        storage.read(&blob.key).unwrap();
+    }
+}
+
+#[test]
+fn blob_damaged_while_open_is_reported_when_it_is_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut storage = open(dir.path());
+    storage
+        .write(&[
+            item("data/blob/1", "a long value ".repeat(4_000)),
+            item("data/blob/2", vec![2; 60_000]),
+        ])
+        .unwrap();
+    evict_cache(&mut storage);
+    damage(dir.path().join(ITEMS), "a long value");
+    assert_eq!(storage.read(b"data/blob/1").unwrap(), None);
+    assert_eq!(storage.take_damage_reports().len(), 1);
+}
+
+#[test]
+fn pages_damaged_while_open_are_repaired_by_the_next_write() {
+    let dir = populated();
+    let mut storage = open(dir.path());
+    evict_cache(&mut storage);
+    // The first byte of a page is its type.
+    modify(dir.path().join(ITEMS), |bytes| {
+        let offsets: Vec<_> = memchr::memmem::find_iter(bytes, "value 050").collect();
+        for offset in offsets {
+            bytes[offset / 4096 * 4096] = 0xff;
+        }
+    });
+    storage.write(&[item("data/entry/050", "new")]).unwrap();
+    assert_eq!(storage.take_damage_reports().len(), 1);
+    assert_eq!(storage.read(b"data/entry/050").unwrap(), Some("new".into()));
+    assert_eq!(storage.load().unwrap().len(), sample_items().len() + 150);
+}
+
+#[test]
+fn outdated_file_gets_the_essential_items_of_the_other() {
+    for name in [ITEMS, BACKUP] {
+        let dir = populated();
+        let old = snapshot(dir.path());
+        let block = item("membership/block/02", "the second block");
+        open(dir.path())
+            .write(std::slice::from_ref(&block))
+            .unwrap();
+        fs::copy(old.path().join(name), dir.path().join(name)).unwrap();
+        assert!(open(dir.path()).load().unwrap().contains(&block), "{name}");
+        fs::remove_file(dir.path().join(ITEMS)).unwrap();
+        assert!(open(dir.path()).load().unwrap().contains(&block), "{name}");
+    }
+}
+
+#[test]
+fn interrupted_repair_is_completed_at_the_next_start() {
+    let dir = populated();
+    fs::rename(dir.path().join(ITEMS), dir.path().join("items.v1.damaged")).unwrap();
+    fs::write(dir.path().join("items.v1.new"), "half a database").unwrap();
+    assert_eq!(open(dir.path()).load().unwrap(), sample_items());
+}
+
+#[test]
+fn newer_format_or_other_key_is_refused_and_loses_nothing() {
+    let dir = populated();
+    assert_eq!(
+        try_open(dir.path(), 2).unwrap_err().kind,
+        ErrorKind::WrongCommunity
+    );
+    let (newer, before) = (
+        dir.path().join("items.v2.redb"),
+        fs::read(dir.path().join(ITEMS)).unwrap(),
+    );
+    fs::write(&newer, "a future format").unwrap();
+    assert_eq!(
+        try_open(dir.path(), 1).unwrap_err().kind,
+        ErrorKind::UnsupportedVersion
+    );
+    assert!(fs::read(dir.path().join(ITEMS)).unwrap() == before);
+    fs::remove_file(newer).unwrap();
+    assert_eq!(open(dir.path()).load().unwrap(), sample_items());
+}
+
+#[test]
+fn replaced_blobs_do_not_grow_the_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut storage = open(dir.path());
+    let key = |n: u32| format!("data/blob/{n}");
+    for n in 1..200 {
+        storage
+            .write(&[item(&key(n), vec![7; 60_000]), item(&key(n - 1), "")])
+            .unwrap();
+    }
+    let len = fs::metadata(dir.path().join(ITEMS)).unwrap().len();
+    assert!(len < 3 << 20, "{len} bytes after writing 12 MB");
+}

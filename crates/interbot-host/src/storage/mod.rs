@@ -1,0 +1,50 @@
+//! The storage interface of a host, and its implementations on disk and in memory.
+
+mod file;
+mod memory;
+
+use std::io;
+
+use interbot::StorageItem;
+use interbot::bytes::Bytes;
+
+pub use self::file::FileStorage;
+pub use self::memory::MemoryStorage;
+
+/// A durable key-value map for the stored state of one bot.
+///
+/// Implement it to keep the state in a database that your program already has. All methods may
+/// block: the tokio host calls them on a dedicated thread. The items are secret, because they
+/// include unused invitations.
+pub trait Storage: Send + 'static {
+    /// Returns all items, in any order. It is called once, before the node starts.
+    ///
+    /// The values of keys that start with `data/blob/` should be replaced by any non-empty
+    /// placeholder. They can be large, and the node [reads](Self::read) them on demand.
+    ///
+    /// # Errors
+    ///
+    /// An error prevents the bot from starting.
+    fn load(&mut self) -> io::Result<Vec<StorageItem>>;
+
+    /// Returns the latest value that was written under `key`, or `None` if there is none.
+    ///
+    /// # Errors
+    ///
+    /// An error stops the bot.
+    fn read(&mut self, key: &[u8]) -> io::Result<Option<Bytes>>;
+
+    /// Applies `items` in order and atomically, and returns once they are durable. An item with an
+    /// empty value deletes its key.
+    ///
+    /// # Errors
+    ///
+    /// An error stops the bot.
+    fn write(&mut self, items: &[StorageItem]) -> io::Result<()>;
+
+    /// Removes and returns messages for the bot's owner about damage that was found and repaired.
+    /// The host calls it after each of the other methods.
+    fn take_damage_reports(&mut self) -> Vec<String> {
+        Vec::new()
+    }
+}

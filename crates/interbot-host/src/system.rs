@@ -1,0 +1,59 @@
+//! The clocks and the random generator of the operating system.
+
+use std::time::{Duration, SystemTime};
+
+use interbot::{Instant, Now};
+
+/// The system's monotonic clock and wall clock, in the form that a node takes.
+#[derive(Clone, Copy, Debug)]
+pub struct Clock {
+    origin: std::time::Instant,
+}
+
+impl Clock {
+    /// Creates a clock whose monotonic time starts at zero.
+    #[must_use]
+    pub fn start() -> Self {
+        Self {
+            origin: std::time::Instant::now(),
+        }
+    }
+
+    /// Returns the current time.
+    #[must_use]
+    pub fn now(&self) -> Now {
+        Now {
+            instant: Instant::ZERO + self.origin.elapsed(),
+            wall: SystemTime::now().into(),
+        }
+    }
+
+    /// Returns the time that remains until `deadline`, or zero if it has passed.
+    #[must_use]
+    pub fn until(&self, deadline: Instant) -> Duration {
+        deadline.since(Instant::ZERO + self.origin.elapsed())
+    }
+}
+
+/// Returns 32 bytes from the operating system's random number generator.
+///
+/// # Panics
+///
+/// Panics if the system has no such generator.
+#[must_use]
+pub fn random_seed() -> [u8; 32] {
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed).expect("the system's random number generator failed");
+    seed
+}
+
+/// Returns `true` if the CPU has AES instructions, which make AES-GCM the faster cipher for links.
+#[must_use]
+pub fn has_aes() -> bool {
+    #[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
+    return std::arch::is_x86_feature_detected!("aes");
+    #[cfg(target_arch = "aarch64")]
+    return std::arch::is_aarch64_feature_detected!("aes");
+    #[cfg(not(any(target_arch = "x86", target_arch = "x86_64", target_arch = "aarch64")))]
+    false
+}

@@ -1,0 +1,161 @@
+//! TLS on a non-blocking socket, for hosts with an event loop of their own.
+
+use std::io::{self, ErrorKind, Read, Write};
+
+use interbot::ChannelBinding;
+use interbot::bytes::{Buf, Bytes, BytesMut};
+use rustls::{ClientConnection, Connection, ServerConnection};
+
+use super::TlsConfig;
+use crate::IO_CHUNK_LEN;
+
+/// Something that has happened on a [`TlsStream`]. Each variant corresponds to an
+/// [`Input`](interbot::Input) of the node.
+#[derive(Debug)]
+pub enum StreamEvent {
+    /// The TLS handshake is complete. This is the first event, unless the handshake fails.
+    Established(ChannelBinding),
+    /// These bytes were received.
+    Received(Bytes),
+    /// This many of the bytes passed to [`TlsStream::send`] were written to the socket.
+    Written(usize),
+    /// The connection has ended or failed. Drop the stream.
+    Closed(io::Error),
+}
+
+/// A TLS connection on a non-blocking socket, with the buffering and progress reports that a node
+/// requires.
+///
+/// Call [`poll`](Self::poll) until it returns `None` whenever the socket is readable or writable,
+/// and after each other method. That also works with edge-triggered readiness, as in `mio`.
+#[derive(Debug)]
+pub struct TlsStream<S> {
+    socket: S,
+    session: Connection,
+    /// Plaintext that has not been encrypted yet.
+    unsent: BytesMut,
+    /// The length of the plaintext that has been encrypted, but not reported as written.
+    in_flight: usize,
+    is_established: bool,
+    is_paused: bool,
+}
+
+impl<S: Read + Write> TlsStream<S> {
+    /// Starts the client's handshake on a socket that is connected, or connecting, to `address`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the system's random number generator does.
+    pub fn connect(config: &TlsConfig, address: &str, socket: S) -> io::Result<Self> {
+        let session = ClientConnection::new(config.client(), TlsConfig::server_name(address));
+        Ok(Self::new(socket, session.map_err(io::Error::other)?.into()))
+    }
+
+    /// Starts the server's handshake on an accepted socket.
+    ///
+    /// # Errors
+    ///
+    /// Fails if rustls rejects the configuration.
+    pub fn accept(config: &TlsConfig, socket: S) -> io::Result<Self> {
+        let session = ServerConnection::new(config.server());
+        Ok(Self::new(socket, session.map_err(io::Error::other)?.into()))
+    }
+
+    fn new(socket: S, session: Connection) -> Self {
+        Self {
+            socket,
+            session,
+            unsent: BytesMut::new(),
+            in_flight: 0,
+            is_established: false,
+            is_paused: false,
+        }
+    }
+
+    /// Queues bytes for sending. The node bounds the queue, by waiting for
+    /// [`Written`](StreamEvent::Written).
+    pub fn send(&mut self, bytes: &[u8]) {
+        self.unsent.extend_from_slice(bytes);
+    }
+
+    /// Stops or resumes reading from the socket.
+    pub fn set_paused(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
+    }
+
+    /// Writes as much of the queue as the socket accepts without blocking, and closes it.
+    pub fn close(mut self) {
+        while let Ok(Some(_)) = self.write() {}
+        self.session.send_close_notify();
+        let _ = self.write();
+    }
+
+    /// Performs I/O until there is an event. Returns `None` if the socket would block.
+    pub fn poll(&mut self) -> Option<StreamEvent> {
+        self.step()
+            .unwrap_or_else(|error| Some(StreamEvent::Closed(error)))
+    }
+
+    fn step(&mut self) -> io::Result<Option<StreamEvent>> {
+        let mut buffer = [0; IO_CHUNK_LEN];
+        loop {
+            if !self.is_established && !self.session.is_handshaking() {
+                self.is_established = true;
+                return Ok(Some(StreamEvent::Established(match &self.session {
+                    Connection::Client(session) => TlsConfig::channel_binding(session)?,
+                    Connection::Server(session) => TlsConfig::channel_binding(session)?,
+                })));
+            }
+            if let Some(len) = self.write()? {
+                return Ok(Some(StreamEvent::Written(len)));
+            }
+            if self.is_paused {
+                return Ok(None);
+            }
+            if let Some(len) = non_blocking(self.session.reader().read(&mut buffer))? {
+                return Ok(Some(StreamEvent::Received(Bytes::copy_from_slice(
+                    &buffer[..len],
+                ))));
+            }
+            if non_blocking(self.session.read_tls(&mut self.socket))?.is_none() {
+                return Ok(None);
+            }
+            self.session
+                .process_new_packets()
+                .map_err(io::Error::other)?;
+        }
+    }
+
+    /// Writes pending TLS records. Returns the length of a chunk of plaintext once it is written.
+    fn write(&mut self) -> io::Result<Option<usize>> {
+        if self.is_established && self.in_flight == 0 {
+            let chunk = &self.unsent[..self.unsent.len().min(IO_CHUNK_LEN)];
+            self.in_flight = self.session.writer().write(chunk)?;
+            self.unsent.advance(self.in_flight);
+        }
+        while self.session.wants_write() {
+            if non_blocking(self.session.write_tls(&mut self.socket))?.is_none() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(std::mem::take(&mut self.in_flight)).filter(|len| *len > 0))
+    }
+}
+
+/// Maps an operation that would block to `None`, and the end of the stream to an error.
+fn non_blocking(result: io::Result<usize>) -> io::Result<Option<usize>> {
+    match result {
+        Ok(0) => Err(ErrorKind::UnexpectedEof.into()),
+        Ok(len) => Ok(Some(len)),
+        // Some systems report a socket that is still connecting as not connected.
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::WouldBlock | ErrorKind::NotConnected
+            ) =>
+        {
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,112 @@
+//! Admission control: bounds what unauthenticated peers can cost before the node sees them.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use interbot::util::address::source_prefix;
+use tokio::sync::{Mutex, mpsc};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Interval, MissedTickBehavior, interval, sleep, timeout};
+
+use super::{Connection, Transport};
+
+/// Minimum time between the starts of two handshakes. It limits them to a few percent of a core.
+const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(10);
+/// Maximum number of connections in their handshake. The last of them waits 2.6 s for the limiter.
+const MAX_PENDING_HANDSHAKES: usize = 256;
+/// Pause after a failed accept, which usually means that the process is out of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// Limits the inbound handshakes of a transport to 100 per second, in order of arrival.
+#[derive(Clone, Debug)]
+pub struct HandshakeLimiter(Arc<Mutex<Interval>>);
+
+impl HandshakeLimiter {
+    fn new() -> Self {
+        let mut slots = interval(HANDSHAKE_INTERVAL);
+        slots.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self(Arc::new(Mutex::new(slots)))
+    }
+
+    /// Waits until the handshake may proceed. Dropping the future gives its slot to the next one.
+    pub async fn wait(self) {
+        self.0.lock().await.tick().await;
+    }
+}
+
+/// Accepts connections from `transport`, and sends those that complete its handshake to `accepted`.
+pub(crate) async fn serve(transport: Arc<dyn Transport>, accepted: mpsc::Sender<Connection>) {
+    let (limiter, mut tasks) = (HandshakeLimiter::new(), JoinSet::new());
+    let mut pending: Vec<(Option<IpAddr>, AbortHandle)> = Vec::new();
+    loop {
+        let Ok(incoming) = transport.accept().await else {
+            sleep(ACCEPT_RETRY_DELAY).await;
+            continue;
+        };
+        while tasks.try_join_next().is_some() {}
+        pending.retain(|(_, task)| !task.is_finished());
+        if pending.len() >= MAX_PENDING_HANDSHAKES {
+            let sources: Vec<_> = pending.iter().map(|(source, _)| *source).collect();
+            if let Some(index) = eviction_candidate(&sources) {
+                pending.remove(index).1.abort();
+            }
+        }
+        let handshake = timeout(
+            transport.connect_timeout(),
+            (incoming.handshake)(limiter.clone()),
+        );
+        let accepted = accepted.clone();
+        let task = tasks.spawn(async move {
+            if let Ok(Ok(connection)) = handshake.await {
+                let _ = accepted.send(connection).await;
+            }
+        });
+        pending.push((incoming.source.map(source_prefix), task));
+    }
+}
+
+/// Returns the index of the oldest connection of the source that has the most. `sources` is in
+/// order of arrival.
+fn eviction_candidate(sources: &[Option<IpAddr>]) -> Option<usize> {
+    let mut counts = HashMap::<_, usize>::new();
+    for source in sources {
+        *counts.entry(source).or_default() += 1;
+    }
+    (0..sources.len())
+        .rev()
+        .max_by_key(|&index| counts[&sources[index]])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn eviction_picks_the_oldest_connection_of_the_busiest_source() {
+        let candidate = |all: &[&str]| {
+            let sources: Vec<_> = all
+                .iter()
+                .map(|text| text.parse().ok().map(source_prefix))
+                .collect();
+            eviction_candidate(&sources)
+        };
+        assert_eq!(candidate(&[]), None);
+        assert_eq!(candidate(&["192.0.2.1", "192.0.2.2", "192.0.2.3"]), Some(0));
+        assert_eq!(
+            candidate(&["192.0.2.1", "192.0.2.2", "::ffff:192.0.2.2"]),
+            Some(1)
+        );
+        assert_eq!(
+            candidate(&[
+                "2001:db8::1",
+                "192.0.2.1",
+                "2001:db8:0:1::1",
+                "2001:db8:0:1::2"
+            ]),
+            Some(2)
+        );
+        assert_eq!(candidate(&["192.0.2.1", "unknown", "unknown"]), Some(1));
+    }
+}

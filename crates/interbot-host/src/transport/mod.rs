@@ -1,0 +1,197 @@
+//! The interface between the tokio host and the network.
+//!
+//! A [`Transport`] provides reliable, ordered byte streams. TCP with TLS is built in, and
+//! [`Builder::transport`](crate::Builder::transport) adds others. The links on these streams are
+//! authenticated and encrypted by the node, so a transport need not be secure.
+//!
+//! The host applies the same defences to every transport:
+//!
+//! - At most 256 inbound connections can be in their handshake, each for a limited time. If more
+//!   arrive, the oldest one of the [source](Incoming::new) with the most is dropped.
+//! - At most 100 inbound handshakes start per second; see [`HandshakeLimiter`].
+//! - Addresses that other members supplied are filtered; see [`DialTarget::resolve`].
+
+pub(crate) mod listener;
+pub(crate) mod tcp;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+pub use futures_util::future::BoxFuture;
+use interbot::{BotId, ChannelBinding};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::JoinSet;
+
+pub use self::listener::HandshakeLimiter;
+use crate::AddressFilter;
+
+/// How long a connection attempt runs alone before the next one starts (RFC 8305, section 5).
+const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+/// A way to connect to other bots.
+pub trait Transport: Send + Sync + 'static {
+    /// Returns `true` if this transport can dial `address`. Transports other than TCP use URLs, and
+    /// decide by the scheme.
+    fn supports(&self, address: &str) -> bool;
+
+    /// Opens a connection. The host drops the future if it no longer needs the connection.
+    ///
+    /// The implementation must connect only to IP addresses that the target's
+    /// [`filter`](DialTarget::filter) permits.
+    fn dial(&self, target: DialTarget) -> BoxFuture<'_, io::Result<Connection>>;
+
+    /// Waits for the next inbound connection, and returns it before spending any work on it.
+    ///
+    /// After an error, the host pauses briefly and calls the method again. By default the future
+    /// never completes, which suits a transport that only dials.
+    fn accept(&self) -> BoxFuture<'_, io::Result<Incoming>> {
+        Box::pin(std::future::pending())
+    }
+
+    /// Returns the addresses at which other bots can currently reach this one. The host calls this
+    /// every few seconds, and advertises any change. It must not block.
+    fn addresses(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Returns how long opening a connection may take, in either direction. The default is 10 s,
+    /// and the node abandons a dial after 30 s.
+    fn connect_timeout(&self) -> Duration {
+        Duration::from_secs(10)
+    }
+
+    /// Releases the transport's resources when the bot stops, after all connections are closed.
+    fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+}
+
+/// The bot and address to which a [`Transport`] is to connect.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct DialTarget {
+    /// The bot that is expected at the address. The node verifies its identity.
+    pub peer: BotId,
+    /// An address that the transport [supports](Transport::supports).
+    pub address: String,
+    /// The IP addresses that the transport may connect to.
+    pub filter: AddressFilter,
+}
+
+impl DialTarget {
+    /// Resolves `host_and_port`, and returns the permitted results in the order in which to try
+    /// them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name cannot be resolved, or if the filter permits none of its addresses.
+    pub async fn resolve(&self, host_and_port: &str) -> io::Result<Vec<SocketAddr>> {
+        self.filter
+            .select(tokio::net::lookup_host(host_and_port).await?)
+    }
+}
+
+pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
+
+/// An open byte stream to a peer.
+pub struct Connection {
+    pub(crate) stream: Box<dyn ByteStream>,
+    pub(crate) binding: ChannelBinding,
+}
+
+impl Connection {
+    /// Wraps a stream. Both ends must pass the same `binding`: the exporter secret of their TLS
+    /// session, or [`ChannelBinding::None`] if there is no end-to-end TLS.
+    pub fn new(
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        binding: ChannelBinding,
+    ) -> Self {
+        Self {
+            stream: Box::new(stream),
+            binding,
+        }
+    }
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connection").finish_non_exhaustive()
+    }
+}
+
+type Handshake =
+    Box<dyn FnOnce(HandshakeLimiter) -> BoxFuture<'static, io::Result<Connection>> + Send>;
+
+/// An inbound connection whose handshake has not started.
+pub struct Incoming {
+    source: Option<IpAddr>,
+    handshake: Handshake,
+}
+
+impl Incoming {
+    /// Describes a connection from the IP address `source`. Pass `None` if it is unknown; all such
+    /// connections then count as one source.
+    ///
+    /// The host runs `handshake` in a task of its own. It must [wait](HandshakeLimiter::wait) for
+    /// the limiter before it performs public-key operations.
+    pub fn new<F>(
+        source: Option<IpAddr>,
+        handshake: impl FnOnce(HandshakeLimiter) -> F + Send + 'static,
+    ) -> Self
+    where
+        F: Future<Output = io::Result<Connection>> + Send + 'static,
+    {
+        Self {
+            source,
+            handshake: Box::new(|limiter| Box::pin(handshake(limiter))),
+        }
+    }
+}
+
+impl fmt::Debug for Incoming {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Incoming")
+            .field("source", &self.source)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Connects to `target` with the first of `transports` that supports its address.
+pub(crate) async fn dial(
+    transports: Arc<[Arc<dyn Transport>]>,
+    target: DialTarget,
+) -> io::Result<Connection> {
+    let transport = transports
+        .iter()
+        .find(|transport| transport.supports(&target.address));
+    let transport = transport
+        .ok_or_else(|| io::Error::other("this bot does not support that kind of address"))?;
+    let dial = tokio::time::timeout(transport.connect_timeout(), transport.dial(target));
+    dial.await
+        .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+}
+
+/// Returns the result of the first of `attempts` that succeeds, or the error of the last one to
+/// fail. Each starts when another has failed, or after a short delay ("Happy Eyeballs", RFC 8305).
+pub(crate) async fn race<T: Send + 'static>(
+    attempts: Vec<impl Future<Output = io::Result<T>> + Send + 'static>,
+) -> io::Result<T> {
+    let (mut attempts, mut running) = (attempts.into_iter(), JoinSet::new());
+    let mut last_error = io::ErrorKind::NotFound.into();
+    loop {
+        if let Some(attempt) = attempts.next() {
+            running.spawn(attempt);
+        }
+        match tokio::time::timeout(CONNECTION_ATTEMPT_DELAY, running.join_next()).await {
+            Ok(Some(finished)) => match finished? {
+                Ok(connection) => return Ok(connection),
+                Err(error) => last_error = error,
+            },
+            Ok(None) => return Err(last_error),
+            Err(_elapsed) => {}
+        }
+    }
+}
