@@ -62,7 +62,7 @@ impl fmt::Display for ValueKey {
 
 impl fmt::Display for DroppedValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.value, self.error)
+        write!(f, "{}: {}", self.value, self.error)
     }
 }
 
@@ -97,9 +97,14 @@ fn write_list(f: &mut fmt::Formatter<'_>, title: &str, items: &[impl fmt::Displa
     let rest = if items.len() > listed.len() {
         ", …"
     } else {
-        "."
+        ""
     };
-    write!(f, "\n{title}: {}: {}{rest}", items.len(), listed.join(", "))
+    write!(
+        f,
+        "\n{title}: {} ({}{rest}).",
+        items.len(),
+        listed.join(", ")
+    )
 }
 
 /// Copies all values that `source` reads to `target`, which has the same key in another community.

@@ -1,0 +1,150 @@
+//! Names with several addresses, addresses that change, and what an observer learns from TLS.
+
+use std::time::Duration;
+
+use interbot::prelude::*;
+use interbot_host::Builder;
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpListener, TcpSocket};
+
+use crate::support::*;
+
+#[tokio::test]
+async fn client_hello_has_the_host_name_and_not_the_name_of_the_software() {
+    let (dirs, observer) = (Dirs::new(), TcpListener::bind(LOOPBACK).await.unwrap());
+    let advertised = format!("localhost:{}", observer.local_addr().unwrap().port());
+    let ann = start(dirs.bot("ann").advertise(advertised).create()).await;
+    let _bob = dirs
+        .client("bob")
+        .join(invite(&ann).await)
+        .start()
+        .await
+        .unwrap();
+
+    let mut hello = Vec::with_capacity(4_096);
+    soon(observer.accept())
+        .await
+        .unwrap()
+        .0
+        .read_buf(&mut hello)
+        .await
+        .unwrap();
+    let hello = String::from_utf8_lossy(&hello).to_lowercase();
+    assert!(
+        hello.contains("localhost") && !hello.contains("interbot"),
+        "{hello:?}"
+    );
+}
+
+#[tokio::test]
+async fn applicant_reports_an_unreachable_inviter_with_its_address() {
+    // A socket that is bound but not listening refuses connections.
+    let (dirs, closed) = (Dirs::new(), TcpSocket::new_v4().unwrap());
+    closed.bind(LOOPBACK.parse().unwrap()).unwrap();
+    let address = closed.local_addr().unwrap().to_string();
+    let ann = start(dirs.bot("ann").advertise(&address).create()).await;
+    let bob = dirs
+        .client("bob")
+        .join(invite(&ann).await)
+        .start()
+        .await
+        .unwrap();
+    eventually(async || {
+        let error = bob
+            .ready_within(Duration::from_millis(50))
+            .await
+            .unwrap_err();
+        let text = format!("{error:?}");
+        (text.contains(&address) && text.contains("refused")).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn running_bot_can_be_told_a_new_address() {
+    let dirs = Dirs::new();
+    let ann = dirs.create("ann").await;
+    let bob = join(dirs.client("bob"), &ann).await;
+    ann.stop().await.unwrap();
+    let ann = dirs.bot("ann").start().await.unwrap();
+    soon(bob.connect("ann", address(&ann).await)).await.unwrap();
+    put(&bob, "tea", "hot").await;
+    assert_replicated(&ann, "tea", "hot").await;
+}
+
+/// Re-runs the current test in new mount and network namespaces, after the shell commands `setup`.
+/// Skips it if this user cannot create them.
+fn rerun_isolated(setup: &str) {
+    let unshare = ["unshare", "--map-root-user", "--mount", "--net"];
+    let probe = std::process::Command::new("env")
+        .args(unshare)
+        .args(["ip", "link", "set", "lo", "up"])
+        .output();
+    if !probe.is_ok_and(|output| output.status.success()) {
+        return eprintln!("skipped: this test needs `unshare`, `ip` and user namespaces");
+    }
+    let dirs = Dirs::new();
+    let setup = format!("cd \"$INTERBOT_TEST_CHILD\"; ip link set lo up; {setup}");
+    assert_child_passes(rerun_test(&unshare, &setup, dirs.root()));
+}
+
+#[tokio::test]
+async fn members_whose_name_has_a_dead_first_address_find_each_other() {
+    if child_argument().is_none() {
+        let hosts = r"::1 both.test\n127.0.0.1 both.test\n";
+        return rerun_isolated(&format!(
+            "printf '{hosts}' >hosts; mount --bind hosts /etc/hosts"
+        ));
+    }
+    let builder = |name: &str, port: u16| {
+        Builder::new(name)
+            .listen(format!("127.0.0.1:{port}"))
+            .advertise(format!("both.test:{port}"))
+    };
+    let hub = start(builder("hub", 7700).create()).await;
+    let mut leaves = Vec::new();
+    for (name, port) in [("ann", 7701), ("bob", 7702)] {
+        leaves.push(start(builder(name, port).join(invite_learner(&hub).await)).await);
+    }
+    // The two learn of each other only by gossip, so their dials are untrusted.
+    for bot in &leaves {
+        let has_all = |members: Vec<api::Member>| {
+            members
+                .iter()
+                .filter(|member| !member.addresses.is_empty())
+                .count()
+                == 3
+        };
+        eventually(async || has_all(bot.members().await.unwrap()).then_some(())).await;
+    }
+    hub.stop().await.unwrap();
+    put(&leaves[0], "tea", "hot").await;
+    assert_replicated(&leaves[1], "tea", "hot").await;
+}
+
+#[tokio::test]
+async fn invitation_has_the_address_that_the_computer_has_now() {
+    if child_argument().is_none() {
+        return rerun_isolated("true");
+    }
+    // The bot starts before the network is up, and then the address changes.
+    let ann = start(Builder::new("ann").listen("0.0.0.0:7700").create()).await;
+    assert_eq!(ann.status().await.unwrap().addresses, [""; 0]);
+    for ip in ["10.77.0.5", "10.77.0.6"] {
+        let script = format!(
+            "ip address flush dev lo scope global; ip address add {ip}/32 dev lo; \
+             ip route replace default dev lo src {ip}"
+        );
+        assert!(
+            std::process::Command::new("sh")
+                .args(["-ec", &script])
+                .status()
+                .unwrap()
+                .success()
+        );
+        let expected = [format!("{ip}:7700")];
+        eventually(async || (ann.status().await.unwrap().addresses == expected).then_some(()))
+            .await;
+    }
+    join(Builder::new("bob"), &ann).await;
+}

@@ -1,0 +1,190 @@
+//! Storage faults in a running bot: damage, a full disk, a slow disk, and `kill -9`.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use interbot::prelude::*;
+use interbot_host::Builder;
+
+use crate::support::*;
+
+/// Flips a bit in every occurrence of `text` in the database of the bot in `dir`.
+fn flip_bits(dir: &Path, text: &[u8]) {
+    let path = dir.join("state/items.v1.redb");
+    let mut bytes = fs::read(&path).unwrap();
+    let offsets: Vec<_> = memchr::memmem::find_iter(&bytes, text).collect();
+    assert!(!offsets.is_empty());
+    for offset in offsets {
+        bytes[offset] ^= 4;
+    }
+    fs::write(path, bytes).unwrap();
+}
+
+/// Returns a distinct value that is stored as a blob.
+fn long_value(number: usize) -> String {
+    format!("{number:08} ").repeat(5_000)
+}
+
+#[tokio::test]
+async fn lone_bot_with_damaged_ledger_and_old_value_keeps_membership_and_data() {
+    let dirs = Dirs::new();
+    let ann = dirs.create("ann").await;
+    put(&ann, "tea", "obsolete value").await;
+    put(&ann, "tea", "hot").await;
+    let community = ann.status().await.unwrap().community;
+    ann.stop().await.unwrap();
+    for text in ["obsolete value", "membership/genesis"] {
+        flip_bits(&dirs.path("ann"), text.as_bytes());
+        let ann = start(dirs.bot("ann")).await;
+        assert!(
+            damage_warning(&ann)
+                .await
+                .message
+                .contains("items.v1.damaged")
+        );
+        assert_eq!(ann.status().await.unwrap().community, community);
+        assert_eq!(get(&ann, "tea").await.unwrap(), "hot");
+        ann.stop().await.unwrap();
+    }
+    join(dirs.bot("bob"), &start(dirs.bot("ann")).await).await;
+}
+
+#[tokio::test]
+async fn damaged_values_or_a_destroyed_database_are_fetched_again() {
+    let dirs = Dirs::new();
+    let ann = dirs.create("ann").await;
+    let mut bob = join(dirs.client("bob"), &ann).await;
+    let values = [
+        ("short", "a short value".to_owned()),
+        ("long", long_value(7)),
+    ];
+    for (key, value) in &values {
+        put(&bob, key, value).await;
+        assert_replicated(&ann, key, value).await;
+    }
+    let damages: [fn(&Path); 3] = [
+        |dir| flip_bits(dir, b"a short value"),
+        |dir| flip_bits(dir, b"00000007 00000007"),
+        |dir| fs::write(dir.join("state/items.v1.redb"), "garbage").unwrap(),
+    ];
+    for damage in damages {
+        bob.stop().await.unwrap();
+        damage(&dirs.path("bob"));
+        bob = start(dirs.client("bob")).await;
+        damage_warning(&bob).await;
+        for (key, value) in &values {
+            assert_replicated(&bob, key, value).await;
+        }
+    }
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn full_disk_stops_the_bot_with_a_typed_error_and_keeps_confirmed_writes() {
+    if let Some(dir) = child_argument() {
+        let ann = start(Builder::new(&dir).create()).await;
+        let (facts, mut confirmed) = (ann.map("facts"), 0);
+        let error = loop {
+            match facts
+                .put(&confirmed.to_string(), &long_value(confirmed))
+                .await
+            {
+                Ok(()) => confirmed += 1,
+                Err(error) => break error,
+            }
+        };
+        assert_eq!(error.kind, ErrorKind::StorageFull, "{error:?}");
+        assert_eq!(ann.stop().await, Err(error));
+        return fs::write(Path::new(&dir).join("confirmed"), confirmed.to_string()).unwrap();
+    }
+    // A limit on the file size fails writes like a full disk, and needs no privileges.
+    let dirs = Dirs::new();
+    assert_child_passes(rerun_test(
+        &[],
+        "trap '' XFSZ; ulimit -f 6000",
+        &dirs.path("ann"),
+    ));
+    let confirmed = fs::read_to_string(dirs.path("ann/confirmed"))
+        .unwrap()
+        .parse()
+        .unwrap();
+    assert!(confirmed > 0);
+    let ann = start(dirs.bot("ann")).await;
+    for number in 0..confirmed {
+        assert_eq!(
+            get(&ann, &number.to_string()).await,
+            Some(long_value(number))
+        );
+    }
+    assert!(!dirs.path("ann/state/items.v1.damaged").exists());
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn killed_process_keeps_every_confirmed_write() {
+    if let Some(dir) = child_argument() {
+        let ann = start(Builder::new(dir).create()).await;
+        loop {
+            let total = ann.counter("karma").add("rust", 1).await.unwrap();
+            println!("\nconfirmed {total}");
+        }
+    }
+    let dirs = Dirs::new();
+    for writes in [1, 7, 30] {
+        let mut child = rerun_test(&[], "", &dirs.path("ann"))
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        let mut totals = lines.filter_map(|line| {
+            line.unwrap()
+                .strip_prefix("confirmed ")?
+                .parse::<i64>()
+                .ok()
+        });
+        let seen = totals.nth(writes - 1).unwrap();
+        child.kill().unwrap();
+        let confirmed = totals.last().unwrap_or(seen);
+        child.wait().unwrap();
+
+        let ann = start(dirs.bot("ann")).await;
+        let total = ann.counter("karma").get("rust").await.unwrap();
+        assert!(
+            (confirmed..=confirmed + 1).contains(&total),
+            "{total} after {confirmed}"
+        );
+        ann.stop().await.unwrap();
+    }
+    assert!(!dirs.path("ann/state/items.v1.damaged").exists());
+}
+
+#[tokio::test]
+async fn blocked_disk_holds_up_writes_and_posts_but_not_reads() {
+    let (dirs, storage) = (Dirs::new(), GatedStorage::default());
+    let ann = start(
+        Builder::with_storage(new_identity(), storage.clone())
+            .listen(LOOPBACK)
+            .create(),
+    )
+    .await;
+    let bob = join(dirs.bot("bob"), &ann).await;
+    let mut posts = bob.topic::<u8>("news").subscribe();
+
+    storage.set_blocked(true);
+    let mut write = ann.counter("karma").add("rust", 1);
+    let post = ann.topic("news").publish(&7);
+    tokio::select! {
+        result = &mut write => panic!("confirmed before it was durable: {result:?}"),
+        post = posts.next() => panic!("sent before it was durable: {post:?}"),
+        () = tokio::time::sleep(Duration::from_millis(300)) => {}
+    }
+    assert_eq!(soon(ann.members()).await.unwrap().len(), 2);
+
+    storage.set_blocked(false);
+    assert_eq!(soon(write).await, Ok(1));
+    soon(post).await.unwrap();
+    assert_eq!(soon(posts.next()).await.unwrap().unwrap().body, 7);
+}
