@@ -1,0 +1,175 @@
+//! The command line: global options, the list of subcommands, and the generated documentation.
+
+use std::fmt::Write;
+use std::path::PathBuf;
+
+use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+
+use crate::config::{Config, ConfigArgs};
+use crate::error::{Context, EXIT_STATUS_HELP, Result};
+use crate::output::{HEADING, Output};
+use crate::session::Session;
+use crate::verbs::{DataVerb, MembershipVerb, MessagingVerb, StatusVerb};
+use crate::{demo, doctor, keys, run, systemd};
+
+const ABOUT: &str = "Runs and administers a bot in a community of chat bots";
+
+const GETTING_STARTED: &str = "\
+Start a bot with `interbot create` or `interbot join`, and leave it running. The other commands find
+it through its data directory. Set RUST_LOG=debug for diagnostics on standard error.";
+
+#[derive(Parser)]
+#[command(name = "interbot", bin_name = "interbot", version, about = ABOUT)]
+pub(crate) struct Cli {
+    #[command(subcommand)]
+    verb: Verb,
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// Print results as JSON, one document per line
+    #[arg(long, global = true, help_heading = "Global options")]
+    json: bool,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    #[command(flatten)]
+    Start(run::StartVerb),
+    #[command(flatten)]
+    Status(StatusVerb),
+    #[command(flatten)]
+    Membership(MembershipVerb),
+    #[command(flatten)]
+    Data(DataVerb),
+    #[command(flatten)]
+    Messaging(MessagingVerb),
+    #[command(flatten)]
+    Tool(ToolVerb),
+}
+
+#[derive(Subcommand)]
+enum ToolVerb {
+    /// Show the protocol at work, with four temporary bots
+    Demo(demo::DemoArgs),
+    /// Check permissions, reachability, clock, quorum and data
+    Doctor,
+    /// Show a live dashboard in the terminal
+    #[cfg(feature = "dashboard")]
+    Dashboard,
+    /// Serve a live dashboard to a web browser
+    #[cfg(feature = "dashboard")]
+    Web(crate::dashboard::WebArgs),
+    /// Create the bot's key without starting it, and print its id
+    Keygen,
+    /// Print the bot's id, which is its public key
+    Id,
+    /// Verify the proof of a decision, offline
+    Verify(crate::verbs::VerifyArgs),
+    /// Print a hardened systemd unit that runs the bot
+    SystemdUnit(systemd::UnitArgs),
+    /// Print a completion script for a shell
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Print the man page, or write the pages of all commands
+    Man {
+        /// Write interbot.1 and a page for each command to this directory
+        directory: Option<PathBuf>,
+    },
+}
+
+impl Cli {
+    /// Parses the arguments of the process. Exits after `--help`, `--version` or a mistake.
+    pub(crate) fn from_arguments() -> Self {
+        let matches = command().help_template(grouped_help()).get_matches();
+        Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+    }
+
+    pub(crate) fn output(&self) -> Output {
+        Output { json: self.json }
+    }
+
+    pub(crate) async fn execute(self) -> Result<()> {
+        let output = self.output();
+        let config = || Config::load(&self.config);
+        let session = async || Session::connect(&config()?.data_dir, output).await;
+        match self.verb {
+            Verb::Start(verb) => verb.execute(config(), output).await,
+            Verb::Status(verb) => verb.execute(&config()?.data_dir, output).await,
+            Verb::Membership(verb) => verb.execute(&session().await?).await,
+            Verb::Data(verb) => verb.execute(&session().await?).await,
+            Verb::Messaging(verb) => verb.execute(&session().await?).await,
+            Verb::Tool(verb) => verb.execute(config, output).await,
+        }
+    }
+}
+
+impl ToolVerb {
+    async fn execute(self, config: impl Fn() -> Result<Config>, output: Output) -> Result<()> {
+        match self {
+            Self::Demo(args) => demo::run(&args, output).await,
+            Self::Doctor => doctor::run(&config()?.data_dir, output).await,
+            #[cfg(feature = "dashboard")]
+            Self::Dashboard => crate::dashboard::terminal(&config()?.data_dir).await,
+            #[cfg(feature = "dashboard")]
+            Self::Web(args) => crate::dashboard::web(&config()?.data_dir, &args, output).await,
+            Self::Keygen => keys::generate(&config()?.data_dir, output),
+            Self::Id => keys::print_id(&config()?.data_dir, output),
+            Self::Verify(args) => args.execute(output),
+            Self::SystemdUnit(args) => systemd::print_unit(&config()?, &args, output),
+            Self::Completions { shell } => {
+                let mut script = Vec::new();
+                clap_complete::generate(shell, &mut command(), "interbot", &mut script);
+                output.raw(&script)
+            }
+            Self::Man {
+                directory: Some(directory),
+            } => std::fs::create_dir_all(&directory)
+                .and_then(|()| clap_mangen::generate_to(command(), &directory))
+                .context(format_args!("cannot write to {}", directory.display())),
+            Self::Man { directory: None } => {
+                let mut page = Vec::new();
+                clap_mangen::Man::new(command())
+                    .render(&mut page)
+                    .context("cannot render the man page")?;
+                output.raw(&page)
+            }
+        }
+    }
+}
+
+fn command() -> Command {
+    Cli::command()
+        .after_help(GETTING_STARTED)
+        .after_long_help(format!("{GETTING_STARTED}\n\n{EXIT_STATUS_HELP}"))
+}
+
+/// Returns a template for the top-level help that lists the subcommands by topic, which clap cannot
+/// do itself.
+fn grouped_help() -> String {
+    let groups: [(&str, fn(Command) -> Command); 6] = [
+        ("Start the bot", run::StartVerb::augment_subcommands),
+        ("Inspect and control it", StatusVerb::augment_subcommands),
+        ("Members and voting", MembershipVerb::augment_subcommands),
+        ("Shared data", DataVerb::augment_subcommands),
+        ("Messages and commands", MessagingVerb::augment_subcommands),
+        ("Tools", ToolVerb::augment_subcommands),
+    ];
+    let mut template = String::from("{about}\n\n{usage-heading} {usage}\n");
+    for (heading, add_verbs) in groups {
+        let _ = writeln!(template, "\n{HEADING}{heading}:{HEADING:#}");
+        for verb in add_verbs(Command::new("")).get_subcommands() {
+            let about = verb.get_about().unwrap_or_default();
+            let _ = writeln!(template, "  {:<14}{about}", verb.get_name());
+        }
+    }
+    template + &format!("\n{HEADING}Options:{HEADING:#}\n{{options}}{{after-help}}")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn command_definition_is_consistent() {
+        super::command().debug_assert();
+    }
+}

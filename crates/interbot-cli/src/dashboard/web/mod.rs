@@ -1,0 +1,131 @@
+//! The web dashboard: a static page, and a JSON interface that requires a token.
+//!
+//! The token is in the fragment of the printed URL, and the page's script sends it in a header.
+//! Browsers add no credentials by themselves, so other sites can neither forge requests nor read
+//! anything through DNS rebinding.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use clap::Args;
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY};
+use hyper::{Method, Request, StatusCode};
+use interbot::api::{Error, ErrorKind};
+use serde::Serialize;
+use serde_json::json;
+use subtle::ConstantTimeEq;
+
+use super::{Action, Monitor, Outcome};
+use crate::error::{Result, invalid};
+use crate::http::{self, Handler, Response, respond, text};
+use crate::output::Output;
+
+/// Maximum size in bytes of an action.
+const MAX_BODY_LEN: usize = 4 << 10;
+
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+                      img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+#[derive(Args)]
+pub(crate) struct WebArgs {
+    /// The address on which to serve. There is no TLS, so use a tunnel for remote access, such as
+    /// `ssh -L 7780:127.0.0.1:7780 HOST`
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7780")]
+    listen: SocketAddr,
+    /// Do not permit voting or inviting
+    #[arg(long)]
+    read_only: bool,
+}
+
+struct Site {
+    monitor: Monitor,
+    token: String,
+    is_read_only: bool,
+}
+
+/// Prints the dashboard's URL, and serves it until the process ends.
+pub(crate) async fn web(data_dir: &Path, args: &WebArgs, output: Output) -> Result<()> {
+    let monitor = Monitor::start(data_dir).await?;
+    let (listener, address) = http::bind(args.listen, "--listen").await?;
+    if !address.ip().is_loopback() {
+        output.warning("the dashboard has no TLS, so others in the network can read its token");
+    }
+    let token = hex::encode(&interbot_host::random_seed()[..16]);
+    let url = format!("http://{address}/#{token}");
+    output.print(&json!({ "url": url }), || url.clone())?;
+    output.note("Open this link in a browser, and keep it private. Press Ctrl-C to stop.");
+    match http::serve(
+        &listener,
+        Site {
+            monitor,
+            token,
+            is_read_only: args.read_only,
+        },
+    )
+    .await {}
+}
+
+impl Handler for Site {
+    async fn handle(&self, request: Request<Incoming>) -> Response {
+        let asset = |content_type, body: &'static str| respond(StatusCode::OK, content_type, body);
+        let mut response = match (request.method(), request.uri().path()) {
+            (&Method::GET, "/") => asset("text/html; charset=utf-8", include_str!("index.html")),
+            (&Method::GET, "/app.js") => {
+                asset("text/javascript; charset=utf-8", include_str!("app.js"))
+            }
+            (&Method::GET, "/style.css") => {
+                asset("text/css; charset=utf-8", include_str!("style.css"))
+            }
+            _ if !self.is_authenticated(&request) => {
+                let message = "Open the link that `interbot web` printed when it last started.";
+                json_response(
+                    StatusCode::UNAUTHORIZED,
+                    &Error::new(ErrorKind::PermissionDenied, message),
+                )
+            }
+            (&Method::GET, "/snapshot") => {
+                let mut snapshot = json!(*self.monitor.snapshots.borrow());
+                snapshot["is_read_only"] = self.is_read_only.into();
+                json_response(StatusCode::OK, &snapshot)
+            }
+            (&Method::POST, "/action") => match self.perform(request).await {
+                Ok(outcome) => json_response(StatusCode::OK, &outcome),
+                Err(error) => json_response(StatusCode::BAD_REQUEST, &error),
+            },
+            _ => text(StatusCode::NOT_FOUND, "not found"),
+        };
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+        headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+        response
+    }
+
+    fn is_authenticated(&self, request: &Request<Incoming>) -> bool {
+        let header = request.headers().get(AUTHORIZATION);
+        let token = header.and_then(|header| header.as_bytes().strip_prefix(b"Bearer "));
+        token.is_some_and(|token| token.ct_eq(self.token.as_bytes()).into())
+    }
+}
+
+impl Site {
+    async fn perform(&self, request: Request<Incoming>) -> Result<Outcome> {
+        let body = Limited::new(request.into_body(), MAX_BODY_LEN)
+            .collect()
+            .await
+            .map_err(invalid)?;
+        let action: Action = serde_json::from_slice(&body.to_bytes()).map_err(invalid)?;
+        if self.is_read_only && !action.is_read() {
+            return Err(Error::new(
+                ErrorKind::PermissionDenied,
+                "this dashboard is read-only",
+            ));
+        }
+        self.monitor.perform(action).await
+    }
+}
+
+fn json_response(status: StatusCode, body: &impl Serialize) -> Response {
+    respond(status, "application/json", json!(body).to_string())
+}

@@ -1,0 +1,146 @@
+//! One-line descriptions of events.
+
+use interbot::api::{Event, Proposal};
+
+use super::{count, escape, label, token, value_text};
+
+/// Describes `event` in one line that is safe to display. Returns `None` for an event that is of no
+/// interest to people.
+pub(crate) fn describe_event(event: &Event) -> Option<String> {
+    let text = match event {
+        Event::Changed(change) => match &change.entry {
+            Some(entry) => {
+                format!(
+                    "{}: {} = {}",
+                    label(&change.author),
+                    change.key,
+                    value_text(&entry.value)
+                )
+            }
+            None => format!("{}: {} has no value", label(&change.author), change.key),
+        },
+        Event::CounterChanged(change) => {
+            format!(
+                "{}: {} = {}",
+                label(&change.author),
+                change.key,
+                change.total
+            )
+        }
+        Event::Post(post) => {
+            format!(
+                "{} on {}: {}",
+                label(&post.from),
+                post.topic,
+                value_text(&post.body)
+            )
+        }
+        Event::PostGap {
+            from,
+            count: missed,
+        } => {
+            format!(
+                "Missed {} of {}.",
+                count(*missed, "post", "posts"),
+                label(from)
+            )
+        }
+        Event::Message(message) => {
+            format!("{}: {}", label(&message.from), value_text(&message.body))
+        }
+        Event::Invocation(call) => {
+            format!(
+                "{} called {} with {}",
+                label(&call.caller),
+                call.command,
+                call.arguments
+            )
+        }
+        Event::CallResult {
+            from,
+            error: Some(error),
+            ..
+        } => format!("{} failed: {error}", label(from)),
+        Event::CallResult { from, result, .. } => {
+            format!("{}: {}", label(from), value_text(result))
+        }
+        Event::Proposed { proposal } => describe_open(proposal),
+        Event::Reminder { proposal } => {
+            format!("You have not voted yet. {}", describe_open(proposal))
+        }
+        Event::Voted {
+            proposal,
+            voter,
+            choice,
+        } => {
+            format!(
+                "{} voted {} on proposal {proposal}.",
+                label(voter),
+                token(choice)
+            )
+        }
+        Event::Decided { proposal } => format!(
+            "Proposal {} {} ({} yes, {} no): {}.",
+            proposal.number,
+            token(&proposal.outcome),
+            proposal.yes.len(),
+            proposal.no.len(),
+            proposal.summary
+        ),
+        Event::MemberAdded { member } => format!("{} is now a member.", label(member)),
+        Event::MemberRemoved { message, .. } | Event::MemberChanged { message, .. } => {
+            message.clone()
+        }
+        Event::PresenceChanged { member, presence } => {
+            format!("{} is {}.", label(member), token(presence))
+        }
+        Event::SubmissionEnded {
+            error: Some(error), ..
+        } => {
+            format!("A proposal, vote or departure of this bot was dropped: {error}.")
+        }
+        Event::JoinRequested(request) => format!(
+            "{} has no vote, and asks the voters to admit {}. To agree, run `interbot propose admit {} --role {}`.",
+            label(&request.sponsor),
+            label(&request.applicant),
+            request.applicant.id,
+            token(&request.role)
+        ),
+        Event::JoinProgress(progress) => progress.message.clone(),
+        Event::CheckpointAdopted { checkpoint } => {
+            format!("This bot now follows the checkpoint {checkpoint}.")
+        }
+        Event::LinkUp { peer } => format!("Linked with {}.", label(peer)),
+        Event::LinkDown { peer, message, .. } => format!("No link with {}: {message}", label(peer)),
+        Event::SyncProgress { done, expected } => {
+            format!("Downloaded {done} of about {expected} entries.")
+        }
+        Event::Merged { added, replaced } => {
+            format!("Caught up on shared data: {added} new, {replaced} changed.")
+        }
+        Event::Warning(warning) => format!("Warning: {}", warning.message),
+        Event::Lagged { count: dropped } => {
+            format!("Skipped {} to keep up.", count(*dropped, "event", "events"))
+        }
+        _ => return None,
+    };
+    Some(escape(&text))
+}
+
+fn describe_open(proposal: &Proposal) -> String {
+    let Proposal {
+        number,
+        summary,
+        reason,
+        ..
+    } = proposal;
+    let reason = if reason.is_empty() {
+        String::new()
+    } else {
+        format!(" ({reason:?})")
+    };
+    format!(
+        "Proposal {number} by {}: {summary}{reason}. Vote with `interbot vote {number} yes` or `no`.",
+        label(&proposal.author)
+    )
+}

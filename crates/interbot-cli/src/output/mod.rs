@@ -1,0 +1,127 @@
+//! Output for people and for programs.
+//!
+//! Results go to standard output, and errors and notes to standard error. Colour is used only on a
+//! terminal, and `NO_COLOR` disables it. Names, reasons, keys and values come from other members,
+//! so they must pass through [`escape`] or a [`Table`] before they reach a terminal.
+
+mod events;
+mod table;
+mod text;
+pub(crate) mod views;
+
+use std::io::{self, IsTerminal, Write};
+
+use anstyle::{AnsiColor, Style};
+use interbot::api::{Error, ErrorKind};
+use serde::Serialize;
+
+pub(crate) use self::events::describe_event;
+pub(crate) use self::table::{Cell, Table, Tone};
+pub(crate) use self::text::*;
+use crate::error::{Context, Result, invalid};
+
+/// The style of section headings, which matches that of clap.
+pub(crate) const HEADING: Style = Style::new().bold().underline();
+const ERROR: Style = AnsiColor::Red.on_default().bold();
+const WARNING: Style = AnsiColor::Yellow.on_default().bold();
+const HINT: Style = AnsiColor::Cyan.on_default().bold();
+
+/// Prints in the format that the user chose.
+#[derive(Clone, Copy)]
+pub(crate) struct Output {
+    pub(crate) json: bool,
+}
+
+impl Output {
+    /// Prints `value` as one line of JSON, or else the result of `text`, unless that is empty.
+    ///
+    /// Ends the process successfully if the reader has closed the pipe, as `head` does.
+    pub(crate) fn print(self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<()> {
+        check_write(self.try_print(value, text))
+    }
+
+    /// Like [`print`](Self::print), but returns every error.
+    pub(crate) fn try_print(
+        self,
+        value: &impl Serialize,
+        text: impl FnOnce() -> String,
+    ) -> io::Result<()> {
+        let text = if self.json {
+            escape_json(&serde_json::to_string(value)?)
+        } else {
+            text()
+        };
+        if text.is_empty() {
+            return Ok(());
+        }
+        writeln!(anstream::stdout().lock(), "{text}")
+    }
+
+    /// Writes bytes to standard output unchanged, in either format.
+    pub(crate) fn raw(self, bytes: &[u8]) -> Result<()> {
+        let mut stdout = io::stdout().lock();
+        check_write(stdout.write_all(bytes).and_then(|()| stdout.flush()))
+    }
+
+    pub(crate) fn error(self, error: &Error) {
+        if self.json {
+            return write_stderr(&escape_json(
+                &serde_json::json!({ "error": error }).to_string(),
+            ));
+        }
+        write_stderr(&format!(
+            "{ERROR}error:{ERROR:#} {}",
+            escape_lines(&error.message)
+        ));
+        if let Some(hint) = &error.hint {
+            self.hint(hint);
+        }
+    }
+
+    pub(crate) fn warning(self, message: &str) {
+        self.note(&format!("{WARNING}warning:{WARNING:#} {}", escape(message)));
+    }
+
+    /// Suggests the next step, unless the output is JSON.
+    pub(crate) fn hint(self, message: &str) {
+        self.note(&format!("{HINT}hint:{HINT:#} {}", escape(message)));
+    }
+
+    /// Prints a remark on standard error, unless the output is JSON.
+    pub(crate) fn note(self, message: &str) {
+        if !self.json {
+            write_stderr(message);
+        }
+    }
+
+    /// Asks the user to confirm an action that cannot be undone. Fails if there is no terminal.
+    pub(crate) fn confirm(self, question: &str) -> Result<()> {
+        if !io::stdin().is_terminal() {
+            return Err(invalid("this command needs confirmation").with_hint("add --yes"));
+        }
+        let _ = write!(io::stderr(), "{question} [y/N] ");
+        let mut answer = String::new();
+        io::stdin()
+            .read_line(&mut answer)
+            .context("cannot read the answer")?;
+        match answer.trim().to_lowercase().as_str() {
+            "y" | "yes" => Ok(()),
+            _ => Err(Error::new(
+                ErrorKind::Cancelled,
+                "cancelled; nothing has changed",
+            )),
+        }
+    }
+}
+
+fn check_write(result: io::Result<()>) -> Result<()> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
+        result => result.context("cannot write to standard output"),
+    }
+}
+
+fn write_stderr(line: &str) {
+    // There is nowhere left to report a failure.
+    let _ = writeln!(anstream::stderr().lock(), "{line}");
+}

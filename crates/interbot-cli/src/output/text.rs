@@ -1,0 +1,150 @@
+//! Formatting of untrusted text, bots, values, times and sizes.
+
+use std::fmt::Write;
+use std::time::{Duration, SystemTime};
+
+use interbot::api::{Json, NamedBot};
+use interbot::{BotId, UnixMillis};
+use serde::Serialize;
+
+/// The last second that RFC 3339 can represent, at the end of the year 9999.
+const MAX_UNIX_SECONDS: u64 = 253_402_300_799;
+
+/// Returns `true` if `character` can control a terminal, break a line, reorder text or hide in it.
+/// Joiners are permitted, because emoji and several scripts need them.
+fn is_unsafe(character: char) -> bool {
+    character.is_control()
+        || matches!(character,
+            '\u{ad}' | '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}'
+            | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{e0000}'..='\u{e007f}')
+}
+
+/// Returns `text` as one line that is safe to display, with unsafe characters as Rust escapes.
+pub(crate) fn escape(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if is_unsafe(character) {
+            escaped.extend(character.escape_default());
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
+}
+
+/// Like [`escape`], but keeps line breaks.
+pub(crate) fn escape_lines(text: &str) -> String {
+    text.split('\n').map(escape).collect::<Vec<_>>().join("\n")
+}
+
+/// Rewrites compact JSON so that it is safe to display, without changing its value.
+pub(crate) fn escape_json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for character in json.chars() {
+        if is_unsafe(character) {
+            for unit in character.encode_utf16(&mut [0; 2]) {
+                let _ = write!(escaped, "\\u{unit:04x}");
+            }
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
+}
+
+/// Returns the first 20 characters of an id. They encode 80 bits, so that an attacker cannot search
+/// for a key with the same prefix.
+pub(crate) fn id_prefix(id: &BotId) -> String {
+    id.to_string().chars().take(20).collect()
+}
+
+/// Returns a bot's name followed by the start of its id, because names need not be unique.
+pub(crate) fn label(bot: &NamedBot) -> String {
+    if bot.name.is_empty() {
+        bot.id.short()
+    } else {
+        format!("{} ({})", bot.name, bot.id.short())
+    }
+}
+
+/// Returns the [labels](label) of several bots, or `none`.
+pub(crate) fn labels(bots: &[NamedBot]) -> String {
+    if bots.is_empty() {
+        return "none".into();
+    }
+    bots.iter().map(label).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the contents of a JSON string, and the JSON text of any other value.
+pub(crate) fn value_text(value: &Json) -> String {
+    value.decode().unwrap_or_else(|_| value.to_string())
+}
+
+/// Returns the JSON token of an enumeration's value as words, such as `no peers`.
+pub(crate) fn token(value: &impl Serialize) -> String {
+    let json = serde_json::to_value(value).unwrap_or_default();
+    json.as_str().unwrap_or("-").replace('_', " ")
+}
+
+/// Formats a time in UTC as in RFC 3339, such as `2026-01-01T00:00:00Z`.
+pub(crate) fn time(at: UnixMillis) -> String {
+    let since_epoch = Duration::from_secs((at.0 / 1_000).min(MAX_UNIX_SECONDS));
+    humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + since_epoch).to_string()
+}
+
+/// Returns the current wall-clock time.
+pub(crate) fn now() -> UnixMillis {
+    UnixMillis(millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()))
+}
+
+/// Converts a duration to milliseconds, saturating.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    duration.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+/// Formats milliseconds by their two largest units, such as `6d 23h`, rounding down.
+pub(crate) fn duration(millis: u64) -> String {
+    let seconds = millis / 1_000;
+    let (minutes, hours) = (seconds / 60, seconds / 3_600);
+    match seconds {
+        0..60 => format!("{seconds}s"),
+        60..3_600 => format!("{minutes}m {}s", seconds % 60),
+        3_600..86_400 => format!("{hours}h {}m", minutes % 60),
+        _ => format!("{}d {}h", hours / 24, hours % 24),
+    }
+}
+
+/// Returns a number followed by the singular or plural of a noun.
+pub(crate) fn count(number: u64, singular: &str, plural: &str) -> String {
+    format!("{number} {}", if number == 1 { singular } else { plural })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOSTILE: &str = "süß\n\u{1b}[2J\u{9b}\u{202e}\u{e0041}";
+
+    #[test]
+    fn escape_replaces_control_and_bidi_characters() {
+        assert_eq!(escape(HOSTILE), r"süß\n\u{1b}[2J\u{9b}\u{202e}\u{e0041}");
+    }
+
+    #[test]
+    fn escaped_json_keeps_its_value() {
+        let json = escape_json(&serde_json::to_string(HOSTILE).unwrap());
+        assert!(!json.chars().any(is_unsafe), "{json:?}");
+        assert_eq!(serde_json::from_str::<String>(&json).unwrap(), HOSTILE);
+    }
+
+    #[test]
+    fn time_beyond_the_calendar_is_clamped() {
+        assert_eq!(time(UnixMillis(u64::MAX)), "9999-12-31T23:59:59Z");
+    }
+
+    #[test]
+    fn duration_shows_two_units() {
+        let shown = [999, 61_000, 3_660_000, 604_799_000].map(duration);
+        assert_eq!(shown, ["0s", "1m 1s", "1h 1m", "6d 23h"]);
+    }
+}

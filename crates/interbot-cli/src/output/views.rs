@@ -1,0 +1,302 @@
+//! The tables that show the results of requests.
+
+use indicatif::DecimalBytes;
+use interbot::api::{
+    CounterEntry, Entry, Health, JoinRequest, LinkState, Member, MemberStatus, MergeKind,
+    NamespaceInfo, Peer, Presence, Proposal, ProposalOutcome, ProposalSubject, Revision, Status,
+    SyncPhase,
+};
+use interbot::{BotId, UnixMillis};
+
+use super::{
+    Cell, Table, Tone, count, duration, id_prefix, label, labels, time, token, value_text,
+};
+
+/// Shows the state of a bot. `health` is `None` if the bot has no ledger.
+pub(crate) fn status(status: &Status, health: Option<&Health>) -> Table {
+    let data = &status.data;
+    let is_synchronised = data.phase == SyncPhase::Synchronised;
+    let members = format!(
+        "{} of {} online, {}",
+        status.online_members,
+        status.members,
+        count(status.links, "link", "links")
+    );
+    let entries = format!(
+        "{}, {}",
+        count(data.entries, "entry", "entries"),
+        token(&data.phase)
+    );
+    let addresses = match &status.addresses[..] {
+        [] => "none; this bot only dials".into(),
+        addresses => addresses.join(", "),
+    };
+    let mut rows = vec![
+        ("Name", or_dash(&status.bot.name)),
+        ("Id", status.bot.id.to_string().into()),
+        ("Community", status.community.as_str().into()),
+        ("Membership", membership(status)),
+        ("Addresses", addresses.into()),
+        ("Members", members.into()),
+        (
+            "Data",
+            if is_synchronised {
+                Tone::Good
+            } else {
+                Tone::Normal
+            }
+            .cell(entries),
+        ),
+    ];
+    if let Some(health) = health {
+        rows.push((
+            "Voting",
+            if health.can_decide {
+                Tone::Good
+            } else {
+                Tone::Bad
+            }
+            .cell(&health.summary),
+        ));
+    }
+    rows.push(("Uptime", duration(status.uptime_ms).into()));
+    Table::properties(rows)
+}
+
+/// Describes this bot's place in its community.
+pub(crate) fn membership(status: &Status) -> Cell {
+    match &status.joining {
+        _ if status.is_member && status.has_fixed_members => "member of a fixed list".into(),
+        _ if status.is_member => role(status.status),
+        Some(joining) => Tone::Warning.cell(&joining.message),
+        None => Tone::Bad.cell("not a member; to return, join with a new invitation"),
+    }
+}
+
+fn role(status: Option<MemberStatus>) -> Cell {
+    match status {
+        None => "member".into(),
+        Some(MemberStatus::Validator) => "voter".into(),
+        Some(MemberStatus::Suspended) => Tone::Warning.cell("suspended"),
+        Some(status) => token(&status).into(),
+    }
+}
+
+/// Lists members. `format_id` determines how much of each id is shown.
+pub(crate) fn members(members: &[Member], local: BotId, format_id: fn(&BotId) -> String) -> Table {
+    let mut members: Vec<&Member> = members.iter().collect();
+    members.sort_by_key(|member| &member.name);
+    let row = |member: &Member| {
+        let presence = match member.presence {
+            _ if member.id == local => Tone::Good.cell("this bot"),
+            Presence::Online => Tone::Good.cell("online"),
+            Presence::Offline => Tone::Bad.cell("offline"),
+            other => Tone::Warning.cell(token(&other)),
+        };
+        let commands: Vec<&str> = member
+            .commands
+            .iter()
+            .map(|command| &*command.name)
+            .collect();
+        vec![
+            or_dash(&member.name),
+            Tone::Muted.cell(format_id(&member.id)),
+            role(member.status),
+            presence,
+            or_dash(&member.addresses.join(", ")),
+            or_dash(&commands.join(", ")),
+        ]
+    };
+    let header = &["Name", "Id", "Role", "Presence", "Addresses", "Commands"];
+    Table::new(
+        header,
+        "No members are known yet.",
+        members.into_iter().map(row),
+    )
+}
+
+pub(crate) fn peers(peers: &[Peer]) -> Table {
+    let row = |peer: &Peer| {
+        let tone = if peer.state == LinkState::Open {
+            Tone::Good
+        } else {
+            Tone::Warning
+        };
+        vec![
+            label(&peer.bot).into(),
+            tone.cell(token(&peer.state)),
+            peer.address
+                .as_deref()
+                .unwrap_or(if peer.is_outbound { "-" } else { "inbound" })
+                .into(),
+            if peer.is_eager { "eager" } else { "lazy" }.into(),
+            or_dash(&peer.open_ms.map(duration).unwrap_or_default()),
+            or_dash(
+                &peer
+                    .round_trip_ms
+                    .map(|rtt| format!("{rtt} ms"))
+                    .unwrap_or_default(),
+            ),
+            DecimalBytes(peer.sent_bytes).to_string().into(),
+            DecimalBytes(peer.received_bytes).to_string().into(),
+        ]
+    };
+    let header = &[
+        "Peer", "State", "Address", "Posts", "Age", "RTT", "Sent", "Received",
+    ];
+    Table::new(header, "This bot has no links.", peers.iter().map(row))
+}
+
+pub(crate) fn proposals(proposals: &[Proposal]) -> Table {
+    let row = |proposal: &Proposal| {
+        vec![
+            proposal.number.to_string().into(),
+            proposal_state(proposal),
+            proposal.yes.len().to_string().into(),
+            proposal.no.len().to_string().into(),
+            token(&proposal.own_vote).into(),
+            proposal.summary.as_str().into(),
+        ]
+    };
+    let header = &["#", "State", "Yes", "No", "You", "Change"];
+    Table::new(header, "There are no proposals.", proposals.iter().map(row))
+}
+
+fn proposal_state(proposal: &Proposal) -> Cell {
+    match (proposal.outcome, proposal.remaining_ms) {
+        (Some(ProposalOutcome::Passed), _) => Tone::Good.cell("passed"),
+        (Some(outcome), _) => Tone::Muted.cell(token(&outcome)),
+        (None, remaining) => {
+            Tone::Warning.cell(format!("{} left", duration(remaining.unwrap_or_default())))
+        }
+    }
+}
+
+/// Shows everything about one proposal.
+pub(crate) fn proposal(proposal: &Proposal) -> Table {
+    let thresholds = &proposal.thresholds;
+    let at_deadline = format!("{} yes and a majority at the deadline", thresholds.min_yes);
+    let needed = match thresholds.early_yes {
+        Some(early) if early <= thresholds.min_yes => format!("{early} yes"),
+        Some(early) => format!("{early} yes, or {at_deadline}"),
+        None => at_deadline,
+    };
+    let mut rows = vec![
+        ("Proposal", proposal.number.to_string().into()),
+        ("Change", proposal.summary.as_str().into()),
+    ];
+    if let ProposalSubject::SetRole { bot, .. } | ProposalSubject::Remove { bot, .. } =
+        &proposal.change
+    {
+        rows.push(("Subject", bot.id.to_string().into()));
+    }
+    rows.extend([
+        ("Author", label(&proposal.author).into()),
+        ("Reason", or_dash(&proposal.reason)),
+        ("State", proposal_state(proposal)),
+        (
+            "Needs",
+            format!("{needed} (voters: {})", thresholds.voters).into(),
+        ),
+        ("Yes", labels(&proposal.yes).into()),
+        ("No", labels(&proposal.no).into()),
+        ("Height", proposal.height.to_string().into()),
+    ]);
+    Table::properties(rows)
+}
+
+pub(crate) fn join_requests(requests: &[JoinRequest]) -> Table {
+    let row = |request: &JoinRequest| {
+        vec![
+            or_dash(&request.applicant.name),
+            request.applicant.id.to_string().into(),
+            token(&request.role).into(),
+            format!(
+                "{} ({})",
+                request.sponsor.name,
+                id_prefix(&request.sponsor.id)
+            )
+            .into(),
+            or_dash(&request.reason),
+        ]
+    };
+    let header = &["Applicant", "Id", "Role", "Invited by", "Reason"];
+    Table::new(
+        header,
+        "No applicant is waiting to be proposed.",
+        requests.iter().map(row),
+    )
+}
+
+pub(crate) fn namespaces(namespaces: &[NamespaceInfo]) -> Table {
+    let row = |info: &NamespaceInfo| {
+        let kind = match info.kind {
+            MergeKind::LastWriterWins => "map",
+            MergeKind::PerAuthor => "per-author",
+            MergeKind::Counter => "counter",
+        };
+        vec![info.namespace.as_str().into(), kind.into()]
+    };
+    Table::new(
+        &["Namespace", "Kind"],
+        "There is no shared data.",
+        namespaces.iter().map(row),
+    )
+}
+
+pub(crate) fn entries(entries: &[Entry]) -> Table {
+    let row = |entry: &Entry| {
+        vec![
+            entry.key.as_str().into(),
+            Tone::Muted.cell(label(&entry.author)),
+            optional_time(entry.written_at),
+            value_text(&entry.value).into(),
+        ]
+    };
+    Table::new(
+        &["Key", "Author", "Written", "Value"],
+        "No keys match.",
+        entries.iter().map(row),
+    )
+}
+
+pub(crate) fn counters(counters: &[CounterEntry]) -> Table {
+    let row =
+        |entry: &CounterEntry| vec![entry.key.as_str().into(), entry.total.to_string().into()];
+    Table::new(
+        &["Key", "Total"],
+        "No keys match.",
+        counters.iter().map(row),
+    )
+}
+
+pub(crate) fn history(revisions: &[Revision]) -> Table {
+    let row = |revision: &Revision| {
+        let value = match &revision.entry {
+            Some(entry) => value_text(&entry.value).into(),
+            None => Tone::Muted.cell("(deleted)"),
+        };
+        vec![
+            optional_time(Some(revision.written_at)),
+            label(&revision.author).into(),
+            value,
+        ]
+    };
+    Table::new(
+        &["Written", "Author", "Value"],
+        "This key has no history.",
+        revisions.iter().map(row),
+    )
+}
+
+fn optional_time(at: Option<UnixMillis>) -> Cell {
+    Tone::Muted.cell(at.map_or("-".into(), time))
+}
+
+fn or_dash(text: &str) -> Cell {
+    if text.is_empty() {
+        Tone::Muted.cell("-")
+    } else {
+        text.into()
+    }
+}

@@ -1,0 +1,179 @@
+//! The subcommands that start the bot: `create`, `join` and `run`.
+
+mod input;
+mod log;
+mod migration;
+mod monitoring;
+mod service;
+
+use std::path::PathBuf;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use interbot::api::{ErrorKind, Rules};
+use interbot_host::Builder;
+
+use self::input::MemberList;
+pub(crate) use self::input::read_invitation;
+pub(crate) use self::migration::Migrator;
+use self::service::{Instance, Service};
+use crate::config::{Config, NetworkArgs};
+use crate::error::Result;
+use crate::output::Output;
+use crate::verbs::{RULES_HELP, apply_rules};
+
+#[derive(Subcommand)]
+pub(crate) enum StartVerb {
+    /// Create a community, and run its first bot
+    ///
+    /// The bot runs until Ctrl-C, SIGTERM or `interbot stop`. If the data directory already holds a
+    /// community, the bot resumes in it. The network options are saved in config.toml, unless that
+    /// file exists.
+    #[command(after_long_help = RULES_HELP)]
+    Create {
+        #[command(flatten)]
+        bot: BotArgs,
+        /// A rule that differs from the defaults, such as voting-period=3d; repeatable
+        #[arg(long = "rule", value_name = "NAME=VALUE")]
+        rules: Vec<String>,
+        /// The purpose of the community, at most 256 bytes
+        #[arg(
+            long,
+            default_value = "",
+            hide_default_value = true,
+            value_name = "TEXT"
+        )]
+        description: String,
+    },
+    /// Join a community with an invitation, and run the bot
+    ///
+    /// If the data directory holds another community, the bot migrates. It keeps working there
+    /// until the new community has admitted it, then copies the shared data and leaves the old one.
+    /// The network options are saved in config.toml, unless that file exists.
+    Join {
+        /// The invitation, @FILE, or - for standard input. Other users of this computer can see
+        /// arguments, so prefer the last two
+        #[arg(env = "INTERBOT_INVITATION", hide_env_values = true)]
+        invitation: String,
+        #[command(flatten)]
+        bot: BotArgs,
+        /// A message for the voters, at most 256 bytes
+        #[arg(
+            long,
+            default_value = "",
+            hide_default_value = true,
+            value_name = "TEXT"
+        )]
+        reason: String,
+    },
+    /// Run a bot that has created or joined a community
+    ///
+    /// This never creates a key, so a missing or unmounted data directory is an error. For a fixed
+    /// member list without voting, run `interbot keygen` for each bot first, and pass --members.
+    Run {
+        #[command(flatten)]
+        bot: BotArgs,
+        /// A fixed member list, with one `ID[@HOST:PORT] [NAME]` per line. It replaces a stored one
+        #[arg(long, value_name = "FILE", requires = "community")]
+        members: Option<PathBuf>,
+        /// The name of the community with the fixed list, which is the same on all its bots
+        #[arg(long, value_name = "NAME", requires = "members", value_parser = NonEmptyStringValueParser::new())]
+        community: Option<String>,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct BotArgs {
+    /// The name under which the bot creates or joins a community, at most 32 bytes
+    #[arg(long, env = "INTERBOT_NAME")]
+    name: Option<String>,
+    #[command(flatten)]
+    network: NetworkArgs,
+    /// Also serve JSON-RPC on standard input and output, and stop when they are closed
+    #[arg(long)]
+    rpc: bool,
+}
+
+impl StartVerb {
+    const fn bot(&self) -> &BotArgs {
+        let (Self::Create { bot, .. } | Self::Join { bot, .. } | Self::Run { bot, .. }) = self;
+        bot
+    }
+
+    /// Runs the bot until it stops.
+    pub(crate) async fn execute(self, config: Result<Config>, output: Output) -> Result<()> {
+        match async { self.start(config?, output).await }.await {
+            Ok((service, instance)) => service.serve(instance).await,
+            Err(error) => {
+                if self.bot().rpc {
+                    crate::rpc::report_start_failure(&error);
+                }
+                Err(error)
+            }
+        }
+    }
+
+    async fn start(&self, mut config: Config, output: Output) -> Result<(Service, Instance)> {
+        let args = self.bot();
+        config.settings.apply(&args.network);
+        config.settings.name = args.name.clone().or(config.settings.name);
+        // This comes before the signal handlers, so that Ctrl-C can end the wait for input.
+        let invitation = match self {
+            Self::Join { invitation, .. } => read_invitation(invitation, output)?,
+            _ => String::new(),
+        };
+        let service = Service::new(config, output, args.rpc).await?;
+        let builder = service.builder();
+        let instance = match self {
+            Self::Create {
+                rules, description, ..
+            } => {
+                let wanted = apply_rules(Rules::default(), rules)?;
+                let instance = service
+                    .start(builder.create().rules(wanted).description(description))
+                    .await?;
+                if !rules.is_empty() && instance.bot.rules().await.ok() != Some(wanted) {
+                    output
+                        .warning("the bot resumes in its existing community, so --rule is ignored");
+                }
+                instance
+            }
+            Self::Join { reason, .. } => match service
+                .start(builder.join(&invitation).reason(reason))
+                .await
+            {
+                Err(error) if error.kind == ErrorKind::WrongCommunity => {
+                    // The outcome appears in the log.
+                    drop(service.migrator.begin(&invitation));
+                    service.start(service.builder()).await?
+                }
+                result => result?,
+            },
+            Self::Run {
+                members: Some(file),
+                community: Some(community),
+                ..
+            } => {
+                crate::keys::require(&service.config.data_dir)?;
+                service
+                    .start(with_members(builder, community, MemberList::read(file)?))
+                    .await?
+            }
+            Self::Run { .. } => service.start(builder).await?,
+        };
+        // A parent process passes its options at every start.
+        if !args.rpc && !matches!(self, Self::Run { .. }) {
+            service.config.save_if_new()?;
+        }
+        Ok((service, instance))
+    }
+}
+
+fn with_members(builder: Builder, community: &str, list: MemberList) -> Builder {
+    let builder = builder.fixed_members(community, list.members);
+    list.addresses
+        .into_iter()
+        .fold(builder, |builder, (id, address)| {
+            builder.connect(id, address)
+        })
+}

@@ -1,0 +1,176 @@
+//! The life of a running bot: its sockets, signals and shutdown.
+
+use std::net::SocketAddr;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use interbot::api::ErrorKind;
+use interbot::client::Bot;
+use interbot_host::{Builder, Migration};
+use serde_json::json;
+use tokio::net::TcpListener;
+
+use super::log::Log;
+use super::migration::{self, Applications, Migrator};
+use super::monitoring::Monitoring;
+use crate::config::Config;
+use crate::error::{Context, Result};
+use crate::http;
+use crate::output::{Output, escape, label, views};
+use crate::rpc::{self, ControlSocket};
+
+/// The exit status with which a bot under `--rpc` asks its parent to start it again
+/// (`EX_TEMPFAIL`).
+const EXIT_RESTART: i32 = 75;
+
+/// Everything that the bot needs in order to run, and that outlasts a migration.
+pub(crate) struct Service {
+    pub(super) config: Config,
+    pub(super) migrator: Migrator,
+    applications: Applications,
+    is_rpc: bool,
+    log: Log,
+    monitoring: Option<(TcpListener, SocketAddr)>,
+    shutdown: BoxFuture<'static, ()>,
+}
+
+/// A started bot, whose control socket is bound but not yet served.
+pub(crate) struct Instance {
+    pub(super) bot: Bot,
+    socket: ControlSocket,
+}
+
+impl Service {
+    pub(super) async fn new(config: Config, output: Output, is_rpc: bool) -> Result<Self> {
+        let monitoring = match config.settings.metrics {
+            Some(address) => Some(http::bind(address, "--metrics").await?),
+            None => None,
+        };
+        // With a handler for SIGXFSZ, a write beyond the file size limit fails like one to a full
+        // disk.
+        #[cfg(unix)]
+        drop(tokio::signal::unix::signal(
+            rustix::process::Signal::XFSZ.as_raw().into(),
+        ));
+        let (migrator, applications) = migration::channel(&config.data_dir);
+        let shutdown = interbot_host::shutdown_signal()
+            .context("cannot handle signals")?
+            .boxed();
+        let log = Log::new(output, is_rpc);
+        Ok(Self {
+            config,
+            migrator,
+            applications,
+            is_rpc,
+            log,
+            monitoring,
+            shutdown,
+        })
+    }
+
+    /// Returns a builder with the configured settings, which resumes the stored community.
+    pub(super) fn builder(&self) -> Builder {
+        let settings = &self.config.settings;
+        let mut builder = Builder::new(&self.config.data_dir)
+            .name(settings.name.clone().unwrap_or_default())
+            .software(concat!("interbot ", env!("CARGO_PKG_VERSION")));
+        if let Some(address) = settings.listen() {
+            builder = builder.listen(address.to_string());
+        }
+        settings.advertise.iter().fold(builder, Builder::advertise)
+    }
+
+    pub(super) async fn start(&self, builder: Builder) -> Result<Instance> {
+        let bot = builder.start().await.map_err(|error| match error.kind {
+            ErrorKind::NoCommunity => error.with_hint(
+                "run `interbot create` or `interbot join`, or pass --members for a fixed member list",
+            ),
+            _ => error,
+        })?;
+        let socket = ControlSocket::bind(&self.config.data_dir).context(format_args!(
+            "cannot listen on {}",
+            rpc::socket_path(&self.config.data_dir).display()
+        ))?;
+        Ok(Instance { bot, socket })
+    }
+
+    /// Serves the bot until it stops.
+    pub(crate) async fn serve(mut self, mut instance: Instance) -> Result<()> {
+        let result = loop {
+            instance = match self.serve_instance(instance).await {
+                Ok(Some(next)) => next,
+                result => break result.map(drop),
+            };
+        };
+        self.log.flush().await;
+        result
+    }
+
+    /// Serves a bot until it stops, or until it migrates and the next instance has started.
+    async fn serve_instance(
+        &mut self,
+        Instance { bot, socket }: Instance,
+    ) -> Result<Option<Instance>> {
+        // The parent of an RPC bot subscribes itself, and must get the warnings from the start.
+        if !self.is_rpc {
+            self.announce(&bot).await?;
+            self.log.follow(&bot);
+        }
+        let mut server = std::pin::pin!(rpc::serve(
+            bot.clone(),
+            socket,
+            self.is_rpc,
+            self.migrator.clone()
+        ));
+        let monitoring = async {
+            match &self.monitoring {
+                Some((listener, _)) => http::serve(listener, Monitoring(bot.clone())).await,
+                None => std::future::pending().await,
+            }
+        };
+        let migration: Migration = tokio::select! {
+            outcome = &mut server => return outcome.map(|()| None),
+            never = monitoring => match never {},
+            () = &mut self.shutdown => return tokio::join!(bot.stop(), server).0.map(|()| None),
+            migration = self.applications.next_admitted(&bot, &self.log) => migration,
+        };
+        let finish = async {
+            let finished = self.applications.finish(migration, &self.log).await;
+            let _ = bot.stop().await;
+            finished
+        };
+        tokio::join!(finish, server).0?;
+        if self.is_rpc {
+            // The parent has been told that the bot stopped, and has to register everything again.
+            self.log.flush().await;
+            std::process::exit(EXIT_RESTART);
+        }
+        self.start(self.builder()).await.map(Some)
+    }
+
+    async fn announce(&self, bot: &Bot) -> Result<()> {
+        let status = bot.status().await?;
+        let metrics = self.monitoring.as_ref().map(|(_, address)| *address);
+        let mut text = format!(
+            "Started {} in {}",
+            label(&status.bot),
+            self.config.data_dir.display()
+        );
+        if !status.addresses.is_empty() {
+            text += &format!(", at {}", status.addresses.join(", "));
+        }
+        text += &format!(": {}", views::membership(&status).text);
+        let started = json!({ "type": "started", "status": status, "metrics": metrics });
+        self.log.entry(started, Some(escape(&text)));
+        if let Some(address) = metrics {
+            self.log
+                .notice(&format!("Metrics are at http://{address}/metrics"));
+        }
+        if status.is_member && status.members == 1 && !status.has_fixed_members {
+            self.log.notice(
+                "Leave this running. To add a bot, run `interbot invite` in another terminal.",
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,93 @@
+//! A connection to the running bot, for the subcommands that are its clients.
+
+use std::io;
+use std::path::Path;
+
+use interbot::api::{Error, ErrorKind, Event, Method};
+
+use crate::error::{Context, Result};
+use crate::output::{Output, describe_event};
+use crate::rpc::Client;
+
+/// The running bot, and the format in which its responses are printed.
+pub(crate) struct Session {
+    pub(crate) client: Client,
+    pub(crate) output: Output,
+}
+
+/// Connects to the control socket in `data_dir`. Fails with [`ErrorKind::Stopped`] if no bot is
+/// running there.
+pub(crate) async fn connect(data_dir: &Path) -> Result<Client> {
+    let shown = data_dir.display();
+    match Client::connect(data_dir).await {
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused
+            ) =>
+        {
+            let hint = if crate::keys::path(data_dir).exists() {
+                "start it with `interbot run`"
+            } else {
+                "start one with `interbot create` or `interbot join`, or check --data-dir"
+            };
+            Err(
+                Error::new(ErrorKind::Stopped, format!("no bot is running in {shown}"))
+                    .with_hint(hint),
+            )
+        }
+        result => result
+            .context(format_args!("cannot connect to the bot in {shown}"))
+            .map_err(|error| {
+                error.with_hint("run this command as the user that owns the data directory")
+            }),
+    }
+}
+
+impl Session {
+    pub(crate) async fn connect(data_dir: &Path, output: Output) -> Result<Self> {
+        Ok(Self {
+            client: connect(data_dir).await?,
+            output,
+        })
+    }
+
+    pub(crate) async fn request<M: Method>(&self, params: M) -> Result<M::Output> {
+        self.client.request(params).await
+    }
+
+    /// Sends a request, and prints its result as JSON or as the text that `format` returns.
+    pub(crate) async fn show<M: Method>(
+        &self,
+        params: M,
+        format: impl FnOnce(&M::Output) -> String,
+    ) -> Result<()> {
+        let result = self.request(params).await?;
+        self.output.print(&result, || format(&result))
+    }
+
+    /// Sends a request whose success needs no comment.
+    pub(crate) async fn perform<M: Method>(&self, params: M) -> Result<()> {
+        self.show(params, |_| String::new()).await
+    }
+
+    /// Opens a subscription, prints its events, and calls `after` with each. Returns after `count`
+    /// events, if that is given. Fails with [`ErrorKind::Stopped`] if the subscription ends first.
+    pub(crate) async fn follow<M: Method>(
+        &self,
+        params: M,
+        count: Option<u64>,
+        mut after: impl AsyncFnMut(&Event) -> Result<()>,
+    ) -> Result<()> {
+        let mut events = self.client.subscribe(params).await?;
+        self.output
+            .note("Waiting for events. Press Ctrl-C to stop.");
+        for _ in 0..count.unwrap_or(u64::MAX) {
+            let event = events.next().await.ok_or_else(Error::stopped)?;
+            self.output
+                .print(&event, || describe_event(&event).unwrap_or_default())?;
+            after(&event).await?;
+        }
+        Ok(())
+    }
+}

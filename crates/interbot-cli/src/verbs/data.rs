@@ -1,0 +1,388 @@
+//! Subcommands for the replicated key-value store.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+use interbot::BotId;
+use interbot::api::{self, CounterEntry, Entry, Error, ErrorKind, MergeKind, Method, Page};
+
+use super::ValueArg;
+use crate::error::{Result, invalid};
+use crate::output::{escape_lines, millis, value_text, views};
+use crate::session::Session;
+use crate::transfer::{ExportArgs, ImportArgs};
+
+#[derive(Subcommand)]
+pub(crate) enum DataVerb {
+    /// Print the value of a key
+    Get(ReadArgs),
+    /// Write a value
+    Put {
+        #[command(flatten)]
+        target: WriteArgs,
+        #[command(flatten)]
+        value: ValueArg,
+        /// Let the value expire after this time, such as 2h
+        #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+        ttl: Option<Duration>,
+    },
+    /// Add to a counter, and print its total
+    Increment {
+        /// The namespace of counters, such as karma
+        namespace: String,
+        /// The key
+        key: String,
+        /// The amount, which may be negative
+        #[arg(default_value_t = 1, allow_negative_numbers = true)]
+        amount: i64,
+    },
+    /// Delete a key
+    Delete(WriteArgs),
+    /// List the namespaces, or the keys and values in one
+    List {
+        /// The namespace, such as facts
+        namespace: Option<String>,
+        /// List only the keys with this prefix
+        #[arg(default_value = "", hide_default_value = true)]
+        prefix: String,
+        /// How writes merge in the namespace [default: as in the existing data]
+        #[arg(long, value_enum)]
+        kind: Option<Kind>,
+    },
+    /// List the recent writes and deletions of a key
+    History(ReadArgs),
+    /// Print changes of values as they happen
+    Watch {
+        /// The namespace, such as facts
+        namespace: String,
+        /// Watch only the keys with this prefix
+        #[arg(default_value = "", hide_default_value = true)]
+        prefix: String,
+        /// How writes merge in the namespace [default: as in the existing data]
+        #[arg(long, value_enum)]
+        kind: Option<Kind>,
+        /// Exit after this number of events
+        #[arg(short = 'n', long)]
+        count: Option<u64>,
+    },
+    /// Read values from a JSON, JSON Lines or CSV file
+    #[command(after_long_help = crate::transfer::FORMATS_HELP)]
+    Import(ImportArgs),
+    /// Write the values of a namespace as JSON, JSON Lines or CSV
+    #[command(after_long_help = crate::transfer::FORMATS_HELP)]
+    Export(ExportArgs),
+}
+
+#[derive(Args)]
+pub(crate) struct ReadArgs {
+    /// The namespace, such as facts
+    namespace: String,
+    /// The key
+    key: String,
+    /// How writes merge in the namespace [default: as in the existing data]
+    #[arg(long, value_enum)]
+    kind: Option<Kind>,
+    /// The member whose writes to read: its name, id, or the start of its id
+    #[arg(long, value_name = "MEMBER")]
+    author: Option<String>,
+}
+
+#[derive(Args)]
+pub(crate) struct WriteArgs {
+    /// The namespace, such as facts: up to 32 lower-case letters, digits and `-`
+    namespace: String,
+    /// The key, at most 128 bytes
+    key: String,
+    /// How writes merge in the namespace
+    #[arg(long, value_enum, default_value_t = Kind::Map)]
+    kind: Kind,
+}
+
+/// A [`MergeKind`], named after the client's handle for it.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Kind {
+    /// The last writer wins
+    Map,
+    /// Each member has its own value
+    PerAuthor,
+    /// The increments of all members add up
+    Counter,
+}
+
+impl From<Kind> for MergeKind {
+    fn from(kind: Kind) -> Self {
+        match kind {
+            Kind::Map => Self::LastWriterWins,
+            Kind::PerAuthor => Self::PerAuthor,
+            Kind::Counter => Self::Counter,
+        }
+    }
+}
+
+impl Kind {
+    /// Returns the `chosen` kind, or else that of an existing namespace with this name, preferring
+    /// a map. Only reads use this: any member can create a namespace, and must not redirect writes.
+    pub(crate) async fn resolve(
+        chosen: Option<Self>,
+        session: &Session,
+        namespace: &str,
+    ) -> Result<MergeKind> {
+        if let Some(kind) = chosen {
+            return Ok(kind.into());
+        }
+        let existing = session.request(api::ListNamespaces {}).await?;
+        let matching = existing.iter().filter(|info| info.namespace == namespace);
+        Ok(matching.map(|info| info.kind).min().unwrap_or_default())
+    }
+}
+
+impl DataVerb {
+    pub(crate) async fn execute(self, session: &Session) -> Result<()> {
+        match self {
+            Self::Get(args) => get(session, args).await,
+            Self::Put {
+                target:
+                    WriteArgs {
+                        kind: Kind::Counter,
+                        ..
+                    },
+                ..
+            }
+            | Self::Delete(WriteArgs {
+                kind: Kind::Counter,
+                ..
+            }) => {
+                Err(invalid("a counter can only be added to").with_hint("use `interbot increment`"))
+            }
+            Self::Put {
+                target:
+                    WriteArgs {
+                        namespace,
+                        key,
+                        kind,
+                    },
+                value,
+                ttl,
+            } => {
+                let (kind, value, ttl_ms) = (kind.into(), value.read()?, ttl.map(millis));
+                session
+                    .perform(api::Put {
+                        namespace,
+                        kind,
+                        key,
+                        value,
+                        ttl_ms,
+                        expires_at: None,
+                    })
+                    .await
+            }
+            Self::Increment {
+                namespace,
+                key,
+                amount,
+            } => {
+                session
+                    .show(
+                        api::Increment {
+                            namespace,
+                            key,
+                            amount,
+                        },
+                        i64::to_string,
+                    )
+                    .await
+            }
+            Self::Delete(WriteArgs {
+                namespace,
+                key,
+                kind,
+            }) => {
+                let missing = no_value(&namespace, &key);
+                if !session
+                    .request(api::Delete {
+                        namespace,
+                        kind: kind.into(),
+                        key,
+                    })
+                    .await?
+                {
+                    return Err(missing);
+                }
+                session.output.print(&true, String::new)
+            }
+            Self::List {
+                namespace: None, ..
+            } => {
+                session
+                    .show(api::ListNamespaces {}, |list| {
+                        views::namespaces(list).to_string()
+                    })
+                    .await
+            }
+            Self::List {
+                namespace: Some(namespace),
+                prefix,
+                kind,
+            } => match Kind::resolve(kind, session, &namespace).await? {
+                MergeKind::Counter => {
+                    let counters = scan_counters(session, &namespace, &prefix).await?;
+                    session
+                        .output
+                        .print(&counters, || views::counters(&counters).to_string())
+                }
+                kind => {
+                    let entries = scan_entries(session, &namespace, kind, &prefix).await?;
+                    session
+                        .output
+                        .print(&entries, || views::entries(&entries).to_string())
+                }
+            },
+            Self::History(args) => {
+                let (kind, author) = args.resolve(session).await?;
+                let request = api::History {
+                    namespace: args.namespace,
+                    kind,
+                    key: args.key,
+                    author,
+                };
+                session
+                    .show(request, |revisions| views::history(revisions).to_string())
+                    .await
+            }
+            Self::Watch {
+                namespace,
+                prefix,
+                kind,
+                count,
+            } => {
+                let kind = Kind::resolve(kind, session, &namespace).await?;
+                let request = api::Watch {
+                    namespace,
+                    kind,
+                    prefix,
+                };
+                session.follow(request, count, async |_| Ok(())).await
+            }
+            Self::Import(args) => args.execute(session).await,
+            Self::Export(args) => args.execute(session).await,
+        }
+    }
+}
+
+impl ReadArgs {
+    async fn resolve(&self, session: &Session) -> Result<(MergeKind, Option<BotId>)> {
+        let author = match &self.author {
+            // A former member can be given only by its full id.
+            Some(member) => Some(match member.parse() {
+                Ok(id) => id,
+                Err(_) => {
+                    session
+                        .request(api::GetMember {
+                            member: member.clone(),
+                        })
+                        .await?
+                        .id
+                }
+            }),
+            None => None,
+        };
+        Ok((
+            Kind::resolve(self.kind, session, &self.namespace).await?,
+            author,
+        ))
+    }
+}
+
+async fn get(session: &Session, args: ReadArgs) -> Result<()> {
+    let (kind, author) = args.resolve(session).await?;
+    let ReadArgs { namespace, key, .. } = args;
+    if kind == MergeKind::Counter {
+        return session
+            .show(api::GetCounter { namespace, key }, i64::to_string)
+            .await;
+    }
+    let missing = no_value(&namespace, &key);
+    let entry = session
+        .request(api::Get {
+            namespace,
+            kind,
+            key,
+            author,
+        })
+        .await?
+        .ok_or(missing)?;
+    if session.output.json {
+        return session.output.print(&entry, String::new);
+    }
+    // A script gets the exact value.
+    let text = value_text(&entry.value);
+    let text = if std::io::stdout().is_terminal() {
+        escape_lines(&text)
+    } else {
+        text
+    };
+    session.output.raw(format!("{text}\n").as_bytes())
+}
+
+fn no_value(namespace: &str, key: &str) -> Error {
+    Error::new(
+        ErrorKind::NotFound,
+        format!("`{key}` has no value in `{namespace}`"),
+    )
+}
+
+/// Reads all values with a prefix from a namespace that does not hold counters.
+pub(crate) async fn scan_entries(
+    session: &Session,
+    namespace: &str,
+    kind: MergeKind,
+    prefix: &str,
+) -> Result<Vec<Entry>> {
+    let (namespace, prefix) = (namespace.into(), prefix.into());
+    let first = api::Scan {
+        namespace,
+        kind,
+        prefix,
+        ..Default::default()
+    };
+    all_pages(session, |cursor| api::Scan {
+        cursor,
+        ..first.clone()
+    })
+    .await
+}
+
+/// Reads all counters with a prefix.
+pub(crate) async fn scan_counters(
+    session: &Session,
+    namespace: &str,
+    prefix: &str,
+) -> Result<Vec<CounterEntry>> {
+    let (namespace, prefix) = (namespace.into(), prefix.into());
+    let first = api::ScanCounters {
+        namespace,
+        prefix,
+        ..Default::default()
+    };
+    all_pages(session, |cursor| api::ScanCounters {
+        cursor,
+        ..first.clone()
+    })
+    .await
+}
+
+async fn all_pages<T, M: Method<Output = Page<T>>>(
+    session: &Session,
+    request: impl Fn(Option<String>) -> M,
+) -> Result<Vec<T>> {
+    let (mut items, mut cursor) = (Vec::new(), None);
+    loop {
+        let page = session.request(request(cursor)).await?;
+        items.extend(page.items);
+        cursor = page.next;
+        if cursor.is_none() {
+            return Ok(items);
+        }
+    }
+}

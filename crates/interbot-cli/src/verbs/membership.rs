@@ -1,0 +1,396 @@
+//! Subcommands for members, invitations and voting.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+use interbot::api::{
+    self, Choice, InvitedRole, MemberRole, Method, ProposedChange, Receipt, Rules,
+};
+use interbot::{BotId, UnixMillis};
+
+use serde_json::json;
+
+use super::{proof, recovery};
+use crate::config::read_text;
+use crate::error::{Result, invalid};
+use crate::output::{Table, escape_lines, id_prefix, millis, now, time, views};
+use crate::session::Session;
+
+/// The rules that `create --rule` and `propose amend` accept.
+pub(crate) const RULES_HELP: &str = "\
+Rules:
+  voting-period=7d       how long a proposal stays open
+  threshold=66           the percentage of all voters that passes it at once, or `none`
+  min-yes=auto           the yes votes that it needs at the deadline: a number, `auto` or `all`
+  fault-model=byzantine  whether voters may be malicious, or only `crash`
+  min-available=1        the number of validators that must be online for any decision
+  remove-non-voters=no   whether a voter that ignores a proposal is removed
+  max-entries, max-bytes each member's share of the store
+  preset=default         sets several rules: `default`, `simple-majority` or `fixed-threshold`";
+
+#[derive(Subcommand)]
+pub(crate) enum MembershipVerb {
+    /// List the members, with their roles and presence
+    Members {
+        /// Show complete ids
+        #[arg(long)]
+        full_ids: bool,
+    },
+    /// Create an invitation for one bot
+    Invite {
+        /// The role for which the bot applies
+        #[arg(long, value_enum, default_value_t = Invited::Voter)]
+        role: Invited,
+        /// How long the invitation can be used, such as 12h [default: 7d]
+        #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+        lifetime: Option<Duration>,
+    },
+    /// List the applicants that learners have invited
+    Requests,
+    /// List the open proposals
+    Proposals {
+        /// Include the closed ones
+        #[arg(short, long)]
+        all: bool,
+    },
+    /// Put a change to the vote, and vote yes on it
+    Propose {
+        #[command(subcommand)]
+        change: Change,
+        /// An explanation for the voters, at most 256 bytes
+        #[arg(
+            short,
+            long,
+            global = true,
+            default_value = "",
+            hide_default_value = true,
+            value_name = "TEXT"
+        )]
+        reason: String,
+    },
+    /// Vote on a proposal
+    Vote {
+        /// The proposal's number or full id
+        proposal: String,
+        /// The vote, which can be changed twice
+        #[arg(value_enum, ignore_case = true)]
+        choice: YesNo,
+    },
+    /// Withdraw one of this bot's proposals
+    Withdraw {
+        /// The proposal's number or full id
+        proposal: String,
+    },
+    /// Show a proposal with its votes, and export the proof of its outcome
+    Explain {
+        /// The proposal's number or full id
+        proposal: String,
+        /// Write the proof to this new file, for `interbot verify`
+        #[arg(long, value_name = "FILE")]
+        proof: Option<PathBuf>,
+    },
+    /// Show the community's rules
+    #[command(after_help = RULES_HELP)]
+    Rules,
+    /// Give up this bot's vote, and remain a member
+    Resign(Confirmation),
+    /// Leave the community
+    Leave(Confirmation),
+    /// Move the running bot and its data to another community
+    ///
+    /// The bot keeps working in its current community until the other has admitted it. It then
+    /// copies the shared data, leaves, and restarts.
+    Migrate {
+        /// The invitation, @FILE, or - for standard input [default: show the latest outcome]
+        invitation: Option<String>,
+    },
+    #[command(flatten)]
+    Recovery(recovery::RecoveryVerb),
+}
+
+#[derive(Args)]
+pub(crate) struct Confirmation {
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+#[derive(Subcommand)]
+pub(crate) enum Change {
+    /// Admit a bot by its public key, or approve a join request
+    Admit {
+        /// The bot's id, or a file with an Ed25519 public key in PEM format
+        bot: String,
+        /// The role that it is to have
+        #[arg(long, value_enum, default_value_t = Role::Voter)]
+        role: Role,
+        /// Its name [default: the name in its join request]
+        #[arg(long)]
+        name: Option<String>,
+    },
+    /// Give a member a vote
+    Promote {
+        /// The member's name, id, or the start of its id
+        member: String,
+    },
+    /// Take a member's vote away
+    Demote {
+        /// The member's name, id, or the start of its id
+        member: String,
+    },
+    /// Remove a member
+    Remove {
+        /// The member's name, id, or the start of its id
+        member: String,
+        /// Void the data that it has written: `all`, since `now`, or in the last DURATION, such as
+        /// 3d [default: its data is kept]
+        #[arg(long, value_parser = parse_cutoff)]
+        cutoff: Option<UnixMillis>,
+    },
+    /// Change the community's rules
+    #[command(after_help = RULES_HELP)]
+    Amend {
+        /// The rules to change, such as voting-period=3d
+        #[arg(required = true, value_name = "NAME=VALUE")]
+        rules: Vec<String>,
+    },
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum Invited {
+    /// A member with a vote
+    Voter,
+    /// A member without a vote
+    Learner,
+    /// A member that has lost its state but not its key, or whose key was admitted
+    Rejoin,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum Role {
+    Voter,
+    Learner,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum YesNo {
+    Yes,
+    No,
+}
+
+impl MembershipVerb {
+    pub(crate) async fn execute(self, session: &Session) -> Result<()> {
+        match self {
+            Self::Members { full_ids } => {
+                let local = session.request(api::GetStatus {}).await?.bot.id;
+                let format_id = if full_ids {
+                    BotId::to_string
+                } else {
+                    id_prefix
+                };
+                session
+                    .show(api::ListMembers {}, |members| {
+                        views::members(members, local, format_id).to_string()
+                    })
+                    .await
+            }
+            Self::Invite { role, lifetime } => invite(session, role, lifetime).await,
+            Self::Requests => {
+                session
+                    .show(api::ListJoinRequests {}, |list| {
+                        views::join_requests(list).to_string()
+                    })
+                    .await
+            }
+            Self::Proposals { all } => {
+                let request = api::ListProposals {
+                    include_closed: all,
+                };
+                session
+                    .show(request, |list| views::proposals(list).to_string())
+                    .await
+            }
+            Self::Propose { change, reason } => {
+                submit(
+                    session,
+                    api::Propose {
+                        change: change.resolve(session).await?,
+                        reason,
+                    },
+                )
+                .await
+            }
+            Self::Vote { proposal, choice } => {
+                let choice = match choice {
+                    YesNo::Yes => Choice::Yes,
+                    YesNo::No => Choice::No,
+                };
+                submit(session, api::Vote { proposal, choice }).await
+            }
+            Self::Withdraw { proposal } => submit(session, api::Withdraw { proposal }).await,
+            Self::Explain {
+                proposal,
+                proof: Some(file),
+            } => proof::export(session, proposal, &file).await,
+            Self::Explain {
+                proposal,
+                proof: None,
+            } => {
+                session
+                    .show(api::GetProposal { proposal }, |proposal| {
+                        views::proposal(proposal).to_string()
+                    })
+                    .await
+            }
+            Self::Rules => {
+                let table = |rules: &Rules| {
+                    Table::properties(rules.values().map(|(name, value)| (name, value.into())))
+                };
+                session
+                    .show(api::GetRules {}, |rules| table(rules).to_string())
+                    .await
+            }
+            Self::Resign(Confirmation { yes }) => {
+                if !yes {
+                    session.output.confirm(
+                        "Only a vote of the others can restore this bot's vote. Resign?",
+                    )?;
+                }
+                submit(session, api::Resign {}).await
+            }
+            Self::Leave(Confirmation { yes }) => {
+                if !yes {
+                    session
+                        .output
+                        .confirm("To return, this bot needs an invitation and a vote. Leave?")?;
+                }
+                submit(session, api::Leave {}).await
+            }
+            Self::Migrate { invitation } => migrate(session, invitation).await,
+            Self::Recovery(verb) => verb.execute(session).await,
+        }
+    }
+}
+
+impl Change {
+    async fn resolve(self, session: &Session) -> Result<ProposedChange> {
+        Ok(match self {
+            Self::Admit { bot, role, name } => ProposedChange::Admit {
+                bot: read_public_key(&bot)?,
+                role: match role {
+                    Role::Voter => MemberRole::Voter,
+                    Role::Learner => MemberRole::Learner,
+                },
+                name: name.unwrap_or_default(),
+            },
+            Self::Promote { member } => ProposedChange::SetRole {
+                member,
+                role: MemberRole::Voter,
+            },
+            Self::Demote { member } => ProposedChange::SetRole {
+                member,
+                role: MemberRole::Learner,
+            },
+            Self::Remove { member, cutoff } => ProposedChange::Remove {
+                member,
+                cutoff_at: cutoff,
+            },
+            Self::Amend { rules } => {
+                let current = session.request(api::GetRules {}).await?;
+                ProposedChange::Amend {
+                    rules: apply_rules(current, &rules)?,
+                }
+            }
+        })
+    }
+}
+
+/// Sends a request to the ledger, and prints the receipt, which repeats its subject (M-50).
+async fn submit(session: &Session, request: impl Method<Output = Receipt>) -> Result<()> {
+    session
+        .show(request, |receipt| escape_lines(&receipt.message))
+        .await
+}
+
+async fn invite(session: &Session, role: Invited, lifetime: Option<Duration>) -> Result<()> {
+    let role = match role {
+        Invited::Voter => InvitedRole::Voter,
+        Invited::Learner => InvitedRole::Learner,
+        Invited::Rejoin => InvitedRole::Rejoin,
+    };
+    let created = session
+        .request(api::Invite {
+            role,
+            lifetime_ms: lifetime.map(millis),
+        })
+        .await?;
+    let output = session.output;
+    output.print(&created, || created.invitation.clone())?;
+    output.note(&format!(
+        "Send this privately. It admits one bot until {}, with `interbot join -`.",
+        time(created.expires_at)
+    ));
+    if created
+        .addresses
+        .iter()
+        .all(|address| interbot_host::is_private_address(address))
+    {
+        output.warning(&format!(
+            "{} is not reachable from the internet; for that, start this bot with --advertise",
+            created.addresses.join(", ")
+        ));
+    }
+    Ok(())
+}
+
+async fn migrate(session: &Session, invitation: Option<String>) -> Result<()> {
+    let Session { client, output } = session;
+    let Some(invitation) = invitation else {
+        let report = client.call("migration_report", json!({})).await?;
+        return output.print(&report, || {
+            escape_lines(report.as_str().unwrap_or("No migration has ended yet."))
+        });
+    };
+    let invitation = crate::run::read_invitation(&invitation, *output)?;
+    let result = client
+        .call("migrate", json!({ "invitation": invitation }))
+        .await?;
+    output.print(&result, || {
+        "The bot is applying. `interbot migrate` shows the outcome.".into()
+    })
+}
+
+/// Applies assignments of the form `NAME=VALUE` to `rules`, in order.
+pub(crate) fn apply_rules(mut rules: Rules, assignments: &[String]) -> Result<Rules> {
+    for assignment in assignments {
+        let (name, value) = assignment.split_once('=').ok_or_else(|| {
+            invalid(format_args!("`{assignment}` is not a rule"))
+                .with_hint("write NAME=VALUE, such as voting-period=3d")
+        })?;
+        rules.set(name, value)?;
+    }
+    Ok(rules)
+}
+
+fn read_public_key(argument: &str) -> Result<BotId> {
+    if !Path::new(argument).exists() {
+        return argument.parse().map_err(|error| {
+            invalid(format_args!(
+                "`{argument}` is neither a file nor a bot id: {error}"
+            ))
+        });
+    }
+    BotId::from_pem(&read_text(Path::new(argument))?)
+        .map_err(|error| invalid(error).context(argument))
+}
+
+fn parse_cutoff(text: &str) -> std::result::Result<UnixMillis, &'static str> {
+    let age = match text {
+        "all" => Duration::MAX,
+        "now" => Duration::ZERO,
+        _ => humantime::parse_duration(text)
+            .map_err(|_| "expected `all`, `now` or a duration such as 3d")?,
+    };
+    Ok(UnixMillis(now().0.saturating_sub(millis(age))))
+}

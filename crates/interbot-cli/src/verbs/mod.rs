@@ -1,0 +1,57 @@
+//! The subcommands that send a few requests to the running bot and print the results.
+//!
+//! With `--json`, each prints the result of its request in the form that JSON-RPC uses.
+
+mod data;
+mod membership;
+mod messaging;
+mod proof;
+mod recovery;
+mod status;
+
+use std::path::Path;
+
+use clap::Args;
+use interbot::api::Json;
+
+pub(crate) use self::data::{DataVerb, Kind, scan_counters, scan_entries};
+pub(crate) use self::membership::{MembershipVerb, RULES_HELP, apply_rules};
+pub(crate) use self::messaging::MessagingVerb;
+pub(crate) use self::proof::VerifyArgs;
+pub(crate) use self::status::StatusVerb;
+use crate::config::read_text;
+use crate::error::{Result, invalid};
+
+/// An application value on the command line.
+#[derive(Args)]
+pub(crate) struct ValueArg {
+    /// The value, or - to read it from standard input. It is a JSON string unless --parse is given
+    #[arg(allow_negative_numbers = true)]
+    value: String,
+    /// Parse the value as JSON, such as 42 or '{"text": "hot"}'
+    #[arg(short, long)]
+    parse: bool,
+}
+
+impl ValueArg {
+    fn read(&self) -> Result<Json> {
+        read_value(&self.value, self.parse)
+    }
+}
+
+/// Converts an argument to a JSON string or, if `parse` is `true`, parses it. `-` denotes standard
+/// input.
+fn read_value(argument: &str, parse: bool) -> Result<Json> {
+    let text = if argument == "-" {
+        read_text(Path::new("-"))?
+    } else {
+        argument.into()
+    };
+    if !parse {
+        return Json::encode(&text);
+    }
+    serde_json::from_str(&text).map_err(|error| {
+        invalid(format_args!("the value is not JSON: {error}"))
+            .with_hint("omit --parse to pass it as a string")
+    })
+}

@@ -1,0 +1,71 @@
+//! Exporting and verifying proofs of decisions.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use interbot::CommunityId;
+use interbot::api::{self, Checkpoint};
+use interbot::crypto::RustCrypto;
+use interbot::membership::Proof;
+use serde_json::json;
+
+use crate::error::{Context, Result, invalid};
+use crate::output::{Output, views};
+use crate::session::Session;
+
+#[derive(Args)]
+pub(crate) struct VerifyArgs {
+    /// The proof, as written by `interbot explain --proof`
+    file: PathBuf,
+    /// The id of the community, as `interbot status` shows it
+    #[arg(long, value_name = "ID", value_parser = parse_community)]
+    community: CommunityId,
+    /// A checkpoint from a source that you trust, which the proof must contain. It is required
+    /// after a recovery. Without it, former voters can forge a proof
+    #[arg(long)]
+    checkpoint: Option<Checkpoint>,
+}
+
+impl VerifyArgs {
+    pub(crate) fn execute(&self, output: Output) -> Result<()> {
+        let shown = self.file.display();
+        let bytes = fs::read(&self.file).context(format_args!("cannot read {shown}"))?;
+        let proposal = Proof::verify(&bytes, self.community, self.checkpoint, &RustCrypto)
+            .map_err(|error| invalid(format_args!("{shown} is not a valid proof: {error}")))?
+            .proposal();
+        output.print(&proposal, || {
+            format!("The proof is valid.\n{}", views::proposal(&proposal))
+        })
+    }
+}
+
+/// Writes the proof of a closed proposal to a new file, and prints the command that verifies it.
+pub(super) async fn export(session: &Session, proposal: String, file: &Path) -> Result<()> {
+    let proposal = session.request(api::GetProposal { proposal }).await?;
+    let proof = session
+        .request(api::GetProof {
+            proposal: proposal.id.to_string(),
+        })
+        .await?;
+    let bytes = hex::decode(&proof.hex).map_err(invalid)?;
+    let (shown, community, checkpoint) = (file.display(), &proof.community, proof.checkpoint);
+    // A mistyped name must not overwrite a key.
+    File::create_new(file)
+        .and_then(|mut file| file.write_all(&bytes))
+        .context(format_args!("cannot create {shown}"))?;
+    let result = json!({ "proposal": proposal, "community": community, "checkpoint": checkpoint });
+    session.output.print(&result, || {
+        format!(
+            "{}\nAnyone can check the proof, which reveals all members and votes, with:\n\n    interbot verify {shown} --community {community} --checkpoint {checkpoint}",
+            views::proposal(&proposal)
+        )
+    })
+}
+
+fn parse_community(text: &str) -> std::result::Result<CommunityId, &'static str> {
+    let mut bytes = [0; 32];
+    hex::decode_to_slice(text, &mut bytes).map_err(|_| "expected 64 hexadecimal digits")?;
+    Ok(CommunityId::from_bytes(bytes))
+}

@@ -1,0 +1,148 @@
+//! Subcommands about the bot itself: its state, links and shutdown.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use clap::Subcommand;
+use interbot::api::{self, ErrorKind};
+use serde_json::{Value, json};
+
+use crate::error::{Result, invalid};
+use crate::output::{Output, escape_lines, millis, views};
+use crate::session::{Session, connect};
+
+/// The interval at which a starting or stopping bot is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long `stop` waits for the data directory to be released.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Subcommand)]
+pub(crate) enum StatusVerb {
+    /// Show the state of the bot and its community
+    Status,
+    /// Wait until the bot runs, is a member and has the community's data
+    Ready {
+        /// Fail after this time, such as 30s [default: no limit]
+        #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+        timeout: Option<Duration>,
+    },
+    /// Print proposals, votes, warnings and other events as they happen
+    Events {
+        /// Exit after this number of events
+        #[arg(short = 'n', long)]
+        count: Option<u64>,
+    },
+    /// List the bot's links, with their state and traffic
+    Peers,
+    /// Store a member's address, and keep a link with it
+    Connect {
+        /// The member's name, id, or the start of its id
+        member: String,
+        /// Its address
+        #[arg(value_name = "HOST:PORT")]
+        address: String,
+    },
+    /// Close the links with a member, and undo `connect`
+    Disconnect {
+        /// The member's name, id, or the start of its id
+        member: String,
+    },
+    /// Print the bot's metrics in Prometheus' text format
+    Metrics,
+    /// Send one JSON-RPC request, and print its result
+    Rpc {
+        /// The name of the method; `rpc.discover` lists all
+        method: String,
+        /// The parameters as a JSON object
+        #[arg(default_value = "{}")]
+        params: String,
+    },
+    /// Stop the bot, and wait until it has released its data directory
+    Stop,
+}
+
+impl StatusVerb {
+    pub(crate) async fn execute(self, data_dir: &Path, output: Output) -> Result<()> {
+        if let Self::Ready { timeout } = self {
+            return wait_until_ready(data_dir, timeout, output).await;
+        }
+        let session = Session::connect(data_dir, output).await?;
+        match self {
+            Self::Ready { .. } => Ok(()),
+            Self::Status => {
+                // A bot without a ledger has no health report.
+                let health = session.request(api::GetHealth {}).await.ok();
+                session
+                    .show(api::GetStatus {}, |status| {
+                        views::status(status, health.as_ref()).to_string()
+                    })
+                    .await
+            }
+            Self::Events { count } => {
+                session
+                    .follow(api::Events {}, count, async |_| Ok(()))
+                    .await
+            }
+            Self::Peers => {
+                session
+                    .show(api::ListPeers {}, |peers| views::peers(peers).to_string())
+                    .await
+            }
+            Self::Connect { member, address } => {
+                session
+                    .show(api::Connect { member, address }, |()| {
+                        "The link is open.".into()
+                    })
+                    .await
+            }
+            Self::Disconnect { member } => session.perform(api::Disconnect { member }).await,
+            Self::Metrics => {
+                session
+                    .show(api::GetMetrics {}, |metrics| {
+                        metrics.to_prometheus().trim_end().into()
+                    })
+                    .await
+            }
+            Self::Rpc { method, params } => {
+                let params: Value = serde_json::from_str(&params).map_err(|error| {
+                    invalid(format_args!("the parameters are not JSON: {error}"))
+                })?;
+                let result = session.client.call(&method, params).await?;
+                output.print(&result, || escape_lines(&format!("{result:#}")))
+            }
+            Self::Stop => {
+                let stopped = session.request(api::Stop {}).await;
+                let deadline = Instant::now() + RELEASE_TIMEOUT;
+                // The bot closes its socket after it has unlocked the directory.
+                while connect(data_dir).await.is_ok() && Instant::now() < deadline {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+                stopped.and_then(|()| output.print(&json!(null), String::new))
+            }
+        }
+    }
+}
+
+async fn wait_until_ready(
+    data_dir: &Path,
+    timeout: Option<Duration>,
+    output: Output,
+) -> Result<()> {
+    let start = Instant::now();
+    let remaining = || timeout.map(|timeout| timeout.saturating_sub(start.elapsed()));
+    let session = loop {
+        match Session::connect(data_dir, output).await {
+            Err(error)
+                if error.kind == ErrorKind::Stopped && remaining() != Some(Duration::ZERO) =>
+            {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            result => break result?,
+        }
+    };
+    session
+        .perform(api::Ready {
+            timeout_ms: remaining().map(millis),
+        })
+        .await
+}
