@@ -51,9 +51,14 @@ impl Error {
     }
 }
 
+/// Writes the message. The alternate form, `{:#}`, writes an `error:` line and any `hint:` line.
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
+        if !f.alternate() {
+            return f.write_str(&self.message);
+        }
+        write!(f, "error: {}", self.message)?;
+        self.hint.iter().try_for_each(|hint| write!(f, "\nhint: {hint}"))
     }
 }
 
