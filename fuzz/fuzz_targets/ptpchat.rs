@@ -1,8 +1,8 @@
 //! Fuzzes a [`Ptpchat`] peer-to-peer chat node, on either of its two transports, with arbitrary
 //! messages from four peers.
 //!
-//! Checks that sent messages are short and ASCII, that memory is bounded, and that the next
-//! deadline is in the future.
+//! Checks that sent messages are short and ASCII, that attachments have safe names, that memory is
+//! bounded, and that the next deadline is in the future.
 //!
 //! An input has one byte for the transport, followed by steps. Each step has one byte for the
 //! operation and the peer, a little-endian `u16` for a length or a time, and then the message, if
@@ -17,7 +17,8 @@ use std::time::Duration;
 use interbot::crypto::RustCrypto;
 use interbot::{Identity, Instant, Now, UnixMillis};
 use interbot_ptpchat::{
-    ChatNode, ChatTransport, Ptpchat, PtpchatAction, PtpchatConfig, PtpchatEvent,
+    Attachment, ChatNode, ChatTransport, MAX_ATTACHMENT_BYTES, Ptpchat, PtpchatAction,
+    PtpchatConfig, PtpchatEvent,
 };
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
@@ -68,9 +69,12 @@ impl Harness {
                 );
             }
             3 => {
+                let text = String::from_utf8_lossy(bytes);
+                let files = [Attachment::new(&text, &text, bytes.into())];
+                check_attachments(&files, usize::MAX);
                 let _ = self
                     .node
-                    .send_text(now, "tea", &String::from_utf8_lossy(bytes));
+                    .send_message(now, "tea", &text, &files[..usize::from(op % 2)]);
             }
             4 => {
                 if let Some(node) = self.join_request.take() {
@@ -96,7 +100,7 @@ impl Harness {
                         &bytes
                     };
                     assert!(
-                        json.is_ascii() && json.len() <= 16_384,
+                        json.is_ascii() && json.len() <= 65_000,
                         "{}",
                         String::from_utf8_lossy(json)
                     );
@@ -104,9 +108,33 @@ impl Harness {
                 PtpchatAction::Notify(PtpchatEvent::JoinRequested(_, node)) => {
                     self.join_request = Some(node)
                 }
+                PtpchatAction::Notify(PtpchatEvent::Message { attachments, .. }) => {
+                    check_attachments(&attachments, MAX_ATTACHMENT_BYTES);
+                }
                 _ => {}
             }
         }
+    }
+}
+
+/// Checks that attachments have safe names, and at most `max_bytes` of content.
+fn check_attachments(attachments: &[Attachment], max_bytes: usize) {
+    assert!(
+        attachments
+            .iter()
+            .map(|file| file.data().len())
+            .sum::<usize>()
+            <= max_bytes
+    );
+    for name in attachments.iter().map(Attachment::name) {
+        assert!(
+            (1..=128).contains(&name.len()) && !name.starts_with(['.', '-']),
+            "{name:?}"
+        );
+        assert!(
+            !name.contains(|c: char| c.is_control() || "/\\: ".contains(c)),
+            "{name:?}"
+        );
     }
 }
 

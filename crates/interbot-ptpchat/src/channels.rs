@@ -14,11 +14,12 @@ use interbot::macros::trace;
 use interbot::{Instant, Now, UnixMillis};
 use serde_json::{Value, json};
 
+use crate::attachment::{Attachment, are_within_limits, parse_attachments};
 use crate::ids::{ChatNode, Guid};
 use crate::keys::{CIPHER, ChannelKey, ChatCertificate};
 use crate::message::{
-    MAX_STRING_LEN, MAX_TTL, Message, Object, format_timestamp, object, parse_base64, parse_guid,
-    parse_node, parse_short_string, to_base64,
+    MAX_MESSAGE_LEN, MAX_STRING_LEN, MAX_TTL, Message, Object, format_timestamp, object,
+    parse_base64, parse_guid, parse_node, parse_short_string, parse_unsigned_text, to_base64,
 };
 use crate::{ChatError, MAX_TEXT_LEN, MessageError, Ptpchat, PtpchatEvent};
 
@@ -44,6 +45,9 @@ const CERTIFICATE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Grace period in milliseconds during which a new chat channel member counts as reachable even
 /// without a route, while the routing tables converge.
 const UNREACHABLE_GRACE_MS: u64 = 1_000 * MAX_TTL as u64;
+/// How long after a member has become known a text waits for a route, which takes up to a second
+/// per hop to arrive.
+const ROUTE_CONVERGENCE_TIME: Duration = Duration::from_secs(5);
 /// How far the timestamp of a chat channel join or leave may be ahead of the local clock, in
 /// milliseconds. Later timestamps are clamped.
 const MAX_CLOCK_SKEW_MS: u64 = 24 * 3_600_000;
@@ -51,7 +55,7 @@ const MAX_CLOCK_SKEW_MS: u64 = 24 * 3_600_000;
 /// A channel that this node has joined.
 pub(super) struct Channel {
     pub(super) id: Guid,
-    is_closed: bool,
+    pub(super) is_closed: bool,
     pub(super) members: BTreeMap<ChatNode, Member>,
     /// The key with which this node encrypts its messages in the channel.
     pub(super) key: ChannelKey,
@@ -245,21 +249,54 @@ impl Ptpchat {
         name: &str,
         text: &str,
     ) -> Result<Vec<(ChatNode, Guid)>, ChatError> {
+        self.send_message(now, name, text, &[])
+    }
+
+    /// Like [`send_text`](Self::send_text), with attachments. If there are any, `text` may be
+    /// empty.
+    ///
+    /// # Errors
+    ///
+    /// Also returns [`ChatError::AttachmentsTooLarge`] if there are more than
+    /// [`MAX_ATTACHMENTS`](crate::MAX_ATTACHMENTS), or if their total size exceeds
+    /// [`MAX_ATTACHMENT_BYTES`](crate::MAX_ATTACHMENT_BYTES).
+    pub fn send_message(
+        &mut self,
+        now: Now,
+        name: &str,
+        text: &str,
+        attachments: &[Attachment],
+    ) -> Result<Vec<(ChatNode, Guid)>, ChatError> {
         self.advance_time(now);
         let channel = self.channels.get_mut(name).ok_or(ChatError::NotJoined)?;
-        if text.is_empty() || text.len() > MAX_TEXT_LEN {
+        if (text.is_empty() && attachments.is_empty()) || text.len() > MAX_TEXT_LEN {
             return Err(ChatError::InvalidLength);
+        }
+        if !are_within_limits(attachments) {
+            return Err(ChatError::AttachmentsTooLarge);
         }
         let time = format_timestamp(self.now.wall);
         let aad = associated_data(channel.id, &self.local, &time);
-        let text = if channel.is_closed {
-            channel.key.seal(text, &aad, &mut self.random)
+        let (text, attachments): (_, Vec<Value>) = if channel.is_closed {
+            let (key, random) = (&mut channel.key, &mut self.random);
+            let text = key.seal(text.as_bytes(), &aad, random);
+            (
+                text,
+                attachments
+                    .iter()
+                    .map(|file| file.seal(key, &aad, random))
+                    .collect(),
+            )
         } else {
-            text.into()
+            (
+                text.into(),
+                attachments.iter().map(Attachment::to_json).collect(),
+            )
         };
+        let attachments = Some(attachments).filter(|list| !list.is_empty());
         let data = channel.message_data(
             name,
-            json!({"timestamp": time, "message": to_base64(&text), "attachment": null}),
+            json!({"timestamp": time, "message": to_base64(&text), "attachment": attachments}),
         );
         let mut copies = Vec::new();
         for node in channel.reachable_members(&self.local) {
@@ -323,6 +360,9 @@ impl Ptpchat {
             for member in channel.members.values_mut() {
                 member.key_sent = false;
             }
+        }
+        if after.iter().any(|node| !before.contains(node)) {
+            self.routes_expected_until = self.now.instant + ROUTE_CONVERGENCE_TIME;
         }
         if before != after {
             let members = [core::slice::from_ref(&self.local), &after].concat();
@@ -487,6 +527,11 @@ impl Ptpchat {
             .is_none_or(|channel| channel.is_closed != is_closed)
         {
             trace!(%from, verb = message.verb, "ignoring message for a channel that is not joined");
+            if matches!(message.verb, "JOIN" | "CHANNEL") {
+                let members = changes.iter().filter(|(.., is_joined)| *is_joined).count();
+                self.directory
+                    .record(self.now.instant, &name, is_closed, members);
+            }
             // PT-13: correct a list that wrongly includes this node.
             if is_listed {
                 let stamp = changes
@@ -571,12 +616,20 @@ impl Ptpchat {
                 let time = message
                     .optional_field("timestamp", parse_short_string)?
                     .unwrap_or_default();
-                let plain = |text: &Value| Some(text.as_str()?.as_bytes().to_vec());
-                let mut text = message
-                    .required_field("message", if is_signed { parse_base64 } else { plain })?;
+                let parse_text = if is_signed {
+                    parse_base64
+                } else {
+                    parse_unsigned_text
+                };
+                let mut text = message.required_field("message", |text| {
+                    parse_text(text).filter(|text| text.len() <= MAX_MESSAGE_LEN)
+                })?;
+                let mut attachments = parse_attachments(message)?;
                 if is_closed {
                     let aad = associated_data(id, from, &time);
-                    let Some(opened) = member.keys.iter_mut().find_map(|key| key.open(&text, &aad))
+                    let mut keys = member.keys.iter_mut();
+                    let Some((opened, key)) =
+                        keys.find_map(|key| Some((key.open(&text, &aad)?, key)))
                     else {
                         // PT-22: request the sender's current key, and await the retransmission.
                         let request = channel.message_data(&name, Value::Null);
@@ -584,6 +637,13 @@ impl Ptpchat {
                         return Ok(false);
                     };
                     text = opened;
+                    let opened = attachments.iter().map(|sealed| sealed.open(key, &aad));
+                    attachments = opened
+                        .collect::<Option<_>>()
+                        .ok_or(MessageError::AuthenticationFailed)?;
+                }
+                if !are_within_limits(&attachments) {
+                    return Err(MessageError::InvalidField("attachment"));
                 }
                 let (from, text) = (from.clone(), String::from_utf8_lossy(&text).into_owned());
                 self.notify(PtpchatEvent::Message {
@@ -591,6 +651,7 @@ impl Ptpchat {
                     from,
                     text,
                     time,
+                    attachments,
                 });
             }
             _ => return Err(MessageError::InvalidField("msg_type")),

@@ -2,11 +2,11 @@
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::net::{Ipv4Addr, SocketAddr};
+use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use core::time::Duration;
 
 use interbot::macros::debug;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::ids::ChatNode;
 use crate::message::{Message, parse_node, parse_partial_address};
@@ -179,5 +179,59 @@ impl Ptpchat {
             self.send_connect(next, [&from, &to], src, dst);
         }
         Ok(())
+    }
+
+    /// Handles a CONNECT in the first dialect, which identifies nodes by address alone and swaps
+    /// `src` and `dst` at the rendezvous node. The parts that are present tell the step (PT-7).
+    pub(super) fn handle_connect_by_address(
+        &mut self,
+        via: SocketAddr,
+        connect: &Message,
+    ) -> Result<(), MessageError> {
+        if !self.neighbours.contains_key(&via) {
+            debug!(%via, "dropping CONNECT from a node that is not a neighbour");
+            return Ok(());
+        }
+        let src = connect.required_field("src", parse_partial_address)?;
+        let dst = connect.required_field("dst", parse_partial_address)?;
+        match (src, dst) {
+            // Steps 1 and 3: this node is the rendezvous node.
+            ((None, Some(src_port)), (Some(dst_ip), dst_port)) => {
+                let sender = SocketAddr::new(via.ip(), src_port).to_string();
+                let target = dst_port.map_or(dst_ip.to_string(), |port| {
+                    SocketAddr::new(dst_ip, port).to_string()
+                });
+                self.forward_connect(via, dst_ip, &json!({"dst": sender, "src": target}));
+            }
+            // Step 2 at the target, or step 4 at the initiator.
+            ((Some(_), src_port), (Some(dst_ip), Some(dst_port))) => {
+                let other = SocketAddr::new(dst_ip, dst_port);
+                self.start_hole_punch(other, via);
+                if let (None, Some(port)) = (src_port, self.observed_port(via).or(self.config.port))
+                {
+                    let reply = json!({"dst": other.to_string(), "src": port.to_string()});
+                    self.send_to_neighbour(via, "CONNECT", reply);
+                }
+            }
+            ((None, None), _) => return Err(MessageError::InvalidField("src")),
+            _ => return Err(MessageError::InvalidField("dst")),
+        }
+        Ok(())
+    }
+
+    /// Sends a CONNECT from the neighbour `via` to all other neighbours at `ip`, within the rate
+    /// limit of `via`. The first dialect cannot tell nodes behind one NAT apart.
+    fn forward_connect(&mut self, via: SocketAddr, ip: IpAddr, data: &Value) {
+        let is_target = |address: &SocketAddr| *address != via && address.ip() == ip;
+        let targets: Vec<_> = self.neighbours.keys().copied().filter(is_target).collect();
+        for target in targets {
+            let sender = self.neighbours.get_mut(&via);
+            if !sender.is_some_and(|sender| sender.rendezvous_limiter.try_consume(self.now.instant))
+            {
+                debug!(%via, "dropping CONNECT over the rate limit");
+                return;
+            }
+            self.send_to_neighbour(target, "CONNECT", data.clone());
+        }
     }
 }

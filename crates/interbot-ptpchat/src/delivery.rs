@@ -11,14 +11,15 @@ use serde_json::{Value, json};
 
 use crate::ids::{ChatNode, Guid};
 use crate::message::{
-    MAX_TTL, Message, Object, is_flood_verb, object, parse_base64, parse_node, to_base64,
+    MAX_MESSAGE_LEN, MAX_TTL, Message, Object, is_flood_verb, object, parse_base64, parse_node,
+    to_base64,
 };
 use crate::{ChatTransport, MessageError, Ptpchat, PtpchatEvent};
 
-/// Maximum number of queued messages from one neighbour. Further ones are not acknowledged, which
-/// applies backpressure.
+/// Maximum number of queued messages from one neighbour, each counted once per 8 KiB. Further ones
+/// are not acknowledged, which applies backpressure.
 const MAX_FORWARDED_PER_NEIGHBOUR: usize = 32;
-/// Maximum number of queued messages that this node originated.
+/// Maximum number of queued messages that this node originated, each counted once per 8 KiB.
 const MAX_LOCAL_IN_FLIGHT: usize = 1_024;
 /// Maximum number of recently seen messages that are remembered in order to drop duplicates.
 const MAX_SEEN: usize = 4_096;
@@ -43,6 +44,9 @@ pub(super) struct InFlight {
     /// The neighbour from which the message arrived, or `None` if this node originated it. The
     /// message is never forwarded back to that neighbour.
     source: Option<SocketAddr>,
+    /// The neighbour towards whose queue limit the message counts: its source or, for a NACK, the
+    /// source of the undeliverable message. `None` stands for this node.
+    charged_to: Option<SocketAddr>,
     /// The neighbours that have yet to acknowledge a flooded message.
     unacked: Vec<SocketAddr>,
     attempts: u32,
@@ -109,6 +113,7 @@ impl Ptpchat {
             message,
             data,
             source,
+            charged_to: source,
             unacked,
             attempts: 0,
             queued_at,
@@ -118,12 +123,13 @@ impl Ptpchat {
     }
 
     /// Returns the number of queued messages from a neighbour, or from this node if `source` is
-    /// `None`.
+    /// `None`. A message with attachments counts once for every 8 KiB.
     fn count_in_flight(&self, source: Option<SocketAddr>) -> usize {
         self.in_flight
             .iter()
-            .filter(|entry| entry.source == source)
-            .count()
+            .filter(|entry| entry.charged_to == source)
+            .map(|entry| entry.data.len().div_ceil(MAX_MESSAGE_LEN))
+            .sum()
     }
 
     /// Handles a multi-hop (routed or flooded) message by delivering it locally or forwarding it.
@@ -298,7 +304,7 @@ impl Ptpchat {
         };
         if ttl == 0 {
             debug!(verb = message.verb, id = ?message.id, "dropping expired message");
-            self.handle_expired(message);
+            self.handle_undeliverable(&message, entry.source);
             return false;
         }
         let mut next = entry.unacked.clone();
@@ -313,6 +319,13 @@ impl Ptpchat {
                 .cycle()
                 .nth((entry.attempts / ATTEMPTS_PER_ROUTE) as usize)
             else {
+                // PT-9: a user should learn at once that a text cannot be delivered.
+                let is_route_expected = entry.source.is_none() && now < self.routes_expected_until;
+                if message.inner_verb() == "MESSAGE" && !is_route_expected {
+                    debug!(id = ?message.id, "dropping chat message without a route");
+                    self.handle_undeliverable(&message, entry.source);
+                    return false;
+                }
                 entry.due_at = now + ROUTE_RETRY_INTERVAL;
                 return true;
             };
@@ -340,29 +353,23 @@ impl Ptpchat {
         message.to.is_some() || (!entry.unacked.is_empty() && entry.attempts <= ATTEMPTS_PER_ROUTE)
     }
 
-    /// Reports that a message's TTL expired before delivery: by a NACK to its originator, or by an
-    /// event if this node is the originator. An expired NACK is not reported (PT-10).
-    fn handle_expired(&mut self, message: Message) {
-        let Message {
-            verb,
-            id: Some(id),
-            from,
-            to: Some(to),
-            data,
-            ..
-        } = message
-        else {
+    /// Reports that a message has expired or has no route: by a NACK to its originator, or by an
+    /// event if this node is the originator. An undeliverable NACK is not reported (PT-10).
+    fn handle_undeliverable(&mut self, message: &Message, source: Option<SocketAddr>) {
+        let (Some(id), Some(to)) = (message.id, message.to.clone()) else {
             return;
         };
-        let verb = data
-            .get("message")
-            .and_then(|inner| inner["msg_type"].as_str())
-            .unwrap_or(verb);
+        let (from, verb) = (message.from.clone(), message.inner_verb());
         if from.as_ref() != Some(&self.local) && verb != "NACK" {
             let recipient = self.config.transport.format_node_id(&to);
             let data = json!({"msg_id": id.to_string(), "recipient_id": recipient});
             let nack = self.new_message("NACK", from, MAX_TTL, object(data));
-            self.enqueue(nack, None);
+            // PT-23: otherwise a neighbour could fill this node's own queue with NACKs.
+            if self.enqueue(nack, None).is_some()
+                && let Some(queued) = self.in_flight.last_mut()
+            {
+                queued.charged_to = source;
+            }
         } else if verb == "MESSAGE" {
             self.report_undelivered(to, id);
         }

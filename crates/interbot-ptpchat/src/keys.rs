@@ -226,13 +226,13 @@ impl ChannelKey {
         }
     }
 
-    /// Encrypts a chat message together with a replay counter. Returns the nonce followed by the
-    /// ciphertext.
-    pub(super) fn seal(&mut self, text: &str, aad: &[u8], random: &mut Random) -> Vec<u8> {
+    /// Encrypts a text or an attachment together with a replay counter. Returns the nonce followed
+    /// by the ciphertext.
+    pub(super) fn seal(&mut self, plaintext: &[u8], aad: &[u8], random: &mut Random) -> Vec<u8> {
         let mut nonce = XNonce::default();
         random.fill(&mut nonce);
         self.send_counter += 1;
-        let msg = &[&self.send_counter.to_be_bytes()[..], text.as_bytes()].concat();
+        let msg = &[&self.send_counter.to_be_bytes()[..], plaintext].concat();
         let sealed =
             XChaCha20Poly1305::new((&*self.secret).into()).encrypt(&nonce, Payload { msg, aad });
         [

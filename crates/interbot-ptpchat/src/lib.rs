@@ -3,7 +3,7 @@
 //!
 //! [`Ptpchat`] is the state machine of one node. It finds routes by distance-vector routing,
 //! forwards messages hop by hop, traverses NATs by hole punching, and encrypts closed channels with
-//! sender keys. The [specification](spec) defines the rules that comments cite as PT-1 to PT-23.
+//! sender keys. The [specification](spec) defines the rules that comments cite as PT-1 to PT-25.
 //! "The draft" is ptpchat's ancestor, draft-strauss-p2p-chat-08.
 //!
 //! The host passes network events to the `handle_` methods. After each call it executes the actions
@@ -64,9 +64,11 @@ extern crate alloc;
 #[doc = include_str!("../SPEC.md")]
 pub mod spec {}
 
+mod attachment;
 mod channels;
 mod connect;
 mod delivery;
+mod directory;
 mod ids;
 mod keys;
 mod message;
@@ -87,8 +89,11 @@ use interbot::macros::{debug, trace};
 use interbot::util::token_bucket::{Rate, TokenBucket};
 use interbot::{Identity, Instant, Now};
 
+pub use crate::attachment::{Attachment, MAX_ATTACHMENT_BYTES, MAX_ATTACHMENTS};
 use crate::channels::Channel;
 use crate::delivery::{InFlight, SeenMessage};
+use crate::directory::ChannelDirectory;
+pub use crate::directory::ChannelSummary;
 pub use crate::ids::{ChatNode, Guid};
 use crate::keys::{ChatCertificate, LocalKeys};
 use crate::message::{Message, Object};
@@ -133,6 +138,9 @@ pub struct PtpchatConfig {
     /// The target number of directly connected peers; the node looks for more while it has fewer.
     /// Defaults to 0, which disables neighbour discovery.
     pub target_neighbours: usize,
+    /// The local port, which hole punching offers if no neighbour has reported the external one.
+    /// Defaults to `None`.
+    pub port: Option<u16>,
 }
 
 impl PtpchatConfig {
@@ -143,6 +151,7 @@ impl PtpchatConfig {
             transport,
             name: name.into(),
             target_neighbours: 0,
+            port: None,
         }
     }
 }
@@ -190,12 +199,14 @@ pub enum PtpchatEvent {
         text: String,
         /// The sender's self-reported timestamp.
         time: String,
+        /// The attached files, in the order in which they were sent.
+        attachments: Vec<Attachment>,
     },
     /// The next hop acknowledged a chat message from this node. Holds the recipient and the message
     /// id.
     Acked(ChatNode, Guid),
-    /// A chat message from this node expired before it was delivered. Holds the recipient and the
-    /// message id.
+    /// A chat message from this node was not delivered, because there was no route to its recipient
+    /// or it expired. Holds the recipient and the message id.
     Undelivered(ChatNode, Guid),
     /// A message from this address was rejected.
     MessageRejected(SocketAddr, MessageError),
@@ -227,6 +238,9 @@ pub enum ChatError {
     /// A channel name or a text is empty or too long.
     #[error("invalid length: a channel name must be 1 to 64 bytes, and a text 1 to 4,096 bytes")]
     InvalidLength,
+    /// A message has too many attachments, or they are too large.
+    #[error("a message can have at most 4 attachments, with 32,768 bytes in total")]
+    AttachmentsTooLarge,
     /// This node has already joined a channel of that name. Leave it first.
     #[error("channel is already joined")]
     AlreadyJoined,
@@ -257,6 +271,10 @@ pub struct Ptpchat {
     /// request for it.
     certificates: BTreeMap<Guid, Result<ChatCertificate, Instant>>,
     channels: BTreeMap<String, Channel>,
+    directory: ChannelDirectory,
+    /// Until this time, routes to a channel member that has just become known may still be on their
+    /// way.
+    routes_expected_until: Instant,
     outbox: VecDeque<PtpchatAction>,
 }
 
@@ -289,6 +307,8 @@ impl Ptpchat {
             seen: VecDeque::new(),
             certificates: BTreeMap::new(),
             channels: BTreeMap::new(),
+            directory: ChannelDirectory::default(),
+            routes_expected_until: now.instant,
             outbox: VecDeque::new(),
         }
     }
@@ -348,7 +368,11 @@ impl Ptpchat {
         }
         let result = Message::decode(json, &self.local).and_then(|message| match message.verb {
             "HELLO" => self.handle_hello(from, &message),
-            // PT-4: only HELLO is accepted from an address that has not identified itself.
+            // PT-7: the first dialect has no node ids in HELLO or CONNECT.
+            "CONNECT" if !message.data.keys().any(|key| key.ends_with("_node_id")) => {
+                self.handle_connect_by_address(from, &message)
+            }
+            // PT-4: nothing else is accepted from an address that has not identified itself.
             _ if !is_known => {
                 trace!(%from, verb = message.verb, "dropping message from unknown sender");
                 Ok(())

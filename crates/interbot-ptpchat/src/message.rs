@@ -22,10 +22,12 @@ use crate::{ChatTransport, MessageError};
 pub(super) const MAX_TTL: u8 = 32;
 /// Maximum length of a TCP frame. The reference server closes a stream at 100,000 bytes.
 pub(super) const MAX_FRAME_LEN: usize = 99_999;
-/// Maximum length in bytes of any message except a route advertisement. It is the size of the UDP
-/// receive buffer of ptpchat's reference server, whose own route advertisements can nevertheless be
-/// longer.
-const MAX_MESSAGE_LEN: usize = 8_192;
+/// Maximum length in bytes of a message, except a route advertisement or one with attachments. It
+/// is the size of the UDP receive buffer of ptpchat's reference server, whose own route
+/// advertisements can nevertheless be longer.
+pub(super) const MAX_MESSAGE_LEN: usize = 8_192;
+/// Maximum length in bytes of a message with attachments, as in the ptpchat draft.
+const MAX_LARGE_MESSAGE_LEN: usize = 63_000;
 /// Maximum length of a channel name, version string or timestamp. The reference implementation has
 /// no limit.
 pub(super) const MAX_STRING_LEN: usize = 64;
@@ -81,12 +83,37 @@ impl Message {
             serde_json::from_slice(json).map_err(|_| MessageError::Malformed)?,
             local,
         )?;
-        let is_short = json.len() <= MAX_MESSAGE_LEN || message.verb == "ROUTING";
+        // PT-1: forwarding can lengthen a message, and must not make it exceed a frame.
+        let is_short = json.len() <= MAX_MESSAGE_LEN
+            || message.verb == "ROUTING"
+            || (message.has_attachments()
+                && json.len() <= MAX_LARGE_MESSAGE_LEN
+                && message.encode(ChatTransport::Tcp).len() <= MAX_LARGE_MESSAGE_LEN);
         if is_short {
             Ok(message)
         } else {
             Err(MessageError::Malformed)
         }
+    }
+
+    /// Returns the verb of the message or, for a RELAY, that of the message inside.
+    pub(super) fn inner_verb(&self) -> &str {
+        let inner = self.data.get("message").filter(|_| self.verb == "RELAY");
+        inner
+            .and_then(|inner| inner["msg_type"].as_str())
+            .unwrap_or(self.verb)
+    }
+
+    /// Returns `true` for a MESSAGE with a list of attachments, and for a RELAY that wraps one.
+    fn has_attachments(&self) -> bool {
+        let list = match self.verb {
+            "RELAY" => self
+                .data
+                .get("message")
+                .map(|inner| &inner["msg_data"]["attachment"]),
+            _ => self.data.get("attachment"),
+        };
+        self.inner_verb() == "MESSAGE" && list.is_some_and(Value::is_array)
     }
 
     /// Decodes a JSON object. Header fields are at the top level on TCP, and in `msg_data` on UDP.
@@ -256,6 +283,19 @@ pub(super) fn parse_base64(value: &Value) -> Option<Vec<u8>> {
     STANDARD_NO_PAD
         .decode(value.as_str()?.trim_end_matches('='))
         .ok()
+}
+
+/// Returns the text of an unsigned MESSAGE (PT-17). The document prescribes Base64, but the
+/// reference client sends plain text, so only canonical Base64 of printable text is decoded.
+pub(super) fn parse_unsigned_text(value: &Value) -> Option<Vec<u8>> {
+    let text = value.as_str()?;
+    let is_printable = |c: char| !c.is_control() || c.is_whitespace();
+    let decoded = STANDARD
+        .decode(text)
+        .ok()
+        .and_then(|bytes| String::from_utf8(bytes).ok());
+    let decoded = decoded.filter(|decoded| decoded.chars().all(is_printable));
+    Some(decoded.unwrap_or_else(|| text.into()).into_bytes())
 }
 
 pub(super) fn to_base64(bytes: &[u8]) -> String {

@@ -22,8 +22,8 @@ const MAX_NEIGHBOURS: usize = 64;
 const MAX_ROUTES: usize = 64;
 /// A neighbour is removed after this long without a keepalive, as in the reference server.
 const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(15);
-/// Minimum and maximum keepalive interval in milliseconds, as in the ptpchat draft.
-const HELLO_INTERVAL_MS: [u64; 2] = [1_500, 2_500];
+/// Minimum and maximum keepalive interval in milliseconds, as in the ptpchat document.
+const HELLO_INTERVAL_MS: [u64; 2] = [500, 2_000];
 /// Minimum and maximum interval in milliseconds between periodic route advertisements, as in the
 /// ptpchat draft.
 const ROUTING_INTERVAL_MS: [u64; 2] = [8_000, 10_000];
@@ -64,6 +64,14 @@ impl Ptpchat {
         self.dials.insert(address, None);
         self.contact(address);
         self.run_timers();
+    }
+
+    /// Returns `true` if the node at `address` is a neighbour and has identified itself.
+    #[must_use]
+    pub fn is_connected(&self, address: SocketAddr) -> bool {
+        self.neighbours
+            .get(&address)
+            .is_some_and(|neighbour| neighbour.node.is_some())
     }
 
     /// Handles a new TCP stream, inbound or outbound.

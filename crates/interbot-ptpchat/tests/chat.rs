@@ -102,15 +102,14 @@ impl Drop for Terminal {
 /// Runs an end-to-end test in which three chat client processes exchange messages, and one of them
 /// is killed and restarted. `kind` holds extra command-line arguments for the clients.
 fn chat(transport: &str, kind: &[&str]) {
-    let dir = std::env::temp_dir().join(format!(
-        "ptpchat-{}-{transport}-{}",
-        std::process::id(),
-        kind.len()
-    ));
-    std::fs::create_dir_all(&dir).expect("failed to create the temporary directory");
+    let dir = tempfile::tempdir().expect("failed to create the temporary directory");
     let open = |name: &str, listen: &str, dial: &[&str]| {
         let network = ["--transport", transport, "--listen", listen];
-        Terminal::open(name, &dir.join(name), &[&network, kind, dial].concat())
+        Terminal::open(
+            name,
+            &dir.path().join(name),
+            &[&network, kind, dial].concat(),
+        )
     };
     let mut ann = open("ann", "127.0.0.1:0", &[]);
     let dial = ["--dial", &ann.address.clone()];
@@ -138,8 +137,6 @@ fn chat(transport: &str, kind: &[&str]) {
     for terminal in [&ann, &cleo] {
         terminal.expect_message("bob", "here again");
     }
-    drop((ann, bob, cleo));
-    std::fs::remove_dir_all(&dir).expect("failed to remove the temporary directory");
 }
 
 #[test]
@@ -151,6 +148,67 @@ fn three_processes_chat_and_killed_member_rejoins() {
             }
         }
     });
+}
+
+#[test]
+fn commands_list_join_attach_save_leave_and_quit() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    let mut ann = Terminal::open("ann", &path("ann"), &["--listen", "127.0.0.1:0"]);
+    let by_name = ann.address.replace("127.0.0.1", "localhost");
+    let mut bob = Terminal::open(
+        "bob",
+        &path("bob"),
+        &["--listen", "127.0.0.1:0", "--dial", &by_name],
+    );
+    bob.wait_for_members(2);
+    ann.type_line("/join milk");
+    ann.type_line("/channels");
+    assert_eq!(ann.next("channels")["channels"][0]["channel"], "milk");
+    bob.type_line("/join milk");
+    while ann.next("channel")["members"].as_array().unwrap().len() < 2 {}
+
+    std::fs::write(path("large"), [0; 32_769]).unwrap();
+    ann.type_line(&format!("/attach {}", path("large").display()));
+    assert!(
+        ann.next("refused")["why"]
+            .as_str()
+            .unwrap()
+            .ends_with("larger than 32768 bytes")
+    );
+    std::fs::write(path("cup.png"), [7; 32_768]).unwrap();
+    ann.type_line(&format!("/attach {}", path("cup.png").display()));
+    let message = bob.next("message");
+    let file = &message["attachments"][0];
+    assert_eq!(
+        [&message["channel"], &file["name"], &file["type"]],
+        ["milk", "cup.png", "image/png"]
+    );
+    for event in ["saved", "refused"] {
+        bob.type_line(&format!("/save 1 {}", path("copy").display()));
+        bob.next(event);
+    }
+    assert_eq!(std::fs::read(path("copy")).unwrap(), [7; 32_768]);
+
+    ann.type_line("/leave");
+    ann.type_line("//back in tea");
+    bob.expect_message("ann", "/back in tea");
+    ann.type_line("/quit");
+    assert!(ann.child.wait().unwrap().success());
+    assert_eq!(bob.next("channel")["members"].as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn dialled_address_that_does_not_respond_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let ann = Terminal::open(
+        "ann",
+        &dir.path().join("key"),
+        &["--listen", "127.0.0.1:0", "--dial", &address],
+    );
+    assert_eq!(ann.next("unreachable")["address"], address);
 }
 
 #[test]

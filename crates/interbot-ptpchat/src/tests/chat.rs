@@ -137,3 +137,66 @@ fn hole_punching_links_two_nodes_behind_nats() {
         }
     }
 }
+
+#[test]
+fn text_without_route_is_reported_as_undelivered_at_once() {
+    // Node 0 notices the missing route itself, or after a NACK from node 1.
+    for delay in [0, 2_000] {
+        let mut net = TestNetwork::line(3, ChatTransport::Tcp, 1, 0);
+        for index in [0, 2] {
+            net.with_node(index, |node, now| node.join(now, "tea", false))
+                .unwrap();
+        }
+        net.run(10_000);
+        net.restart(2);
+        net.run(delay);
+        let copies = net
+            .with_node(0, |node, now| node.send_text(now, "tea", "hello?"))
+            .unwrap();
+        net.run(100);
+        let [(to, id)] = &copies[..] else {
+            panic!("{copies:?}")
+        };
+        assert!(
+            net.events[0].contains(&PtpchatEvent::Undelivered(to.clone(), *id)),
+            "{delay}"
+        );
+    }
+}
+
+#[test]
+fn announced_channel_is_listed_until_its_announcements_end() {
+    let mut net = TestNetwork::line(3, ChatTransport::Udp, 1, 0);
+    for (index, name) in [(0, "milk"), (1, "tea"), (2, "tea")] {
+        net.with_node(index, |node, now| node.join(now, name, false))
+            .unwrap();
+    }
+    let list = |net: &TestNetwork| -> Vec<_> {
+        let channels = net.nodes[0].channels().into_iter();
+        channels
+            .map(|channel| (channel.name, channel.is_joined, channel.members))
+            .collect()
+    };
+    net.run(300_000);
+    assert_eq!(
+        list(&net),
+        [("milk".into(), true, 1), ("tea".into(), false, 2)]
+    );
+    for index in [1, 2] {
+        net.with_node(index, |node, now| node.leave(now, "tea"))
+            .unwrap();
+    }
+    net.run(160_000);
+    assert_eq!(list(&net), [("milk".into(), true, 1)]);
+}
+
+#[test]
+fn flood_of_channel_announcements_is_bounded() {
+    let mut net = TestNetwork::line(2, ChatTransport::Tcp, 1, 0);
+    for n in 0..300 {
+        net.with_node(1, |node, now| node.join(now, &format!("channel{n}"), false))
+            .unwrap();
+        net.run(50);
+    }
+    assert_eq!(net.nodes[0].channels().len(), 256);
+}

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::net::{TestNetwork, actions, address, at, events, node};
 use crate::*;
 
-const PEER: &str = "11111111-1111-4111-8111-111111111111";
+pub(super) const PEER: &str = "11111111-1111-4111-8111-111111111111";
 
 /// Returns a datagram with arbitrary data and a valid signature of `signer`.
 fn signed(signer: &mut Ptpchat, verb: &'static str, to: &ChatNode, data: Value) -> Vec<u8> {
@@ -184,7 +184,7 @@ fn replayed_or_altered_message_is_not_delivered() {
 
 /// Sets up a test node that has joined a public chat channel and has one neighbour, `PEER`. Returns
 /// the node, and a closure that builds unsigned UDP messages for that channel.
-fn open_channel_setup() -> (Ptpchat, impl Fn(&str, &str, u64, Value) -> Vec<u8>) {
+pub(super) fn open_channel_setup() -> (Ptpchat, impl Fn(&str, &str, u64, Value) -> Vec<u8>) {
     let mut node = node(1, ChatTransport::Udp, at(0));
     node.join(at(0), "tea", false).unwrap();
     node.handle_datagram(
@@ -291,7 +291,8 @@ fn missing_or_mistyped_field_is_named_in_error() {
         ("HELLO", json!({"attributes": ["relay"]}), "attributes"),
         ("ROUTING", json!({}), "nodes"),
         ("ROUTING", json!({"nodes": {"node_id": PEER}}), "nodes"),
-        ("CONNECT", json!({}), "src_node_id"),
+        ("CONNECT", json!({}), "src"),
+        ("CONNECT", json!({"dst_node_id": PEER}), "src_node_id"),
         (
             "CONNECT",
             json!({"src_node_id": PEER, "dst_node_id": true}),
@@ -432,7 +433,7 @@ fn forwarded_messages_are_limited_per_neighbour() {
     for n in 0..1_000 {
         let target = "33333333-3333-4333-8333-333333333333";
         let text = json!({"target_id": target, "message": "x".repeat(4_000)});
-        node.handle_datagram(at(0), address(1), &write("MESSAGE", PEER, n + 1, text));
+        node.handle_datagram(at(0), address(1), &write("KEY", PEER, n + 1, text));
     }
     assert_eq!(
         node.in_flight
@@ -462,6 +463,16 @@ fn forwarded_messages_are_limited_per_neighbour() {
             .count()
             >= 32
     );
+}
+
+#[test]
+fn nacks_for_unroutable_texts_count_towards_the_limit_of_their_neighbour() {
+    let (mut node, write) = open_channel_setup();
+    for n in 1..1_000 {
+        let text = json!({"target_id": "33333333-3333-4333-8333-333333333333", "message": "x"});
+        node.handle_datagram(at(0), address(1), &write("MESSAGE", PEER, n, text));
+    }
+    assert_eq!(sent_data(&mut node, "NACK").len(), 32);
 }
 
 #[test]

@@ -1,8 +1,10 @@
 //! Unit tests, with single nodes and with simulated networks.
 
+mod attachments;
 mod channels;
 mod chat;
 mod fields;
+mod first_dialect;
 mod hostile;
 mod net;
 mod reference_server;

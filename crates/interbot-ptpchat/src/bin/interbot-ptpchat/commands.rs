@@ -1,0 +1,258 @@
+//! The lines that the user types: messages, and commands that start with `/`.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::Path;
+
+use interbot::api::{Error, ErrorKind};
+use interbot_ptpchat::{Attachment, ChannelSummary, ChatNode, MAX_ATTACHMENT_BYTES};
+use serde_json::{Value, json};
+
+use crate::chat::{Chat, Draft, MAX_PENDING};
+use crate::io_error;
+
+const HELP: &str = "\
+/join CHANNEL     join a channel, or switch to it; messages go to that channel
+/leave [CHANNEL]  leave the current channel, or the named one
+/channels         list the joined channels and those that others announce
+/attach FILE      send a file of at most 32 KiB
+/save N [FILE]    save the received attachment N, without overwriting a file
+/admit NODE       let a node into a closed channel
+/quit             leave all channels and exit
+//TEXT            send a message that starts with /";
+
+/// The response to a line: the name of an event, its JSON fields, and its text.
+pub(crate) type Reply = Option<(&'static str, Value, Vec<String>)>;
+
+fn invalid(message: impl std::fmt::Display) -> Error {
+    Error::new(ErrorKind::InvalidArgument, message)
+}
+
+impl Chat {
+    /// Executes a line from standard input, and prints the result.
+    pub(crate) fn handle_line(&mut self, line: &str) -> io::Result<()> {
+        let result = match line.strip_prefix('/') {
+            Some(text) if text.starts_with('/') => self.send_to_current(text, Vec::new()),
+            Some(command) => {
+                let (name, argument) = command.split_once(' ').unwrap_or((command, ""));
+                self.execute(name, argument.trim())
+            }
+            None if line.trim().is_empty() => Ok(None),
+            None => self.send_to_current(line, Vec::new()),
+        };
+        self.report(result)
+    }
+
+    pub(crate) fn report(&self, result: Result<Reply, Error>) -> io::Result<()> {
+        match result {
+            Ok(None) => Ok(()),
+            Ok(Some((event, fields, lines))) => self.emit(event, fields, lines),
+            Err(error) => {
+                let fields = json!({"why": error.message, "hint": error.hint});
+                self.emit(
+                    "refused",
+                    fields,
+                    format!("{error:#}").lines().map(String::from),
+                )
+            }
+        }
+    }
+
+    fn execute(&mut self, command: &str, argument: &str) -> Result<Reply, Error> {
+        match command {
+            "help" => Ok(Some((
+                "help",
+                json!({"text": HELP}),
+                HELP.lines().map(Into::into).collect(),
+            ))),
+            "join" => self.join(argument),
+            "leave" => {
+                let channel = if argument.is_empty() {
+                    self.current()?
+                } else {
+                    argument.into()
+                };
+                if !self.leave(&channel) {
+                    return Err(
+                        invalid(format!("{channel} is not joined")).with_hint("see /channels")
+                    );
+                }
+                let mut lines = vec![format!("left {channel}")];
+                lines.extend(
+                    self.joined
+                        .last()
+                        .map(|current| format!("messages go to {current}")),
+                );
+                Ok(Some(("left", json!({"channel": channel}), lines)))
+            }
+            "channels" => Ok(list_channels(&self.node.channels())),
+            "attach" => self.send_to_current("", vec![read_attachment(Path::new(argument))?]),
+            "save" => self.save(argument),
+            "admit" => self.admit_requested(argument),
+            "quit" => {
+                self.is_quitting = true;
+                Ok(None)
+            }
+            _ => Err(invalid(format!("unknown command /{command}")).with_hint("type /help")),
+        }
+    }
+
+    /// Returns the channel to which messages go.
+    fn current(&self) -> Result<String, Error> {
+        let missing =
+            || invalid("no channel is joined").with_hint("type /channels, or /join CHANNEL");
+        self.joined.last().cloned().ok_or_else(missing)
+    }
+
+    fn join(&mut self, channel: &str) -> Result<Reply, Error> {
+        let is_joined = self.joined.iter().any(|joined| joined == channel);
+        if !is_joined {
+            self.node
+                .join(self.clock.now(), channel, self.args.closed)
+                .map_err(invalid)?;
+        }
+        self.joined.retain(|joined| joined != channel);
+        self.joined.push(channel.into());
+        let lines = vec![format!("messages go to {channel}")];
+        Ok(is_joined.then(|| ("switched", json!({"channel": channel}), lines)))
+    }
+
+    fn send_to_current(
+        &mut self,
+        text: &str,
+        attachments: Vec<Attachment>,
+    ) -> Result<Reply, Error> {
+        self.send(Draft {
+            channel: self.current()?,
+            text: text.into(),
+            attachments,
+        })
+    }
+
+    /// Sends a message, or holds it if its channel has no other reachable member.
+    pub(crate) fn send(&mut self, draft: Draft) -> Result<Reply, Error> {
+        let Draft {
+            channel,
+            text,
+            attachments,
+        } = &draft;
+        let copies = self
+            .node
+            .send_message(self.clock.now(), channel, text, attachments);
+        if !copies.map_err(invalid)?.is_empty() {
+            return Ok(None);
+        }
+        let is_alone = |summary: &ChannelSummary| {
+            summary.is_joined && summary.name == *channel && summary.members == 1
+        };
+        if self.held.len() >= MAX_PENDING || !self.node.channels().iter().any(is_alone) {
+            return Err(Error::new(
+                ErrorKind::Busy,
+                "too many messages are waiting to be sent",
+            ));
+        }
+        let line = format!("no other member of {channel} is reachable; the message waits for one");
+        let reply = ("held", json!({"channel": channel}), vec![line]);
+        self.held.push(draft);
+        Ok(Some(reply))
+    }
+
+    fn save(&self, argument: &str) -> Result<Reply, Error> {
+        let (number, path) = argument.split_once(' ').unwrap_or((argument, ""));
+        let file = number
+            .parse()
+            .ok()
+            .and_then(|number| self.attachments.get(&number));
+        let file = file.ok_or_else(|| {
+            invalid(format!("no attachment has the number {number:?}"))
+                .with_hint(format!("only the latest {MAX_PENDING} are kept"))
+        })?;
+        let path = if path.is_empty() {
+            file.name()
+        } else {
+            path.trim()
+        };
+        File::create_new(path)
+            .and_then(|mut out| out.write_all(file.data()))
+            .map_err(|error| {
+                io_error(format!("cannot save {path}: {error}"))
+                    .with_hint(format!("name another file: /save {number} FILE"))
+            })?;
+        Ok(Some((
+            "saved",
+            json!({"path": path}),
+            vec![format!("saved {path}")],
+        )))
+    }
+
+    /// Admits the node with this id or name, if it is the only such node that has asked to join.
+    fn admit_requested(&mut self, target: &str) -> Result<Reply, Error> {
+        let is_target = |node: &ChatNode| node.id.to_string() == target || *node.name == *target;
+        let requests: Vec<_> = self
+            .join_requests
+            .iter()
+            .filter(|(_, node)| is_target(node))
+            .cloned()
+            .collect();
+        let Some((_, first)) = requests.first() else {
+            return Err(invalid("no node with that name or id has asked to join"));
+        };
+        if requests.iter().any(|(_, node)| node != first) {
+            return Err(
+                invalid(format!("several nodes are named {target}")).with_hint("use the id")
+            );
+        }
+        self.join_requests.retain(|(_, node)| node != first);
+        for (channel, node) in &requests {
+            self.admit(channel, node);
+        }
+        Ok(None)
+    }
+}
+
+fn list_channels(channels: &[ChannelSummary]) -> Reply {
+    let (mut list, mut lines) = (Vec::new(), Vec::new());
+    for ChannelSummary {
+        name,
+        is_closed,
+        is_joined,
+        members,
+        ..
+    } in channels
+    {
+        list.push(
+            json!({"channel": name, "closed": is_closed, "joined": is_joined, "members": members}),
+        );
+        let plural = if *members == 1 { "" } else { "s" };
+        let closed = if *is_closed { ", closed" } else { "" };
+        let joined = if *is_joined { ", joined" } else { "" };
+        lines.push(format!("{name}: {members} member{plural}{closed}{joined}"));
+    }
+    if lines.is_empty() {
+        lines.push("no channel is known; create one with /join CHANNEL".into());
+    }
+    Some(("channels", json!({"channels": list}), lines))
+}
+
+/// Reads a file to attach, without reading more of it than fits into a message.
+fn read_attachment(path: &Path) -> Result<Attachment, Error> {
+    let mut data = Vec::new();
+    let read = path.metadata().and_then(|metadata| {
+        if !metadata.is_file() {
+            return Err(io::Error::other("not a regular file"));
+        }
+        File::open(path)?
+            .take(MAX_ATTACHMENT_BYTES as u64 + 1)
+            .read_to_end(&mut data)
+    });
+    read.map_err(|error| io_error(format!("cannot read {}: {error}", path.display())))?;
+    if data.len() > MAX_ATTACHMENT_BYTES {
+        let message = format!(
+            "{} is larger than {MAX_ATTACHMENT_BYTES} bytes",
+            path.display()
+        );
+        return Err(Error::new(ErrorKind::TooLarge, message));
+    }
+    let media_type = mime_guess::from_path(path).first_raw().unwrap_or_default();
+    Ok(Attachment::new(&path.to_string_lossy(), media_type, data))
+}
