@@ -69,7 +69,8 @@ impl Microblog {
             return;
         }
         let (to, bytes) = match datagram.message {
-            BlogMessage::Hello { .. } => {
+            BlogMessage::Hello { name, .. } => {
+                self.retry_followed_soon(name);
                 self.sessions.open(now, from);
                 self.server.handle_hello(now, from);
                 // Some implementations punch a hole in their NAT with `Hello`.

@@ -123,6 +123,20 @@ impl Microblog {
         }
     }
 
+    /// Shortens the backoff of a followed peer that has just sent `Hello`, and so is back online.
+    ///
+    /// The name is not authenticated, so a forged one can cause a lookup every `MIN_RETRY_DELAY`.
+    pub(super) fn retry_followed_soon(&mut self, name: &[u8]) {
+        let mut followed = self.followed.iter_mut();
+        if let Some((_, followed)) = followed.find(|(peer, _)| peer.as_str().as_bytes() == name)
+            && followed.session.is_none()
+        {
+            followed.due = followed
+                .due
+                .map(|due| due.min(self.now.instant + MIN_RETRY_DELAY));
+        }
+    }
+
     /// Handles the result of looking up a peer at the rendezvous server, and sends `Hello` to all
     /// the peer's addresses.
     pub(super) fn handle_peer_listing(&mut self, name: &BlogName, response: Option<(u16, &[u8])>) {

@@ -85,7 +85,7 @@ pub struct BlogConfig {
     /// The name to register with the server.
     pub name: BlogName,
     /// How often to poll each followed peer for a new Merkle root, and thus for new posts. Defaults
-    /// to 30 seconds, and is at least one second.
+    /// to 3 seconds, and is at least one second.
     pub poll_interval: Duration,
     /// Whether this peer's posts carry timestamps relative to the Unix epoch, as some
     /// implementations expect, instead of to the protocol's epoch of 2022-01-01. Defaults to
@@ -105,7 +105,7 @@ impl BlogConfig {
     pub const fn new(name: BlogName) -> Self {
         Self {
             name,
-            poll_interval: Duration::from_secs(30),
+            poll_interval: Duration::from_secs(3),
             has_unix_dates: false,
             accepts_unsigned: false,
         }

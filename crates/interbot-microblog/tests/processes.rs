@@ -21,15 +21,35 @@ struct Program {
 }
 
 impl Program {
+    /// Starts the rendezvous server, and returns it with its URL.
+    fn server(directory: &Path) -> (Self, String) {
+        let address = "127.0.0.1:0";
+        let server = Self::start(
+            directory,
+            &["--serve", address, "--udp", address, "--key", "server.key"],
+        );
+        let url = server.next()["url"]
+            .as_str()
+            .expect("the server prints its URL")
+            .into();
+        (server, url)
+    }
+
     fn start(directory: &Path, arguments: &[&str]) -> Self {
         Self::start_with(Command::new(PROGRAM), directory, arguments)
     }
 
     fn start_with(mut command: Command, directory: &Path, arguments: &[&str]) -> Self {
+        command.arg("--json");
+        Self::spawn(command, directory, arguments)
+    }
+
+    /// Starts the program. A line of its output that is not a JSON object becomes a JSON string.
+    fn spawn(mut command: Command, directory: &Path, arguments: &[&str]) -> Self {
         command
             .current_dir(directory)
             .args(arguments)
-            .args(["--json", "--ca", "server.pem"]);
+            .args(["--ca", "server.pem"]);
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -40,7 +60,7 @@ impl Program {
         let (to, lines) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
-                let _ = to.send(serde_json::from_str(&line).expect("each line is JSON"));
+                let _ = to.send(serde_json::from_str(&line).unwrap_or(Value::String(line)));
             }
         });
         Self {
@@ -65,6 +85,11 @@ impl Program {
             .take(count)
             .map(|line| (text(&line["peer"]), text(&line["text"])))
             .collect()
+    }
+
+    /// Waits for a line of text that contains `text`.
+    fn wait_for_text(&self, text: &str) {
+        while !self.next().as_str().is_some_and(|line| line.contains(text)) {}
     }
 
     fn type_line(&mut self, line: &str) {
@@ -93,21 +118,7 @@ fn post(peer: &str, text: &str) -> (String, String) {
 #[test]
 fn peer_processes_exchange_posts() {
     let directory = temp_directory("two");
-    let server = Program::start(
-        &directory,
-        &[
-            "--serve",
-            "127.0.0.1:0",
-            "--udp",
-            "127.0.0.1:0",
-            "--key",
-            "server.key",
-        ],
-    );
-    let url = server.next()["url"]
-        .as_str()
-        .expect("the server prints its URL")
-        .to_string();
+    let (server, url) = Program::server(&directory);
     let peer = |name: &str, more: &[&str]| {
         let key = format!("{name}.key");
         let own = [
@@ -160,6 +171,43 @@ fn peer_processes_exchange_posts() {
         Some(1)
     );
     drop((server, bob, thief));
+    std::fs::remove_dir_all(&directory).expect("the directory exists");
+}
+
+#[test]
+fn reply_typed_in_terminal_is_shown_below_its_post() {
+    let directory = temp_directory("terminal");
+    let (server, url) = Program::server(&directory);
+    // Clients that never finish their handshake do not keep the peers from registering.
+    let address = url.trim_start_matches("https://");
+    let idle: Vec<_> = (0..300)
+        .map(|_| std::net::TcpStream::connect(address).unwrap())
+        .collect();
+    let [mut ann, mut bob] = ["ann", "bob"].map(|name| {
+        let arguments = ["--name", name, "--key", name, "--server", &url];
+        let peer = Program::spawn(Command::new(PROGRAM), &directory, &arguments);
+        peer.wait_for_text("You are registered");
+        peer
+    });
+    assert_eq!(
+        std::io::Read::read(&mut &idle[0], &mut [0]).unwrap(),
+        0,
+        "the oldest was closed"
+    );
+
+    ann.type_line("/peers");
+    ann.wait_for_text("Peers on the server: ann, bob");
+    ann.type_line("/follow bob");
+    bob.type_line("/follow ann");
+    ann.type_line("Who feeds the gulls?");
+    bob.wait_for_text("ann: Who feeds the gulls?");
+    bob.type_line("/reply 1 I do.");
+    ann.wait_for_text("  bob: I do.  (reply to 1)");
+    ann.type_line("/read");
+    ann.wait_for_text("ann: Who feeds the gulls?");
+    ann.type_line("/quit");
+    assert!(ann.child.wait().unwrap().success());
+    drop((server, ann, bob));
     std::fs::remove_dir_all(&directory).expect("the directory exists");
 }
 

@@ -803,3 +803,34 @@ fn invalid_api_calls_by_host_application_are_harmless() {
         assert_eq!(BlogName::new(wrong), Err(BlogNameError));
     }
 }
+
+#[test]
+fn hello_from_unlisted_followed_peer_ends_its_backoff() {
+    let mut blog = registered();
+    blog.follow(at(200), name("tern"), []);
+    let is_lookup =
+        |action: &BlogAction| *action == BlogAction::Request(BlogRequest::Peer(name("tern")));
+    let mut now = 200;
+    for _ in 0..8 {
+        serve_requests(&mut blog, now, |path| {
+            server(path).filter(|_| path != "/peers/tern")
+        });
+        now = blog.followed[&name("tern")]
+            .due()
+            .unwrap()
+            .as_nanos()
+            .div_ceil(1_000_000);
+        blog.handle_timeout(at(now));
+    }
+    serve_requests(&mut blog, now, |_| None);
+    assert!(blog.followed[&name("tern")].due().unwrap() > at(now + 10_000).instant);
+
+    let hello = BlogMessage::Hello {
+        flags: 0,
+        name: b"tern",
+    }
+    .encode(1, None);
+    blog.handle_datagram(at(now), address(TERN), &hello);
+    blog.handle_timeout(at(now + 2_000));
+    assert!(drain(&mut blog).iter().any(is_lookup));
+}

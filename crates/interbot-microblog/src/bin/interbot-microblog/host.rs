@@ -18,7 +18,7 @@ use crate::https::{Https, Response};
 use crate::net::{Clock, Socket};
 use crate::storage::ItemLog;
 use crate::timeline::{Timeline, sanitize};
-use crate::{Failure, Options, random, read_key};
+use crate::{Failure, Options, failure, random, read_key};
 
 const HELP: &str = "\
 Each line that you type is published as a post. Commands:
@@ -38,7 +38,9 @@ struct Host {
     socket: Socket,
     server: Arc<Https>,
     /// The HTTPS requests in flight.
-    requests: JoinSet<(BlogRequest, Option<Response>)>,
+    requests: JoinSet<(BlogRequest, Result<Response, String>)>,
+    /// The cause of the latest failed HTTPS request, so that it is printed only once.
+    last_request_error: Option<String>,
     storage: ItemLog,
     blog: Microblog,
     /// The followed peers that the user has been told are fully synced, and whose sync has not
@@ -63,11 +65,10 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     let mut host = Host {
         name: name.clone(),
         clock,
-        socket: Socket::bind(options.udp)
-            .await
-            .map_err(|error| format!("{}: {error}", options.udp))?,
+        socket: Socket::bind(options.udp).await?,
         server: Arc::new(Https::new(&server, &options.ca)?),
         requests: JoinSet::new(),
+        last_request_error: None,
         storage: ItemLog::open(storage_path.as_ref())?,
         blog: Microblog::new(config, key, random()?, clock.now()),
         synced: BTreeSet::new(),
@@ -114,8 +115,7 @@ impl Host {
                     self.handle_datagrams(&mut buffer, length, from);
                 }
                 Some(Ok((request, response))) = self.requests.join_next() => {
-                    let response = response.as_ref().map(|(status, body)| (*status, &body[..]));
-                    self.blog.handle_response(self.clock.now(), &request, response);
+                    self.handle_response(&request, response)?;
                 }
                 Some(line) = input.recv() => {
                     if line == "/quit" && self.timeline.is_some() {
@@ -129,6 +129,32 @@ impl Host {
                 interrupted = &mut interrupt => return Ok(interrupted?),
             }
         }
+    }
+
+    /// Passes the result of an HTTPS request to the state machine, and prints the cause of a
+    /// failure.
+    fn handle_response(
+        &mut self,
+        request: &BlogRequest,
+        result: Result<Response, String>,
+    ) -> Result<(), Failure> {
+        let response = result
+            .as_ref()
+            .ok()
+            .map(|(status, body)| (*status, &body[..]));
+        self.blog
+            .handle_response(self.clock.now(), request, response);
+        let error = result.err();
+        if let Some(cause) = error.as_ref().filter(|_| error != self.last_request_error) {
+            let hint = "check --server, and that --ca names the server's certificate";
+            writeln!(
+                std::io::stderr(),
+                "warning: request failed: {}\nhint: {hint}",
+                sanitize(cause)
+            )?;
+        }
+        self.last_request_error = error;
+        Ok(())
     }
 
     /// Handles the received datagram in `buffer`, and then any further datagrams that are already
@@ -156,7 +182,10 @@ impl Host {
                     BlogAction::Request(request) => {
                         let server = self.server.clone();
                         self.requests.spawn(async move {
-                            let response = server.request(&request).await.ok();
+                            let response = server
+                                .request(&request)
+                                .await
+                                .map_err(|error| error.to_string());
                             (request, response)
                         });
                     }
@@ -237,7 +266,11 @@ impl Host {
             _ => Some(HELP.into()),
         };
         if let Some(response) = response {
-            self.print(&response)?;
+            match self.timeline {
+                Some(_) => self.print(&response)?,
+                // In JSON mode, standard output carries only JSON.
+                None => writeln!(std::io::stderr(), "{response}")?,
+            }
         }
         Ok(())
     }
@@ -247,7 +280,7 @@ impl Host {
         self.blog
             .publish(self.clock.now(), text, reply_to)
             .err()
-            .map(|error| error.to_string())
+            .map(|error| format!("error: {error}"))
     }
 
     /// Prints an event as text or as JSON. Returns an error if the event reports that the
@@ -268,14 +301,15 @@ impl Host {
         }
         let line = match (event, &mut self.timeline) {
             (BlogEvent::RegistrationRefused { reason }, _) => {
-                let name = &self.name;
-                let advice =
-                    "Choose another name, or use the key file that it was registered with.";
-                return Err(format!(
-                    "the server refused to register {name}: {}\n{advice}",
+                let message = format!(
+                    "the server refused to register {}: {}",
+                    self.name,
                     sanitize(&reason)
-                )
-                .into());
+                );
+                return Err(failure(
+                    message,
+                    "choose another name, or use the key file that it was registered with",
+                ));
             }
             (BlogEvent::Post { peer, hash, post }, Some(timeline)) => {
                 let number = timeline.add(peer, hash, post);

@@ -15,13 +15,22 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
+use interbot::api::{self, Error};
 use interbot_microblog::{BlogKey, BlogName};
 
 /// A fatal error, with a message for the user.
-type Failure = Box<dyn std::error::Error>;
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// Returns a fatal error with advice for the user.
+fn failure(message: impl std::fmt::Display, hint: &str) -> Failure {
+    Error::new(api::ErrorKind::InvalidArgument, message)
+        .with_hint(hint)
+        .into()
+}
 
 /// Publishes the lines that you type, and shows the posts of the peers that you follow.
 #[derive(Parser)]
+#[command(version)]
 struct Options {
     /// The name to register with the server.
     #[arg(long, value_parser = BlogName::new, required_unless_present = "serve")]
@@ -50,7 +59,7 @@ struct Options {
     #[arg(long, value_name = "PEER", value_parser = BlogName::new)]
     follow: Vec<BlogName>,
     /// How often to poll followed peers for new posts.
-    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 3)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     every: u64,
     /// Accept unsigned replies even from peers that have published a key.
@@ -78,7 +87,10 @@ async fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            let _ = writeln!(std::io::stderr(), "error: {failure}");
+            let _ = match failure.downcast_ref::<Error>() {
+                Some(error) => writeln!(std::io::stderr(), "{error:#}"),
+                None => writeln!(std::io::stderr(), "error: {failure}"),
+            };
             ExitCode::FAILURE
         }
     }
@@ -99,12 +111,16 @@ fn read_key(path: &Path) -> Result<BlogKey, Failure> {
         .try_into()
         .ok()
         .and_then(BlogKey::from_bytes);
-    Ok(key.ok_or_else(|| {
-        format!(
+    key.ok_or_else(|| {
+        let message = format!(
             "{}: expected a P-256 secret key of 32 bytes",
             path.display()
+        );
+        failure(
+            message,
+            "name a file that does not exist with --key, to create a new key",
         )
-    })?)
+    })
 }
 
 /// Creates a file that only its owner can read, and syncs it to disk.

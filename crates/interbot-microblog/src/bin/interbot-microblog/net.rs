@@ -6,6 +6,8 @@ use std::time::SystemTime;
 use interbot::{Instant, Now};
 use tokio::net::UdpSocket;
 
+use crate::{Failure, failure};
+
 /// The system's monotonic clock and wall clock.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock(std::time::Instant);
@@ -39,9 +41,15 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    pub(crate) async fn bind(address: SocketAddr) -> std::io::Result<Self> {
+    pub(crate) async fn bind(address: SocketAddr) -> Result<Self, Failure> {
+        let udp = UdpSocket::bind(address).await.map_err(|error| {
+            failure(
+                format!("cannot bind {address}: {error}"),
+                "choose another address with --udp",
+            )
+        })?;
         Ok(Self {
-            udp: UdpSocket::bind(address).await?,
+            udp,
             is_ipv6: address.is_ipv6(),
         })
     }

@@ -1,14 +1,23 @@
 //! Runs the rendezvous server on its HTTPS and UDP sockets.
 
+use std::collections::VecDeque;
 use std::io::Write;
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use hyper::body::Incoming;
+use hyper::header::CONTENT_TYPE;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
 use serde_json::json;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
@@ -16,25 +25,26 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::net::{Clock, Socket};
 use crate::rendezvous::Rendezvous;
-use crate::{Failure, Options, random, read_key};
+use crate::{Failure, Options, failure, random, read_key};
 
-/// Maximum number of concurrent connections. Further ones wait in the listen backlog.
+/// Maximum number of concurrent connections. A further one replaces the oldest, so that clients
+/// that never finish cannot lock others out.
 const MAX_CONNECTIONS: usize = 256;
 /// Maximum lifetime of a connection.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum length of a request. A registration takes about 500 bytes.
+/// Maximum length of the head of a request, and of its body. A registration takes about 500 bytes.
 const MAX_REQUEST_LEN: usize = 8 * 1024;
 
 type Shared = Arc<Mutex<Rendezvous>>;
-/// The method, the path and the body of an HTTP request.
-type Request<'a> = (&'a str, &'a str, &'a [u8]);
 
 pub(crate) async fn run(options: &Options, address: &str) -> Result<(), Failure> {
-    let with_context = |error: std::io::Error| format!("{address}: {error}");
-    let listener = TcpListener::bind(address).await.map_err(with_context)?;
-    let socket = Socket::bind(options.udp)
-        .await
-        .map_err(|error| format!("{}: {error}", options.udp))?;
+    let listener = TcpListener::bind(address).await.map_err(|error| {
+        failure(
+            format!("cannot listen on {address}: {error}"),
+            "choose another address with --serve",
+        )
+    })?;
+    let socket = Socket::bind(options.udp).await?;
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let tls = read_certificate(&options.ca, host.trim_matches(['[', ']']))?;
     let (clock, udp) = (Clock::start(), socket.address()?);
@@ -80,80 +90,75 @@ async fn serve_connections(
     tls: &TlsAcceptor,
     clock: Clock,
 ) -> Result<(), Failure> {
-    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let mut connections = VecDeque::<JoinHandle<()>>::new();
     loop {
-        let permit = permits.clone().acquire_owned().await?;
         let Ok((stream, _)) = listener.accept().await else {
             // The process has probably run out of file descriptors, so wait for some to close.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let (server, tls) = (server.clone(), tls.clone());
-        tokio::spawn(async move {
+        connections.retain(|connection| !connection.is_finished());
+        if connections.len() >= MAX_CONNECTIONS
+            && let Some(oldest) = connections.pop_front()
+        {
+            oldest.abort();
+        }
+        let connection = serve_connection(stream, server.clone(), tls.clone(), clock);
+        connections.push_back(tokio::spawn(async move {
             // A failed connection affects only its own client.
-            let _ =
-                tokio::time::timeout(TIMEOUT, serve_request(stream, &server, &tls, clock)).await;
-            drop(permit);
-        });
+            let _ = tokio::time::timeout(TIMEOUT, connection).await;
+        }));
     }
 }
 
-async fn serve_request(
+async fn serve_connection(
     stream: TcpStream,
-    server: &Shared,
-    tls: &TlsAcceptor,
+    server: Shared,
+    tls: TlsAcceptor,
     clock: Clock,
 ) -> Result<(), Failure> {
     let local_ip = stream.local_addr()?.ip().to_canonical();
-    let mut stream = tls.accept(stream).await?;
-    let mut request = Vec::new();
-    let (status, body) = loop {
-        if stream.read_buf(&mut request).await? == 0 || request.len() > MAX_REQUEST_LEN {
-            return Ok(());
-        }
-        if let Some((method, path, body)) = read_request(&request)? {
-            break lock(server).handle_request(clock.now().instant, local_ip, method, path, body);
-        }
-    };
-    let reason = http::StatusCode::from_u16(status)?;
-    let mut head = format!("HTTP/1.1 {reason}\r\nConnection: close\r\n");
-    // A 204 response has no content headers.
-    if status != 204 {
-        let kind = if body.starts_with(b"{") || body.starts_with(b"[") {
-            "application/json"
-        } else {
-            "text/plain"
-        };
-        head += &format!("Content-Type: {kind}\r\nContent-Length: {}\r\n", body.len());
-    }
-    stream
-        .write_all(&[head.as_bytes(), b"\r\n", &body].concat())
-        .await?;
-    Ok(stream.shutdown().await?)
+    let stream = TokioIo::new(tls.accept(stream).await?);
+    let service = service_fn(|request| respond(request, &server, local_ip, clock));
+    let mut http = http1::Builder::new();
+    Ok(http
+        .keep_alive(false)
+        .max_buf_size(MAX_REQUEST_LEN)
+        .serve_connection(stream, service)
+        .await?)
 }
 
-/// Parses a request into its method, path and body. Returns `Ok(None)` if it is incomplete.
-fn read_request(request: &[u8]) -> Result<Option<Request<'_>>, httparse::Error> {
-    let mut headers = [httparse::EMPTY_HEADER; 64];
-    let mut head = httparse::Request::new(&mut headers);
-    let httparse::Status::Complete(end) = head.parse(request)? else {
-        return Ok(None);
+async fn respond(
+    request: Request<Incoming>,
+    server: &Shared,
+    local_ip: IpAddr,
+    clock: Clock,
+) -> Result<Response<Full<Bytes>>, Failure> {
+    let (head, body) = request.into_parts();
+    let (method, path) = (head.method.as_str(), head.uri.path());
+    let (status, body) = match Limited::new(body, MAX_REQUEST_LEN).collect().await {
+        Ok(body) => lock(server).handle_request(
+            clock.now().instant,
+            local_ip,
+            method,
+            path,
+            &body.to_bytes(),
+        ),
+        Err(error) if error.is::<LengthLimitError>() => {
+            (413, b"request body is too large\n".into())
+        }
+        Err(error) => return Err(error),
     };
-    let length = head
-        .headers
-        .iter()
-        .find(|header| header.name.eq_ignore_ascii_case("content-length"));
-    let length = length
-        .and_then(|header| std::str::from_utf8(header.value).ok()?.trim().parse().ok())
-        .unwrap_or(0);
-    let body = request[end..].get(..length);
-    Ok(body.map(|body| {
-        (
-            head.method.unwrap_or_default(),
-            head.path.unwrap_or_default(),
-            body,
-        )
-    }))
+    let media_type = match path {
+        _ if status != 200 => "text/plain; charset=utf-8",
+        "/server-key" => "application/octet-stream",
+        "/peers" | "/peers/" => "text/plain; charset=utf-8",
+        _ => "application/json",
+    };
+    Ok(Response::builder()
+        .status(status)
+        .header(CONTENT_TYPE, media_type)
+        .body(body.into())?)
 }
 
 /// Loads the server's TLS certificate and private key. If they do not exist, first creates a
