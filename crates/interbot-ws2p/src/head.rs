@@ -357,9 +357,9 @@ impl SignedHead {
         self.step
     }
 
-    /// Appends the chain tip announcement to `out` as JSON for relaying, with its hop count
-    /// increased by one. No field needs escaping.
-    pub(super) fn write_json(&self, out: &mut String) {
+    /// Appends the chain tip announcement to `out` as JSON, with its hop count increased by
+    /// `extra_steps`. No field needs escaping.
+    pub(super) fn write_json(&self, extra_steps: u32, out: &mut String) {
         let Self {
             line,
             signature,
@@ -371,7 +371,7 @@ impl SignedHead {
             let _ = write!(out, r#","messageV2":"{line}","sigV2":"{signature}""#);
         }
         if let Some(step) = step {
-            let _ = write!(out, r#","step":{}"#, step.saturating_add(1));
+            let _ = write!(out, r#","step":{}"#, step.saturating_add(extra_steps));
         }
         out.push('}');
     }

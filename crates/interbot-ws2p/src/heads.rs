@@ -118,6 +118,24 @@ impl HeadTable {
             .map(|(_, entry)| &*entry.head)
     }
 
+    /// Returns the stored HEADs of `authors` as a JSON array, with `extra_steps` added to their hop
+    /// counts. Those in format version 3 have no JSON form, and are left out.
+    fn to_json<'a>(
+        &self,
+        authors: impl IntoIterator<Item = &'a HeadKey>,
+        extra_steps: u32,
+    ) -> String {
+        let mut json = String::from("[");
+        let authors = authors.into_iter().filter(|author| !author.is_v3);
+        for entry in authors.filter_map(|author| self.entries.get(author)) {
+            if json.len() > 1 {
+                json.push(',');
+            }
+            entry.head.write_json(extra_steps, &mut json);
+        }
+        json + "]"
+    }
+
     /// Returns whether `stamp` identifies one of the recent blockchain blocks that the host has
     /// reported. Always returns `true` if the host has not reported any blocks.
     fn knows_block(&self, stamp: &Blockstamp) -> bool {
@@ -147,6 +165,15 @@ impl HeadTable {
 }
 
 impl Ws2p {
+    /// Returns the HEAD table as Duniter's HTTP API serves it at `/network/ws2p/heads` (WS-36).
+    #[must_use]
+    pub fn heads_json(&self) -> String {
+        alloc::format!(
+            r#"{{"heads":{}}}"#,
+            self.heads.to_json(self.heads.entries.keys(), 0)
+        )
+    }
+
     /// Validates and stores the chain tip announcements (HEADs) of one frame. Invalid ones are
     /// skipped.
     pub(super) fn handle_heads<'a>(
@@ -280,18 +307,7 @@ impl Ws2p {
     /// encoded frame serves all WS2P version 1 links.
     pub(super) fn relay_heads(&mut self) {
         let queued = core::mem::take(&mut self.heads.relay_queue);
-        let mut json = String::from("[");
-        for entry in queued
-            .iter()
-            .filter(|author| !author.is_v3)
-            .filter_map(|author| self.heads.entries.get(author))
-        {
-            if json.len() > 1 {
-                json.push(',');
-            }
-            entry.head.write_json(&mut json);
-        }
-        json.push(']');
+        let json = self.heads.to_json(&queued, 1);
         let (v2_links, v1_links): (Vec<_>, Vec<_>) = self
             .links
             .iter()

@@ -2,8 +2,8 @@
 //!
 //! [`Ws2p`] is the state machine of one node. It authenticates peers, manages links, verifies and
 //! floods documents, gossips HEADs (signed chain tips), and matches requests with responses. It
-//! supports version 1, which Duniter 1.8 uses, and the draft version 2. The [specification](spec)
-//! defines the rules that comments cite as WS-1 to WS-34.
+//! supports version 1, which Duniter 1.8 uses, and, experimentally, the draft version 2. The
+//! [specification](spec) defines the rules that comments cite as WS-1 to WS-36.
 //!
 //! The state machine stores no blocks and has no persistent state.
 //!
@@ -134,7 +134,7 @@ use crate::heads::HeadTable;
 use crate::links::{LinkMode, LinkState};
 use crate::peers::{DIAL_ROUND_INTERVAL, KnownPeers};
 pub use crate::query::{BlockSource, MAX_BLOCKS, Query, Reply, Response};
-pub use crate::text::{Blockstamp, ParseError, PubKey, Ws2pId, parse_pubsec};
+pub use crate::text::{Blockstamp, ParseError, PubKey, Ws2pId, format_pubsec, parse_pubsec};
 use crate::v2::ConnectKind;
 pub use crate::v2::{Certifier, EndpointV2, KoReason, PeerCard, SyncTarget, V2Config};
 
@@ -192,8 +192,8 @@ pub struct Ws2pConfig {
     /// How received chain tip announcements (HEADs) are validated. Defaults to
     /// [`HeadValidation::Strict`].
     pub head_validation: HeadValidation,
-    /// The configuration of WS2P version 2. Defaults to `None`, which disables that protocol
-    /// version.
+    /// The configuration of the experimental WS2P version 2. Defaults to `None`, which disables
+    /// that protocol version.
     pub v2: Option<V2Config>,
 }
 

@@ -235,6 +235,19 @@ pub fn parse_pubsec(text: &str) -> Result<Identity, ParseError> {
     }
 }
 
+/// Formats a key pair as a file in Duniter's PubSec format, which [`parse_pubsec`] reads. The text
+/// contains the secret key.
+#[must_use]
+pub fn format_pubsec(identity: &Identity) -> Zeroizing<String> {
+    let key = PubKey::from_identity(identity);
+    let pair = Zeroizing::new([&identity.seed()[..], key.as_bytes()].concat());
+    let secret = Zeroizing::new(bs58::encode(&*pair).into_string());
+    Zeroizing::new(alloc::format!(
+        "Type: PubSec\nVersion: 1\npub: {key}\nsec: {}\n",
+        *secret
+    ))
+}
+
 /// Returns whether `text` has no control characters, so that it cannot inject lines into a signed
 /// text.
 pub(super) fn is_single_line(text: &str) -> bool {

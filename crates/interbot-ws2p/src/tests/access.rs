@@ -234,3 +234,46 @@ fn tor_or_clearnet_endpoint_is_chosen_by_configured_reachability() {
     assert_eq!(port(Reachability::AllThroughTor, &endpoints[..2]), Some(2));
     assert_eq!(port(Reachability::Clearnet, &endpoints[2..]), None);
 }
+
+#[test]
+fn peers_with_tor_endpoints_are_dialled_first() {
+    let mut node = new_node(
+        "1",
+        Ws2pConfig {
+            reachability: Reachability::Mixed,
+            ..config(1)
+        },
+    );
+    let link = ScriptedPeer::new("2").handshake(&mut node, secs(0), "CONNECT");
+    for n in 10..30 {
+        let line = match n % 4 {
+            0 => format!("WS2PTOR 00000001 n{n}.onion 80"),
+            _ => format!("WS2P 00000001 n{n}.example 80"),
+        };
+        let identity = test_identity(&n.to_string());
+        let (key, signer) = (
+            PubKey::from_identity(&identity),
+            identity.signer(&RustCrypto),
+        );
+        let document =
+            Document::sign_peer("g1", key, &*signer, Blockstamp::before_genesis(), &[line]);
+        node.handle_text(secs(0), link, &frame::push("PEER", "peer", document.json()));
+    }
+    // No dial succeeds, so the next round chooses among all twenty peers.
+    for second in 1..600 {
+        node.handle_timeout(secs(second));
+    }
+    actions(&mut node);
+    node.handle_timeout(secs(600));
+    let is_onion = |action| match action {
+        Ws2pAction::Dial { url, .. } => Some(url.contains(".onion")),
+        _ => None,
+    };
+    assert_eq!(
+        actions(&mut node)
+            .into_iter()
+            .filter_map(is_onion)
+            .collect::<Vec<_>>(),
+        [true; 5]
+    );
+}

@@ -133,7 +133,7 @@ fn own_chain_tip_is_announced_immediately_and_again_in_next_gossip_batch() {
     // Another node accepts the HEAD.
     let mut other = new_node("3", config(3));
     let mut text = String::new();
-    head.write_json(&mut text);
+    head.write_json(1, &mut text);
     let link = ScriptedPeer::new("2").handshake(&mut other, secs(0), "CONNECT");
     other.handle_text(
         secs(2),

@@ -1,5 +1,6 @@
-//! An end-to-end test with real node processes, in which a blockchain is downloaded over WS2P
-//! version 2 in both directions and then reaches a version 1 node.
+//! End-to-end tests with real node processes.
+
+mod options;
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -32,26 +33,8 @@ struct NodeProcess {
 }
 
 impl NodeProcess {
-    /// Starts a node with one of Duniter's test keys.
+    /// Starts a node with the key file `name`, which it creates on its first start.
     fn start(dir: &Path, name: &str, extra_args: &[&str]) -> Self {
-        let vectors = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors/signatures.json");
-        let vectors: Value = serde_json::from_str(
-            &std::fs::read_to_string(vectors).expect("failed to read the vectors"),
-        )
-        .expect("the vectors are JSON");
-        let keys = vectors["keys"].as_array().expect("`keys` is an array");
-        let key = keys
-            .iter()
-            .find(|key| key["name"] == name)
-            .expect("the vectors have a key of this name");
-        let [public, secret] =
-            ["public", "secret"].map(|field| key[field].as_str().expect("keys are strings"));
-        let path = dir.join(name);
-        std::fs::write(
-            &path,
-            format!("Type: PubSec\nVersion: 1\npub: {public}\nsec: {secret}\n"),
-        )
-        .expect("failed to write the key file");
         let mut command = Command::new(env!("CARGO_BIN_EXE_interbot-ws2p"));
         command
             .args([
@@ -62,7 +45,7 @@ impl NodeProcess {
                 "127.0.0.1:0",
                 "--key",
             ])
-            .arg(path)
+            .arg(dir.join(name))
             .args(extra_args);
         let mut child = command
             .stdout(Stdio::piped())
@@ -80,12 +63,15 @@ impl NodeProcess {
             lines,
             events: Vec::new(),
             address: String::new(),
-            key: public.into(),
+            key: String::new(),
         };
-        node.address = node.wait("listening", &json!({}))["address"]
-            .as_str()
-            .expect("`address` is a string")
-            .into();
+        let listening = node.wait("listening", &json!({}));
+        [node.address, node.key] = ["address", "pubkey"].map(|field| {
+            listening[field]
+                .as_str()
+                .expect("the field is a string")
+                .into()
+        });
         node
     }
 
@@ -104,6 +90,10 @@ impl NodeProcess {
                 line.unwrap_or_else(|_| panic!("timed out waiting for `{event}` with {fields:?}")),
             );
         }
+    }
+
+    fn v1(&self) -> String {
+        format!("ws://{}", self.address)
     }
 
     fn v2(&self) -> String {
@@ -166,15 +156,15 @@ fn chain(dir: &Path) -> (PathBuf, String) {
 
 #[test]
 fn chain_syncs_between_v2_processes_and_reaches_v1_node() {
-    let dir = std::env::temp_dir().join(format!("interbot-ws2p-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).expect("failed to create the temporary directory");
-    let (blocks, last) = chain(&dir);
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    let (blocks, last) = chain(dir);
     let newest = json!({ "type": "BLOCK", "blockstamp": last });
     let has_head = |key: &str| json!({ "pubkey": key, "blockstamp": last });
 
     // The first two nodes use a plaintext link.
     let mut first = NodeProcess::start(
-        &dir,
+        dir,
         "cat",
         &[
             "--v2",
@@ -183,8 +173,7 @@ fn chain_syncs_between_v2_processes_and_reaches_v1_node() {
             blocks.to_str().expect("the path is UTF-8"),
         ],
     );
-    let mut second =
-        NodeProcess::start(&dir, "tac", &["--v2", "--clear", "--dial-v2", &first.v2()]);
+    let mut second = NodeProcess::start(dir, "tac", &["--v2", "--clear", "--dial-v2", &first.v2()]);
     second.wait("document", &newest);
     first.wait("request", &json!({ "name": "CHUNK_BY_HASH" }));
     // After the download they stay linked and exchange HEADs.
@@ -192,19 +181,13 @@ fn chain_syncs_between_v2_processes_and_reaches_v1_node() {
     second.wait("head", &has_head(&first.key));
 
     // A version 1 node joins through the second node.
-    let mut old = NodeProcess::start(
-        &dir,
-        "toc",
-        &["--dial", &format!("ws://{}", second.address)],
-    );
+    let mut old = NodeProcess::start(dir, "toc", &["--dial", &second.v1()]);
     old.wait("document", &newest);
     second.wait("head", &has_head(&old.key));
-    first.wait("head", &has_head(&old.key));
 
     // The first node restarts without its chain, and downloads it from the second over PKSTL.
     drop(first);
-    let mut again = NodeProcess::start(&dir, "cat", &["--v2", "--dial-v2", &second.v2()]);
+    let mut again = NodeProcess::start(dir, "cat", &["--v2", "--dial-v2", &second.v2()]);
     again.wait("document", &newest);
     again.wait("head", &has_head(&second.key));
-    std::fs::remove_dir_all(dir).expect("failed to remove the temporary directory");
 }

@@ -4,130 +4,120 @@
 //! See the package's README for usage.
 
 mod chain;
+mod config;
+mod dialler;
 mod follower;
+mod listener;
 mod options;
 mod pool;
 mod report;
 mod sockets;
 
-use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr};
+use std::collections::{BTreeSet, HashMap};
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::Parser;
 use interbot::LinkId;
+use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
-use interbot_ws2p::{
-    DisconnectReason, Endpoint, EndpointV2, PubKey, V2Config, Ws2p, Ws2pAction, Ws2pConfig,
-    Ws2pEvent, Ws2pId,
-};
+use interbot_ws2p::{Blockstamp, PubKey, Ws2p, Ws2pAction, Ws2pEvent};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
 
+use crate::dialler::{Dialler, WebSocketUrl};
 use crate::follower::Follower;
 use crate::options::Options;
 use crate::report::Reporter;
-use crate::sockets::{Clock, Input, V2_PATH, Writer};
+use crate::sockets::{Clock, Input, Writer};
 
 /// Capacity of the input queue. When it is full, the socket tasks wait.
 const INPUT_QUEUE_CAPACITY: usize = 256;
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() {
-    let options = match Options::parse(std::env::args().skip(1)) {
-        Ok(options) => options,
-        Err(reason) => {
-            eprintln!("{reason}");
-            std::process::exit(2);
+async fn main() -> ExitCode {
+    match run(Options::parse()).await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{error:#}");
+            ExitCode::FAILURE
         }
-    };
-    if let Err(reason) = run(options).await {
-        eprintln!("error: {reason}");
-        std::process::exit(1);
     }
 }
 
-async fn run(options: Options) -> Result<(), String> {
-    let Options {
-        identity,
-        currency,
-        listen,
-        dial,
-        dial_v2,
-        enable_v2,
-        plaintext,
-        blocks,
-        is_json,
-    } = options;
-    let mut seed = [0; 32];
-    getrandom::fill(&mut seed).map_err(|error| format!("cannot read random bytes: {error}"))?;
-    // This program runs one node per key, so a WS2PID derived from the key is unique and stable.
-    let key = PubKey::from_identity(&identity);
-    let id = Ws2pId(u32::from_be_bytes(
-        *key.as_bytes()
-            .first_chunk()
-            .expect("a key has more than 4 bytes"),
-    ));
-    let listener = match listen {
-        Some(address) => Some(
-            TcpListener::bind(address)
-                .await
-                .map_err(|error| format!("cannot listen on {address}: {error}"))?,
-        ),
-        None => None,
+async fn run(options: Options) -> Result<(), Error> {
+    let dialler = Dialler {
+        policy: options.reachability(),
+        proxy: options.tor_proxy,
     };
-    let address = listener
-        .as_ref()
-        .and_then(|listener| listener.local_addr().ok());
-    let mut config = Ws2pConfig::new(&currency, id);
-    // A wildcard address cannot be advertised.
-    let public = address.filter(|address| !address.ip().is_unspecified());
-    if enable_v2 {
-        let mut v2 = V2Config::default();
-        v2.endpoints.extend(public.map(endpoint_v2));
-        v2.dial_plaintext = plaintext;
-        v2.accept_plaintext = plaintext;
-        config.v2 = Some(v2);
+    let configured = || options.dial.iter().chain(&options.dial_v2);
+    for url in configured() {
+        WebSocketUrl::parse(url)
+            .and_then(|url| Ok(dialler.route(&url)?))
+            .map_err(|reason| {
+                Error::new(
+                    ErrorKind::InvalidArgument,
+                    format!("cannot dial {url}: {reason}"),
+                )
+                .with_hint("see --tor-proxy and --tor-policy")
+            })?;
     }
-    config.endpoints.extend(public.map(|address| Endpoint {
-        is_tor: false,
-        version: None,
-        node: id,
-        host: address.ip().to_string(),
-        port: address.port(),
-        path: String::new(),
-    }));
-    // Allow one outbound link for each configured address.
-    config.outbound.max_links = config.outbound.max_links.max(dial.len() + dial_v2.len());
-    let clock = Clock::start();
+    let (members, blocks) = (options.members()?, options.blocks()?);
+    let mut seeds = [[0; 32]; 2];
+    getrandom::fill(seeds.as_flattened_mut()).map_err(|error| Error::new(ErrorKind::Io, error))?;
+    let identity = options.identity(seeds[0])?;
+    let (key, reporter) = (
+        PubKey::from_identity(&identity),
+        Reporter::new(options.json),
+    );
+
     let (inputs, mut queue) = mpsc::channel(INPUT_QUEUE_CAPACITY);
+    let mut local = None;
+    if let Some(address) = options.listen {
+        let cannot_listen = |error| {
+            Error::new(
+                ErrorKind::Io,
+                format!("cannot listen on {address}: {error}"),
+            )
+            .with_hint("choose another address with --listen")
+        };
+        let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
+        local = Some(listener.local_addr().map_err(cannot_listen)?);
+        tokio::spawn(listener::accept(listener, inputs.clone()));
+    }
+    let config = config::node_config(&options, &key, local)?;
+    if let Some(local) = local {
+        reporter.listening(&local.to_string(), &key);
+    }
+    let clock = Clock::start();
     let mut host = Host {
-        node: Ws2p::new(Arc::new(RustCrypto), &identity, config, seed, clock.now()),
-        reporter: Reporter::new(is_json),
+        node: Ws2p::new(
+            Arc::new(RustCrypto),
+            &identity,
+            config,
+            seeds[1],
+            clock.now(),
+        ),
+        reporter,
         follower: Follower::default(),
         writers: HashMap::new(),
-        configured: dial
-            .iter()
-            .chain(&dial_v2)
-            .map(|url| (url.clone(), None))
-            .collect(),
+        configured: configured().map(|url| (url.clone(), None)).collect(),
         dialled: HashMap::new(),
-        inputs: inputs.clone(),
+        members,
+        members_as_of: None,
+        dialler,
+        inputs,
         clock,
     };
-    if let Some(address) = address {
-        host.reporter.listening(&address.to_string(), &key);
-    }
-    if let Some(listener) = listener {
-        tokio::spawn(sockets::accept(listener, inputs));
-    }
     host.follower
         .load_blocks(clock.now(), &mut host.node, blocks);
-    for url in &dial {
+    host.update_members();
+    for url in &options.dial {
         host.node.dial(clock.now(), url);
     }
-    for url in dial_v2 {
+    for url in options.dial_v2 {
         host.follower.fetch_from(clock.now(), &mut host.node, url);
     }
     host.drain();
@@ -145,26 +135,6 @@ async fn run(options: Options) -> Result<(), String> {
     }
 }
 
-/// Returns the version 2 endpoint that advertises `address`.
-fn endpoint_v2(address: SocketAddr) -> EndpointV2 {
-    let V2Config { features, .. } = V2Config::default();
-    let (ip_v4, ip_v6) = match address.ip() {
-        IpAddr::V4(ip) => (Some(ip), None),
-        IpAddr::V6(ip) => (None, Some(ip)),
-    };
-    EndpointV2 {
-        api: "WS2P".into(),
-        version: 2,
-        network_features: vec![EndpointV2::WEBSOCKET],
-        api_features: vec![features],
-        ip_v4,
-        ip_v6,
-        port: address.port(),
-        path: Some(V2_PATH.trim_start_matches('/').into()),
-        ..EndpointV2::default()
-    }
-}
-
 /// Connects the state machine to the sockets, the chain and the output.
 struct Host {
     node: Ws2p,
@@ -173,8 +143,13 @@ struct Host {
     writers: HashMap<LinkId, Writer>,
     /// The peer addresses given on the command line, each with the connection failure that was last
     /// printed for it, if any.
-    configured: HashMap<String, Option<DisconnectReason>>,
+    configured: HashMap<String, Option<String>>,
     dialled: HashMap<LinkId, String>,
+    /// The members' keys given on the command line.
+    members: BTreeSet<PubKey>,
+    /// The chain tip at the time when the state machine was last given the members.
+    members_as_of: Option<Blockstamp>,
+    dialler: Dialler,
     inputs: mpsc::Sender<Input>,
     clock: Clock,
 }
@@ -203,6 +178,14 @@ impl Host {
                     self.node.handle_dialled(now, link);
                 }
             }
+            Input::DialFailed(link, cause) => {
+                self.report_dial_failure(link, &cause);
+                self.handle_input(Input::Closed(link));
+            }
+            Input::HeadsRequested(reply) => {
+                // The client may have gone.
+                let _ = reply.send(self.node.heads_json());
+            }
             Input::Text(link, text) => self.node.handle_text(now, link, &text),
             Input::Binary(link, bytes) => self.node.handle_binary(now, link, &bytes),
             Input::Closed(link) => {
@@ -220,8 +203,10 @@ impl Host {
                     if self.configured.contains_key(&url) {
                         self.dialled.insert(link, url.clone());
                     }
-                    self.writers
-                        .insert(link, sockets::dial(link, url, self.inputs.clone()));
+                    self.writers.insert(
+                        link,
+                        sockets::dial(self.dialler, link, url, self.inputs.clone()),
+                    );
                 }
                 Ws2pAction::Send { link, text } => self.send(link, Message::text(&*text)),
                 Ws2pAction::SendBinary { link, bytes } => {
@@ -266,11 +251,28 @@ impl Host {
 
     /// Prints why a dial failed, unless the previous dial to that address failed for the same
     /// reason.
-    fn report_dial_failure(&mut self, url: Option<String>, reason: DisconnectReason) {
-        let Some(url) = url else { return };
-        if self.configured.insert(url.clone(), Some(reason)) != Some(Some(reason)) {
-            report::dial_failure(&url, reason);
+    fn report_dial_failure(&mut self, link: LinkId, cause: &str) {
+        if let Some(url) = self.dialled.remove(&link)
+            && self
+                .configured
+                .insert(url.clone(), Some(cause.into()))
+                .flatten()
+                .as_deref()
+                != Some(cause)
+        {
+            eprintln!("warning: {url}: {}; retrying", report::sanitise(cause));
         }
+    }
+
+    /// Gives the state machine the configured members and the issuers of the stored blocks (WS-19).
+    fn update_members(&mut self) {
+        let members = self
+            .members
+            .iter()
+            .copied()
+            .chain(self.follower.chain.issuers());
+        self.node.set_members(self.clock.now(), members.collect());
+        self.members_as_of = self.follower.chain.newest();
     }
 
     fn handle_event(&mut self, event: Ws2pEvent) {
@@ -278,14 +280,24 @@ impl Host {
             Ws2pEvent::Connected {
                 key, is_dialled, ..
             } => self.reporter.connected(key, *is_dialled),
-            Ws2pEvent::Disconnected { link, key, reason } => {
-                let url = self.dialled.remove(link);
-                match key {
-                    Some(key) => self.reporter.closed(key),
-                    None => self.report_dial_failure(url, *reason),
+            Ws2pEvent::Disconnected {
+                link,
+                key: Some(key),
+                ..
+            } => {
+                if let Some(url) = self.dialled.remove(link) {
+                    self.configured.insert(url, None);
                 }
+                self.reporter.closed(key);
             }
-            Ws2pEvent::Head { head, .. } => self.reporter.head(head, &self.node),
+            Ws2pEvent::Disconnected {
+                link,
+                key: None,
+                reason,
+            } => {
+                self.report_dial_failure(*link, report::describe_failure(*reason));
+            }
+            Ws2pEvent::Head { head, .. } => self.reporter.head(head),
             _ => {}
         }
         let (now, reporter) = (self.clock.now(), &mut self.reporter);
@@ -293,5 +305,8 @@ impl Host {
             .handle_event(now, &mut self.node, event, |document| {
                 reporter.document(document)
             });
+        if self.members_as_of != self.follower.chain.newest() {
+            self.update_members();
+        }
     }
 }

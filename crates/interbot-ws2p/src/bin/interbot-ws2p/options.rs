@@ -1,116 +1,192 @@
-//! Command-line options.
+//! Command-line options, and the files that they name.
 
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 
+use clap::{ArgGroup, Parser, ValueEnum};
+use hyper::Uri;
 use interbot::Identity;
+use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
-use interbot_ws2p::{Document, DocumentKind, parse_pubsec};
+use interbot_ws2p::{Document, DocumentKind, PubKey, Reachability, format_pubsec, parse_pubsec};
 
-const USAGE: &str = "\
-Usage: interbot-ws2p --key FILE --currency NAME [OPTIONS]
+use crate::dialler::WebSocketUrl;
 
-Runs a WS2P node. At least one of --listen, --dial and --dial-v2 is required.
-
-Options:
-  --key FILE        The node's key, in Duniter's PubSec format (version 1)
-  --currency NAME   The currency, such as g1 or g1-test
-  --listen IP:PORT  Accept links on this address; port 0 selects a free port
-  --dial URL        Maintain a version 1 link to this node; may be repeated
-  --v2              Also accept version 2 links, at the path /v2
-  --dial-v2 URL     Download this node's chain, then maintain a version 2 link; implies --v2
-  --clear           Dial version 2 without encryption, as Dunitrust requires, and accept such links
-  --blocks FILE     Load the initial chain from this file, with one JSON block per line
-  --json            Print events as JSON lines instead of a table of HEADs
-  -h, --help        Print this help";
-
+/// Runs a node of WS2P, the peer-to-peer protocol of Duniter.
+#[derive(Parser)]
+#[command(version)]
+#[command(group(ArgGroup::new("links").args(["listen", "dial", "dial_v2"]).required(true).multiple(true)))]
 pub(crate) struct Options {
-    pub(crate) identity: Identity,
+    /// The node's key, in Duniter's PubSec format. It is created if the file does not exist.
+    #[arg(long, value_name = "FILE")]
+    key: PathBuf,
+    /// The currency, such as g1 or g1-test.
+    #[arg(long, value_name = "NAME")]
     pub(crate) currency: String,
+    /// Accept links, and serve /network/ws2p/heads over HTTP. Port 0 selects a free port.
+    #[arg(long, value_name = "IP:PORT")]
     pub(crate) listen: Option<SocketAddr>,
+    /// Announce this address instead of that of --listen, such as ws://NAME.onion:20900 or
+    /// wss://example.org/ws2p. May be repeated.
+    #[arg(long, value_name = "URL", requires = "listen", value_parser = parse_advertised)]
+    pub(crate) advertise: Vec<WebSocketUrl>,
+    /// Maintain a version 1 link to this node. May be repeated.
+    #[arg(long, value_name = "URL", value_parser = parse_dialled)]
     pub(crate) dial: Vec<String>,
+    /// Load the initial chain from this file, with one JSON block per line.
+    #[arg(long, value_name = "FILE")]
+    blocks: Option<PathBuf>,
+    /// Print events as JSON lines.
+    #[arg(long)]
+    pub(crate) json: bool,
+
+    /// Treat this key as a member's, in addition to the issuers of the stored blocks. Members have
+    /// priority for links, and their HEADs are relayed. May be repeated.
+    #[arg(long, value_name = "KEY", help_heading = "Peers")]
+    member: Vec<PubKey>,
+    /// Read further members' keys from this file, one per line.
+    #[arg(long, value_name = "FILE", help_heading = "Peers")]
+    members: Option<PathBuf>,
+    /// Give this key priority over members for links. May be repeated.
+    #[arg(long, value_name = "KEY", help_heading = "Peers")]
+    pub(crate) privileged: Vec<PubKey>,
+    /// Link only with privileged keys.
+    #[arg(long, requires = "privileged", help_heading = "Peers")]
+    pub(crate) privileged_only: bool,
+
+    /// The address of Tor's SOCKS5 proxy, usually 127.0.0.1:9050.
+    #[arg(long, value_name = "IP:PORT", help_heading = "Tor")]
+    pub(crate) tor_proxy: Option<SocketAddr>,
+    /// Which endpoints to dial, and how. Defaults to `mixed` with a proxy, and `clearnet` without.
+    #[arg(
+        long,
+        value_name = "POLICY",
+        requires = "tor_proxy",
+        help_heading = "Tor"
+    )]
+    tor_policy: Option<TorPolicy>,
+
+    /// Also accept version 2 links, at the path /v2.
+    #[arg(long, help_heading = "Version 2 (experimental)")]
+    v2: bool,
+    /// Download this node's chain, then maintain a version 2 link. Implies --v2.
+    #[arg(long, value_name = "URL", value_parser = parse_dialled)]
+    #[arg(help_heading = "Version 2 (experimental)")]
     pub(crate) dial_v2: Vec<String>,
-    pub(crate) enable_v2: bool,
-    pub(crate) plaintext: bool,
-    pub(crate) blocks: Vec<Document>,
-    pub(crate) is_json: bool,
+    /// Dial version 2 without encryption, as Dunitrust requires, and accept such links.
+    #[arg(long, help_heading = "Version 2 (experimental)")]
+    pub(crate) clear: bool,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum TorPolicy {
+    /// Dial no Tor endpoints (OCA).
+    Clearnet,
+    /// Dial Tor endpoints through Tor, and the others directly (OTM).
+    Mixed,
+    /// Dial all endpoints through Tor (OTA).
+    All,
+    /// Dial only Tor endpoints (OTS).
+    TorOnly,
+}
+
+fn parse_dialled(url: &str) -> Result<String, String> {
+    WebSocketUrl::parse(url).map(|_| url.into())
+}
+
+/// Parses a URL or a bare `HOST:PORT`, which a version 1 endpoint must be able to express (WS-4).
+fn parse_advertised(text: &str) -> Result<WebSocketUrl, String> {
+    let port = text.parse::<Uri>().ok().and_then(|uri| uri.port_u16());
+    let scheme = if port == Some(443) { "wss" } else { "ws" };
+    let url = if text.contains("://") {
+        text.into()
+    } else {
+        format!("{scheme}://{text}")
+    };
+    let url = WebSocketUrl::parse(&url)?;
+    if url.is_tls != (url.port == 443) {
+        return Err("peers use wss:// on port 443, and ws:// on all other ports".into());
+    }
+    Ok(url)
+}
+
+fn invalid_file(path: &Path, reason: impl Display) -> Error {
+    Error::new(ErrorKind::InvalidArgument, reason).context(path.display())
+}
+
+/// Parses each line of a file, except blank ones.
+fn read_lines<T, E: Display>(
+    path: Option<&Path>,
+    parse: impl Fn(&str) -> Result<T, E>,
+) -> Result<Vec<T>, Error> {
+    let Some(path) = path else {
+        return Ok(Vec::new());
+    };
+    let text = fs::read_to_string(path).map_err(|error| invalid_file(path, error))?;
+    let lines = text
+        .lines()
+        .map(str::trim)
+        .zip(1..)
+        .filter(|(line, _)| !line.is_empty());
+    let parse = |(line, number): (&str, u64)| {
+        parse(line).map_err(|error| invalid_file(path, format!("line {number}: {error}")))
+    };
+    lines.map(parse).collect()
 }
 
 impl Options {
-    /// Parses the arguments after the program name, and reads the files that they name.
-    pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
-        let (mut key, mut currency, mut listen, mut blocks) = (None, None, None, None);
-        let (mut dial, mut dial_v2) = (Vec::new(), Vec::new());
-        let (mut enable_v2, mut plaintext, mut is_json) = (false, false, false);
-        while let Some(arg) = args.next() {
-            let mut value = || {
-                args.next()
-                    .ok_or_else(|| format!("{arg} requires a value\n\n{USAGE}"))
-            };
-            match arg.as_str() {
-                "--key" => key = Some(value()?),
-                "--currency" => currency = Some(value()?),
-                "--listen" => {
-                    let address = value()?;
-                    let read = address.parse().map_err(|_| {
-                        format!("--listen {address}: invalid address, expected IP:PORT")
-                    });
-                    listen = Some(read?);
-                }
-                "--dial" | "--dial-v2" => {
-                    let url = value()?;
-                    if !url.starts_with("ws://") && !url.starts_with("wss://") {
-                        return Err(format!("{arg} {url}: URL must start with ws:// or wss://"));
-                    }
-                    if arg == "--dial" {
-                        dial.push(url)
-                    } else {
-                        dial_v2.push(url)
-                    }
-                }
-                "--v2" => enable_v2 = true,
-                "--clear" => plaintext = true,
-                "--blocks" => blocks = Some(value()?),
-                "--json" => is_json = true,
-                "--help" | "-h" => {
-                    println!("{USAGE}");
-                    std::process::exit(0);
-                }
-                _ => return Err(format!("unknown option {arg}\n\n{USAGE}")),
+    pub(crate) fn is_v2_enabled(&self) -> bool {
+        self.v2 || !self.dial_v2.is_empty()
+    }
+
+    pub(crate) fn reachability(&self) -> Reachability {
+        match (self.tor_policy, self.tor_proxy) {
+            (Some(TorPolicy::Clearnet), _) | (None, None) => Reachability::Clearnet,
+            (Some(TorPolicy::Mixed), _) | (None, Some(_)) => Reachability::Mixed,
+            (Some(TorPolicy::All), _) => Reachability::AllThroughTor,
+            (Some(TorPolicy::TorOnly), _) => Reachability::TorOnly,
+        }
+    }
+
+    /// Reads the key file or, if there is none, creates it with the key for `seed`.
+    pub(crate) fn identity(&self, seed: [u8; 32]) -> Result<Identity, Error> {
+        match fs::read_to_string(&self.key).map(zeroize::Zeroizing::new) {
+            Ok(text) => parse_pubsec(&text).map_err(|error| {
+                invalid_file(&self.key, error).with_hint("name a new file to create a key")
+            }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let identity = Identity::from_seed(seed);
+                create_secret_file(&self.key, format_pubsec(&identity).as_bytes())
+                    .map_err(|error| invalid_file(&self.key, error))?;
+                eprintln!("created a new key in {}", self.key.display());
+                Ok(identity)
             }
+            Err(error) => Err(invalid_file(&self.key, error)),
         }
-        let (Some(key), Some(currency)) = (key, currency) else {
-            return Err(format!("--key and --currency are required\n\n{USAGE}"));
-        };
-        let text =
-            std::fs::read_to_string(&key).map_err(|error| format!("--key {key}: {error}"))?;
-        let identity = parse_pubsec(&text).map_err(|error| format!("--key {key}: {error}"))?;
-        if listen.is_none() && dial.is_empty() && dial_v2.is_empty() {
-            return Err(format!(
-                "one of --listen, --dial and --dial-v2 is required\n\n{USAGE}"
-            ));
-        }
-        let blocks = blocks.map_or_else(|| Ok(Vec::new()), |path| read_blocks(&path, &currency))?;
-        let enable_v2 = enable_v2 || !dial_v2.is_empty();
-        Ok(Self {
-            identity,
-            currency,
-            listen,
-            dial,
-            dial_v2,
-            enable_v2,
-            plaintext,
-            blocks,
-            is_json,
+    }
+
+    pub(crate) fn members(&self) -> Result<BTreeSet<PubKey>, Error> {
+        let listed = read_lines(self.members.as_deref(), str::parse::<PubKey>)?;
+        Ok(self.member.iter().copied().chain(listed).collect())
+    }
+
+    pub(crate) fn blocks(&self) -> Result<Vec<Document>, Error> {
+        read_lines(self.blocks.as_deref(), |line| {
+            Document::from_json(DocumentKind::Block, line, &self.currency, &RustCrypto)
         })
     }
 }
 
-fn read_blocks(path: &str, currency: &str) -> Result<Vec<Document>, String> {
-    let text =
-        std::fs::read_to_string(path).map_err(|error| format!("--blocks {path}: {error}"))?;
-    let read = |(index, line): (usize, &str)| {
-        let block = Document::from_json(DocumentKind::Block, line, currency, &RustCrypto);
-        block.map_err(|error| format!("--blocks {path}, line {}: {error}", index + 1))
-    };
-    text.lines().enumerate().map(read).collect()
+/// Creates a durable file that only its owner can read.
+fn create_secret_file(path: &Path, content: &[u8]) -> io::Result<()> {
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut file = options.write(true).create_new(true).open(path)?;
+    file.write_all(content)?;
+    file.sync_all()
 }

@@ -1,9 +1,9 @@
-//! Program output: a table of each node's announced chain tip, or JSON lines.
+//! Program output: one line of text or JSON for each event.
 
 use std::io::Write;
 
 use interbot_ws2p::{
-    DisconnectReason, Document, DocumentKind, KoReason, PubKey, RejectReason, SignedHead, Ws2p,
+    DisconnectReason, Document, DocumentKind, KoReason, PubKey, RejectReason, SignedHead,
 };
 use serde_json::{Value, json};
 
@@ -17,114 +17,85 @@ impl Reporter {
     }
 
     pub(crate) fn listening(&self, address: &str, key: &PubKey) {
-        self.emit(
-            "listening",
-            [
-                ("address", json!(address)),
-                ("pubkey", json!(key.to_string())),
-            ],
+        let fields = json!({ "address": address, "pubkey": key.to_string() });
+        let text = format!(
+            "listening on {address} as {key}; HEADs at http://{address}/network/ws2p/heads"
         );
+        self.emit("listening", fields, Some(text));
     }
 
     pub(crate) fn connected(&self, key: &PubKey, is_dialled: bool) {
-        let role = if is_dialled { "client" } else { "server" };
+        let (role, direction) = if is_dialled {
+            ("client", "outbound")
+        } else {
+            ("server", "inbound")
+        };
+        let text = format!("{:.8} connected ({direction})", key.to_string());
         self.emit(
             "connected",
-            [("pubkey", json!(key.to_string())), ("role", json!(role))],
+            json!({ "pubkey": key.to_string(), "role": role }),
+            Some(text),
         );
     }
 
     pub(crate) fn closed(&self, key: &PubKey) {
-        self.emit("closed", [("pubkey", json!(key.to_string()))]);
+        let text = format!("{:.8} disconnected", key.to_string());
+        self.emit("closed", json!({ "pubkey": key.to_string() }), Some(text));
     }
 
     pub(crate) fn request(&self, key: &PubKey, name: &str) {
         self.emit(
             "request",
-            [("pubkey", json!(key.to_string())), ("name", json!(name))],
+            json!({ "pubkey": key.to_string(), "name": name }),
+            None,
         );
     }
 
+    /// Reports a document. As text, blocks are left to the HEADs, because they arrive by the
+    /// thousand.
     pub(crate) fn document(&self, document: &Document) {
-        let mut fields = vec![
-            ("type", json!(document.kind().name())),
-            ("issuer", json!(document.issuer().to_string())),
-        ];
-        if document.kind() == DocumentKind::Block {
-            fields.push(("blockstamp", json!(document.stamp().to_string())));
+        let (kind, issuer) = (document.kind().name(), document.issuer().to_string());
+        let mut fields = json!({ "type": kind, "issuer": issuer });
+        let is_block = document.kind() == DocumentKind::Block;
+        if is_block {
+            fields["blockstamp"] = document.stamp().to_string().into();
         }
-        self.emit("document", fields);
+        let text = format!("{issuer:.8} issued a document: {}", kind.to_lowercase());
+        self.emit("document", fields, (!is_block).then_some(text));
     }
 
-    pub(crate) fn head(&self, head: &SignedHead, node: &Ws2p) {
-        let line = head.line();
-        if self.is_json {
-            let stamp = json!(line.stamp.to_string());
-            self.emit(
-                "head",
-                [
-                    ("pubkey", json!(line.pubkey)),
-                    ("blockstamp", stamp),
-                    ("step", json!(head.step())),
-                ],
-            );
-        } else {
-            self.table(node);
-        }
-    }
-
-    fn emit(&self, event: &str, fields: impl IntoIterator<Item = (&'static str, Value)>) {
-        let fields = fields.into_iter();
-        if self.is_json {
-            let fields: String = fields
-                .map(|(name, value)| format!(",\"{name}\":{value}"))
-                .collect();
-            print(&format!("{{\"event\":\"{event}\"{fields}}}\n"));
-        } else {
-            let values: String = fields
-                .map(|(_, value)| format!(" {}", value.as_str().unwrap_or("-")))
-                .collect();
-            eprintln!("{event}{values}");
-        }
-    }
-
-    /// Prints the chain tip that each known node announced, highest block first.
-    fn table(&self, node: &Ws2p) {
-        let mut heads: Vec<&SignedHead> = node.heads().collect();
-        heads.sort_by_key(|head| {
-            (
-                std::cmp::Reverse(head.line().stamp.number),
-                head.line().pubkey.to_owned(),
-            )
-        });
-        let mut table = format!(
-            "\n{:<9} {:>9} {:<9} {:>4}  {:<9} {}\n",
-            "key", "block", "hash", "step", "slots", "software"
+    pub(crate) fn head(&self, head: &SignedHead) {
+        let (line, step) = (head.line(), head.step());
+        let fields =
+            json!({ "pubkey": line.pubkey, "blockstamp": line.stamp.to_string(), "step": step });
+        let [software, version] = line.software;
+        let step = step.map_or_else(String::new, |step| format!(", step {step}"));
+        let text = format!(
+            "{:.8} is at block {:?} ({software} {version}{step})",
+            line.pubkey, line.stamp
         );
-        for head in heads {
-            let line = head.line();
-            let (hash, slots) = (
-                format!("{:?}", line.stamp),
-                line.free_slots
-                    .map_or_else(String::new, |[a, b]| format!("{a}/{b}")),
-            );
-            let hash = hash.split_once('-').map_or("", |(_, hash)| hash);
-            let step = head
-                .step()
-                .map_or_else(|| "-".into(), |step| step.to_string());
-            let [name, version] = line.software;
-            table += &format!(
-                "{:.8} {:>9} {hash:<9} {step:>4}  {slots:<9} {name} {version}\n",
-                line.pubkey, line.stamp.number
-            );
+        self.emit("head", fields, Some(text));
+    }
+
+    /// Prints an event as JSON, or its text if it has one.
+    fn emit(&self, event: &str, mut fields: Value, text: Option<String>) {
+        if self.is_json {
+            fields["event"] = event.into();
+            print(&format!("{fields}\n"));
+        } else if let Some(text) = text {
+            print(&format!("{}\n", sanitise(&text)));
         }
-        print(&table);
     }
 }
 
-/// Prints why the connection to a configured peer address failed.
-pub(crate) fn dial_failure(url: &str, reason: DisconnectReason) {
-    let reason = match reason {
+/// Replaces control characters, so that peers cannot inject terminal escape sequences.
+pub(crate) fn sanitise(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
+/// Describes why a dialled link was closed before its handshake was complete.
+pub(crate) fn describe_failure(reason: DisconnectReason) -> &'static str {
+    match reason {
         DisconnectReason::ConnectionLost => "connection failed",
         DisconnectReason::Timeout => {
             "handshake timed out (the peer may be full, be linked to this key, or use another \
@@ -143,14 +114,16 @@ pub(crate) fn dial_failure(url: &str, reason: DisconnectReason) {
         | DisconnectReason::Rejected(RejectReason::BadSignature) => {
             "the peer failed authentication"
         }
+        DisconnectReason::Rejected(RejectReason::NotPreferred) => {
+            "the peer's key is not privileged"
+        }
         DisconnectReason::Downgrade => "the peer does not support version 2 here (try --dial)",
         DisconnectReason::PeerKo(KoReason::Full | KoReason::LowPriority) => {
             "the peer has no free slot"
         }
         DisconnectReason::PeerKo(KoReason::OtherBranch) => "the peer's chain is on another branch",
         _ => "the link was closed during the handshake",
-    };
-    eprintln!("{url}: {reason}; retrying");
+    }
 }
 
 /// Writes to standard output, and exits if that is closed.

@@ -8,40 +8,35 @@ use futures_util::{SinkExt, StreamExt};
 use interbot::{Instant, LinkId};
 use interbot_ws2p::MAX_RESPONSE_LEN;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::net::TcpStream;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::tungstenite::handshake::server::{Request, Response};
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
-use tokio_tungstenite::{
-    MaybeTlsStream, WebSocketStream, accept_hdr_async_with_config, connect_async_with_config,
-};
+use tokio_tungstenite::{MaybeTlsStream, WebSocketStream};
 
-/// Timeout for opening a WebSocket.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::dialler::Dialler;
+
 /// How long a socket stays open after its close frame was sent.
 const CLOSE_LINGER: Duration = Duration::from_secs(2);
-/// Maximum number of inbound connections whose HTTP upgrade is in progress.
-const MAX_PENDING_UPGRADES: usize = 64;
 /// Maximum number of bytes queued for one peer.
 const MAX_QUEUED_BYTES: usize = 64 << 20;
-
-/// The URL path at which an inbound WebSocket uses WS2P version 2.
-pub(crate) const V2_PATH: &str = "/v2";
 
 pub(crate) type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
 /// An event from a socket task.
 pub(crate) enum Input {
-    /// An inbound WebSocket, and whether it was opened at [`V2_PATH`].
+    /// An inbound WebSocket, and whether it uses version 2.
     Accepted(Box<Socket>, bool),
     Dialled(LinkId, Box<Socket>),
+    /// A dial has failed, with this cause.
+    DialFailed(LinkId, String),
     Text(LinkId, String),
     Binary(LinkId, Vec<u8>),
     Closed(LinkId),
+    /// An HTTP client wants the HEAD table as JSON.
+    HeadsRequested(oneshot::Sender<String>),
 }
 
 /// A monotonic clock that starts at zero.
@@ -100,58 +95,25 @@ impl Drop for Writer {
     }
 }
 
-fn config() -> WebSocketConfig {
+pub(crate) fn config() -> WebSocketConfig {
     WebSocketConfig::default()
         .max_message_size(Some(MAX_RESPONSE_LEN + 1))
         .max_frame_size(Some(MAX_RESPONSE_LEN + 1))
 }
 
-/// Accepts inbound WebSockets until the program exits.
-pub(crate) async fn accept(listener: TcpListener, inputs: mpsc::Sender<Input>) {
-    let permits = Arc::new(Semaphore::new(MAX_PENDING_UPGRADES));
-    loop {
-        let Ok(permit) = permits.clone().acquire_owned().await else {
-            return;
-        };
-        let Ok((stream, _)) = listener.accept().await else {
-            // For example, the process is out of file descriptors.
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            continue;
-        };
-        let inputs = inputs.clone();
-        tokio::spawn(async move {
-            let _ = stream.set_nodelay(true);
-            let mut is_v2 = false;
-            #[allow(
-                clippy::result_large_err,
-                reason = "tungstenite defines the error type"
-            )]
-            let inspect_path = |request: &Request, response: Response| {
-                is_v2 = request.uri().path() == V2_PATH;
-                Ok(response)
-            };
-            let open = accept_hdr_async_with_config(
-                MaybeTlsStream::Plain(stream),
-                inspect_path,
-                Some(config()),
-            );
-            if let Ok(Ok(socket)) = timeout(OPEN_TIMEOUT, open).await {
-                let _ = inputs.send(Input::Accepted(Box::new(socket), is_v2)).await;
-            }
-            drop(permit);
-        });
-    }
-}
-
 /// Starts opening a WebSocket to `url`. The returned handle cannot send frames, and serves only to
 /// cancel the dial when it is dropped.
-pub(crate) fn dial(link: LinkId, url: String, inputs: mpsc::Sender<Input>) -> Writer {
+pub(crate) fn dial(
+    dialler: Dialler,
+    link: LinkId,
+    url: String,
+    inputs: mpsc::Sender<Input>,
+) -> Writer {
     let (frames, _) = mpsc::unbounded_channel();
     let task = tokio::spawn(async move {
-        let open = connect_async_with_config(&url, Some(config()), true);
-        let input = match timeout(OPEN_TIMEOUT, open).await {
-            Ok(Ok((socket, _))) => Input::Dialled(link, Box::new(socket)),
-            _ => Input::Closed(link),
+        let input = match dialler.open(&url).await {
+            Ok(socket) => Input::Dialled(link, Box::new(socket)),
+            Err(cause) => Input::DialFailed(link, cause),
         };
         let _ = inputs.send(input).await;
     });
