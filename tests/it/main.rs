@@ -3,6 +3,7 @@
 //! They form one test binary so that the library is linked once. `cargo test --test it own_bot::`
 //! runs the tests of one module.
 
+mod api;
 mod config;
 mod crypto;
 mod determinism;

@@ -70,12 +70,20 @@ impl Node {
         self.wait_for(id, Awaited::Stop, None)
     }
 
-    /// Fails the requests that have not been executed, because the links are about to be closed.
+    /// Answers the requests that are held or wait for a commit, because the links are about to
+    /// close.
     pub(in crate::node) fn begin_closing(&mut self) {
         if self.requests.is_in_use && !self.has_stopped() {
             self.requests.stop = StopPhase::Closing;
             for id in self.requests.held.ids() {
                 self.finish(id, Err(Error::stopped()));
+            }
+            // A submission outlasts the shutdown, so its receipt is pending and not an error.
+            for id in self
+                .requests
+                .awaiting(|event| matches!(event, Awaited::Commit(_)))
+            {
+                self.time_out(id);
             }
         }
     }

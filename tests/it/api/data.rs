@@ -1,0 +1,363 @@
+//! Reads and writes of the shared data.
+
+use interbot::api::{self, ErrorKind, Event, Json, MergeKind, Override, WarningKind, WriteMode};
+use interbot::{Start, StorageItem};
+
+use super::harness::*;
+
+fn batch(entries: impl IntoIterator<Item = (String, Json)>) -> api::PutBatch {
+    let entries = entries.into_iter().map(|(key, value)| api::BatchEntry {
+        key,
+        value,
+        expires_at: None,
+    });
+    api::PutBatch {
+        namespace: "facts".into(),
+        entries: entries.collect(),
+        ..Default::default()
+    }
+}
+
+/// Returns the pages of a scan of the namespace `facts`.
+fn scan(hosts: &mut Hosts, kind: MergeKind, limit: Option<u32>) -> Vec<Vec<api::Entry>> {
+    let mut request = api::Scan {
+        namespace: "facts".into(),
+        kind,
+        limit,
+        ..Default::default()
+    };
+    let mut pages = Vec::new();
+    loop {
+        let page = hosts.ok(ANN, request.clone());
+        pages.push(page.items);
+        request.cursor = page.next;
+        if request.cursor.is_none() {
+            return pages;
+        }
+    }
+}
+
+fn corrupt_blobs(hosts: &mut Hosts, bot: usize) {
+    for (key, value) in &mut hosts.hosts[bot].disk {
+        if key.starts_with(StorageItem::BLOB_PREFIX.as_bytes()) {
+            *value = value.slice(1..);
+        }
+    }
+}
+
+#[test]
+fn write_is_answered_only_when_durable() {
+    let mut hosts = Hosts::founder();
+    hosts.ok(ANN, put("milk", json("cold")));
+    hosts.hosts[ANN].is_storage_paused = true;
+    hosts.send(ANN, put("tea", json("hot")));
+    hosts.send(
+        ANN,
+        api::Delete {
+            namespace: "facts".into(),
+            key: "milk".into(),
+            ..Default::default()
+        },
+    );
+    hosts.send(
+        ANN,
+        api::Increment {
+            namespace: "karma".into(),
+            key: "tea".into(),
+            amount: 1,
+        },
+    );
+    hosts.send(ANN, batch([("coffee".into(), blob('c'))]));
+    hosts.send(ANN, api::Invite::default());
+    hosts.run(30 * SECOND);
+    assert_eq!(hosts.unanswered(ANN), 5);
+
+    hosts.hosts[ANN].is_storage_paused = false;
+    assert_eq!(hosts.unanswered(ANN), 0);
+    hosts.start(ANN, Start::Resume);
+    let values = ["tea", "milk", "coffee"].map(|key| hosts.value(ANN, key));
+    assert_eq!(values, [Some(json("hot")), None, Some(blob('c'))]);
+}
+
+#[test]
+fn write_behind_crowded_output_queue_is_answered_only_when_durable() {
+    let mut hosts = Hosts::default();
+    let mut options = options(ANN, create());
+    options.configure = Some(Box::new(|mut config| {
+        config.limits.max_queued_outputs = 16;
+        config
+    }));
+    hosts.open(ANN, options).expect("the options are valid");
+    let request = hosts.send(ANN, batch((0..100).map(|key| (key.to_string(), json("x")))));
+    assert_eq!(hosts.failure(ANN, request), None);
+    hosts.start(ANN, Start::Resume);
+    assert_eq!(hosts.ok(ANN, api::GetStatus {}).data.entries, 100);
+}
+
+#[test]
+fn entry_has_author_time_and_expiry_on_every_member() {
+    let mut hosts = Hosts::fixed(2);
+    let wall = hosts.clocks(ANN).wall;
+    hosts.ok(
+        ANN,
+        api::Put {
+            ttl_ms: Some(5_000),
+            ..put("tea", blob('t'))
+        },
+    );
+    hosts.run(SECOND);
+    let entry = hosts.ok(BOB, get("tea")).expect("the value has arrived");
+    assert_eq!((entry.value, entry.author), (blob('t'), named(ANN)));
+    assert_eq!(
+        (entry.written_at, entry.expires_at.map(|at| at.0)),
+        (Some(wall), Some(wall.0 + 5_000))
+    );
+    hosts.run(5 * SECOND);
+    assert_eq!(hosts.value(BOB, "tea"), None);
+}
+
+#[test]
+fn scan_pages_end_at_item_or_byte_limit() {
+    let mut hosts = Hosts::founder();
+    let value = |key: usize| json(&format!("{key:060000}"));
+    hosts.ok(
+        ANN,
+        batch((0..20).map(|key| (format!("{key:02}"), value(key)))),
+    );
+    for (limit, sizes) in [(None, &[18, 2][..]), (Some(10), &[10, 10])] {
+        let pages = scan(&mut hosts, MergeKind::LastWriterWins, limit);
+        assert_eq!(pages.iter().map(Vec::len).collect::<Vec<_>>(), sizes);
+        assert!(
+            pages
+                .into_iter()
+                .flatten()
+                .map(|entry| entry.value)
+                .eq((0..20).map(value))
+        );
+    }
+}
+
+#[test]
+fn per_author_scan_continues_within_a_key() {
+    let mut hosts = Hosts::fixed(2);
+    for (bot, key) in [(ANN, "a"), (BOB, "a"), (ANN, "b")] {
+        hosts.ok(
+            bot,
+            api::Put {
+                kind: MergeKind::PerAuthor,
+                ..put(key, json(key))
+            },
+        );
+    }
+    hosts.run(SECOND);
+    let pages = scan(&mut hosts, MergeKind::PerAuthor, Some(1));
+    let found: Vec<_> = pages
+        .into_iter()
+        .flatten()
+        .map(|entry| (entry.key, entry.author.id))
+        .collect();
+    let mut expected =
+        [("a", ANN), ("a", BOB), ("b", ANN)].map(|(key, bot)| (key.to_string(), id(bot)));
+    expected.sort();
+    assert_eq!(found, expected);
+}
+
+#[test]
+fn history_lists_writes_and_deletions_with_their_blobs() {
+    let mut hosts = Hosts::founder();
+    let delete = api::Delete {
+        namespace: "facts".into(),
+        key: "tea".into(),
+        ..Default::default()
+    };
+    hosts.ok(ANN, put("tea", blob('a')));
+    assert_eq!(
+        [hosts.ok(ANN, delete.clone()), hosts.ok(ANN, delete)],
+        [true, false]
+    );
+    hosts.ok(ANN, put("tea", json("small")));
+    hosts.ok(ANN, put("tea", blob('b')));
+    let history = hosts.ok(
+        ANN,
+        api::History {
+            namespace: "facts".into(),
+            key: "tea".into(),
+            ..Default::default()
+        },
+    );
+    let values: Vec<_> = history
+        .into_iter()
+        .map(|revision| Some(revision.entry?.value))
+        .collect();
+    assert_eq!(
+        values,
+        [Some(blob('b')), Some(json("small")), None, Some(blob('a'))]
+    );
+}
+
+#[test]
+fn batch_report_is_the_same_for_a_dry_run() {
+    for (mode, skipped) in [
+        (WriteMode::Overwrite, &[][..]),
+        (WriteMode::SkipExisting, &["live", "new"]),
+        (
+            WriteMode::SkipExistingAndDeleted,
+            &["live", "deleted", "new"],
+        ),
+    ] {
+        let mut hosts = Hosts::founder();
+        hosts.ok(
+            ANN,
+            batch(["live", "deleted"].map(|key| (key.into(), json("old")))),
+        );
+        hosts.ok(
+            ANN,
+            api::Delete {
+                namespace: "facts".into(),
+                key: "deleted".into(),
+                ..Default::default()
+            },
+        );
+        let entries = ["live", "deleted", "", "new", "new"].map(|key| (key.into(), json("new")));
+        let request = api::PutBatch {
+            mode,
+            ..batch(entries)
+        };
+        let planned = hosts.ok(
+            ANN,
+            api::PutBatch {
+                dry_run: true,
+                ..request.clone()
+            },
+        );
+        assert_eq!(hosts.value(ANN, "new"), None);
+
+        let report = hosts.ok(ANN, request);
+        assert_eq!(report, planned);
+        assert_eq!(report.skipped, skipped);
+        assert_eq!(
+            (report.written as usize, report.rejected.len()),
+            (4 - skipped.len(), 1)
+        );
+        assert_eq!(hosts.value(ANN, "new"), Some(json("new")));
+    }
+}
+
+#[test]
+fn concurrent_increments_add_up() {
+    let mut hosts = Hosts::fixed(2);
+    for bot in [ANN, BOB].repeat(50) {
+        hosts.send(
+            bot,
+            api::Increment {
+                namespace: "karma".into(),
+                key: "rust".into(),
+                amount: 1,
+            },
+        );
+    }
+    hosts.run(SECOND);
+    assert_eq!(
+        hosts.ok(
+            ANN,
+            api::GetCounter {
+                namespace: "karma".into(),
+                key: "rust".into()
+            }
+        ),
+        100
+    );
+    let page = hosts.ok(
+        BOB,
+        api::ScanCounters {
+            namespace: "karma".into(),
+            ..Default::default()
+        },
+    );
+    assert_eq!(
+        (page.items[0].total, page.items.len(), page.next),
+        (100, 1, None)
+    );
+}
+
+#[test]
+fn override_affects_only_this_bot() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.ok(ANN, put("tea", json("hot")));
+    for (with, value) in [
+        (Override::Value(blob('o')), Some(blob('o'))),
+        (Override::Hidden, None),
+        (Override::None, Some(json("hot"))),
+    ] {
+        hosts.ok(
+            BOB,
+            api::SetOverride {
+                namespace: "facts".into(),
+                key: "tea".into(),
+                with,
+                ..Default::default()
+            },
+        );
+        assert_eq!(
+            [ANN, BOB].map(|bot| hosts.value(bot, "tea")),
+            [Some(json("hot")), value]
+        );
+    }
+}
+
+#[test]
+fn namespaces_with_values_are_listed_by_kind_and_name() {
+    let mut hosts = Hosts::founder();
+    hosts.ok(
+        ANN,
+        api::Increment {
+            namespace: "karma".into(),
+            key: "a".into(),
+            amount: 1,
+        },
+    );
+    for namespace in ["z", "facts", "facts-2", "empty"] {
+        hosts.ok(
+            ANN,
+            api::Put {
+                namespace: namespace.into(),
+                ..put("a", json("a"))
+            },
+        );
+    }
+    hosts.ok(
+        ANN,
+        api::Delete {
+            namespace: "empty".into(),
+            key: "a".into(),
+            ..Default::default()
+        },
+    );
+    let names: Vec<_> = hosts
+        .ok(ANN, api::ListNamespaces {})
+        .into_iter()
+        .map(|info| info.namespace)
+        .collect();
+    assert_eq!(names, ["facts", "facts-2", "z", "karma"]);
+}
+
+#[test]
+fn corrupted_blob_is_reported_and_fetched_again() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.ok(ANN, put("tea", blob('t')));
+    hosts.run(SECOND);
+    corrupt_blobs(&mut hosts, BOB);
+    let events = hosts.subscribe(BOB, api::Events {});
+    assert_eq!(hosts.value(BOB, "tea"), Some(blob('t')));
+    let is_warning = |event: &Event| matches!(event, Event::Warning(warning) if warning.kind == WarningKind::StorageCorrupted);
+    assert!(hosts.events(BOB, events).iter().any(is_warning));
+}
+
+#[test]
+fn corrupted_blob_without_copy_fails_one_read() {
+    let mut hosts = Hosts::founder();
+    hosts.ok(ANN, put("tea", blob('t')));
+    corrupt_blobs(&mut hosts, ANN);
+    assert_eq!(hosts.error(ANN, get("tea")).kind, ErrorKind::Unavailable);
+    assert_eq!(hosts.value(ANN, "tea"), None);
+}

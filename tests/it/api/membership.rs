@@ -1,0 +1,405 @@
+//! Members, voting and recovery.
+
+use interbot::Start;
+use interbot::api::{
+    self, Choice, ErrorKind, Event, InvitedRole, MemberRole, Presence, ProposalOutcome,
+    ProposedChange,
+};
+use interbot::crypto::RustCrypto;
+use interbot::membership::Proof;
+
+use super::harness::*;
+
+fn vote(proposal: &(impl ToString + ?Sized)) -> api::Vote {
+    api::Vote {
+        proposal: proposal.to_string(),
+        choice: Choice::Yes,
+    }
+}
+
+fn amendment() -> api::Propose {
+    let mut rules = api::Rules::default();
+    rules
+        .set("voting-period", "36h")
+        .expect("the rule is valid");
+    api::Propose {
+        change: ProposedChange::Amend { rules },
+        reason: "faster".into(),
+    }
+}
+
+fn find(hosts: &mut Hosts, member: &str) -> Result<interbot::BotId, ErrorKind> {
+    let member = hosts.call(
+        ANN,
+        api::GetMember {
+            member: member.into(),
+        },
+    );
+    member.map(|member| member.id).map_err(|error| error.kind)
+}
+
+fn unhex(text: &str) -> Vec<u8> {
+    let byte =
+        |index| u8::from_str_radix(&text[index..][..2], 16).expect("the text is hexadecimal");
+    (0..text.len()).step_by(2).map(byte).collect()
+}
+
+#[test]
+fn third_bot_is_invited_by_second_and_voted_in() {
+    let mut hosts = Hosts::pair();
+    let events = hosts.subscribe(ANN, api::Events {});
+    let invitation = hosts.ok(BOB, api::Invite::default());
+    hosts.start(CAT, join(&invitation));
+    let ready = hosts.send(CAT, api::Ready::default());
+    hosts.run(20 * SECOND);
+    assert_eq!(hosts.response(CAT, ready), None);
+
+    let [proposal] = &hosts.ok(ANN, api::ListProposals::default())[..] else {
+        panic!("one proposal is open");
+    };
+    let summary = format!("admit {} (\"cat\") as a voter", &id(CAT).to_string()[..20]);
+    assert_eq!(
+        (&proposal.summary, &proposal.reason[..]),
+        (&summary, "hello")
+    );
+    assert_eq!(
+        (&proposal.yes[..], proposal.own_vote),
+        (&[named(BOB)][..], None)
+    );
+    let receipt = hosts.ok(ANN, vote(&proposal.number));
+    assert_eq!((receipt.proposal, receipt.pending), (Some(2), None));
+    assert_eq!(
+        receipt.message,
+        format!("This bot votes yes on proposal 2: {summary}.")
+    );
+    assert_eq!(hosts.failure(CAT, ready), None);
+
+    let events = hosts.events(ANN, events);
+    let names = events
+        .iter()
+        .map(Event::name)
+        .filter(|name| !name.starts_with(['l', 's']) && *name != "presence_changed");
+    assert_eq!(
+        names.collect::<Vec<_>>(),
+        [
+            "proposed",
+            "voted",
+            "voted",
+            "decided",
+            "member_added",
+            "member_changed"
+        ]
+    );
+    assert!(events.contains(&Event::MemberAdded { member: named(CAT) }));
+    assert_eq!(hosts.error(BOB, vote("2")).kind, ErrorKind::InvalidState);
+}
+
+#[test]
+fn join_request_of_learner_supplies_name_and_reason() {
+    let mut hosts = Hosts::pair();
+    hosts.ok(BOB, api::Resign {});
+    let invitation = hosts.ok(
+        BOB,
+        api::Invite {
+            role: InvitedRole::Learner,
+            lifetime_ms: None,
+        },
+    );
+    hosts.start(CAT, join(&invitation));
+    hosts.run(5 * SECOND);
+    let request = hosts.ok(ANN, api::ListJoinRequests {}).remove(0);
+    assert_eq!(
+        (request.applicant, request.sponsor),
+        (named(CAT), named(BOB))
+    );
+
+    let change = ProposedChange::Admit {
+        bot: id(CAT),
+        role: MemberRole::Learner,
+        name: String::new(),
+    };
+    let propose = api::Propose {
+        change,
+        reason: String::new(),
+    };
+    assert_eq!(
+        hosts.error(BOB, propose.clone()).kind,
+        ErrorKind::PermissionDenied
+    );
+    hosts.ok(ANN, propose);
+    hosts.ok(CAT, api::Ready::default());
+    assert_eq!(hosts.ok(CAT, api::GetStatus {}).bot, named(CAT));
+    assert_eq!(
+        hosts
+            .ok(
+                ANN,
+                api::GetProposal {
+                    proposal: "2".into()
+                }
+            )
+            .reason,
+        "hello"
+    );
+}
+
+#[test]
+fn receipt_without_quorum_is_pending_and_its_result_follows_a_restart() {
+    let mut hosts = Hosts::pair();
+    hosts.run(10 * SECOND);
+    hosts.crash(BOB);
+    let started = hosts.now;
+    let receipt = hosts.ok(ANN, amendment());
+    assert_eq!((receipt.proposal, hosts.now), (None, started));
+    assert_eq!(
+        hosts.error(ANN, api::Invite::default()).kind,
+        ErrorKind::NoQuorum
+    );
+    assert!(
+        hosts
+            .ok(ANN, api::GetHealth {})
+            .summary
+            .ends_with("Unreachable: bob.")
+    );
+
+    hosts.start(ANN, Start::Resume);
+    let events = hosts.subscribe(ANN, api::Events {});
+    hosts.start(BOB, Start::Resume);
+    hosts.run(30 * SECOND);
+    let mut events = hosts.events(ANN, events);
+    events.retain(|event| matches!(event, Event::SubmissionEnded { .. }));
+    let submission = receipt.pending.expect("the receipt is pending");
+    assert_eq!(
+        events,
+        [Event::SubmissionEnded {
+            submission,
+            proposal: Some(2),
+            error: None
+        }]
+    );
+}
+
+#[test]
+fn invite_right_after_restart_waits_for_the_quorum() {
+    let mut hosts = Hosts::pair();
+    hosts.start(BOB, Start::Resume);
+    hosts.ok(BOB, api::Invite::default());
+}
+
+#[test]
+fn vote_needs_the_number_or_id_of_a_known_proposal() {
+    let mut hosts = Hosts::pair();
+    assert_eq!(hosts.error(BOB, vote("2")).kind, ErrorKind::NotFound);
+    hosts.ok(ANN, amendment());
+    let mut proposal = hosts.ok(
+        ANN,
+        api::GetProposal {
+            proposal: "2".into(),
+        },
+    );
+    assert_eq!(proposal.summary, "amend the rules: voting-period 7d -> 36h");
+    proposal.id.hash.0[0] ^= 1;
+    assert_eq!(
+        hosts.error(BOB, vote(&proposal.id)).kind,
+        ErrorKind::NotFound
+    );
+    proposal.id.hash.0[0] ^= 1;
+    hosts.ok(BOB, vote(&proposal.id));
+    hosts.run(SECOND);
+    assert_eq!(
+        hosts.ok(ANN, api::GetRules {}).voting_period,
+        36 * 3_600 * SECOND
+    );
+}
+
+#[test]
+fn proof_of_withdrawn_proposal_verifies_offline() {
+    let mut hosts = Hosts::pair();
+    hosts.ok(ANN, amendment());
+    let get_proof = api::GetProof {
+        proposal: "2".into(),
+    };
+    assert_eq!(
+        hosts.error(ANN, get_proof.clone()).kind,
+        ErrorKind::InvalidState
+    );
+    hosts.ok(
+        ANN,
+        api::Withdraw {
+            proposal: "2".into(),
+        },
+    );
+    let file = hosts.ok(BOB, get_proof);
+    let community = unhex(&file.community)
+        .try_into()
+        .expect("the id has 32 bytes");
+    let proof = Proof::verify(
+        &unhex(&file.hex),
+        interbot::CommunityId::from_bytes(community),
+        None,
+        &RustCrypto,
+    );
+    let proposal = proof.expect("the proof is valid").proposal();
+    assert_eq!(
+        (&proposal.author, proposal.outcome),
+        (&named(ANN), Some(ProposalOutcome::Withdrawn))
+    );
+    assert_eq!(
+        hosts.ok(
+            BOB,
+            api::ListProposals {
+                include_closed: true
+            }
+        )[1],
+        proposal
+    );
+}
+
+#[test]
+fn member_that_left_keeps_its_name_and_cannot_write() {
+    let mut hosts = Hosts::pair();
+    let events = hosts.subscribe(ANN, api::Events {});
+    hosts.ok(BOB, put("tea", json("hot")));
+    hosts.ok(BOB, api::Leave {});
+    assert_eq!(
+        hosts.ok(ANN, get("tea")).map(|entry| entry.author),
+        Some(named(BOB))
+    );
+    assert_eq!(find(&mut hosts, "bob"), Err(ErrorKind::NotFound));
+    assert_eq!(
+        hosts.error(BOB, put("tea", json("cold"))).kind,
+        ErrorKind::NotAMember
+    );
+    assert_eq!(
+        hosts.error(BOB, api::Ready::default()).kind,
+        ErrorKind::NotAMember
+    );
+    assert!(hosts.events(ANN, events).iter().any(|event| matches!(
+        event,
+        Event::MemberRemoved { member, message } if *member == named(BOB) && message.ends_with("has left the community.")
+    )));
+}
+
+#[test]
+fn recovery_is_prepared_fetched_and_confirmed() {
+    let mut hosts = Hosts::pair();
+    let preview = hosts.ok(
+        ANN,
+        api::PrepareRecovery {
+            voters: vec!["ann".into()],
+            height: None,
+        },
+    );
+    assert_eq!(
+        (&preview.voters[..], &preview.demoted[..]),
+        (&[named(ANN)][..], &[named(BOB)][..])
+    );
+    let checkpoint = preview.checkpoint;
+    let fetch = api::FetchCheckpoint {
+        checkpoint,
+        source: Some("ann@ann".into()),
+    };
+    assert_eq!(hosts.error(BOB, fetch.clone()).kind, ErrorKind::Unavailable);
+    assert_eq!(
+        hosts.error(BOB, api::ConfirmCheckpoint { checkpoint }).kind,
+        ErrorKind::InvalidState
+    );
+
+    hosts.ok(ANN, api::ConfirmCheckpoint { checkpoint });
+    assert_eq!(hosts.ok(BOB, fetch.clone()), Some(preview));
+    hosts.ok(BOB, api::ConfirmCheckpoint { checkpoint });
+    assert_eq!(hosts.ok(BOB, api::GetHealth {}).checkpoint, checkpoint);
+    assert_eq!(hosts.ok(BOB, fetch), None);
+}
+
+#[test]
+fn name_cannot_imitate_an_id() {
+    let mut hosts = Hosts::fixed(3);
+    let rename = |bot, name: &str| api::NamedBot {
+        id: id(bot),
+        name: name.into(),
+    };
+    let members = vec![
+        rename(ANN, "bot1"),
+        rename(BOB, &id(CAT).short()),
+        rename(CAT, "bot1"),
+    ];
+    hosts.ok(ANN, api::SetMembers { members });
+    assert_eq!(find(&mut hosts, &id(CAT).short()), Ok(id(CAT)));
+    assert_eq!(find(&mut hosts, &id(BOB).to_string()), Ok(id(BOB)));
+    assert_eq!(find(&mut hosts, "bot1"), Err(ErrorKind::Ambiguous));
+    assert_eq!(find(&mut hosts, ""), Err(ErrorKind::NotFound));
+}
+
+#[test]
+fn fixed_member_list_is_stored_and_does_not_vote() {
+    let mut hosts = Hosts::fixed(3);
+    hosts.ok(
+        ANN,
+        api::SetMembers {
+            members: vec![named(BOB)],
+        },
+    );
+    hosts.start(ANN, Start::Resume);
+    let mut names: Vec<_> = hosts
+        .ok(ANN, api::ListMembers {})
+        .into_iter()
+        .map(|member| member.name)
+        .collect();
+    names.sort();
+    assert_eq!(names, ["ann", "bob"]);
+    assert_eq!(hosts.error(ANN, amendment()).kind, ErrorKind::InvalidState);
+    assert_eq!(
+        Hosts::founder()
+            .error(
+                ANN,
+                api::SetMembers {
+                    members: Vec::new()
+                }
+            )
+            .kind,
+        ErrorKind::InvalidState
+    );
+}
+
+#[test]
+fn presence_follows_crash_and_restart() {
+    let mut hosts = Hosts::pair();
+    hosts.run(5 * SECOND);
+    let events = hosts.subscribe(ANN, api::Events {});
+    hosts.crash(BOB);
+    hosts.run(40 * SECOND);
+    hosts.start(BOB, Start::Resume);
+    hosts.run(40 * SECOND);
+    let mut events = hosts.events(ANN, events);
+    events.retain(|event| matches!(event, Event::PresenceChanged { .. }));
+    assert_eq!(
+        events,
+        [Presence::Offline, Presence::Online].map(|presence| Event::PresenceChanged {
+            member: named(BOB),
+            presence
+        })
+    );
+}
+
+#[test]
+fn rule_values_reproduce_every_preset_and_invalid_ones_change_nothing() {
+    for preset in [
+        api::Rules::simple_majority(),
+        api::Rules::fixed_threshold(75, 5),
+        api::Rules::default(),
+    ] {
+        let mut rules = api::Rules::fixed_threshold(90, 9);
+        for (name, value) in preset.values() {
+            assert_eq!(rules.set(name, &value), Ok(()));
+        }
+        for (name, value) in [
+            ("threshold", "50"),
+            ("min-yes", "x"),
+            ("voting-period", "0s"),
+            ("colour", "red"),
+        ] {
+            assert!(rules.set(name, value).is_err(), "{name}={value}");
+        }
+        assert_eq!(rules, preset);
+    }
+}

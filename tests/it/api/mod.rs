@@ -1,0 +1,12 @@
+//! The requests of the typed API, at the level of a node's inputs and actions.
+
+mod bad_input;
+mod commands;
+mod data;
+mod harness;
+mod membership;
+mod posts;
+mod recording;
+mod start;
+mod stop;
+mod watch;

@@ -1,0 +1,377 @@
+//! How a node decides to start, what it remembers, and what waits for its admission.
+
+use interbot::api::{self, ErrorKind, Event, JoinPhase, WarningKind};
+use interbot::{
+    CommunityId, Config, Input, Instant, Node, OverlayConfig, Start, StorageItem, UnixMillis,
+};
+
+use super::harness::*;
+
+const SETTINGS_KEY: &[u8] = b"node/settings";
+
+fn open_error(hosts: &mut Hosts, bot: usize, start: Start) -> ErrorKind {
+    hosts
+        .open(bot, options(bot, start))
+        .expect_err("the bot does not start")
+        .kind
+}
+
+fn corrupt(hosts: &mut Hosts, bot: usize, key: &[u8]) {
+    let value = hosts.hosts[bot]
+        .disk
+        .get_mut(key)
+        .expect("the item is stored");
+    *value = value.slice(1..);
+}
+
+#[test]
+fn resume_without_stored_state_fails() {
+    assert_eq!(
+        open_error(&mut Hosts::default(), ANN, Start::Resume),
+        ErrorKind::NoCommunity
+    );
+}
+
+#[test]
+fn create_with_stored_community_resumes_it() {
+    let mut hosts = Hosts::founder();
+    hosts.ok(ANN, put("tea", json("hot")));
+    let community = hosts.ok(ANN, api::GetStatus {}).community;
+    for start in [create(), Start::Resume] {
+        hosts.start(ANN, start);
+        hosts.ok(ANN, api::Ready::default());
+        assert_eq!(hosts.ok(ANN, api::GetStatus {}).community, community);
+        assert_eq!(hosts.value(ANN, "tea"), Some(json("hot")));
+    }
+}
+
+#[test]
+fn start_in_another_community_is_refused() {
+    let mut hosts = Hosts::founder();
+    let invitation = hosts.ok(ANN, api::Invite::default());
+    hosts.start(BOB, create());
+    hosts.start(CAT, fixed(3));
+    hosts.run(SECOND);
+    let other_list = Start::Fixed {
+        community: "other".into(),
+        members: Vec::new(),
+    };
+    for (bot, start) in [
+        (BOB, join(&invitation)),
+        (BOB, fixed(3)),
+        (CAT, join(&invitation)),
+        (CAT, other_list),
+    ] {
+        assert_eq!(
+            open_error(&mut hosts, bot, start),
+            ErrorKind::WrongCommunity
+        );
+    }
+    hosts.hosts[BOB].disk = hosts.hosts[ANN].disk.clone();
+    assert_eq!(
+        open_error(&mut hosts, BOB, Start::Resume),
+        ErrorKind::WrongCommunity
+    );
+}
+
+#[test]
+fn application_without_ledger_is_replaced_by_invitation_to_another_community() {
+    let mut hosts = Hosts::founder();
+    hosts.start(CAT, create());
+    let [first, second] = [CAT, ANN].map(|bot| hosts.ok(bot, api::Invite::default()));
+    hosts.crash(CAT);
+    hosts.start(BOB, join(&first));
+    hosts.run(SECOND);
+    hosts.start(BOB, join(&second));
+    hosts.ok(BOB, api::Ready::default());
+    assert_eq!(
+        hosts
+            .ok(
+                BOB,
+                api::GetMember {
+                    member: "ann".into()
+                }
+            )
+            .id,
+        id(ANN)
+    );
+}
+
+#[test]
+fn state_of_newer_version_is_refused() {
+    let mut hosts = Hosts::founder();
+    hosts.run(SECOND);
+    let contents = [&[2][..], id(ANN).as_bytes()].concat();
+    let checksum = interbot::crypto::sha256(&[b"interbot storage item\0future\0", &contents]);
+    hosts.hosts[ANN]
+        .disk
+        .insert("future".into(), [&contents, &checksum[..8]].concat().into());
+    assert_eq!(
+        open_error(&mut hosts, ANN, Start::Resume),
+        ErrorKind::UnsupportedVersion
+    );
+}
+
+#[test]
+fn corrupted_settings_cost_a_voted_community_only_a_warning() {
+    let mut hosts = Hosts::pair();
+    corrupt(&mut hosts, BOB, SETTINGS_KEY);
+    hosts.start(BOB, Start::Resume);
+    let events = hosts.subscribe(BOB, api::Events {});
+    let events = hosts.events(BOB, events);
+    assert!(
+        matches!(&events[0], Event::Warning(warning) if warning.kind == WarningKind::StorageCorrupted)
+    );
+    assert!(hosts.ok(BOB, api::GetStatus {}).is_member);
+}
+
+#[test]
+fn corrupted_member_list_is_not_replaced_by_a_new_community() {
+    let mut hosts = Hosts::fixed(2);
+    corrupt(&mut hosts, BOB, SETTINGS_KEY);
+    assert_eq!(
+        open_error(&mut hosts, BOB, create()),
+        ErrorKind::StorageCorrupted
+    );
+    hosts.start(BOB, fixed(2));
+}
+
+#[test]
+fn resumed_bot_remembers_members_and_trusts_owner_supplied_address() {
+    for mut hosts in [Hosts::pair(), Hosts::fixed(2)] {
+        // Ann cannot dial Bob, and he has not stored his address book yet.
+        hosts.hosts[BOB]
+            .disk
+            .retain(|key, _| !key.starts_with(b"overlay/"));
+        hosts.crash(ANN);
+        hosts
+            .open(BOB, interbot::Options::default())
+            .expect("the bot resumes");
+        hosts.start(ANN, Start::Resume);
+        hosts.ok(BOB, api::Ready::default());
+        assert_eq!(hosts.hosts[BOB].dials[0], ("ann".into(), false));
+        assert_eq!(hosts.ok(BOB, api::GetStatus {}).bot, named(BOB));
+        assert!(
+            hosts
+                .ok(
+                    BOB,
+                    api::GetMember {
+                        member: "ann".into()
+                    }
+                )
+                .is_linked
+        );
+    }
+}
+
+#[test]
+fn address_from_gossip_is_untrusted() {
+    let mut hosts = Hosts::fixed(3);
+    hosts.run(30 * SECOND);
+    let dials = hosts.hosts.iter().flat_map(|host| &host.dials);
+    let learnt: Vec<_> = dials.filter(|(address, _)| address != "ann").collect();
+    assert!(!learnt.is_empty() && learnt.iter().all(|(_, is_untrusted)| *is_untrusted));
+}
+
+#[test]
+fn writes_right_after_join_wait_for_admission_and_keep_their_order() {
+    let mut hosts = Hosts::founder();
+    let invitation = hosts.ok(ANN, api::Invite::default());
+    hosts.start(BOB, join(&invitation));
+    let writes = ["cold", "warm", "hot"].map(|value| hosts.send(BOB, put("tea", json(value))));
+    let invite = hosts.send(BOB, api::Invite::default());
+    for request in writes.into_iter().chain([invite]) {
+        assert_eq!(hosts.failure(BOB, request), None);
+    }
+    hosts.run(5 * SECOND);
+    assert_eq!(hosts.value(ANN, "tea"), Some(json("hot")));
+}
+
+#[test]
+fn unreachable_inviter_is_named_in_events_and_errors() {
+    let mut hosts = Hosts::founder();
+    let invitation = hosts.ok(ANN, api::Invite::default());
+    hosts.crash(ANN);
+    hosts.start(BOB, join(&invitation));
+    let events = hosts.send(BOB, api::Events {});
+    let write = hosts.error(BOB, put("tea", json("hot")));
+    let ready = hosts.error(
+        BOB,
+        api::Ready {
+            timeout_ms: Some(1_000),
+        },
+    );
+    assert_eq!(
+        (write.kind, ready.kind),
+        (ErrorKind::NotAMember, ErrorKind::Timeout)
+    );
+    let progress = hosts
+        .events(BOB, events)
+        .into_iter()
+        .filter_map(|event| match event {
+            Event::JoinProgress(progress) if progress.phase == JoinPhase::Connecting => {
+                Some(progress.message)
+            }
+            _ => None,
+        });
+    let texts: Vec<String> = progress.chain(write.hint).chain(ready.hint).collect();
+    assert_eq!(texts.len(), 3);
+    assert!(
+        texts
+            .iter()
+            .all(|text| text.contains("ann refused the connection")),
+        "{texts:?}"
+    );
+}
+
+#[test]
+fn ready_fails_if_invitation_has_expired() {
+    let mut hosts = Hosts::founder();
+    let invitation = hosts.ok(
+        ANN,
+        api::Invite {
+            lifetime_ms: Some(1),
+            ..Default::default()
+        },
+    );
+    hosts.run(SECOND);
+    hosts.start(BOB, join(&invitation));
+    assert_eq!(
+        hosts.error(BOB, api::Ready::default()).kind,
+        ErrorKind::NotAMember
+    );
+}
+
+#[test]
+fn ready_implies_that_existing_data_has_arrived() {
+    let mut hosts = Hosts::founder();
+    hosts.ok(ANN, put("tea", blob('t')));
+    let invitation = hosts.ok(ANN, api::Invite::default());
+    hosts.start(BOB, join(&invitation));
+    hosts.ok(BOB, api::Ready::default());
+    assert_eq!(hosts.value(BOB, "tea"), Some(blob('t')));
+}
+
+#[test]
+fn connect_reports_cause_of_failure_and_survives_restart() {
+    let mut hosts = Hosts::default();
+    hosts.start(ANN, fixed(2));
+    let connect = api::Connect {
+        member: "bob".into(),
+        address: "bob".into(),
+    };
+    let error = hosts.error(ANN, connect.clone());
+    assert_eq!(
+        error.message,
+        "cannot connect to bob: bob refused the connection"
+    );
+
+    hosts.start(BOB, fixed(2));
+    hosts.start(ANN, Start::Resume);
+    hosts.ok(ANN, api::Ready::default());
+    hosts.ok(ANN, connect);
+    let [outbound, inbound] = [ANN, BOB].map(|bot| hosts.ok(bot, api::ListPeers {}).remove(0));
+    assert_eq!(
+        (outbound.address.as_deref(), inbound.address),
+        (Some("bob"), None)
+    );
+    assert!(outbound.challenge.is_some() && outbound.challenge == inbound.challenge);
+    assert_eq!(outbound.sent_bytes, inbound.received_bytes);
+}
+
+#[test]
+fn new_addresses_reach_invitations_and_other_members() {
+    let mut hosts = Hosts::pair();
+    let addresses = vec!["ann.example.org:7700".to_string(), "a".repeat(100)];
+    hosts.ok(
+        ANN,
+        api::SetAddresses {
+            addresses: addresses.clone(),
+        },
+    );
+    assert_eq!(
+        hosts.ok(ANN, api::Invite::default()).addresses,
+        addresses[..1]
+    );
+    hosts.run(3 * SECOND);
+    assert_eq!(
+        hosts
+            .ok(
+                BOB,
+                api::GetMember {
+                    member: "ann".into()
+                }
+            )
+            .addresses,
+        addresses
+    );
+
+    hosts.ok(ANN, api::SetAddresses::default());
+    assert_eq!(
+        hosts.error(ANN, api::Invite::default()).kind,
+        ErrorKind::InvalidState
+    );
+}
+
+#[test]
+fn wall_clock_follows_the_host() {
+    let mut hosts = Hosts::founder();
+    hosts.hosts[ANN].clock_offset_ms = 3_600_000;
+    assert_eq!(hosts.ok(ANN, api::GetTime {}), hosts.clocks(ANN));
+}
+
+#[test]
+fn warnings_wait_for_the_first_subscriber_within_a_limit() {
+    let mut hosts = Hosts::founder();
+    let warning = |number: u32| api::Warning {
+        kind: WarningKind::Network,
+        member: None,
+        message: number.to_string(),
+    };
+    for number in 0..100 {
+        hosts.input(ANN, Input::Warning(warning(number)));
+    }
+    let events = hosts.subscribe(ANN, api::Events {});
+    let expected: Vec<_> = (36..100).map(warning).map(Event::Warning).collect();
+    assert_eq!(hosts.events(ANN, events), expected);
+}
+
+#[test]
+fn default_overlay_with_advertised_address_has_free_slots() {
+    let info = interbot::BotInfo::new("", ["ann".to_string()]);
+    let config = Config::new(
+        CommunityId::from_name("test"),
+        [id(ANN)],
+        UnixMillis(1 << 40),
+    );
+    let config = config
+        .with_info(&info)
+        .expect("the info is short")
+        .with_overlay(OverlayConfig::default());
+    let node = Node::restore(
+        config,
+        &identity(ANN),
+        [1; 32],
+        Instant::ZERO,
+        Vec::<StorageItem>::new(),
+    );
+    assert_eq!(
+        node.expect("the node starts")
+            .overlay()
+            .map(|overlay| overlay.free_slots()),
+        Some(8)
+    );
+}
+
+#[test]
+fn bot_without_advertised_address_accepts_the_bots_that_dial_it() {
+    let mut hosts = Hosts::default();
+    for bot in [ANN, BOB, CAT] {
+        let mut options = options(bot, fixed(3));
+        (options.addresses, options.peers) = (Vec::new(), vec![(id(ANN), "ann".into())]);
+        hosts.open(bot, options).expect("the options are valid");
+    }
+    hosts.run(90 * SECOND);
+    assert_eq!(hosts.ok(ANN, api::GetStatus {}).links, 2);
+    assert_eq!([BOB, CAT].map(|bot| hosts.hosts[bot].dials.len()), [1, 1]);
+}

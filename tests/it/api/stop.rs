@@ -1,0 +1,133 @@
+//! Orderly shutdown.
+
+use interbot::api::{self, Allow, ErrorKind, Event};
+use interbot::{Input, Start};
+
+use super::commands::{call, echo, invocation, register};
+use super::harness::*;
+use super::posts::{bodies, publish};
+
+#[test]
+fn stop_answers_every_request_and_ends_every_subscription() {
+    let mut hosts = Hosts::fixed(2);
+    let watch = hosts.subscribe(ANN, api::Subscribe::default());
+    let sleep = hosts.send(
+        ANN,
+        api::Sleep {
+            duration_ms: 60_000,
+        },
+    );
+    let write = hosts.send(ANN, put("tea", blob('t')));
+    let stops = [(); 2].map(|()| hosts.send(ANN, api::Stop {}));
+    let late = hosts.send(ANN, get("tea"));
+    let failures =
+        [write, stops[0], stops[1], sleep, late].map(|request| hosts.failure(ANN, request));
+    assert_eq!(
+        failures,
+        [
+            None,
+            None,
+            None,
+            Some(ErrorKind::Stopped),
+            Some(ErrorKind::Stopped)
+        ]
+    );
+    assert_eq!(hosts.events(ANN, watch), [Event::Ended]);
+    assert!(hosts.hosts[ANN].has_stopped);
+
+    assert_eq!(hosts.error(ANN, api::GetStatus {}).kind, ErrorKind::Stopped);
+    hosts.ok(ANN, api::Stop {});
+    hosts.input(ANN, Input::ShutDown);
+    hosts.run(60 * SECOND);
+    assert_eq!(hosts.value(BOB, "tea"), Some(blob('t')));
+}
+
+#[test]
+fn post_between_start_and_stop_is_delivered() {
+    let mut hosts = Hosts::fixed(2);
+    let subscription = hosts.subscribe(ANN, api::Subscribe::default());
+    hosts.start(BOB, Start::Resume);
+    hosts.send(BOB, publish("", json("bye")));
+    hosts.ok(BOB, api::Stop {});
+    hosts.run(5 * SECOND);
+    assert_eq!(bodies(hosts.events(ANN, subscription)), [json("bye")]);
+}
+
+#[test]
+fn unsent_post_fails_the_stop_after_five_seconds() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.crash(BOB);
+    hosts.ok(ANN, publish("", json("anybody?")));
+    let started = hosts.now;
+    assert_eq!(hosts.error(ANN, api::Stop {}).kind, ErrorKind::Unavailable);
+    assert_eq!(hosts.now.since(started), 5 * SECOND);
+    assert!(hosts.hosts[ANN].has_stopped);
+}
+
+#[test]
+fn sole_member_stops_at_once_despite_its_posts() {
+    let mut hosts = Hosts::founder();
+    hosts.ok(ANN, publish("", json("anybody?")));
+    hosts.ok(ANN, api::Stop {});
+    assert_eq!(hosts.now, interbot::Instant::ZERO);
+}
+
+#[test]
+fn running_command_finishes_and_new_calls_are_refused() {
+    let mut hosts = Hosts::fixed(2);
+    let command = register(&mut hosts, BOB, Allow::Members);
+    let running = hosts.send(ANN, call(Some("bob")));
+    let invocation = invocation(&mut hosts, BOB, command);
+    let stop = hosts.send(BOB, api::Stop {});
+    assert_eq!(
+        hosts.error(ANN, call(Some("bob"))).kind,
+        ErrorKind::Unavailable
+    );
+    hosts.ok(BOB, put("tea", json("written by the handler")));
+    assert_eq!(hosts.response(BOB, stop), None);
+
+    hosts.ok(BOB, echo(invocation));
+    assert_eq!(
+        [hosts.failure(ANN, running), hosts.failure(BOB, stop)],
+        [None, None]
+    );
+}
+
+#[test]
+fn stop_waits_for_slow_storage_beyond_the_drain_timeout() {
+    let mut hosts = Hosts::fixed(2);
+    hosts.hosts[ANN].is_storage_paused = true;
+    let write = hosts.send(ANN, put("tea", json("hot")));
+    let stop = hosts.send(ANN, api::Stop {});
+    hosts.run(20 * SECOND);
+    assert_eq!(
+        (hosts.unanswered(ANN), hosts.hosts[ANN].has_stopped),
+        (2, false)
+    );
+    hosts.hosts[ANN].is_storage_paused = false;
+    assert_eq!(
+        [write, stop].map(|request| hosts.failure(ANN, request)),
+        [None, None]
+    );
+}
+
+#[test]
+fn immediate_shutdown_fails_held_requests() {
+    let mut hosts = Hosts::default();
+    hosts.start(ANN, fixed(2));
+    let post = hosts.send(ANN, publish("", json("held")));
+    hosts.input(ANN, Input::ShutDown);
+    assert_eq!(hosts.failure(ANN, post), Some(ErrorKind::Stopped));
+    assert!(hosts.hosts[ANN].has_stopped);
+}
+
+#[test]
+fn stop_turns_uncommitted_submission_into_pending_receipt() {
+    let mut hosts = Hosts::pair();
+    hosts.hosts[BOB].is_storage_paused = true;
+    let resign = hosts.send(ANN, api::Resign {});
+    hosts.ok(ANN, api::Stop {});
+    assert!(
+        matches!(hosts.wait(ANN, resign), Ok(api::Response::Resign(receipt)) if receipt.pending.is_some())
+    );
+}

@@ -1,0 +1,212 @@
+//! Watches of values, counters and endorsements.
+
+use interbot::api::{self, ChangeCause, Event, Json, MergeKind, NamedBot};
+
+use super::harness::*;
+
+fn watch(prefix: &str) -> api::Watch {
+    api::Watch {
+        namespace: "facts".into(),
+        prefix: prefix.into(),
+        ..Default::default()
+    }
+}
+
+fn changes(events: Vec<Event>) -> Vec<(Option<Json>, NamedBot, ChangeCause)> {
+    let changes = events.into_iter().map(|event| match event {
+        Event::Changed(change) => (
+            change.entry.map(|entry| entry.value),
+            change.author,
+            change.cause,
+        ),
+        other => panic!("unexpected {other:?}"),
+    });
+    changes.collect()
+}
+
+#[test]
+fn watch_reports_local_and_remote_writes_deletions_and_expiry() {
+    let mut hosts = Hosts::fixed(2);
+    let subscription = hosts.subscribe(ANN, watch("t"));
+    hosts.ok(ANN, put("coffee", json("other prefix")));
+    hosts.ok(
+        ANN,
+        api::Put {
+            kind: MergeKind::PerAuthor,
+            ..put("tea", json("other kind"))
+        },
+    );
+    hosts.ok(ANN, put("tea", json("hot")));
+    hosts.ok(
+        BOB,
+        api::Delete {
+            namespace: "facts".into(),
+            key: "tea".into(),
+            ..Default::default()
+        },
+    );
+    hosts.ok(
+        BOB,
+        api::Put {
+            ttl_ms: Some(2_000),
+            ..put("tea", blob('b'))
+        },
+    );
+    hosts.run(3 * SECOND);
+    assert_eq!(
+        changes(hosts.events(ANN, subscription)),
+        [
+            (Some(json("hot")), named(ANN), ChangeCause::LocalWrite),
+            (None, named(BOB), ChangeCause::RemoteWrite),
+            (Some(blob('b')), named(BOB), ChangeCause::RemoteWrite),
+            (None, named(BOB), ChangeCause::Expiry),
+        ]
+    );
+}
+
+#[test]
+fn watch_keeps_order_while_blobs_are_loaded() {
+    let mut hosts = Hosts::founder();
+    let subscription = hosts.subscribe(ANN, watch(""));
+    // Small values, distinct blobs and repeats of one blob.
+    let value = |index: usize| match index % 3 {
+        0 => json(&format!("{index:02000}")),
+        1 => json(&index.to_string()),
+        _ => blob('x'),
+    };
+    hosts.hosts[ANN].is_storage_paused = true;
+    for index in 0..300 {
+        hosts.send(ANN, put(&index.to_string(), value(index)));
+    }
+    assert_eq!(hosts.events(ANN, subscription), []);
+    assert!(hosts.hosts[ANN].loads.len() <= 64);
+
+    hosts.hosts[ANN].is_storage_paused = false;
+    let values = changes(hosts.events(ANN, subscription))
+        .into_iter()
+        .map(|(value, ..)| value);
+    assert!(values.eq((0..300).map(value).map(Some)));
+}
+
+#[test]
+fn watch_behind_stuck_storage_reports_dropped_events() {
+    let mut hosts = Hosts::founder();
+    let subscription = hosts.subscribe(ANN, watch(""));
+    hosts.hosts[ANN].is_storage_paused = true;
+    hosts.send(ANN, put("first", blob('x')));
+    // Overrides cause events without the cost of signatures.
+    for index in 0..16_390 {
+        let with = api::Override::Value(json(&index.to_string()));
+        hosts.send(
+            ANN,
+            api::SetOverride {
+                namespace: "facts".into(),
+                key: "tea".into(),
+                with,
+                ..Default::default()
+            },
+        );
+    }
+    hosts.run(SECOND);
+    hosts.hosts[ANN].is_storage_paused = false;
+    let events = hosts.events(ANN, subscription);
+    assert_eq!(events[16_384..], [Event::Lagged { count: 7 }]);
+}
+
+#[test]
+fn cancelled_watch_ends_and_stays_silent() {
+    let mut hosts = Hosts::founder();
+    let request = hosts.subscribe(ANN, watch(""));
+    hosts.send(ANN, put("tea", blob('x')));
+    hosts.ok(ANN, api::Cancel { request });
+    hosts.ok(ANN, put("tea", json("hot")));
+    assert_eq!(hosts.events(ANN, request), [Event::Ended]);
+}
+
+#[test]
+fn counter_watch_reports_totals() {
+    let mut hosts = Hosts::fixed(2);
+    let subscription = hosts.subscribe(
+        ANN,
+        api::Watch {
+            kind: MergeKind::Counter,
+            ..watch("")
+        },
+    );
+    for (bot, amount) in [(ANN, 3), (BOB, -1)] {
+        hosts.ok(
+            bot,
+            api::Increment {
+                namespace: "facts".into(),
+                key: "tea".into(),
+                amount,
+            },
+        );
+    }
+    let totals = hosts
+        .events(ANN, subscription)
+        .into_iter()
+        .map(|event| match event {
+            Event::CounterChanged(change) => (change.total, change.author),
+            other => panic!("unexpected {other:?}"),
+        });
+    assert_eq!(
+        totals.collect::<Vec<_>>(),
+        [(3, named(ANN)), (2, named(BOB))]
+    );
+}
+
+#[test]
+fn endorsement_appears_at_threshold_and_ends_when_a_voter_resigns() {
+    let mut hosts = Hosts::pair();
+    let subscription = hosts.subscribe(
+        ANN,
+        api::WatchEndorsed {
+            namespace: "facts".into(),
+            threshold: 2,
+            prefix: String::new(),
+        },
+    );
+    let endorse = api::Put {
+        kind: MergeKind::PerAuthor,
+        ..put("spam", blob('s'))
+    };
+    hosts.ok(ANN, endorse.clone());
+    assert_eq!(hosts.events(ANN, subscription), []);
+
+    hosts.ok(BOB, endorse);
+    hosts.run(SECOND);
+    let entry = hosts.ok(
+        ANN,
+        api::GetEndorsed {
+            namespace: "facts".into(),
+            key: "spam".into(),
+            threshold: 2,
+        },
+    );
+    let page = hosts.ok(
+        ANN,
+        api::ScanEndorsed {
+            namespace: "facts".into(),
+            threshold: 2,
+            ..Default::default()
+        },
+    );
+    assert_eq!(page.items, entry.as_slice());
+    assert_eq!(
+        entry
+            .as_ref()
+            .map(|entry| (&entry.value, entry.endorsers.len())),
+        Some((&blob('s'), 2))
+    );
+
+    hosts.ok(BOB, api::Resign {});
+    let entries = hosts
+        .events(ANN, subscription)
+        .into_iter()
+        .map(|event| match event {
+            Event::EndorsementChanged(change) => change.entry,
+            other => panic!("unexpected {other:?}"),
+        });
+    assert_eq!(entries.collect::<Vec<_>>(), [entry, None]);
+}
