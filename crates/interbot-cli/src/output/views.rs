@@ -231,9 +231,8 @@ pub(crate) fn join_requests(requests: &[JoinRequest]) -> Table {
 pub(crate) fn namespaces(namespaces: &[NamespaceInfo]) -> Table {
     let row = |info: &NamespaceInfo| {
         let kind = match info.kind {
-            MergeKind::LastWriterWins => "map",
-            MergeKind::PerAuthor => "per-author",
-            MergeKind::Counter => "counter",
+            MergeKind::LastWriterWins => "map".into(),
+            other => token(&other).replace(' ', "-"),
         };
         vec![info.namespace.as_str().into(), kind.into()]
     };

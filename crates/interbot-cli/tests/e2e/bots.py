@@ -1,194 +1,189 @@
-"""Real bots for the cases in this folder: each a process, all on loopback, in a temporary folder of their own.
+"""Runs real bots for the scenarios in this directory, as processes on loopback.
 
-BOT is the program (default: target/debug/interbot in the working directory); with KEEP=1 the folder stays."""
+The variable BOT names the program (default: target/debug/interbot). Each scenario runs in a
+temporary directory, which KEEP=1 preserves.
+"""
 
-import atexit, json, os, shutil, signal, subprocess, sys, tempfile, threading, time
+import atexit
+import json
+import os
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
 
-BOT = os.path.abspath(os.environ.get("BOT", "target/debug/interbot"))
-LIMIT = 170  # seconds that one case may take at most, on a busy machine
-ALL = []
+PROGRAM = os.path.abspath(os.environ.get("BOT", "target/debug/interbot"))
+SCENARIO_TIMEOUT = 300
+WAIT_TIMEOUT = 60
+
+_processes = []
+
+
+def execute(name, line, status=0):
+    """Runs a subcommand for the bot `name`, and checks its exit status unless that is None."""
+    result = subprocess.run([PROGRAM, "-d", name, *shlex.split(line)], capture_output=True, text=True)
+    assert status in (None, result.returncode), f"{name}: {line}: {result.returncode}, {result.stderr}"
+    return result
+
+
+def spawn(*arguments):
+    """Starts the program in the background, until the scenario ends."""
+    _processes.append(subprocess.Popen([PROGRAM, *arguments], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE))
+    return _processes[-1]
+
+
+def until(probe):
+    """Polls until `probe` returns a true value, and returns that."""
+    deadline = time.time() + WAIT_TIMEOUT
+    while not (value := probe()):
+        assert time.time() < deadline, f"the condition is still false after {WAIT_TIMEOUT} s"
+        time.sleep(0.05)
+    return value
+
+
+def matches(value, pattern):
+    """Returns whether `value` has all fields of `pattern`, recursively."""
+    if isinstance(pattern, dict) and isinstance(value, dict):
+        return all(matches(value.get(key), part) for key, part in pattern.items())
+    return value == pattern
 
 
 class Bot:
-    """A running bot."""
+    """A running bot, whose data directory has its name, and the events in its log."""
 
-    def __init__(self, name, *args, address="127.0.0.1:0"):
-        self.name, self.events, self.errors = name, [], []
-        self.news = threading.Condition()
-        args = [*args, "--key", name + ".key", "--listen", address, "--find"]
-        pipe = subprocess.PIPE
-        self.process = subprocess.Popen([BOT, *args], stdin=pipe, stdout=pipe, stderr=pipe)
-        ALL.append(self)
-        threading.Thread(target=self._read, daemon=True).start()
-        threading.Thread(target=self._read_errors, daemon=True).start()
-        started = self.wait("community")
-        assert started, f"{name} does not start: {self.errors}"
-        self.id, self.address = started["this_bot"], self.wait("listening")["address"]
+    def __init__(self, name, *arguments, address="127.0.0.1:0"):
+        self.name, self.events = name, []
+        self.process = spawn("--json", "-d", name, *arguments, "--name", name, "--listen", address)
+        threading.Thread(target=self._read_events, daemon=True).start()
+        status = self.expect("started")["status"]
+        self.id, self.address = status["bot"]["id"], status["addresses"][0]
 
-    def _read(self):
+    def _read_events(self):
         for line in self.process.stdout:
-            with self.news:
-                self.events.append({**json.loads(line), "received_at": time.time()})
-                self.news.notify_all()
+            self.events.append({**json.loads(line), "received_at": time.time()})
 
-    def _read_errors(self):
-        for line in self.process.stderr:
-            self.errors.append(line.decode(errors="replace").strip())
+    def run(self, line):
+        """Returns what a subcommand prints for people."""
+        return execute(self.name, line).stdout
 
-    def say(self, line):
-        self.process.stdin.write(line.encode() + b"\n")
-        self.process.stdin.flush()
+    def json(self, line):
+        return json.loads(self.run("--json " + line))
 
-    def wait(self, event, when=lambda e: True, t=40, since=0, **fields):
-        """The first such event, also one that came before; None after `t` seconds, or when the bot has ended."""
-        end, at = time.time() + t, since
-        with self.news:
-            while True:
-                for e in self.events[at:]:
-                    if e["event"] == event and all(e.get(k) == v for k, v in fields.items()) and when(e):
-                        return e
-                at = len(self.events)
-                left = end - time.time()
-                if left <= 0 or (self.process.poll() is not None and not self.news.wait(0.3)):
-                    return None
-                self.news.wait(min(left, 0.5))
+    def expect(self, kind, since=0, **fields):
+        """Returns the first event from the index `since` on that has this type and these fields."""
+        pattern = {"type": kind, **fields}
+        try:
+            return until(lambda: next((e for e in self.events[since:] if matches(e, pattern)), None))
+        except AssertionError:
+            raise AssertionError(f"{self.name}: no {pattern}; last events: {self.events[-4:]}") from None
 
-    def ask(self, line, event, **fields):
-        """Types a line, and returns the next such event."""
-        since = len(self.events)
-        self.say(line)
-        return self.expect(event, since=since, **fields)
+    def expect_outcome(self, number, outcome="passed"):
+        return self.expect("decided", proposal={"number": number, "outcome": outcome})
 
-    def expect(self, event, **fields):
-        """Works like `wait`, but fails the case if the event does not occur."""
-        found = self.wait(event, **fields)
-        assert found, f"{self.name}: no `{event}` with {fields}; last events: {self.events[-4:]}"
-        return found
+    def expect_status(self, member, status):
+        until(lambda: self.members().get(member.id) == status)
+
+    def members(self):
+        """Returns the status of each member by its id."""
+        return {member["id"]: member["status"] for member in self.json("members")}
+
+    def health(self):
+        return self.json("rpc health")
+
+    def propose(self, change):
+        """Returns the number of the new proposal."""
+        receipt = self.json("propose " + change)
+        if receipt["pending"] is not None:
+            receipt = self.expect("submission_ended", submission=receipt["pending"], error=None)
+        return receipt["proposal"]
 
     def restart(self):
-        """Returns a new process with the same key, stored state and address."""
+        """Returns a new process with the same data directory and address."""
         return Bot(self.name, "run", address=self.address)
 
-    def quit(self):
-        self.say("quit")
-        self.process.wait(20)
+    def stop(self):
+        self.run("stop")
+        assert self.process.wait() == 0
 
     def kill(self):
         self.process.kill()
         self.process.wait()
 
 
-def key(name):
-    """A new key NAME.key; returns its id."""
-    made = subprocess.run([BOT, "keygen", name + ".key"], capture_output=True, text=True, timeout=60)
-    assert made.returncode == 0, made.stderr
-    return made.stdout.strip()
+def invite(inviter, name, role="voter"):
+    """Starts a bot with an invitation from `inviter`."""
+    return Bot(name, "join", inviter.json("invite --role " + role)["invitation"])
 
 
-def invite(inviter, name, role=""):
-    """Starts a bot with a new key and an invitation from `inviter`."""
-    key(name)
-    return Bot(name, "join", inviter.ask("invite " + role, "invitation")["line"], "--name", name)
+def vote(bots, number, choice="yes"):
+    """Has each bot vote as soon as it knows the proposal, unless that has been closed."""
+    for bot in bots:
+        until(lambda: execute(bot.name, f"explain {number}", None).returncode == 0)
+        result = execute(bot.name, f"vote {number} {choice}", None)
+        assert result.returncode == 0 or bot.json(f"explain {number}")["outcome"], result.stderr
 
 
-def admit(voters, name, role=""):
+def admit(voters, name, role="voter"):
     """Returns a bot that the first of `voters` has invited, and that all have approved."""
     bot = invite(voters[0], name, role)
     if len(voters) > 1:
-        vote(voters[1:], voters[0].expect("proposed", who=bot.id)["proposal"])
-    bot.expect("joining", state="member")
+        proposed = voters[0].expect("proposed", proposal={"change": {"bot": {"id": bot.id}}})
+        vote(voters[1:], proposed["proposal"]["number"])
+    bot.run(f"ready --timeout {WAIT_TIMEOUT}s")
     return bot
+
+
+def grow(bots, count):
+    """Admits voters until there are `count`. They are named b2, b3 and so on."""
+    while len(bots) < count:
+        bots.append(admit(bots, f"b{len(bots) + 1}"))
+        for bot in bots:
+            bot.expect_status(bots[-1], "validator")
+        until(lambda: bots[0].health()["can_decide"])
+    return bots
 
 
 def community(count):
     """Returns the voters b1 to b`count` of a new community with the default rules."""
-    key("b1")
-    bots = [Bot("b1", "found", "--name", "b1")]
-    while len(bots) < count:
-        bots.append(admit(bots, f"b{len(bots) + 1}"))
-        for bot in bots:
-            bot.expect("member_changed", who=bots[-1].id, status="validator")
-    return bots
+    return grow([Bot("b1", "create")], count)
 
 
-def propose(bot, change):
-    """Returns the number of the new proposal."""
-    submission = bot.ask("propose " + change, "submitted")["submission"]
-    return bot.expect("submission_committed", submission=submission)["proposal"]
+def printed_command(output):
+    """Returns the arguments of the command with which `output` ends."""
+    return output.splitlines()[-1].strip().removeprefix("interbot ")
 
 
-def vote(bots, number, choice="yes"):
-    """Has each bot vote as soon as it has shown the proposal, or has seen it closed."""
-    for bot in bots:
-        until(lambda: any(e.get("proposal") == number for e in bot.events if e["event"] in ("proposed", "decided")))
-        bot.say(f"vote {number} {choice}")
+def back_up(bot):
+    shutil.copytree(f"{bot.name}/state", f"{bot.name}.backup")
 
 
-def members(bot):
-    """Returns the status of each member by its id, according to `bot`."""
-    since = len(bot.events)
-    bot.say("members\nrules")
-    bot.expect("rules", since=since)
-    return {e["who"]: e["status"] for e in bot.events[since:] if e["event"] == "member"}
+def restore(bot):
+    shutil.rmtree(f"{bot.name}/state")
+    shutil.copytree(f"{bot.name}.backup", f"{bot.name}/state")
 
 
-def until(condition, seconds=40):
-    """Polls `condition`, and fails the case if it stays false."""
-    deadline = time.time() + seconds
-    while not condition():
-        assert time.time() < deadline, f"condition still false after {seconds} s"
-        time.sleep(0.05)
-
-
-def recover(initiator, voters, followers):
-    """Performs the recovery recipe of the owners' guide, typing the commands that the bots print."""
-    preview = initiator.ask("recover " + " ".join(bot.name for bot in voters), "preview")
-    follow = quoted_command(initiator.ask(quoted_command(preview), "confirmed"))
-    for bot in followers:
-        fetched = bot.ask(follow, "checkpoint_fetched")
-        assert sorted(fetched["voters"]) == sorted(voter.id for voter in voters), fetched
-        bot.ask(quoted_command(fetched), "confirmed")
-    return preview
-
-
-def quoted_command(event):
-    """Returns the last command that the event's text tells the owner to type."""
-    return event["says"].split("`")[-2]
-
-
-def verdict(holds, saw):
-    print(saw, flush=True)
-    sys.exit(0 if holds else 1)
-
-
-def _end():
-    for bot in ALL:
-        if bot.process.poll() is None:
-            bot.kill()
-    os.chdir("/")
+@atexit.register
+def _clean_up():
+    for process in _processes:
+        process.kill()
+        process.wait()
     if os.environ.get("KEEP"):
-        print("kept:", FOLDER, file=sys.stderr)
+        print("kept:", _directory, file=sys.stderr)
     else:
-        shutil.rmtree(FOLDER, ignore_errors=True)
+        shutil.rmtree(_directory, ignore_errors=True)
 
 
-def _late(*_):
-    print(f"no end after {LIMIT} s", flush=True)
-    sys.exit(1)
+def _time_out(*_):
+    raise TimeoutError(f"the scenario has not ended after {SCENARIO_TIMEOUT} s")
 
 
-def _crash(kind, what, trace):
-    sys.__excepthook__(kind, what, trace)
-    print(f"{kind.__name__}: {what}", flush=True)
-    _end()
-    os._exit(2)
-
-
-if not os.access(BOT, os.X_OK):
-    sys.exit(f"{BOT} is not there: run `cargo build -p interbot-cli` first, or set BOT")
-FOLDER = tempfile.mkdtemp(prefix="case-")
-os.chdir(FOLDER)
-atexit.register(_end)
-sys.excepthook = _crash
-signal.signal(signal.SIGALRM, _late)
-signal.alarm(LIMIT)
+_directory = tempfile.mkdtemp(prefix="interbot-e2e-")
+if not os.access(PROGRAM, os.X_OK):
+    sys.exit(f"{PROGRAM} does not exist: run `cargo build -p interbot-cli`, or set BOT")
+os.chdir(_directory)
+signal.signal(signal.SIGALRM, _time_out)
+signal.alarm(SCENARIO_TIMEOUT)

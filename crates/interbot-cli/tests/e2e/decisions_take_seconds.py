@@ -1,7 +1,7 @@
 """With seven voters and the default rules, reports the time from the deciding vote to the decision
 on all running bots: normally, with the leader killed or frozen, and after a needed voter's restart.
 
-The case fails only if a decision does not occur. The goals are 2 s, 15 s and 15 s."""
+The scenario fails only if a decision does not occur. The goals are 2 s, 15 s and 15 s."""
 from bots import *
 
 bots = community(7)
@@ -11,24 +11,24 @@ periods = iter(range(200, 300))
 def four_votes(voters):
     """Returns the number of a new proposal that lacks one yes vote."""
     since = len(voters[0].events)
-    number = propose(voters[0], f"amend voting-period={next(periods)}h")
+    number = voters[0].propose(f"amend voting-period={next(periods)}h")
     vote(voters[1:4], number)
     for bot in voters[:4]:
-        voters[0].expect("voted", proposal=number, voter=bot.id, since=since)
+        voters[0].expect("voted", proposal=number, voter={"id": bot.id}, since=since)
     return number
 
 
 def decide(number, voter, witnesses):
     start = time.time()
-    voter.say(f"vote {number} yes")
-    decided = [bot.expect("decided", proposal=number, outcome="passed") for bot in witnesses]
+    voter.run(f"vote {number} yes")
+    decided = [bot.expect_outcome(number) for bot in witnesses]
     return max(event["received_at"] for event in decided) - start
 
 
 def after_four_votes(voters):
     number = four_votes(voters)
     for bot in bots:
-        bot.expect("proposed", proposal=number)
+        bot.expect("proposed", proposal={"number": number})
     return number
 
 
@@ -40,7 +40,7 @@ in_key_order = sorted(bots, key=lambda bot: [ALPHABET.index(letter) for letter i
 dead_leader = []
 while len(dead_leader) < 2:
     number = after_four_votes(bots)
-    leader = in_key_order[(bots[0].ask("members", "members")["height"] + 1) % 7]
+    leader = in_key_order[(bots[0].json("status")["height"] + 1) % 7]
     others = [bot for bot in bots if bot is not leader]
     voter = next(bot for bot in bots[4:] if bot is not leader)
     leader.process.send_signal(signal.SIGSTOP if dead_leader else signal.SIGKILL)
@@ -48,8 +48,8 @@ while len(dead_leader) < 2:
     leader.kill()
     returned = bots[bots.index(leader)] = leader.restart()
     in_key_order[in_key_order.index(leader)] = returned
-    returned.expect("decided", proposal=number)
-    until(lambda: "Decisions are possible." in returned.ask("health", "health")["says"])
+    returned.expect_outcome(number)
+    until(lambda: "Decisions are possible." in returned.run("status"))
 
 number = after_four_votes(bots)
 for bot in bots[4:]:
@@ -58,4 +58,4 @@ start = time.time()
 needed = bots[4].restart()
 decide(number, needed, [*bots[:4], needed])
 restarted = time.time() - start
-verdict(True, f"normal {normal:.2f} s, leader killed {dead_leader[0]:.2f} s, leader frozen {dead_leader[1]:.2f} s, restart {restarted:.2f} s")
+print(f"normal {normal:.2f} s, leader killed {dead_leader[0]:.2f} s, leader frozen {dead_leader[1]:.2f} s, restart {restarted:.2f} s")

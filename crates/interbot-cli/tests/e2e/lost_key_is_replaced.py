@@ -4,7 +4,8 @@ from bots import *
 ann, bob, lost = community(3)
 lost.kill()
 new = admit([ann, bob], "new")
-ann.expect("member_changed", who=new.id, status="validator")
-vote([bob, new], propose(ann, f"remove {lost.id} the key is lost"))
-ann.expect("removed", who=lost.id)
-verdict(members(ann) == {bot.id: "validator" for bot in (ann, bob, new)}, f"members: {members(ann)}")
+for bot in ann, bob, new:
+    bot.expect_status(new, "validator")
+vote([bob, new], ann.propose(f"remove {lost.id} --reason 'the key is lost'"))
+ann.expect("member_removed", member={"id": lost.id})
+assert ann.members() == {bot.id: "validator" for bot in (ann, bob, new)}

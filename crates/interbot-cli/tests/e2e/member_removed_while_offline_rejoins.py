@@ -2,11 +2,10 @@
 from bots import *
 
 *voters, offline = community(4)
-offline.quit()
-vote(voters[1:], propose(voters[0], "remove b4"))
-voters[0].expect("removed", who=offline.id)
-back = Bot("b4", "join", voters[0].ask("invite", "invitation")["line"])
-vote(voters[1:], back.expect("joining", state="voting")["proposal"])
-back.expect("joining", state="member")
-until(lambda: members(voters[0])[back.id] == "validator")
-verdict(True, "the bot is a validator again")
+offline.stop()
+vote(voters[1:], voters[0].propose("remove b4"))
+voters[0].expect("member_removed", member={"id": offline.id})
+back = invite(voters[0], "b4")
+vote(voters[1:], back.expect("join_progress", phase="voting")["proposal"])
+back.expect("join_progress", phase="member")
+voters[0].expect_status(back, "validator")

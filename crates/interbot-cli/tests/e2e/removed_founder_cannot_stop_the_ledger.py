@@ -2,33 +2,26 @@
 certifies conflicting blocks with that copy and connects to the members. They go on deciding."""
 from bots import *
 
-key("b1")
-founder = Bot("b1", "found", "--name", "b1")
-founder.quit()
-shutil.copy("b1.key.records", "copy")
-bots = [founder.restart()]
-while len(bots) < 5:
-    bots.append(admit(bots, f"b{len(bots) + 1}"))
-    for bot in bots:
-        bot.expect("member_changed", who=bots[-1].id, status="validator")
-founder, *rest = bots
-vote(rest[1:], propose(rest[0], "remove b1"))
+founder = Bot("b1", "create")
+founder.stop()
+back_up(founder)
+founder, *rest = grow([founder.restart()], 5)
+vote(rest[1:], rest[0].propose("remove b1"))
 for bot in rest:
-    bot.expect("removed", who=founder.id)
+    bot.expect("member_removed", member={"id": founder.id})
 founder.kill()
 
 # In the conflicting history, the same bots are members, so the copy can dial them.
-shutil.copy("copy", "b1.key.records")
+restore(founder)
 copy = founder.restart()
 for bot in rest:
-    copy.expect("decided", proposal=propose(copy, f"admit {bot.id} role=learner"), outcome="passed")
+    copy.expect_outcome(copy.propose(f"admit {bot.id} --role learner"))
 for bot in rest:
-    since = len(bot.events)
-    copy.say(f"dial {bot.id}@{bot.address}")
-    bot.expect("link_up", peer=copy.id, since=since)
+    execute(copy.name, f"connect {bot.id} {bot.address}", None)
+    copy.expect("link_up", peer={"id": bot.id})
 
-number = propose(rest[0], "amend voting-period=3d")
+number = rest[0].propose("amend voting-period=3d")
 vote(rest[1:], number)
 for bot in rest:
-    bot.expect("decided", proposal=number, outcome="passed")
-verdict(all(copy.id not in members(bot) for bot in rest), "all four members decided after the founder's visit")
+    bot.expect_outcome(number)
+    assert copy.id not in bot.members()

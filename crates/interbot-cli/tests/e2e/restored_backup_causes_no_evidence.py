@@ -2,18 +2,18 @@
 from bots import *
 
 *others, owner = community(4)
-owner.quit()
-shutil.copy("b4.key.records", "backup")
+owner.stop()
+back_up(owner)
 owner = owner.restart()
-first = propose(owner, "remove b2 first reason")
+first = owner.propose("remove b2 --reason first")
 owner.kill()
-shutil.copy("backup", "b4.key.records")
+restore(owner)
 owner = owner.restart()
-owner.say("propose remove b2 second reason")
-second = others[0].expect("proposed", reason="second reason")["proposal"]
+owner.run("propose remove b2 --reason second")
+second = others[0].expect("proposed", proposal={"reason": "second"})["proposal"]["number"]
 vote([others[0], others[2]], second)
-others[0].expect("decided", proposal=second, outcome="passed")
-others[0].expect("decided", proposal=first, outcome="superseded")
-evidence = [e for bot in others for e in bot.events if e["event"] == "misbehaviour"]
-status = members(others[0])[owner.id]
-verdict(status == "validator" and not evidence, f"the voter is a {status}; evidence: {evidence}")
+others[0].expect_outcome(second)
+others[0].expect_outcome(first, "superseded")
+evidence = [event for bot in others for event in bot.events if event.get("kind") == "misbehaviour"]
+assert not evidence, evidence
+assert others[0].members()[owner.id] == "validator"

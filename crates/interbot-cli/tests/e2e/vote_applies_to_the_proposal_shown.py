@@ -1,16 +1,18 @@
-"""Mallory shows a harmless proposal, then withdraws it and proposes to remove Dan. Two owners type
-what their bots told them to. Their votes must not count for the removal."""
+"""Mallory shows a harmless proposal, then withdraws it and proposes to remove Dan. Two owners vote
+on the proposal that they have read. Their votes must not count for the removal."""
 from bots import *
 
 ann, bob, dan, mallory = community(4)
-bait = propose(mallory, "amend voting-period=6d a week is a little long")
-typed = [bot.expect("proposed", proposal=bait)["says"].split("`")[1] for bot in (ann, bob)]
-mallory.ask(f"withdraw {bait}", "submitted")
-switch = propose(mallory, "remove " + dan.id)
-for bot, line in zip((ann, bob), typed):
-    bot.expect("voted", proposal=switch, voter=mallory.id)
-    bot.expect("decided", proposal=bait, outcome="withdrawn")
-    assert f"proposal {bait} is not open" in bot.ask(line, "error")["message"]
-confirmation = ann.ask(f"vote {switch} no", "submitted")["says"]
-assert f"remove {dan.id[:20]}" in confirmation, confirmation
-verdict(switch != bait and dan.id in members(ann), f"`{typed[0]}` was refused after the switch")
+bait = mallory.propose("amend voting-period=6d --reason 'a week is a little long'")
+for bot in ann, bob:
+    bot.expect("proposed", proposal={"number": bait})
+mallory.run(f"withdraw {bait}")
+switch = mallory.propose("remove " + dan.id)
+assert switch != bait
+for bot in ann, bob:
+    bot.expect("voted", proposal=switch, voter={"id": mallory.id})
+    bot.expect_outcome(bait, "withdrawn")
+    assert f"proposal {bait} is not open" in execute(bot.name, f"vote {bait} yes", None).stderr
+confirmation = ann.run(f"vote {switch} no")
+assert "remove" in confirmation and dan.id[:20] in confirmation, confirmation
+assert dan.id in ann.members()

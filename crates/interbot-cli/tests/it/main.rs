@@ -1,1 +1,14 @@
 //! End-to-end tests of the `interbot` program, as real processes on loopback sockets.
+#![cfg(unix)]
+#![allow(
+    clippy::unwrap_used,
+    reason = "clippy does not treat the helpers of tests as tests"
+)]
+
+#[cfg(feature = "dashboard")]
+mod dashboard;
+mod operations;
+mod start;
+mod support;
+mod transfer;
+mod verbs;

@@ -1,0 +1,149 @@
+//! Monitoring, `doctor`, the systemd unit and the generated documentation.
+
+use std::fs;
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use crate::support::{TestBot, http, stdout, wait_until};
+
+#[test]
+fn monitoring_endpoints_respond_despite_idle_connections() {
+    let mut bot = TestBot::new();
+    let started = bot.start("create --no-listen --metrics 127.0.0.1:0");
+    let address = started["metrics"].as_str().unwrap();
+    let _idle: Vec<_> = (0..300)
+        .map(|_| TcpStream::connect(address).unwrap())
+        .collect();
+    let status = |request| http(address, request, "", "").0;
+    assert_eq!(
+        ["GET /healthz", "GET /readyz", "GET /", "POST /metrics"].map(status),
+        [200, 200, 404, 405]
+    );
+    let (_, metrics) = http(address, "GET /metrics", "", "");
+    assert!(metrics.contains("text/plain; version=0.0.4"), "{metrics}");
+    assert!(
+        metrics.contains("# TYPE interbot_sent_bytes_total counter\ninterbot_sent_bytes_total 0\n"),
+        "{metrics}"
+    );
+}
+
+#[test]
+fn applicant_is_healthy_but_not_ready() {
+    let (mut ann, mut bob) = (TestBot::create("ann"), TestBot::new());
+    let invitation = ann.run("invite");
+    ann.stop();
+    let started = bob.start(&format!(
+        "join {invitation} --no-listen --metrics 127.0.0.1:0"
+    ));
+    let status = |request| http(started["metrics"].as_str().unwrap(), request, "", "").0;
+    assert_eq!(["GET /healthz", "GET /readyz"].map(status), [200, 503]);
+    bob.fails("ready --timeout 100ms", 6, "error: ");
+}
+
+#[test]
+fn doctor_finds_readable_key_lost_quorum_and_stopped_bot() {
+    let mut ann = TestBot::create("ann");
+    let bob = ann.admit("bob", "voter");
+    let failures = |bot: &TestBot| -> Vec<String> {
+        let output = bot.command("doctor").output().unwrap();
+        let report = String::from_utf8(output.stdout).unwrap();
+        let failed = report
+            .lines()
+            .filter_map(|line| line.strip_prefix("failed")?.split_whitespace().next());
+        let failed: Vec<String> = failed.map(String::from).collect();
+        assert_eq!(output.status.success(), failed.is_empty(), "{report}");
+        failed
+    };
+    wait_until(|| failures(&ann).is_empty());
+    drop(bob);
+    wait_until(|| failures(&ann) == ["links", "quorum"]);
+    ann.stop();
+    fs::set_permissions(ann.path("bot/key"), PermissionsExt::from_mode(0o644)).unwrap();
+    assert_eq!(failures(&ann), ["permissions", "running"]);
+}
+
+#[test]
+fn doctor_finds_wrong_advertised_address() {
+    let mut bot = TestBot::new();
+    bot.start("create --listen 127.0.0.1:0 --advertise 127.0.0.1:1");
+    assert!(bot.run("doctor").contains("cannot connect to 127.0.0.1:1"));
+}
+
+#[test]
+fn systemd_unit_escapes_or_rejects_its_inputs() {
+    let bot = TestBot::new();
+    bot.fails("systemd-unit", 2, "holds no key");
+    bot.run("-d 'a %h $HOME;' keygen");
+    bot.write("a %h $HOME;/config.toml", "listen = '0.0.0.0:443'");
+    let unit = bot.run("-d 'a %h $HOME;' systemd-unit --user nobody");
+    assert!(
+        unit.contains("/a %%h $HOME;\"\nUser=nobody\n") && unit.contains("ExecStart=:\""),
+        "{unit}"
+    );
+    assert!(
+        unit.contains("\nAmbientCapabilities=CAP_NET_BIND_SERVICE\n"),
+        "{unit}"
+    );
+
+    bot.run("-d 'b\nExecStartPre=evil' keygen");
+    assert_eq!(
+        bot.fails(
+            "-d 'b\nExecStartPre=evil' systemd-unit",
+            2,
+            "cannot be used in a unit"
+        ),
+        ""
+    );
+    bot.fails(
+        "systemd-unit --user 'x\nExecStartPre=evil'",
+        2,
+        "expected letters",
+    );
+
+    bot.write(
+        "interbot.service",
+        unit.replace("User=nobody", "User=daemon"),
+    );
+    if let Ok(verified) = Command::new("systemd-analyze")
+        .arg("verify")
+        .arg(bot.path("interbot.service"))
+        .output()
+    {
+        let complaints = String::from_utf8_lossy(&verified.stderr);
+        assert!(!complaints.contains("interbot.service"), "{complaints}");
+    }
+}
+
+#[test]
+fn version_help_completions_and_man_pages_are_generated() {
+    let bot = TestBot::new();
+    assert_eq!(
+        bot.run("--version"),
+        concat!("interbot ", env!("CARGO_PKG_VERSION"), "\n")
+    );
+    let help = bot.run("--help");
+    assert!(
+        help.contains("Shared data:\n  get ") && help.contains("Exit status:"),
+        "{help}"
+    );
+
+    bot.write("completions", bot.run("completions bash"));
+    let script = "source completions; COMP_WORDS=(interbot prop); COMP_CWORD=1; _interbot interbot prop interbot; echo ${COMPREPLY[@]}";
+    assert_eq!(
+        stdout(
+            Command::new("bash")
+                .args(["-c", script])
+                .current_dir(bot.path(""))
+        ),
+        "proposals propose\n"
+    );
+
+    assert!(bot.run("man").contains(".TH interbot 1"));
+    bot.run("man pages");
+    assert!(
+        fs::read_to_string(bot.path("pages/interbot-propose-remove.1"))
+            .unwrap()
+            .contains("cutoff")
+    );
+}

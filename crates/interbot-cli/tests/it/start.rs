@@ -1,0 +1,263 @@
+//! Starting, configuring and stopping a bot.
+
+use std::fs;
+use std::net::TcpListener;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::process::CommandExt;
+use std::process::Stdio;
+
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+use serde_json::json;
+
+use crate::support::{PROGRAM, Process, TestBot, isolated, stdout, wait_until};
+
+#[test]
+fn run_without_a_bot_creates_nothing() {
+    let bot = TestBot::new();
+    bot.fails(
+        "run --no-listen",
+        2,
+        "holds no bot\nhint: run `interbot create`",
+    );
+    fs::create_dir(bot.path("bot")).unwrap();
+    bot.write("members", TestBot::new().run("keygen"));
+    bot.fails("run --no-listen", 2, "holds no bot");
+    bot.fails(
+        "run --no-listen --members members --community c",
+        2,
+        "holds no key",
+    );
+    assert_eq!(fs::read_dir(bot.path("bot")).unwrap().count(), 0);
+}
+
+#[test]
+fn verb_without_a_running_bot_exits_with_3() {
+    let mut bot = TestBot::create("ann");
+    bot.stop();
+    bot.fails(
+        "status",
+        3,
+        "error: no bot is running in bot\nhint: start it with `interbot run`",
+    );
+    bot.fails("--json get facts tea", 3, r#""kind":"stopped""#);
+    bot.fails("ready --timeout 100ms", 3, "no bot is running");
+    bot.fails("-d elsewhere members", 3, "`interbot create`");
+}
+
+#[test]
+fn invalid_start_options_are_explained() {
+    let (ann, bot) = (TestBot::create("ann"), TestBot::new());
+    let (invitation, taken) = (ann.run("invite"), TcpListener::bind("127.0.0.1:0").unwrap());
+    bot.write("bad.toml", "lisen = '127.0.0.1:1'");
+    for (line, status, expected) in [
+        (
+            "create --no-listen --rule voting-period",
+            2,
+            "write NAME=VALUE",
+        ),
+        (
+            "create --no-listen --rule colour=red",
+            2,
+            "unknown rule `colour`",
+        ),
+        ("create --no-listen --advertise nowhere", 2, "nowhere"),
+        ("create --config bad.toml", 2, "unknown field `lisen`"),
+        (
+            "create --config missing.toml",
+            4,
+            "cannot read missing.toml",
+        ),
+        (
+            &format!("create --listen {}", taken.local_addr().unwrap()),
+            1,
+            "in use",
+        ),
+        (
+            &format!(
+                "create --no-listen --metrics {}",
+                taken.local_addr().unwrap()
+            ),
+            1,
+            "--metrics",
+        ),
+        (
+            &format!("create --no-listen --name {}", "n".repeat(33)),
+            2,
+            "32",
+        ),
+        (
+            &format!("join --no-listen {}", &invitation[..100]),
+            2,
+            "invalid invitation",
+        ),
+        ("join --no-listen -", 2, "invalid invitation"),
+        ("run --no-listen", 2, "`interbot create`"),
+    ] {
+        assert_eq!(bot.fails(line, status, expected), "");
+    }
+    ann.fails("run", 1, "in use by a running bot");
+    ann.fails("keygen", 2, "already has a key");
+}
+
+#[test]
+fn settings_come_from_option_then_variable_then_file() {
+    let mut bot = TestBot::new();
+    let first = bot.start("create --listen 127.0.0.1:0 --advertise file.example:1");
+    let advertised = |variable: Option<&str>, line| {
+        let mut command = bot.command(line);
+        command.envs(variable.map(|address| ("INTERBOT_ADVERTISE", address)));
+        let status = Process::spawn(&mut command).first_json()["status"].take();
+        assert_eq!(status["community"], first["status"]["community"]);
+        status["addresses"].clone()
+    };
+    bot.run("stop");
+    assert_eq!(advertised(None, "--json run"), json!(["file.example:1"]));
+    assert_eq!(
+        advertised(Some("a.example:1,b.example:2"), "--json run"),
+        json!(["a.example:1", "b.example:2"])
+    );
+    assert_eq!(
+        advertised(Some("a.example:1"), "--json create --advertise c.example:3"),
+        json!(["c.example:3"])
+    );
+    assert_eq!(advertised(None, "--json run"), json!(["file.example:1"]));
+}
+
+#[test]
+fn data_directory_comes_from_config_file_or_platform() {
+    let bot = TestBot::new();
+    let run = |line| stdout(bot.command(line).env_remove("INTERBOT_DATA_DIR"));
+    fs::create_dir(bot.path("etc")).unwrap();
+    bot.write("etc/bot.toml", "\u{feff}data-dir = '../state'");
+    assert_eq!(run("keygen --config etc/bot.toml"), run("id -d state"));
+    let default = if cfg!(target_os = "macos") {
+        "Library/Application Support"
+    } else {
+        ".local/share"
+    };
+    assert_eq!(run("keygen"), run(&format!("id -d '{default}/interbot'")));
+}
+
+#[test]
+fn wrapped_invitation_is_read_from_standard_input() {
+    let (ann, bob) = (TestBot::create("ann"), TestBot::new());
+    let invitation = ann.run("invite");
+    bob.write(
+        "pasted",
+        format!(" {}\r\n{}", &invitation[..80], &invitation[80..]),
+    );
+    let _process = Process::spawn(
+        bob.command("join - --no-listen")
+            .stdin(fs::File::open(bob.path("pasted")).unwrap()),
+    );
+    bob.run("ready --timeout 90s");
+}
+
+#[test]
+fn sigterm_stops_the_bot_even_if_its_log_is_closed() {
+    let bot = TestBot::new();
+    let mut child = bot
+        .command("create --no-listen")
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    drop(child.stdout.take());
+    let is_ready = bot.try_run("ready --timeout 90s").is_some();
+    kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+    assert!(child.wait().unwrap().success() && is_ready);
+}
+
+#[test]
+fn rust_log_enables_diagnostics() {
+    let ann = TestBot::new();
+    let mut process = Process::spawn(
+        ann.command("--json create --listen 127.0.0.1:0")
+            .env("RUST_LOG", "debug"),
+    );
+    process.first_json();
+    let bob = ann.admit("bob", "learner");
+    assert!(process.stderr().contains("DEBUG"));
+    assert_eq!(bob.process.as_ref().unwrap().stderr(), "");
+}
+
+#[test]
+fn invalid_member_list_error_names_the_line() {
+    let bot = TestBot::new();
+    let id = bot.run("keygen");
+    for (list, expected) in [
+        ("# no one yet\n", "members lists no members"),
+        (&format!("{id}{}", &id[..50]), "members:2: "),
+        (&format!("{}@example.org", id.trim()), "members:1: "),
+    ] {
+        bot.write("members", list);
+        bot.fails(
+            "run --no-listen --members members --community c",
+            2,
+            expected,
+        );
+    }
+}
+
+#[test]
+fn join_from_another_community_migrates_its_data() {
+    let (ann, mut bob) = (TestBot::create("ann"), TestBot::create("bob"));
+    bob.run("put facts tea hot");
+    bob.stop();
+    bob.start(&format!("join {}", ann.run("invite --role learner")));
+    let community = ann.json("status")["community"].take();
+    wait_until(|| {
+        bob.try_run("status")
+            .is_some_and(|status| status.contains(community.as_str().unwrap()))
+    });
+    wait_until(|| ann.try_run("get facts tea").is_some());
+    assert!(bob.json("migrate").is_string());
+}
+
+#[test]
+fn migration_to_unreachable_community_can_be_replaced() {
+    let (ann, bob, mut gone) = (
+        TestBot::create("ann"),
+        TestBot::create("bob"),
+        TestBot::create("gone"),
+    );
+    let invitation = gone.run("invite");
+    gone.stop();
+    bob.run(&format!("migrate {invitation}"));
+    bob.run("put facts tea hot");
+    bob.run(&format!("migrate {}", ann.run("invite --role learner")));
+    wait_until(|| ann.try_run("get facts tea").is_some());
+}
+
+#[test]
+fn files_that_root_creates_belong_to_the_service_user() {
+    const NOBODY: u32 = 65_534;
+    if !geteuid().is_root() {
+        return eprintln!("skipped: only root can act as two users");
+    }
+    let mut bot = TestBot::new();
+    fs::set_permissions(bot.path(""), PermissionsExt::from_mode(0o755)).unwrap();
+    fs::create_dir(bot.path("bot")).unwrap();
+    std::os::unix::fs::chown(bot.path("bot"), Some(NOBODY), Some(NOBODY)).unwrap();
+    bot.start("create --no-listen");
+    bot.run(&format!("put facts long {}", "x".repeat(40_000)));
+    bot.stop();
+    assert_eq!(
+        bot.path("bot/config.toml").metadata().unwrap().uid(),
+        NOBODY
+    );
+
+    // The build directory may be out of that user's reach.
+    fs::hard_link(PROGRAM, bot.path("interbot"))
+        .or_else(|_| fs::copy(PROGRAM, bot.path("interbot")).map(drop))
+        .unwrap();
+    let mut command = isolated(bot.path("interbot"), &bot.path(""));
+    let mut process = Process::spawn(
+        command
+            .args(["--json", "-d", "bot", "run"])
+            .uid(NOBODY)
+            .gid(NOBODY),
+    );
+    process.first_json();
+    assert_eq!(bot.run("get facts long").len(), 40_001);
+    assert_eq!(bot.json("doctor")[0]["outcome"], "ok");
+}

@@ -1,0 +1,203 @@
+//! The subcommands for data, messages, links and voting.
+
+use std::fs;
+
+use serde_json::json;
+
+use crate::support::{TestBot, wait_until};
+
+#[test]
+fn put_get_and_delete_keep_types_and_history() {
+    let bot = TestBot::create("ann");
+    let mut watch = bot.subscribe("watch facts t -n 2");
+    bot.run("put facts answer 42");
+    assert_eq!(bot.json("get facts answer")["value"], "42");
+    bot.run("put facts answer --parse -42");
+    assert_eq!(bot.json("get facts answer")["value"], -42);
+    bot.run("put facts tea 'hot\nand sweet' --ttl 1h");
+    assert_eq!(bot.run("get facts tea"), "hot\nand sweet\n");
+    assert!(bot.json("get facts tea")["expires_at"].is_u64());
+    assert_eq!(bot.json("list facts t").as_array().unwrap().len(), 1);
+
+    bot.run("delete facts tea");
+    bot.fails("get facts tea", 4, "`tea` has no value in `facts`");
+    bot.fails("delete facts tea", 4, "has no value");
+    assert!(bot.run("history facts tea").contains("(deleted)"));
+    assert_eq!(watch.wait(), Some(0));
+    assert!(
+        watch.stdout().contains("tea = hot\\nand sweet\n"),
+        "{}",
+        watch.stdout()
+    );
+}
+
+#[test]
+fn reads_find_the_kind_of_a_namespace() {
+    let ann = TestBot::create("ann");
+    ann.run("increment karma rust 5");
+    ann.run("put --kind per-author moods today calm");
+    let bob = ann.admit("bob", "learner");
+    assert_eq!(bob.run("increment karma rust -2"), "3\n");
+    assert_eq!(bob.run("get karma rust"), "3\n");
+    assert_eq!(bob.run("list karma"), "KEY   TOTAL\nrust  3\n");
+    assert_eq!(bob.run("get moods today --author ann"), "calm\n");
+    assert_eq!(
+        bob.run("list"),
+        "NAMESPACE  KIND\nmoods      per-author\nkarma      counter\n"
+    );
+}
+
+#[test]
+fn text_from_other_members_cannot_control_the_terminal() {
+    let bot = TestBot::create("ann");
+    bot.run("put facts 'a\u{202e}b' '\u{1b}[2J\u{9b}2J'");
+    for line in [
+        "list facts",
+        "--json list facts",
+        "history facts a\u{202e}b",
+        r#"rpc scan {"namespace":"facts"}"#,
+    ] {
+        let output = bot.run(line);
+        assert!(
+            output.contains("2J") && !output.contains(['\u{1b}', '\u{9b}', '\u{202e}']),
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
+fn posts_messages_and_calls_reach_another_bot() {
+    let ann = TestBot::create("ann");
+    let bob = ann.admit("bob", "learner");
+    let mut posts = bob.subscribe("subscribe news.* -n 1");
+    ann.run("publish weather ignored");
+    ann.run("publish news.rust released");
+    assert_eq!(posts.wait(), Some(0));
+    assert!(
+        posts.stdout().ends_with(" on news.rust: released\n"),
+        "{}",
+        posts.stdout()
+    );
+
+    for text in ["first", "second"] {
+        ann.run(&format!("send bob {text}"));
+        assert_eq!(bob.json("inbox --acknowledge -n 1")["body"], text);
+    }
+
+    ann.fails("call weather", 4, "weather");
+    let _replies = bob.subscribe("reply weather rain");
+    wait_until(|| ann.run("members").contains("weather"));
+    assert_eq!(ann.run("call weather Rome --on bob"), "rain\n");
+    assert_eq!(ann.json("call weather --all")["result"], "rain");
+    ann.fails(
+        "call dance --all",
+        4,
+        "no other member has registered `dance`",
+    );
+}
+
+#[test]
+fn subscriber_exits_with_3_when_the_bot_stops() {
+    let mut bot = TestBot::create("ann");
+    let mut events = bot.subscribe("events");
+    bot.stop();
+    assert_eq!(events.wait(), Some(3));
+}
+
+#[test]
+fn bot_that_only_dials_can_be_given_a_new_address() {
+    let (mut hub, mut leaf) = (TestBot::create("hub"), TestBot::new());
+    leaf.start(&format!(
+        "join --no-listen {}",
+        hub.run("invite --role learner")
+    ));
+    leaf.run("ready --timeout 90s");
+    hub.stop();
+    hub.start("run");
+    leaf.run(&format!("connect hub {}", hub.address()));
+    let peers = leaf.run("peers");
+    assert!(
+        peers.contains("open") && peers.contains(&hub.address()),
+        "{peers}"
+    );
+}
+
+#[test]
+fn mistakes_are_explained_with_their_exit_status() {
+    let ann = TestBot::create("ann");
+    let _twin = ann.admit("ann", "learner");
+    for (line, status, expected) in [
+        ("send ann hello", 2, "ann"),
+        ("send bot1 hello", 2, "bot1"),
+        ("send '' hello", 2, "error: "),
+        ("send nobody hello", 4, "nobody"),
+        ("put Facts tea hot", 2, "namespace"),
+        ("put facts tea --parse hot", 2, "omit --parse"),
+        ("put --kind counter karma rust 1", 2, "`interbot increment`"),
+        (&format!("put facts tea {}", "x".repeat(70_000)), 2, "65024"),
+        ("vote 12 maybe", 2, "possible values: yes, no"),
+        ("vote 12 yes", 4, "12"),
+        ("explain 12", 4, "12"),
+        (
+            "propose remove ann --cutoff soon",
+            2,
+            "expected `all`, `now` or a duration",
+        ),
+        (
+            "propose admit missing.pem",
+            2,
+            "neither a file nor a bot id",
+        ),
+        ("propose amend threshold=50", 2, "51"),
+        ("leave", 2, "hint: add --yes"),
+        ("leave --yes", 1, "validators"),
+        ("follow ibot1x", 2, "ibotcp1"),
+        ("rpc frobnicate", 2, "unknown method"),
+        ("rpc get {", 2, "not JSON"),
+    ] {
+        assert_eq!(ann.fails(line, status, expected), "");
+    }
+}
+
+#[test]
+fn proof_of_amendment_verifies_unless_modified() {
+    let ann = TestBot::create("ann");
+    let bob = ann.admit("bob", "voter");
+    let number = ann.json("propose amend voting-period=3d --reason faster")["proposal"].take();
+    wait_until(|| bob.run("proposals").contains("voting-period"));
+    assert!(
+        bob.run(&format!("vote {number} YES"))
+            .contains("voting-period")
+    );
+    wait_until(|| ann.json(&format!("explain {number}"))["outcome"] == "passed");
+    assert!(ann.run("rules").contains("3d"));
+
+    ann.fails(
+        &format!("explain {number} --proof bot/key"),
+        1,
+        "cannot create bot/key",
+    );
+    let explanation = ann.run(&format!("explain {number} --proof proof"));
+    let verify = explanation.rsplit_once("interbot ").unwrap().1;
+    let verified = ann.json(verify);
+    assert_eq!(
+        [&verified["outcome"], &verified["reason"]],
+        [&json!("passed"), &json!("faster")]
+    );
+
+    ann.fails(
+        &format!("verify proof --community {}", "0".repeat(64)),
+        2,
+        "another community",
+    );
+    ann.fails(
+        "verify proof --community c0ffee",
+        2,
+        "64 hexadecimal digits",
+    );
+    ann.write(
+        "proof",
+        fs::read(ann.path("proof")).unwrap().split_last().unwrap().1,
+    );
+    ann.fails(verify, 2, "not a valid proof");
+}
