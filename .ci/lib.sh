@@ -52,21 +52,3 @@ openssl_headers() {
 }
 
 fuzz_version=0.13.2
-
-# last_json FILE: asserts that the last line is a JSON report without lost or duplicate posts.
-last_json() {
-    python3 - "$1" <<'PY'
-import json, sys
-lines = [line for line in open(sys.argv[1], encoding="utf-8").read().splitlines() if line.strip()]
-if not lines:
-    sys.exit("error: no output")
-try:
-    report = json.loads(lines[-1])
-    lost, duplicates = report["lost"], report["duplicates"]
-except (ValueError, KeyError, TypeError) as e:
-    sys.exit(f"error: the last line is not a report with `lost` and `duplicates` ({e!r}): {lines[-1][:300]}")
-print(json.dumps(report, sort_keys=True))
-if (lost, duplicates) != (0, 0) or isinstance(lost, bool):
-    sys.exit(f"error: lost {lost}, duplicates {duplicates}, expected 0 and 0")
-PY
-}

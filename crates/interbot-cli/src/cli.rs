@@ -172,4 +172,50 @@ mod tests {
     fn command_definition_is_consistent() {
         super::command().debug_assert();
     }
+
+    /// Checks the subcommand and the long options of each `interbot ...` in a code span or block.
+    #[test]
+    fn documented_commands_exist() {
+        let mut root = super::command();
+        root.build();
+        let mut checked = 0;
+        for file in ["README.md", "../../README.md", "../../src/manual/owners.md"] {
+            let text = std::fs::read_to_string(file).unwrap();
+            // Odd parts are code, in which only a block has meaningful line breaks.
+            let code = text.split('`').skip(1).step_by(2);
+            let code = code.map(|code| {
+                if code.ends_with('\n') {
+                    code.into()
+                } else {
+                    code.replace('\n', " ")
+                }
+            });
+            for line in code.collect::<Vec<String>>().join("\n").lines() {
+                let Some(rest) = line
+                    .strip_prefix("interbot ")
+                    .filter(|rest| !rest.starts_with('='))
+                else {
+                    continue;
+                };
+                let mut command = &root;
+                for word in
+                    rest.split_whitespace()
+                        .skip(if rest.starts_with("-d ") { 2 } else { 0 })
+                {
+                    if let Some(option) = word.strip_prefix("--") {
+                        let exists = command
+                            .get_arguments()
+                            .any(|arg| arg.get_long() == Some(option));
+                        assert!(exists, "{file}: {line}");
+                    } else if command.has_subcommands() {
+                        command = command
+                            .find_subcommand(word)
+                            .unwrap_or_else(|| panic!("{file}: {line}"));
+                    }
+                }
+                checked += 1;
+            }
+        }
+        assert!(checked > 40, "{checked}");
+    }
 }

@@ -88,8 +88,3 @@ pub use tls::{StreamEvent, TlsConfig, TlsStream};
 /// Maximum number of bytes in one read from a stream, and in one write. The node detects slow peers
 /// from the progress of writes.
 const IO_CHUNK_LEN: usize = 8 * 1024;
-
-/// Compiles the examples in the repository's README.
-#[cfg(doctest)]
-#[doc = include_str!("../../../README.md")]
-struct Readme;

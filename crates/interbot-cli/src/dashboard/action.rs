@@ -164,7 +164,7 @@ impl Action {
                     })
                     .await?;
                 let message = format!(
-                    "Send this privately. It leads one bot to {} until {}, with `interbot join -`.",
+                    "Send this privately. One bot can join with it, through {}, until {}.",
                     created.addresses.join(", "),
                     time(created.expires_at)
                 );

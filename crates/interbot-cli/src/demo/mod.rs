@@ -234,7 +234,10 @@ async fn keepalive(cluster: &mut Cluster) -> Result<[String; 2]> {
         format!(
             "dave is killed without closing its sockets. The timeout is set to {KEEPALIVE_TIMEOUT:?}."
         ),
-        format!("Its neighbour closes the link: {message}."),
+        format!(
+            "Its neighbour closes the link: {}.",
+            message.trim_start_matches("peer error: ")
+        ),
     ])
 }
 

@@ -196,7 +196,11 @@ pub(crate) fn proposal(proposal: &Proposal) -> Table {
         ("State", proposal_state(proposal)),
         (
             "Needs",
-            format!("{needed} (voters: {})", thresholds.voters).into(),
+            format!(
+                "{needed}, among {}",
+                count(thresholds.voters as u64, "voter", "voters")
+            )
+            .into(),
         ),
         ("Yes", labels(&proposal.yes).into()),
         ("No", labels(&proposal.no).into()),

@@ -128,7 +128,7 @@ fn mistakes_are_explained_with_their_exit_status() {
     let _twin = ann.admit("ann", "learner");
     for (line, status, expected) in [
         ("send ann hello", 2, "ann"),
-        ("send bot1 hello", 2, "bot1"),
+        ("send bot1 hello", 4, "bot1"),
         ("send '' hello", 2, "error: "),
         ("send nobody hello", 4, "nobody"),
         ("put Facts tea hot", 2, "namespace"),

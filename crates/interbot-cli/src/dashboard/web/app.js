@@ -110,6 +110,7 @@ function showRequests({ requests, request_details, is_read_only }) {
     openDialog("Propose to admit this bot?", content, () => submit({ type: "admit", bot: applicant.id, role }));
   };
   show("requests", table(requests, is_read_only ? undefined : propose));
+  byId("requests-help").hidden = is_read_only || requests.rows.length === 0;
   byId("invite").hidden = is_read_only;
 }
 

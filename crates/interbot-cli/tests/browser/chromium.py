@@ -1,0 +1,64 @@
+"""A minimal client of Chromium's DevTools protocol, over the pipe that needs no WebSocket library."""
+
+import atexit
+import base64
+import json
+import subprocess
+
+COMMAND = (
+    "exec chromium --headless=new --no-sandbox --disable-gpu --disable-dev-shm-usage --hide-scrollbars "
+    "--remote-debugging-pipe --user-data-dir=profile 3<&0 4>&1 >/dev/null 2>&1 </dev/null"
+)
+
+
+class Browser:
+    """One tab. `errors` collects the page's uncaught exceptions and security violations."""
+
+    def __init__(self):
+        self.errors, self._session, self._last_id, self._input = [], {}, 0, b""
+        self._process = subprocess.Popen(COMMAND, shell=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+        atexit.register(self._close)
+        tab = self.send("Target.createTarget", url="about:blank")["targetId"]
+        self._session = self.send("Target.attachToTarget", targetId=tab, flatten=True)
+        for domain in "Page", "Log", "Runtime":
+            self.send(domain + ".enable")
+
+    def _close(self):
+        # Chromium exits when its pipe is closed.
+        self._process.stdin.close()
+        self._process.wait()
+
+    def _receive(self):
+        while b"\0" not in self._input:
+            chunk = self._process.stdout.read(1 << 20)
+            assert chunk, "the browser has exited"
+            self._input += chunk
+        message, self._input = self._input.split(b"\0", 1)
+        return json.loads(message)
+
+    def send(self, method, **params):
+        self._last_id += 1
+        request = {"id": self._last_id, "method": method, "params": params, **self._session}
+        self._process.stdin.write(json.dumps(request).encode() + b"\0")
+        while (message := self._receive()).get("id") != self._last_id:
+            source = message.get("params", {}).get("entry", {}).get("source")
+            if message.get("method") == "Runtime.exceptionThrown" or source == "security":
+                self.errors.append(message)
+        return message["result"]
+
+    def evaluate(self, expression):
+        return self.send("Runtime.evaluate", expression=expression, returnByValue=True)["result"].get("value")
+
+    def text(self, selector):
+        """Returns the visible text of the first element that matches, or an empty string."""
+        return self.evaluate(f"document.querySelector({json.dumps(selector)})?.innerText") or ""
+
+    def click(self, selector):
+        assert self.evaluate(f"document.querySelector({json.dumps(selector)}).click() ?? true"), selector
+
+    def emulate(self, width, height, scheme):
+        self.send("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=width < 1000)
+        self.send("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+
+    def screenshot(self, path):
+        path.write_bytes(base64.b64decode(self.send("Page.captureScreenshot")["data"]))

@@ -1,0 +1,38 @@
+use interbot::{
+    Action, Identity, Input, Instant, Node, Now, Options, Output, Start, UnixMillis, api,
+};
+
+fn main() -> Result<(), api::Error> {
+    // The host supplies the key, randomness, clocks and stored state. Real seeds must be random.
+    let (identity, seed, mut disk) = (Identity::from_seed([1; 32]), [2; 32], Vec::new());
+    let now = Now {
+        instant: Instant::ZERO,
+        wall: UnixMillis(1_800_000_000_000),
+    };
+    let mut options = Options::default();
+    options.start = Start::Create {
+        rules: api::Rules::default(),
+        description: "tea".into(),
+    };
+    let mut node = Node::open(options, &identity, seed, now, disk.clone())?;
+
+    node.request(
+        now,
+        api::Increment {
+            namespace: "karma".into(),
+            key: "rust".into(),
+            amount: 1,
+        },
+    );
+    while let Output::Do(action) = node.poll() {
+        match action {
+            Action::Persist { id, item } => {
+                disk.push(item);
+                node.handle(now, Input::Persisted(id))?;
+            }
+            Action::Respond { result, .. } => println!("durable: {:?}", result?),
+            _ => {} // A real host also dials, sends and loads, and then waits for input.
+        }
+    }
+    Ok(())
+}
