@@ -1,0 +1,248 @@
+//! The client with which the program's verbs reach a running bot.
+
+use std::collections::HashMap;
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use interbot::api::{Error, ErrorKind, Event, Method};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::io::AsyncRead;
+use tokio::sync::{mpsc, oneshot};
+
+use super::connection::write_lines;
+use super::framing::{Line, LineReader, salvage_id};
+use super::message::{ErrorObject, Notification};
+use super::requests::lock;
+use super::socket;
+
+/// Maximum length of a line from the bot, in bytes.
+const MAX_LINE_LEN: usize = 256 << 20;
+/// Maximum number of lines that wait to be written.
+const OUTPUT_QUEUE_LEN: usize = 1_024;
+/// Maximum number of unread events of one subscription. Further ones become a `lagged` event.
+const EVENT_QUEUE_LEN: usize = 16_384;
+
+/// A connection to a bot's control socket. It closes when the last clone is dropped.
+#[derive(Clone)]
+pub(crate) struct Client {
+    output: mpsc::Sender<String>,
+    last_id: Arc<AtomicU64>,
+    receivers: Arc<Mutex<Receivers>>,
+}
+
+/// The recipients of the bot's messages, by request id.
+#[derive(Default)]
+struct Receivers {
+    responses: HashMap<u64, oneshot::Sender<Result<Value, Error>>>,
+    subscriptions: HashMap<u64, Subscriber>,
+    /// The reason why the connection is closed, or `None` if it is open.
+    closed: Option<Error>,
+}
+
+struct Subscriber {
+    events: mpsc::Sender<Event>,
+    /// The number of dropped events that have not been reported yet.
+    dropped: u64,
+}
+
+impl Client {
+    /// Connects to the bot in the data directory `dir`.
+    ///
+    /// # Errors
+    ///
+    /// The kinds `NotFound` and `ConnectionRefused` mean that the bot is not running.
+    pub(crate) async fn connect(dir: &Path) -> io::Result<Self> {
+        let (input, output) = tokio::io::split(socket::connect(dir).await?);
+        let (sender, lines) = mpsc::channel(OUTPUT_QUEUE_LEN);
+        let receivers = Arc::default();
+        tokio::spawn(write_lines(lines, output));
+        tokio::spawn(read_messages(input, Arc::clone(&receivers)));
+        Ok(Self {
+            output: sender,
+            last_id: Arc::default(),
+            receivers,
+        })
+    }
+
+    /// Sends a request, and waits for its result. Dropping the future cancels the request.
+    pub(crate) async fn request<M: Method>(&self, params: M) -> Result<M::Output, Error> {
+        decode(self.call(M::NAME, json!(params)).await?)
+    }
+
+    /// Like [`request`](Self::request), for a method that is known only at run time.
+    pub(crate) async fn call(&self, method: &str, params: Value) -> Result<Value, Error> {
+        let mut open = self.open_request();
+        let result = self.send(open.id, method, params).await;
+        open.is_finished = true;
+        result
+    }
+
+    /// Opens a subscription, and waits until the bot has accepted it.
+    pub(crate) async fn subscribe<M: Method>(&self, params: M) -> Result<Subscription, Error> {
+        let (open, (sender, events)) = (self.open_request(), mpsc::channel(EVENT_QUEUE_LEN));
+        let subscriber = Subscriber {
+            events: sender,
+            dropped: 0,
+        };
+        lock(&self.receivers)
+            .subscriptions
+            .insert(open.id, subscriber);
+        self.send(open.id, M::NAME, json!(params)).await?;
+        Ok(Subscription {
+            events,
+            _open: open,
+        })
+    }
+
+    fn open_request(&self) -> CancelOnDrop {
+        let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
+        CancelOnDrop {
+            client: self.clone(),
+            id,
+            is_finished: false,
+        }
+    }
+
+    async fn send(&self, id: u64, method: &str, params: Value) -> Result<Value, Error> {
+        let (sender, response) = oneshot::channel();
+        {
+            let mut receivers = lock(&self.receivers);
+            if let Some(reason) = &receivers.closed {
+                return Err(reason.clone());
+            }
+            receivers.responses.insert(id, sender);
+        }
+        let request = json!({ "jsonrpc": "2.0", "id": id, "method": method, "params": params });
+        // If the connection is broken, the reader fails the request with the reason.
+        let _ = self.output.send(format!("{request}\n")).await;
+        response.await.unwrap_or_else(|_| Err(Error::stopped()))
+    }
+}
+
+/// The events of a subscription. Dropping it ends the subscription.
+pub(crate) struct Subscription {
+    events: mpsc::Receiver<Event>,
+    _open: CancelOnDrop,
+}
+
+impl Subscription {
+    /// Waits for the next event. Returns `None` if the subscription or the connection has ended.
+    ///
+    /// Dropping the future loses no event, so it can be used in `select!`.
+    pub(crate) async fn next(&mut self) -> Option<Event> {
+        self.events.recv().await
+    }
+}
+
+struct CancelOnDrop {
+    client: Client,
+    id: u64,
+    is_finished: bool,
+}
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        if !self.is_finished {
+            let mut receivers = lock(&self.client.receivers);
+            receivers.responses.remove(&self.id);
+            receivers.subscriptions.remove(&self.id);
+            let params = json!({ "request": self.id });
+            let cancel = json!({ "jsonrpc": "2.0", "method": "cancel", "params": params });
+            // If the queue is full, the request ends with the connection instead.
+            let _ = self.client.output.try_send(format!("{cancel}\n"));
+        }
+    }
+}
+
+async fn read_messages(input: impl AsyncRead + Unpin, receivers: Arc<Mutex<Receivers>>) {
+    let mut input = LineReader::new(input, MAX_LINE_LEN);
+    while let Ok(Some(line)) = input.next().await {
+        lock(&receivers).handle_line(line);
+    }
+    lock(&receivers).close(Error::new(
+        ErrorKind::Stopped,
+        "the connection to the bot was lost",
+    ));
+}
+
+impl Receivers {
+    fn handle_line(&mut self, line: Line) {
+        let line = match line {
+            Line::Complete(line) => line,
+            Line::TooLong { id } => {
+                let error = Error::new(ErrorKind::TooLarge, "the response is too long");
+                return self.respond(&id, Err(error));
+            }
+        };
+        let mut message: Value = match serde_json::from_slice(&line) {
+            Ok(message @ Value::Object(_)) => message,
+            Ok(_) => return,
+            // A member's value can be nested too deeply for the parser.
+            Err(error) => return self.respond(&salvage_id(&line), Err(invalid_response(error))),
+        };
+        if message.get("method").is_none() {
+            let result = match message["error"].take() {
+                Value::Null => Ok(message["result"].take()),
+                error => decode(error).and_then(|error: ErrorObject| Err(error.data)),
+            };
+            return self.respond(&message["id"], result);
+        }
+        // A newer bot may send notifications and events that this program does not know.
+        match Notification::deserialize(message) {
+            Ok(Notification::Event {
+                subscription,
+                event,
+            }) => {
+                if let (Some(id), Ok(event)) = (subscription.as_u64(), decode(event)) {
+                    self.deliver(id, event);
+                }
+            }
+            Ok(Notification::Stopped { error }) => self.close(error.unwrap_or_else(Error::stopped)),
+            Ok(Notification::Started { .. }) | Err(_) => {}
+        }
+    }
+
+    fn respond(&mut self, id: &Value, result: Result<Value, Error>) {
+        if let Some(response) = id.as_u64().and_then(|id| self.responses.remove(&id)) {
+            let _ = response.send(result);
+        }
+    }
+
+    fn deliver(&mut self, id: u64, event: Event) {
+        if event == Event::Ended {
+            self.subscriptions.remove(&id);
+        } else if let Some(Subscriber { events, dropped }) = self.subscriptions.get_mut(&id) {
+            if *dropped > 0 && events.try_send(Event::Lagged { count: *dropped }).is_ok() {
+                *dropped = 0;
+            }
+            if *dropped > 0 || events.try_send(event).is_err() {
+                *dropped += 1;
+            }
+        }
+    }
+
+    /// Fails all open and future requests. The first reason is kept.
+    fn close(&mut self, reason: Error) {
+        let reason = self.closed.get_or_insert(reason);
+        for (_, response) in self.responses.drain() {
+            let _ = response.send(Err(reason.clone()));
+        }
+        self.subscriptions.clear();
+    }
+}
+
+fn decode<T: DeserializeOwned>(value: Value) -> Result<T, Error> {
+    serde_json::from_value(value).map_err(invalid_response)
+}
+
+fn invalid_response(error: serde_json::Error) -> Error {
+    Error::new(
+        ErrorKind::InvalidValue,
+        format!("cannot read the bot's response: {error}"),
+    )
+    .with_hint("if the program was upgraded, restart the bot")
+}

@@ -1,0 +1,331 @@
+//! The server's side of one connection.
+//!
+//! Requests start in the order of their arrival, and each then continues in a task of its own. If
+//! the client does not read, the connection stops reading too, and its subscriptions overflow into
+//! `lagged` events. Neither the bot nor any other connection waits for it.
+
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{FutureExt, StreamExt};
+use interbot::api::{self, Error, ErrorKind};
+use serde_json::{Value, json};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufWriter};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::framing::{Line, LineReader, salvage_id};
+use super::message::{ErrorObject, Notification, Request, response};
+use super::methods::{METHODS, Session};
+use super::requests::OpenRequest;
+
+/// Maximum length of a line from a client, in bytes.
+pub(super) const MAX_LINE_LEN: usize = 8 << 20;
+/// Maximum number of requests in a batch, all of whose results are held in memory together.
+const MAX_BATCH_LEN: usize = 100;
+/// Maximum total size of a connection's open requests and subscriptions, in bytes.
+const MAX_OPEN_BYTES: usize = 64 << 20;
+/// The least size that a request counts as, in bytes. It allows 16,384 open requests.
+const MIN_REQUEST_SIZE: usize = 4 << 10;
+/// Maximum number of lines that wait to be written.
+const OUTPUT_QUEUE_LEN: usize = 64;
+/// How long a closing connection waits for open requests, and then for the client to read.
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// RFC 8259, section 8.1, lets a parser ignore it. Windows tools write it.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// Whether the bot outlives a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnClose {
+    KeepBot,
+    StopBot,
+}
+
+/// Serves a client until its input ends, its output fails, or the bot stops. The client's
+/// subscriptions, commands and claims end with the connection.
+pub(super) async fn serve(
+    session: Session,
+    input: impl AsyncRead + Unpin,
+    output: impl AsyncWrite + Unpin,
+    on_close: OnClose,
+) {
+    let (sender, lines) = mpsc::channel(OUTPUT_QUEUE_LEN);
+    let connection = Connection {
+        session,
+        output: Output(sender),
+        tasks: JoinSet::new(),
+        capacity: Arc::new(Semaphore::new(MAX_OPEN_BYTES)),
+    };
+    // The writer drops `lines` if it fails, which is how the connection learns of that.
+    let mut writer = pin!(write_lines(lines, output).fuse());
+    let mut reader = pin!(connection.run(input, on_close));
+    tokio::select! {
+        () = &mut reader => drop(timeout(CLOSE_TIMEOUT, writer).await),
+        _ = &mut writer => reader.await,
+    }
+}
+
+/// Writes lines until all senders are dropped. Flushes whenever no further line is waiting.
+pub(super) async fn write_lines(
+    mut lines: mpsc::Receiver<String>,
+    output: impl AsyncWrite + Unpin,
+) -> io::Result<()> {
+    let mut output = BufWriter::new(output);
+    while let Some(line) = lines.recv().await {
+        output.write_all(line.as_bytes()).await?;
+        if lines.is_empty() {
+            output.flush().await?;
+        }
+    }
+    output.shutdown().await
+}
+
+#[derive(Clone)]
+struct Output(mpsc::Sender<String>);
+
+impl Output {
+    /// Queues a message, or drops it if the client has gone.
+    async fn send(&self, message: impl Into<Value>) {
+        if let Ok(permit) = self.0.reserve().await {
+            permit.send(format!("{}\n", message.into()));
+        }
+    }
+}
+
+struct Connection {
+    session: Session,
+    output: Output,
+    tasks: JoinSet<()>,
+    /// The unused part of [`MAX_OPEN_BYTES`].
+    capacity: Arc<Semaphore>,
+}
+
+impl Connection {
+    async fn run(mut self, input: impl AsyncRead + Unpin, on_close: OnClose) {
+        let (bot, output) = (self.session.bot().clone(), self.output.clone());
+        let version = env!("CARGO_PKG_VERSION").into();
+        output
+            .send(Notification::Started {
+                bot: bot.id(),
+                version,
+            })
+            .await;
+        tokio::select! {
+            () = self.read_requests(input) => self.session.requests.cancel_subscriptions(),
+            () = output.0.closed() => self.session.requests.cancel_all(),
+            _ = bot.stopped() => {}
+        }
+
+        let requests = self.session.requests.clone();
+        let deadline = async {
+            sleep(CLOSE_TIMEOUT).await;
+            requests.cancel_all();
+            // The client gets as long again to read the resulting errors.
+            sleep(CLOSE_TIMEOUT).await;
+        };
+        tokio::select! {
+            () = async { while self.tasks.join_next().await.is_some() {} } => {}
+            () = deadline => self.tasks.shutdown().await,
+        }
+
+        let outcome = match on_close {
+            OnClose::StopBot => Some(bot.stop().await),
+            OnClose::KeepBot => bot.stopped().now_or_never(),
+        };
+        if let Some(outcome) = outcome {
+            let stopped = Notification::Stopped {
+                error: outcome.err(),
+            };
+            let _ = timeout(CLOSE_TIMEOUT, output.send(stopped)).await;
+        }
+    }
+
+    async fn read_requests(&mut self, input: impl AsyncRead + Unpin) {
+        let mut input = LineReader::new(input, MAX_LINE_LEN);
+        while let Ok(Some(line)) = input.next().await {
+            while self.tasks.try_join_next().is_some() {}
+            // Accepts no more work while the client is behind with reading.
+            drop(self.output.0.reserve().await);
+            if let Err(response) = self.handle_line(line) {
+                self.output.send(response).await;
+            }
+        }
+    }
+
+    /// Starts the requests in a line. The error is the response to the line as a whole.
+    fn handle_line(&mut self, line: Line) -> Result<(), Value> {
+        let line = match &line {
+            Line::Complete(line) => line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line),
+            Line::TooLong { id } => {
+                let message = format!("the line is longer than {MAX_LINE_LEN} bytes");
+                let error = Error::new(ErrorKind::TooLarge, message);
+                return Err(response(
+                    id,
+                    Err(ErrorObject::new(ErrorObject::INVALID_REQUEST, error)),
+                ));
+            }
+        };
+        if line.trim_ascii().is_empty() {
+            return Ok(());
+        }
+        let message = serde_json::from_slice(line).map_err(|error| {
+            let error = Error::new(ErrorKind::InvalidArgument, format!("invalid JSON: {error}"))
+                .with_hint("write one message per line, in UTF-8 and without lone surrogates");
+            response(
+                &salvage_id(line),
+                Err(ErrorObject::new(ErrorObject::PARSE_ERROR, error)),
+            )
+        })?;
+        let (messages, is_batch) = match message {
+            Value::Array(messages) => (messages, true),
+            message => (vec![message], false),
+        };
+        if !(1..=MAX_BATCH_LEN).contains(&messages.len()) {
+            let message = format!("a batch must have 1 to {MAX_BATCH_LEN} requests");
+            let error = ErrorObject::invalid(ErrorObject::INVALID_REQUEST, message);
+            return Err(response(&Value::Null, Err(error)));
+        }
+        let size = (line.len() / messages.len()).max(MIN_REQUEST_SIZE);
+        let requests = messages
+            .into_iter()
+            .map(|message| self.start(message, size))
+            .collect();
+        self.tasks
+            .spawn(answer(requests, is_batch, self.output.clone()));
+        Ok(())
+    }
+
+    /// Starts one request. The error is its response, which is `None` for a notification.
+    fn start(&self, message: Value, size: usize) -> Result<StartedRequest, Option<Value>> {
+        let Request { id, method, params } = Request::parse(message).map_err(Some)?;
+        let fail = |error: ErrorObject| id.as_ref().map(|id| response(id, Err(error)));
+        let method = METHODS.find(&method).map_err(fail)?;
+        let is_subscription = method.event.is_some();
+        match &id {
+            // Its events could not name it.
+            None if is_subscription => return Err(None),
+            Some(id) if self.session.requests.contains(id) => {
+                let message = "an open request or subscription has the same id";
+                return Err(fail(ErrorObject::invalid(
+                    ErrorObject::INVALID_REQUEST,
+                    message,
+                )));
+            }
+            _ => {}
+        }
+        // `cancel` must work on a full connection, and completes at once.
+        let size = if method.name == <api::Cancel as api::Method>::NAME {
+            0
+        } else {
+            size
+        };
+        let size = u32::try_from(size).unwrap_or(u32::MAX);
+        let capacity = self
+            .capacity
+            .clone()
+            .try_acquire_many_owned(size)
+            .map_err(|_| {
+                fail(
+                    Error::new(
+                        ErrorKind::Busy,
+                        "this connection has too many open requests",
+                    )
+                    .into(),
+                )
+            })?;
+
+        let mut replies = method
+            .start(self.session.clone(), params)
+            .map_err(fail)?
+            .peekable();
+        // Runs the handler up to its first suspension, so that requests start in order.
+        Pin::new(&mut replies).peek().now_or_never();
+        let open = self
+            .session
+            .requests
+            .insert(id.as_ref(), replies.boxed(), is_subscription);
+        Ok(StartedRequest {
+            id,
+            open,
+            is_subscription,
+            _capacity: capacity,
+        })
+    }
+}
+
+struct StartedRequest {
+    id: Option<Value>,
+    open: OpenRequest,
+    is_subscription: bool,
+    _capacity: OwnedSemaphorePermit,
+}
+
+impl StartedRequest {
+    /// Waits for the response. Also returns the request if it has opened a subscription.
+    async fn response(mut self) -> (Option<Value>, Option<Self>) {
+        let cancelled = || {
+            Err(Error::new(
+                ErrorKind::Cancelled,
+                "the request was cancelled",
+            ))
+        };
+        let result = self.open.next().await.unwrap_or_else(cancelled);
+        let has_events = self.is_subscription && result.is_ok();
+        let response = self
+            .id
+            .as_ref()
+            .map(|id| response(id, result.map_err(Into::into)));
+        (response, has_events.then_some(self))
+    }
+
+    async fn forward_events(mut self, output: &Output) {
+        let subscription = self.id.take().unwrap_or_default();
+        while let Some(Ok(event)) = self.open.next().await {
+            output
+                .send(Notification::Event {
+                    subscription: subscription.clone(),
+                    event,
+                })
+                .await;
+        }
+        // The client may reuse the id as soon as it has seen the last event.
+        drop(self);
+        output
+            .send(Notification::Event {
+                subscription,
+                event: json!(api::Event::Ended),
+            })
+            .await;
+    }
+}
+
+/// Sends the response to one line, and then the events of the subscriptions that it has opened.
+async fn answer(
+    requests: Vec<Result<StartedRequest, Option<Value>>>,
+    is_batch: bool,
+    output: Output,
+) {
+    let outcomes = join_all(requests.into_iter().map(|request| async {
+        match request {
+            Ok(request) => request.response().await,
+            Err(response) => (response, None),
+        }
+    }));
+    let (responses, subscriptions): (Vec<_>, Vec<_>) = outcomes.await.into_iter().unzip();
+    let mut responses: Vec<Value> = responses.into_iter().flatten().collect();
+    if !responses.is_empty() {
+        output
+            .send(if is_batch {
+                responses.into()
+            } else {
+                responses.remove(0)
+            })
+            .await;
+    }
+    let subscriptions = subscriptions.into_iter().flatten();
+    join_all(subscriptions.map(|subscription| subscription.forward_events(&output))).await;
+}

@@ -1,0 +1,71 @@
+//! The control socket on Unix.
+
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
+use std::os::unix::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use tokio::net::{UnixListener, UnixSocket, UnixStream};
+
+const FILE_NAME: &str = "control.sock";
+const BACKLOG: u32 = 128;
+
+/// Returns the path of the control socket of the bot in the data directory `dir`.
+pub(crate) fn socket_path(dir: &Path) -> PathBuf {
+    dir.join(FILE_NAME)
+}
+
+/// A listening control socket, to which only the data directory's owner and root can connect.
+///
+/// Its file stays after the bot has stopped. The directory is unlocked by then, so the file may
+/// already be that of the next process.
+pub(crate) struct ControlSocket(UnixListener);
+
+impl ControlSocket {
+    /// Listens in `dir`, in place of any earlier socket. The caller must hold the directory's lock.
+    pub(crate) fn bind(dir: &Path) -> io::Result<Self> {
+        let address = Address::new(dir)?;
+        match fs::remove_file(&address.path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        let socket = UnixSocket::new_stream()?;
+        socket.bind(&address.path)?;
+        // No client can connect before `listen`.
+        fs::set_permissions(&address.path, Permissions::from_mode(0o600))?;
+        if fs::symlink_metadata(&address.path)?.uid() == 0 {
+            // Root may lack the capability, and can then still use the socket itself.
+            let _ = lchown(&address.path, Some(address.dir.metadata()?.uid()), None);
+        }
+        socket.listen(BACKLOG).map(Self)
+    }
+
+    pub(crate) async fn accept(&mut self) -> io::Result<UnixStream> {
+        Ok(self.0.accept().await?.0)
+    }
+}
+
+/// Connects to the control socket in `dir`.
+pub(crate) async fn connect(dir: &Path) -> io::Result<UnixStream> {
+    let address = Address::new(dir)?;
+    UnixStream::connect(&address.path).await
+}
+
+/// A path of the control socket that fits into a socket address, which has about 100 bytes.
+struct Address {
+    path: PathBuf,
+    /// On Linux, a long path is replaced with one through this descriptor.
+    dir: File,
+}
+
+impl Address {
+    fn new(dir: &Path) -> io::Result<Self> {
+        let (mut path, dir) = (socket_path(dir), File::open(dir)?);
+        if cfg!(target_os = "linux") && SocketAddr::from_pathname(&path).is_err() {
+            path = format!("/proc/self/fd/{}/{FILE_NAME}", dir.as_raw_fd()).into();
+        }
+        Ok(Self { path, dir })
+    }
+}
