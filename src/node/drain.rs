@@ -35,6 +35,8 @@ enum NodeTimer {
     Machine(MachineId),
     /// The timer for handshake timeouts, keepalives, link rate limits and redials.
     Links,
+    /// The timer for dialling all validators while the ledger makes no progress (M-58).
+    DirectLinks,
     /// The timer that fires when a [`Node::publish`] call that was rejected by the rate limit can
     /// be retried.
     PublishRateLimit,
@@ -48,6 +50,7 @@ impl NodeTimer {
     fn all() -> impl Iterator<Item = Self> {
         MachineId::ALL.iter().copied().map(Self::Machine).chain([
             Self::Links,
+            Self::DirectLinks,
             Self::PublishRateLimit,
             Self::DeferredWork,
             Self::Requests,
@@ -160,6 +163,7 @@ impl Node {
                 NodeTimer::Machine(id) => self.dispatch_timeout(self.clocks(now), id),
                 NodeTimer::Links => self.run_link_timers(now),
                 NodeTimer::Requests => self.run_request_timers(now),
+                NodeTimer::DirectLinks => self.dial_validators(now),
                 // `settle` handles both of these.
                 NodeTimer::PublishRateLimit | NodeTimer::DeferredWork => {}
             }
@@ -451,6 +455,7 @@ impl Node {
                 Some(self.machines.get(id)?.wake_at(clocks)?.max(earliest))
             }
             NodeTimer::Links => self.links.wake_at(),
+            NodeTimer::DirectLinks => self.dial_validators_at(),
             NodeTimer::PublishRateLimit if self.publish_refused => {
                 self.machines.broadcast.rate_limited_until(self.now)
             }

@@ -477,7 +477,7 @@ impl Node {
 
     /// Returns `true` if `peer` is a voter or candidate, whose member link is accepted even beyond
     /// the limit on inbound links (M-57).
-    fn has_reserved_slot(&self, peer: &BotId) -> bool {
+    pub(super) fn has_reserved_slot(&self, peer: &BotId) -> bool {
         self.ledger()
             .and_then(|ledger| ledger.state().member(peer))
             .is_some_and(|member| member.status != MemberStatus::Learner)

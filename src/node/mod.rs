@@ -12,6 +12,7 @@
 //! | `io.rs` | [`Input`], [`Output`], [`Action`] and [`Event`] |
 //! | `links.rs` | Accepting, dialling, admitting peers, and reading from links |
 //! | `restricted.rs` | Links with applicants and former members |
+//! | `direct_links.rs` | Links between validators while the ledger makes no progress |
 //! | `flow_control.rs` | Backpressure, link timers, and closing links |
 //! | `router.rs` | Passes messages to the state machines and executes their actions |
 //! | `propagate.rs` | Passes state, such as the member list, from one state machine to another |
@@ -43,6 +44,7 @@
 mod open;
 
 mod config;
+mod direct_links;
 mod drain;
 mod flow_control;
 mod io;
@@ -237,6 +239,9 @@ pub struct Node {
     /// The members that this bot dials while it is applying, if its inviter is unreachable. The
     /// first is the next to try.
     fallbacks: VecDeque<Contact>,
+    /// The time at which this bot last dialled all validators (M-58), or else the time of its
+    /// start.
+    validators_dialled_at: Instant,
     /// The metadata (version, addresses, features) that this bot advertises, as supplied by the
     /// host and before the names of registered commands are added.
     info: BotInfo,

@@ -202,6 +202,7 @@ impl Node {
             departed: BTreeMap::new(),
             restricted_target: None,
             fallbacks: super::restricted::restore_fallbacks(&mut start),
+            validators_dialled_at: now,
             info: config.info,
             machines,
             work: PendingWork::default(),

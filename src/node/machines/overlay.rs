@@ -65,20 +65,23 @@ impl Node {
         self.settle(now);
     }
 
+    /// Returns `false` if `peer` is a dial target, penalised, not a member, or already linked.
+    pub(in crate::node) fn may_dial(&self, now: Instant, peer: BotId) -> bool {
+        !self.links.targets.contains_key(&peer)
+            && self.links.penalties.remaining(now, &peer).is_none()
+            && self.members.contains(&peer)
+            && !self
+                .links
+                .iter()
+                .any(|(_, entry)| entry.restricted.is_none() && entry.peer() == Some(peer))
+    }
+
     /// Makes one attempt to connect to a peer that the overlay has selected, without retrying on
     /// failure.
     ///
-    /// The dial is reported as failed at once if the peer is a dial target, penalised, not a
-    /// member, or already linked.
+    /// The dial is reported as failed at once unless [`Node::may_dial`] allows it.
     pub(in crate::node) fn dial_once(&mut self, now: Instant, peer: BotId, address: String) {
-        let is_skipped = self.links.targets.contains_key(&peer)
-            || self.links.penalties.remaining(now, &peer).is_some()
-            || !self.members.contains(&peer)
-            || self
-                .links
-                .iter()
-                .any(|(_, entry)| entry.restricted.is_none() && entry.peer() == Some(peer));
-        if is_skipped {
+        if !self.may_dial(now, peer) {
             trace!(%peer, "skipping overlay dial");
             if let Some(overlay) = &mut self.machines.overlay {
                 overlay.handle_dial_failed(now, peer);

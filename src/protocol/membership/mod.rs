@@ -589,6 +589,13 @@ impl Membership {
             .is_some_and(|engine| engine.observer.is_online())
     }
 
+    /// Returns the time from which the caller should link directly with the validators, or `None`
+    /// if this bot is not waiting for a block (M-58).
+    #[must_use]
+    pub fn stalled_at(&self) -> Option<Instant> {
+        self.engine.as_ref()?.stalled_at()
+    }
+
     /// Returns `true` if a timer for a voting period or an absence is due. The caller should then
     /// call [`set_present`](Self::set_present) before [`handle_timeout`](Self::handle_timeout).
     #[must_use]

@@ -310,7 +310,7 @@ impl AddressBook {
         self.entries.len()
     }
 
-    #[cfg(test)]
+    /// Returns the address of the member `id`, or `None` if the address book has none.
     pub(super) fn address(&self, id: &BotId) -> Option<alloc::string::String> {
         let id = ShortId::from(id);
         self.entries

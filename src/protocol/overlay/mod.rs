@@ -458,6 +458,20 @@ impl Overlay {
         self.run_due_tasks();
     }
 
+    /// Keeps the discovery links with `peers` open until the time `until`, including those that
+    /// open later (N-6.1). The call replaces any earlier one.
+    pub(crate) fn hold_links(&mut self, now: Instant, peers: BTreeSet<BotId>, until: Instant) {
+        self.advance_time(now);
+        self.discovery.hold(peers, until);
+        self.run_due_tasks();
+    }
+
+    /// Returns the address that the address book has for `peer`, or `None` if it has none. The
+    /// address may have been supplied by an untrusted member.
+    pub(crate) fn address_of(&self, peer: &BotId) -> Option<String> {
+        self.address_book.address(peer)
+    }
+
     /// Returns the configured maximum number of this bot's children in the spanning tree.
     #[must_use]
     #[cfg_attr(feature = "internals", visibility::make(pub))]
