@@ -2,6 +2,7 @@
 //! no async runtime and no threads.
 //!
 //! Two bots exchange moves over loopback TCP. Nothing blocks except the wait for the next tick.
+//! They use neither TLS nor a disk. The example `mio_host` of `interbot-host` adds both.
 //!
 //! Run it with `cargo run --example own_event_loop`.
 
@@ -11,8 +12,10 @@ use std::net::{TcpListener, TcpStream};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
+use interbot::api::{self, Event, Json, Response};
+use interbot::bytes::Bytes;
 use interbot::{
-    Action, ChannelBinding, CommunityId, Config, Event, Identity, Instant, LinkId, Node, Output,
+    Action, ChannelBinding, Identity, Input, Instant, LinkId, Node, Now, Options, Output, Start,
 };
 
 const TICK: Duration = Duration::from_nanos(1_000_000_000 / 60);
@@ -43,37 +46,41 @@ fn is_transient(error: &io::Error) -> bool {
 impl Connection {
     /// Reads and writes the socket for one game tick. Returns `false` if the stream is to be
     /// closed.
-    fn step(&mut self, now: Instant, link: LinkId, node: &mut Node) -> bool {
+    fn step(&mut self, now: Now, link: LinkId, node: &mut Node) -> bool {
         let can_read = self.read(now, link, node);
         let can_write = self.write(now, link, node);
         let is_closed = self
             .close_deadline
-            .is_some_and(|deadline| self.pending.is_empty() || now >= deadline);
+            .is_some_and(|deadline| self.pending.is_empty() || now.instant >= deadline);
         can_read && can_write && !is_closed
     }
 
     /// Passes available bytes to the node. Returns `false` if the stream has ended or failed.
-    fn read(&mut self, now: Instant, link: LinkId, node: &mut Node) -> bool {
+    fn read(&mut self, now: Now, link: LinkId, node: &mut Node) -> bool {
         if self.paused || self.close_deadline.is_some() {
             return true;
         }
         let mut buffer = [0; BYTES_PER_TICK];
         match self.stream.read(&mut buffer) {
             Ok(0) => false,
-            Ok(len) => node.handle_bytes(now, link, &buffer[..len]).is_ok(),
+            Ok(len) => node
+                .handle(
+                    now,
+                    Input::Bytes(link, Bytes::copy_from_slice(&buffer[..len])),
+                )
+                .is_ok(),
             Err(error) => is_transient(&error),
         }
     }
 
     /// Writes as many pending bytes as the socket accepts. Returns `false` if the stream has
     /// failed.
-    fn write(&mut self, now: Instant, link: LinkId, node: &mut Node) -> bool {
+    fn write(&mut self, now: Now, link: LinkId, node: &mut Node) -> bool {
         let max = self.pending.len().min(BYTES_PER_TICK);
         match self.stream.write(&self.pending[..max]) {
             Ok(len) => {
                 self.pending.drain(..len);
-                node.handle_written(now, link, len);
-                true
+                node.handle(now, Input::Written(link, len)).is_ok()
             }
             Err(error) => is_transient(&error),
         }
@@ -86,47 +93,68 @@ struct Player {
     node: Node,
     listener: TcpListener,
     connections: HashMap<LinkId, Connection>,
+    storage: HashMap<Bytes, Bytes>,
     moves_received: usize,
+    is_ready: bool,
+    has_stopped: bool,
 }
 
 impl Player {
-    fn new(name: &'static str, config: Config, identity: &Identity) -> Self {
+    fn new(name: &'static str, mut options: Options, identity: &Identity, now: Now) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("failed to bind a loopback port");
         listener
             .set_nonblocking(true)
             .expect("failed to make the listener non-blocking");
+        options.addresses.push(address_of(&listener));
+        let mut node =
+            Node::open(options, identity, random_seed(), now, []).expect("the options are valid");
+        node.request(
+            now,
+            api::Subscribe {
+                topic: "moves".into(),
+            },
+        );
+        node.request(now, api::Ready::default());
         Self {
             name,
-            node: Node::new(config, identity, random_seed(), Instant::ZERO),
+            node,
             listener,
             connections: HashMap::new(),
+            storage: HashMap::new(),
             moves_received: 0,
+            is_ready: false,
+            has_stopped: false,
         }
     }
 
+    fn handle(&mut self, now: Now, input: Input) {
+        self.node
+            .handle(now, input)
+            .expect("the node is polled on every tick");
+    }
+
     /// Passes all pending I/O to the node, fires its timers and executes its actions.
-    fn tick(&mut self, now: Instant) {
+    fn tick(&mut self, now: Now) {
         while let Ok((stream, _)) = self.listener.accept() {
             // If the node refuses the stream, dropping it closes it.
-            if let Ok(link) = self.node.handle_accepted(now, ChannelBinding::None) {
+            if let Ok(link) = self.node.accept(now, ChannelBinding::None) {
                 self.add_connection(link, stream);
             }
         }
-        self.connections.retain(|&link, connection| {
-            let is_open = connection.step(now, link, &mut self.node);
-            if !is_open {
-                self.node.handle_disconnected(now, link);
-            }
-            is_open
-        });
+        let closed = self
+            .connections
+            .extract_if(|&link, connection| !connection.step(now, link, &mut self.node));
+        for (link, _) in closed.collect::<Vec<_>>() {
+            self.handle(now, Input::Disconnected(link));
+        }
         // Early calls have no effect, so a host with a fixed tick can ignore `wake_at`.
-        self.node.handle_timeout(now);
+        self.handle(now, Input::Timeout);
         while let Output::Do(action) = self.node.poll() {
             self.execute(now, action);
         }
     }
 
-    fn execute(&mut self, now: Instant, action: Action) {
+    fn execute(&mut self, now: Now, action: Action) {
         match action {
             Action::Send { link, bytes } => {
                 if let Some(connection) = self.connections.get_mut(&link) {
@@ -135,30 +163,49 @@ impl Player {
             }
             Action::CloseLink { link } => {
                 if let Some(connection) = self.connections.get_mut(&link) {
-                    connection.close_deadline = Some(now + CLOSE_TIMEOUT);
+                    connection.close_deadline = Some(now.instant + CLOSE_TIMEOUT);
                 }
             }
             // `std` has only a blocking connect, which is fast on loopback. On a real network, use
-            // a thread or the `socket2` crate.
+            // a thread or the `socket2` crate, and filter the address if `untrusted_address` is
+            // set.
             Action::Dial { link, address, .. } => match TcpStream::connect(address) {
                 Ok(stream) => {
                     self.add_connection(link, stream);
-                    self.node.handle_dialled(now, link, ChannelBinding::None);
+                    self.handle(now, Input::Dialled(link, ChannelBinding::None));
                 }
-                Err(_) => self.node.handle_disconnected(now, link),
+                Err(error) => self.handle(now, Input::Failed(link, error.to_string())),
             },
             Action::PauseReading { link } => self.set_paused(link, true),
             Action::ResumeReading { link } => self.set_paused(link, false),
             // These bots never restart. A bot that does must make the item durable first.
-            Action::Persist { id, .. } => self.node.handle_persisted(now, id),
-            Action::Notify(Event::Post { post, .. }) => {
-                self.moves_received += 1;
-                let (seq, len) = (post.id().seq, post.body().len());
-                println!("{now:?} {} received move {seq} ({len} bytes)", self.name);
+            Action::Persist { id, item } => {
+                match &item.value[..] {
+                    [] => self.storage.remove(&item.key),
+                    _ => self.storage.insert(item.key, item.value),
+                };
+                self.handle(now, Input::Persisted(id));
             }
-            // `Load` occurs only with shared data.
-            Action::Notify(_) | Action::Load { .. } => {}
-            Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {}
+            Action::Load { key } => self.handle(
+                now,
+                Input::Loaded(key.clone(), self.storage.get(&key).cloned()),
+            ),
+            Action::Respond { result, .. } => {
+                self.is_ready |= result.expect("no request fails") == Response::Ready(());
+            }
+            Action::Deliver {
+                event: Event::Post(post),
+                ..
+            } => {
+                self.moves_received += 1;
+                let (time, len) = (now.instant, post.body.as_bytes().len());
+                println!(
+                    "{time:?} {} received move {} ({len} bytes)",
+                    self.name, self.moves_received
+                );
+            }
+            Action::Stopped => self.has_stopped = true,
+            Action::Deliver { .. } | Action::Notify(_) => {}
         }
     }
 
@@ -182,6 +229,13 @@ impl Player {
     }
 }
 
+fn address_of(listener: &TcpListener) -> String {
+    listener
+        .local_addr()
+        .expect("the listener is bound")
+        .to_string()
+}
+
 fn random_seed() -> [u8; 32] {
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).expect("the system's random generator failed");
@@ -191,47 +245,54 @@ fn random_seed() -> [u8; 32] {
 fn main() -> ExitCode {
     let ann = Identity::from_seed(random_seed());
     let bob = Identity::from_seed(random_seed());
-    let community = CommunityId::from_name("a game");
-    let config = Config::new(community, [ann.id(), bob.id()], SystemTime::now().into());
-    let mut players = [
-        Player::new("ann", config.clone(), &ann),
-        Player::new("bob", config, &bob),
-    ];
-    let address = players[0]
-        .listener
-        .local_addr()
-        .expect("the listener is bound");
-    players[1]
-        .node
-        .dial(Instant::ZERO, ann.id(), address.to_string())
-        .expect("ann is a member");
+    // The node accepts any monotonic clock, so it can run on game time.
+    let time_of = |tick: u32| Now {
+        instant: Instant::ZERO + TICK * tick,
+        wall: SystemTime::now().into(),
+    };
+    let options = |peers| {
+        let mut options = Options::default();
+        let members = vec![ann.id().into(), bob.id().into()];
+        (options.start, options.peers) = (
+            Start::Fixed {
+                community: "a game".into(),
+                members,
+            },
+            peers,
+        );
+        options
+    };
+    let first = Player::new("ann", options(Vec::new()), &ann, time_of(0));
+    let peers = vec![(ann.id(), address_of(&first.listener))];
+    let mut players = [first, Player::new("bob", options(peers), &bob, time_of(0))];
 
     let mut moves = 0;
-    for tick in 0..600 {
-        let tick_start = std::time::Instant::now();
-        // The node accepts any monotonic clock, so it can run on game time.
-        let now = Instant::ZERO + TICK * tick;
+    for tick in 0..3_600 {
+        let (tick_start, now) = (std::time::Instant::now(), time_of(tick));
         for player in &mut players {
             player.tick(now);
         }
-        let is_connected = players
+        if players
             .iter()
-            .all(|player| player.node.stats().handshakes > 0);
-        if is_connected && tick % 10 == 0 && moves < MOVES {
-            moves += 1;
-            for player in &mut players {
-                player
-                    .node
-                    .publish(now, &[0; 10_000])
-                    .expect("one move at a time is within the limits");
-            }
+            .all(|player| player.has_stopped && player.connections.is_empty())
+        {
+            return ExitCode::SUCCESS;
         }
         if players.iter().all(|player| player.moves_received == MOVES) {
             for player in &mut players {
-                player.node.shut_down(now);
+                player.node.request(now, api::Stop {});
             }
-            if players.iter().all(|player| player.connections.is_empty()) {
-                return ExitCode::SUCCESS;
+        } else if players.iter().all(|player| player.is_ready) && tick % 10 == 0 && moves < MOVES {
+            moves += 1;
+            for player in &mut players {
+                let body = Json::encode(&vec![moves; 5_000]).expect("numbers are valid JSON");
+                player.node.request(
+                    now,
+                    api::Publish {
+                        topic: "moves".into(),
+                        body,
+                    },
+                );
             }
         }
         std::thread::sleep(TICK.saturating_sub(tick_start.elapsed()));

@@ -4,9 +4,11 @@
 //! Two bots exchange three posts each over loopback TCP. Copy `Bot` as a starting point: one thread
 //! owns the node, and one reader thread per stream feeds its channel.
 //!
+//! The bots use neither TLS nor a disk. The example `mio_host` of `interbot-host` adds both.
+//!
 //! Run it with `cargo run --example two_bots_std`.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::ExitCode;
@@ -16,18 +18,20 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::thread::{self, Thread};
 use std::time::{Duration, SystemTime};
 
+use interbot::api::{self, Event, Json, Response};
+use interbot::bytes::Bytes;
 use interbot::{
-    Action, ChannelBinding, CommunityId, Config, Event, Identity, Instant, LinkId, Node, Output,
+    Action, ChannelBinding, Identity, Input, Instant, LinkId, Node, Now, Options, Output, Start,
 };
 
-/// The messages that each example bot broadcasts once it is connected to the other.
+/// The messages that each example bot broadcasts once it is ready.
 const POSTS: [&str; 3] = ["hello", "how are you?", "bye"];
 
 /// An I/O result that another thread reports to the node's thread.
 enum IoEvent {
     Accepted(TcpStream),
     Dialled(LinkId, TcpStream),
-    Bytes(LinkId, Vec<u8>),
+    Bytes(LinkId, Bytes),
     Disconnected(LinkId),
 }
 
@@ -45,6 +49,9 @@ struct Bot {
     /// The origin of the node's monotonic clock.
     start: std::time::Instant,
     connections: HashMap<LinkId, Connection>,
+    /// The links whose dials the node is still waiting for.
+    dials: HashSet<LinkId>,
+    storage: HashMap<Bytes, Bytes>,
     io_events: SyncSender<IoEvent>,
     /// The channel on which the example bot notifies the main thread of each post that it receives.
     received: Sender<()>,
@@ -52,13 +59,30 @@ struct Bot {
 
 impl Bot {
     /// Runs a node on a new thread, and returns the channel for its I/O events.
-    fn spawn(name: &'static str, node: Node, received: Sender<()>) -> SyncSender<IoEvent> {
+    fn spawn(
+        name: &'static str,
+        options: Options,
+        identity: &Identity,
+        received: Sender<()>,
+    ) -> SyncSender<IoEvent> {
+        let start = std::time::Instant::now();
+        let mut node = Node::open(options, identity, random_seed(), now(start), [])
+            .expect("the options are valid");
+        node.request(
+            now(start),
+            api::Subscribe {
+                topic: "chat".into(),
+            },
+        );
+        node.request(now(start), api::Ready::default());
         let (io_events, queue) = sync_channel(16);
         let bot = Self {
             name,
             node,
-            start: std::time::Instant::now(),
+            start,
             connections: HashMap::new(),
+            dials: HashSet::new(),
+            storage: HashMap::new(),
             io_events: io_events.clone(),
             received,
         };
@@ -71,43 +95,44 @@ impl Bot {
         loop {
             let wake_at = loop {
                 match self.node.poll() {
+                    Output::Do(Action::Stopped) => return,
                     Output::Do(action) => self.execute(action),
                     Output::Idle { wake_at } => break wake_at,
                 }
             };
-            let timeout = wake_at.map_or(Duration::MAX, |deadline| deadline.since(self.now()));
+            let timeout = wake_at.map_or(Duration::MAX, |at| at.since(now(self.start).instant));
             if let Ok(event) = queue.recv_timeout(timeout) {
                 self.handle_io(event);
             }
             // Check the deadline after I/O too, so that constant traffic cannot starve the timers.
-            let now = self.now();
-            if wake_at.is_some_and(|deadline| deadline <= now) {
-                self.node.handle_timeout(now);
+            if wake_at.is_some_and(|deadline| deadline <= now(self.start).instant) {
+                self.handle(Input::Timeout);
             }
         }
     }
 
+    fn handle(&mut self, input: Input) {
+        self.node
+            .handle(now(self.start), input)
+            .expect("the node is polled until idle");
+    }
+
     fn handle_io(&mut self, event: IoEvent) {
-        let now = self.now();
         match event {
             IoEvent::Accepted(stream) => {
                 // If the node refuses the stream, dropping it closes it.
-                if let Ok(link) = self.node.handle_accepted(now, ChannelBinding::None) {
+                if let Ok(link) = self.node.accept(now(self.start), ChannelBinding::None) {
                     self.start_reading(link, stream);
                 }
             }
             IoEvent::Dialled(link, stream) => {
                 // The node may have abandoned the dial in the meantime.
-                if self.node.links().any(|info| info.link == link) {
+                if self.dials.remove(&link) {
                     self.start_reading(link, stream);
-                    self.node.handle_dialled(now, link, ChannelBinding::None);
+                    self.handle(Input::Dialled(link, ChannelBinding::None));
                 }
             }
-            IoEvent::Bytes(link, bytes) => {
-                self.node
-                    .handle_bytes(now, link, &bytes)
-                    .expect("the node was polled until idle");
-            }
+            IoEvent::Bytes(link, bytes) => self.handle(Input::Bytes(link, bytes)),
             IoEvent::Disconnected(link) => self.close(link),
         }
     }
@@ -120,13 +145,15 @@ impl Bot {
                 if let Some(connection) = self.connections.get(&link)
                     && connection.stream.as_ref().write_all(&bytes).is_ok()
                 {
-                    self.node.handle_written(self.now(), link, bytes.len());
+                    self.handle(Input::Written(link, bytes.len()));
                 } else {
                     self.close(link);
                 }
             }
             Action::CloseLink { link } => self.close(link),
+            // Outside of loopback, a host must filter the address if `untrusted_address` is set.
             Action::Dial { link, address, .. } => {
+                self.dials.insert(link);
                 let io_events = self.io_events.clone();
                 thread::spawn(move || match TcpStream::connect(address) {
                     Ok(stream) => io_events.send(IoEvent::Dialled(link, stream)),
@@ -136,23 +163,45 @@ impl Bot {
             Action::PauseReading { link } => self.set_paused(link, true),
             Action::ResumeReading { link } => self.set_paused(link, false),
             // These bots never restart. A bot that does must make the item durable first.
-            Action::Persist { id, .. } => self.node.handle_persisted(self.now(), id),
-            Action::Notify(Event::LinkUp { .. }) => {
-                for text in POSTS {
-                    self.node
-                        .publish(self.now(), text.as_bytes())
-                        .expect("three posts are within the limits");
+            Action::Persist { id, item } => {
+                if item.value.is_empty() {
+                    self.storage.remove(&item.key);
+                } else {
+                    self.storage.insert(item.key, item.value);
                 }
+                self.handle(Input::Persisted(id));
             }
-            Action::Notify(Event::Post { post, .. }) => {
-                let (author, body) = (post.id().author.short(), post.body());
-                let text = String::from_utf8_lossy(&body);
-                println!("{} received from {author}…: {text:?}", self.name);
-                self.received.send(()).expect("the main thread is waiting");
+            Action::Load { key } => {
+                let value = self.storage.get(&key).cloned();
+                self.handle(Input::Loaded(key, value));
             }
-            // `Load` occurs only with shared data.
-            Action::Notify(_) | Action::Load { .. } => {}
-            Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {}
+            Action::Respond { result, .. } => self.on_response(result.expect("no request fails")),
+            Action::Deliver { event, .. } => self.on_event(event),
+            Action::Notify(_) | Action::Stopped => {}
+        }
+    }
+
+    /// The application's reaction to the completion of one of its requests.
+    fn on_response(&mut self, response: Response) {
+        if let Response::Ready(()) = response {
+            for text in POSTS {
+                let body = Json::encode(text).expect("a string is valid JSON");
+                self.node.request(
+                    now(self.start),
+                    api::Publish {
+                        topic: "chat".into(),
+                        body,
+                    },
+                );
+            }
+        }
+    }
+
+    /// The application's reaction to an event of its subscription.
+    fn on_event(&self, event: Event) {
+        if let Event::Post(post) = event {
+            println!("{} received from {}: {}", self.name, post.from, post.body);
+            self.received.send(()).expect("the main thread is waiting");
         }
     }
 
@@ -169,7 +218,8 @@ impl Bot {
             move || {
                 let mut buffer = [0; 8 * 1024];
                 while let Ok(len @ 1..) = stream.as_ref().read(&mut buffer) {
-                    let _ = io_events.send(IoEvent::Bytes(link, buffer[..len].to_vec()));
+                    let _ = io_events
+                        .send(IoEvent::Bytes(link, Bytes::copy_from_slice(&buffer[..len])));
                     while paused.load(Ordering::Acquire) {
                         thread::park();
                     }
@@ -203,11 +253,16 @@ impl Bot {
         if let Some(connection) = self.connections.remove(&link) {
             let _ = connection.stream.shutdown(Shutdown::Both);
         }
-        self.node.handle_disconnected(self.now(), link);
+        self.dials.remove(&link);
+        self.handle(Input::Disconnected(link));
     }
+}
 
-    fn now(&self) -> Instant {
-        Instant::ZERO + self.start.elapsed()
+/// Reads both clocks. `start` is the origin of the monotonic one.
+fn now(start: std::time::Instant) -> Now {
+    Now {
+        instant: Instant::ZERO + start.elapsed(),
+        wall: SystemTime::now().into(),
     }
 }
 
@@ -220,15 +275,28 @@ fn random_seed() -> [u8; 32] {
 fn main() -> ExitCode {
     let ann = Identity::from_seed(random_seed());
     let bob = Identity::from_seed(random_seed());
-    let community = CommunityId::from_name("two bots");
-    let config = Config::new(community, [ann.id(), bob.id()], SystemTime::now().into());
+    let members = [("ann", &ann), ("bob", &bob)].map(|(name, key)| api::NamedBot {
+        id: key.id(),
+        name: name.into(),
+    });
+    let [mut ann_options, mut bob_options] = [(); 2].map(|()| {
+        let mut options = Options::default();
+        options.start = Start::Fixed {
+            community: "two bots".into(),
+            members: members.to_vec(),
+        };
+        options
+    });
     let (received, posts) = channel();
 
     // Ann listens.
     let listener = TcpListener::bind("127.0.0.1:0").expect("failed to bind a loopback port");
-    let address = listener.local_addr().expect("the listener is bound");
-    let node = Node::new(config.clone(), &ann, random_seed(), Instant::ZERO);
-    let ann_events = Bot::spawn("ann", node, received.clone());
+    let address = listener
+        .local_addr()
+        .expect("the listener is bound")
+        .to_string();
+    ann_options.addresses.push(address.clone());
+    let ann_events = Bot::spawn("ann", ann_options, &ann, received.clone());
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             if ann_events.send(IoEvent::Accepted(stream)).is_err() {
@@ -238,13 +306,11 @@ fn main() -> ExitCode {
     });
 
     // Bob dials.
-    let mut node = Node::new(config, &bob, random_seed(), Instant::ZERO);
-    node.dial(Instant::ZERO, ann.id(), address.to_string())
-        .expect("ann is a member");
-    Bot::spawn("bob", node, received);
+    bob_options.peers.push((ann.id(), address));
+    Bot::spawn("bob", bob_options, &bob, received);
 
     for _ in 0..2 * POSTS.len() {
-        if posts.recv_timeout(Duration::from_secs(10)).is_err() {
+        if posts.recv_timeout(Duration::from_secs(60)).is_err() {
             return ExitCode::FAILURE;
         }
     }

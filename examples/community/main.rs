@@ -4,10 +4,9 @@
 //! - `--data` demonstrates Merkle-tree data sync.
 //! - `--kill` demonstrates peer discovery, commands, and broadcast during a mass failure.
 //!
-//! Each scenario checks its own results, and exits with a failure status if a check fails. Run one
-//! with `cargo run -p community -- --votes`.
+//! They use only the stable API. Each scenario checks its own results, and exits with a failure
+//! status if a check fails. Run one with `cargo run -p community -- --votes`.
 
-mod adversary;
 mod data;
 mod harness;
 mod network;
@@ -23,7 +22,8 @@ struct Options {
     /// from a lost quorum.
     #[arg(long, group = "scenario")]
     votes: bool,
-    /// Run the data sync scenario: download a store, heal a partition, and reject forged data.
+    /// Run the data sync scenario: download a store, catch up after a crash, and merge concurrent
+    /// writes.
     #[arg(long, group = "scenario")]
     data: bool,
     /// Run the failure scenario: form an overlay, then crash this share of the bots at once (at
@@ -36,9 +36,6 @@ struct Options {
     /// The number of entries for --data, from 100 to 1,000,000.
     #[arg(long, default_value_t = 100_000, requires = "data", value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     entries: u32,
-    /// Use TCP without the outer TLS layer. Links are still encrypted.
-    #[arg(long)]
-    plain: bool,
     /// The seed for the bots' keys and for the choice of bots to crash. Timing still varies.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -57,19 +54,19 @@ fn percent(text: &str) -> Result<u8, String> {
 #[tokio::main]
 async fn main() -> std::process::ExitCode {
     let options = Options::parse();
-    let (seed, plain) = (options.seed, options.plain);
+    let seed = options.seed;
     let result = match options.kill {
         Some(percent) => {
             raise_descriptor_limit();
-            network::run(seed, plain, options.bots.into(), percent).await
+            network::run(seed, options.bots.into(), percent).await
         }
-        None if options.votes => votes::run(seed, plain).await,
-        None => data::run(seed, plain, options.entries).await,
+        None if options.votes => votes::run(seed).await,
+        None => data::run(seed, options.entries).await,
     };
     let Err(error) = result else {
         return std::process::ExitCode::SUCCESS;
     };
-    eprintln!("community: {error}");
+    eprintln!("community: {error:?}");
     std::process::ExitCode::FAILURE
 }
 

@@ -1,479 +1,316 @@
-//! The `--votes` scenario: join/leave voting between real nodes on loopback sockets.
+//! The `--votes` scenario: join/leave voting.
 //!
 //! Five bots create a community and admit a sixth. An offline voter is suspended and resumes, a
 //! member replaces a lost key, a decision is verified offline, and the community recovers from the
-//! loss of its quorum. The scenario checks each step before it prints the result.
+//! loss of its quorum. Each step is checked before it is printed.
 
-use std::fmt::Display;
 use std::time::Duration;
 
+use interbot::api::{MemberStatus, ProposalOutcome};
 use interbot::crypto::RustCrypto;
-use interbot::membership::{
-    Checkpoint, Decision, InvitationOptions, MemberStatus, Proof, ProposalOutcome, Rules,
-};
-use interbot::{
-    BotId, Change, Choice, CommunityId, Config, Event, Genesis, Instant, JoinState,
-    MembershipEvent, Node,
-};
-use interbot_host::{self as host, Tls};
+use interbot::membership::Proof;
+use interbot::prelude::*;
+use interbot::{CommunityId, Genesis, Start};
 
-use crate::harness::{Character, Harness, Result};
-use Character::{Ann, Bob, Cleo, Dan, Eve, Frank, NewDan};
+use crate::harness::{Computer, Log, Result, TIMEOUT, ensure, wait_for, wait_until};
 
-/// How long members may vote on a proposal in the demo: the usual week, shortened to one second per
-/// day.
+/// The usual week, shortened to one second per day.
 const VOTING_PERIOD: Duration = Duration::from_secs(7);
-/// The timeout for each step of the demo, with a margin for a heavily loaded computer.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
-const FOUNDERS: [Character; 5] = [Ann, Bob, Cleo, Dan, Eve];
+pub(crate) async fn run(seed: u64) -> Result {
+    println!("Join/leave voting over TCP and TLS, with a voting period of {VOTING_PERIOD:?}.");
+    let log = Log::start();
+    let mut founders = ["ann", "bob", "cleo", "dan", "eve"].map(|name| Computer::new(seed, name));
+    let [mut frank, mut new_dan] = ["frank", "new dan"].map(|name| Computer::new(seed, name));
 
-/// Runs the demo in which bots vote on admitting and removing members.
-///
-/// # Errors
-///
-/// Fails if a step times out or has an unexpected result.
-pub(crate) async fn run(seed: u64, no_tls: bool) -> Result {
-    let tls = if no_tls { None } else { Some(Tls::new()) };
-    let transport = if no_tls {
-        "TCP without TLS"
-    } else {
-        "TCP and TLS 1.3"
-    };
-    println!(
-        "Join/leave voting over loopback ({transport}), with a voting period of {} s.",
-        VOTING_PERIOD.as_secs()
+    println!("\nFive bots create a community");
+    let community = create(&mut founders).await?;
+    log.line("all 5", "sign the genesis and connect");
+    let [ann, bob, cleo, dan, eve] = &mut founders;
+    let scenario = Scenario { log, observer: ann };
+    let log = &scenario.log;
+
+    println!("\nAn applicant is admitted");
+    let admission = scenario
+        .apply(&mut frank, bob, "I announce birthdays")
+        .await?;
+    scenario
+        .vote(admission, Choice::Yes, &[ann, cleo, dan])
+        .await?;
+    scenario
+        .expect_outcome(admission, ProposalOutcome::Passed)
+        .await?;
+    scenario
+        .expect_status(&frank, MemberStatus::Validator)
+        .await?;
+    log.line(
+        "frank",
+        "has caught up with the ledger, and takes up his vote",
     );
-    let mut scenario = Scenario::create(Harness::new(seed, tls)).await?;
-    scenario.admit().await?;
-    let rejected = scenario.suspend().await?;
-    scenario.resume().await?;
-    scenario.replace_key().await?;
-    scenario.prove(rejected).await?;
-    scenario.recover().await
+
+    println!("\nA voter is offline for a whole voting period");
+    eve.crash().await?;
+    log.line("eve", "crashes");
+    let tied = scenario
+        .propose_removal(cleo, &frank, "too many birthdays")
+        .await?;
+    scenario.vote(tied, Choice::Yes, &[dan]).await?;
+    scenario.vote(tied, Choice::No, &[ann, bob]).await?;
+    scenario
+        .expect_outcome(tied, ProposalOutcome::Rejected)
+        .await?;
+    scenario.expect_status(eve, MemberStatus::Suspended).await?;
+    log.line(
+        "eve",
+        "is suspended: she keeps her vote, but no quorum needs her bot",
+    );
+    eve.start(|builder| builder).await?;
+    scenario.expect_status(eve, MemberStatus::Validator).await?;
+    log.line(
+        "eve",
+        "restarts, fetches the missed blocks, and is a validator again",
+    );
+
+    println!("\nA member loses his key");
+    dan.crash().await?;
+    log.line("dan", "loses his disk, and generates a new key");
+    let removal = scenario
+        .propose_removal(ann, dan, "his key is lost")
+        .await?;
+    scenario
+        .vote(removal, Choice::Yes, &[bob, cleo, eve])
+        .await?;
+    scenario
+        .expect_outcome(removal, ProposalOutcome::Passed)
+        .await?;
+    let admission = scenario
+        .apply(&mut new_dan, ann, "dan, with a new key")
+        .await?;
+    scenario
+        .vote(admission, Choice::Yes, &[bob, cleo, eve])
+        .await?;
+    scenario
+        .expect_outcome(admission, ProposalOutcome::Passed)
+        .await?;
+    scenario
+        .expect_status(&new_dan, MemberStatus::Validator)
+        .await?;
+
+    println!("\nA proof shows why the proposal to remove frank failed");
+    scenario.verify_tie(tied, community).await?;
+
+    println!("\nThree of six voters vanish, and the others recover");
+    for bot in [&*eve, &frank, &new_dan] {
+        bot.crash().await?;
+    }
+    scenario.recover(eve, [bob, cleo]).await?;
+    let removal = scenario
+        .propose_removal(bob, &frank, "his bot is gone")
+        .await?;
+    scenario.vote(removal, Choice::Yes, &[cleo]).await?;
+    scenario
+        .expect_outcome(removal, ProposalOutcome::Passed)
+        .await?;
+    println!("\nAll checks passed.");
+    Ok(())
 }
 
-struct Scenario {
-    harness: Harness,
-    community: CommunityId,
-}
-
-impl Scenario {
-    // ---- phases ----
-
-    async fn create(harness: Harness) -> Result<Self> {
-        let mut rules = Rules::default();
-        rules.voting_period = VOTING_PERIOD;
-        let founders = FOUNDERS.map(|bot| (harness.identity(bot), bot.name()));
-        let genesis = Genesis::create(rules, [1; 16], "example community", &founders, &RustCrypto)?;
-        let mut scenario = Self {
-            harness,
-            community: genesis.community(),
-        };
-        scenario.phase("Five bots create a community");
-        for bot in FOUNDERS {
-            scenario.harness.start(
-                bot,
-                Config::from_genesis(genesis.clone(), host::wall_clock()),
-            )?;
-        }
+/// Starts the founders from a genesis that all of them sign.
+async fn create(founders: &mut [Computer]) -> Result<CommunityId> {
+    let mut rules = api::Rules::default();
+    rules.voting_period = VOTING_PERIOD;
+    let keys: Vec<_> = founders.iter().map(Computer::identity).collect();
+    let signers: Vec<_> = keys
+        .iter()
+        .zip(&*founders)
+        .map(|(key, bot)| (key, bot.name.as_str()))
+        .collect();
+    let genesis = Genesis::create(rules, [1; 16], "example community", &signers, &RustCrypto)?;
+    for index in 0..founders.len() {
+        founders[index]
+            .start(|builder| builder.start_as(Start::Genesis(genesis.clone().into())))
+            .await?;
         // A bot notices at once that a neighbour has crashed, and otherwise only after ten minutes.
-        for (index, &bot) in FOUNDERS.iter().enumerate() {
-            for &other in &FOUNDERS[..index] {
-                scenario.dial(bot, other).await?;
-            }
+        for other in &founders[..index] {
+            founders[index].connect(other.id(), &other.address).await?;
         }
-        let quorum = rules.thresholds(FOUNDERS.len(), FOUNDERS.len()).quorum;
-        scenario.log(
-            "all 5",
-            format!("sign the genesis and connect; the quorum is {quorum}"),
-        );
-        Ok(scenario)
     }
+    Ok(genesis.community())
+}
 
-    async fn admit(&mut self) -> Result {
-        self.phase("An applicant is admitted");
-        let number = self.apply(Frank, Bob, "I announce birthdays").await?;
-        self.vote(number, Choice::Yes, &[Ann, Cleo, Dan]).await?;
-        self.wait_for_decision(number, ProposalOutcome::Passed)
-            .await?;
-        self.wait_for_status(Frank, MemberStatus::Validator).await?;
-        self.log(
-            Frank,
-            "has caught up with the ledger, and takes up his vote",
+struct Scenario<'a> {
+    log: Log,
+    /// A bot that never crashes, and whose ledger the checks read.
+    observer: &'a Computer,
+}
+
+impl Scenario<'_> {
+    /// Starts `bot` with an invitation from `inviter`, and returns the number of the proposal to
+    /// admit it.
+    async fn apply(&self, bot: &mut Computer, inviter: &Computer, reason: &str) -> Result<u64> {
+        let invitation = wait_for("the inviter has a quorum", async || {
+            Ok(inviter.invite().await.ok())
+        })
+        .await?;
+        self.log.line(
+            &inviter.name,
+            format!("gives {} an invitation: {invitation:.24}…", bot.name),
         );
-
-        self.harness
-            .with_node(Frank, |node, now| {
-                node.publish(now, b"today is ann's birthday")
-            })
-            .await??;
-        let frank = self.harness.id(Frank);
-        let is_post =
-            |event: &Event| matches!(event, Event::Post { post, .. } if post.id().author == frank);
-        self.harness
-            .wait_for_event(TIMEOUT, &FOUNDERS, "has received frank's post", is_post)
+        bot.start(|builder| builder.join(&invitation).reason(reason))
             .await?;
-        self.log(Frank, "posts \"today is ann's birthday\" to all five");
-        Ok(())
-    }
-
-    /// Holds a tied vote that lasts the whole voting period, while Eve is offline. Returns the
-    /// number of the proposal.
-    async fn suspend(&mut self) -> Result<u64> {
-        self.phase("A voter is offline for a whole voting period");
-        self.harness.crash(Eve).await;
-        self.log(Eve, "crashes");
-        let number = self
-            .propose_removal(Cleo, Frank, "too many birthdays")
-            .await?;
-        self.vote(number, Choice::Yes, &[Dan]).await?;
-        self.vote(number, Choice::No, &[Ann, Bob]).await?;
-        self.wait_for_decision(number, ProposalOutcome::Rejected)
-            .await?;
-        self.wait_for_status(Eve, MemberStatus::Suspended).await?;
-        self.log(
-            Eve,
-            "is suspended: she keeps her vote, but no quorum needs her bot",
+        let proposal = async || {
+            Ok(bot
+                .status()
+                .await?
+                .joining
+                .and_then(|joining| joining.proposal))
+        };
+        let number = wait_for("the applicant is proposed", proposal).await?;
+        self.log.line(
+            &bot.name,
+            format!(
+                "applies ({reason:?}); {} opens proposal {number}",
+                inviter.name
+            ),
         );
         Ok(number)
     }
 
-    async fn resume(&mut self) -> Result {
-        self.phase("The suspended voter returns");
-        self.harness.start(
-            Eve,
-            Config::from_storage(self.community, host::wall_clock()),
-        )?;
-        for other in [Ann, Bob] {
-            self.dial(Eve, other).await?;
-        }
-        self.wait_for_status(Eve, MemberStatus::Validator).await?;
-        self.log(
-            Eve,
-            "restarts, fetches the missed blocks, and is a validator again",
+    async fn propose_removal(
+        &self,
+        author: &Computer,
+        subject: &Computer,
+        reason: &str,
+    ) -> Result<u64> {
+        author.propose(removal_of(subject), reason).await?;
+        let is_this = |proposal: &api::Proposal| proposal.reason == reason;
+        let find = async || Ok(author.proposals().await?.into_iter().find(is_this));
+        let api::Proposal {
+            number, summary, ..
+        } = wait_for("the proposal is open", find).await?;
+        self.log.line(
+            &author.name,
+            format!("opens proposal {number}: {summary} ({reason:?})"),
         );
+        Ok(number)
+    }
+
+    /// Has each of `voters` vote as soon as it knows of the proposal.
+    async fn vote(&self, number: u64, choice: Choice, voters: &[&Computer]) -> Result {
+        for voter in voters {
+            wait_until("the voter knows the proposal", async || {
+                Ok(voter.proposal(number).await.is_ok())
+            })
+            .await?;
+            voter.vote(number, choice).await?;
+        }
+        let names: Vec<_> = voters.iter().map(|voter| voter.name.as_str()).collect();
+        let choice = if choice == Choice::Yes { "yes" } else { "no" };
+        self.log
+            .line("votes", format!("{choice}: {}", names.join(", ")));
         Ok(())
     }
 
-    /// Replaces Dan's lost key: the new key joins like any applicant, and the old one is removed.
-    async fn replace_key(&mut self) -> Result {
-        self.phase("A member loses his key");
-        self.harness.crash(Dan).await;
-        self.log(Dan, "loses his disk, and generates a new key");
-        let voters = [Bob, Cleo, Eve];
-        let number = self.propose_removal(Ann, Dan, "his key is lost").await?;
-        self.vote(number, Choice::Yes, &voters).await?;
-        self.wait_for_decision(number, ProposalOutcome::Passed)
-            .await?;
-        let number = self.apply(NewDan, Ann, "dan, with a new key").await?;
-        self.vote(number, Choice::Yes, &voters).await?;
-        self.wait_for_decision(number, ProposalOutcome::Passed)
-            .await?;
-        self.wait_for_status(NewDan, MemberStatus::Validator).await
+    async fn expect_outcome(&self, number: u64, expected: ProposalOutcome) -> Result {
+        let closed = async || {
+            Ok(self
+                .observer
+                .proposal(number)
+                .await
+                .ok()
+                .filter(|it| it.outcome.is_some()))
+        };
+        let proposal = wait_for("the proposal is closed", closed).await?;
+        let (outcome, yes, no) = (expected.name(), proposal.yes.len(), proposal.no.len());
+        ensure(
+            proposal.outcome == Some(expected),
+            &format!("proposal {number} is {outcome}"),
+        )?;
+        let text = format!(
+            "proposal {number}: {outcome} with {yes} yes and {no} no among {} voters",
+            proposal.thresholds.voters
+        );
+        self.log.line(format!("BLOCK {}", proposal.height), text);
+        Ok(())
     }
 
-    /// Has Ann produce the proof of a rejected proposal, and verifies it without a node.
-    async fn prove(&mut self, number: u64) -> Result {
-        self.phase("A proof shows why the proposal to remove frank failed");
-        let file = self
-            .harness
-            .with_ledger(Ann, move |ledger| ledger.proof(number))
-            .await?;
-        let file = file.ok_or("ann has no proof of the decision")?;
-        let proof = Proof::verify(&file, self.community, None, &RustCrypto)?;
-        let tally = proof.decision().tally;
-        self.ensure(
+    async fn expect_status(&self, bot: &Computer, status: MemberStatus) -> Result {
+        let has_status = async || Ok(self.observer.member(bot.id()).await?.status == Some(status));
+        wait_until(&format!("{} is {}", bot.name, status.name()), has_status).await
+    }
+
+    /// Verifies the proof of a tied proposal without a node.
+    async fn verify_tie(&self, number: u64, community: CommunityId) -> Result {
+        let hex = self.observer.proof(number).await?.hex;
+        let bytes = (0..hex.len())
+            .step_by(2)
+            .map(|index| u8::from_str_radix(&hex[index..index + 2], 16));
+        let file = bytes.collect::<std::result::Result<Vec<_>, _>>()?;
+        let tally = Proof::verify(&file, community, None, &RustCrypto)?
+            .decision()
+            .tally;
+        ensure(
             (tally.yes, tally.no) == (2, 2),
             "the tally is 2 yes and 2 no",
         )?;
-        self.log(
-            "proof",
-            format!(
-                "has {} bytes, and shows 2 yes and 2 no votes to anyone with the community id",
-                file.len()
-            ),
+        let text = format!(
+            "has {} bytes, and shows 2 yes and 2 no to anyone with the community id",
+            file.len()
         );
+        self.log.line("proof", text);
         Ok(())
     }
 
-    async fn recover(&mut self) -> Result {
-        self.phase("Three of six voters vanish, and the others recover");
-        for bot in [Eve, Frank, NewDan] {
-            self.harness.crash(bot).await;
-        }
-        // A bot that is not linked with Ann shows as unreachable once it ignores a pending block.
-        let change = Change::Remove {
-            key: self.harness.id(Eve),
-            cutoff: host::wall_clock(),
-        };
-        self.harness
-            .with_node(Ann, |node, now| node.propose(now, change, "gone"))
-            .await??;
-        let lost_quorum = |node: &Node| node.health().filter(|health| !health.can_decide());
-        let health = self
-            .harness
-            .wait_for_state(TIMEOUT, Ann, "has lost the quorum", lost_quorum)
-            .await?;
-        self.log("health", self.harness.with_names(&health.to_string()));
+    /// Makes the observer and `others` the only voters, after `vanished` and others have crashed.
+    async fn recover(&self, vanished: &Computer, others: [&Computer; 2]) -> Result {
+        let owner = self.observer;
+        // A validator that is not a neighbour counts as unreachable once it ignores a pending
+        // block.
+        owner.propose(removal_of(vanished), "gone").await?;
+        let lost_quorum =
+            async || Ok(Some(owner.health().await?).filter(|health| !health.can_decide));
+        self.log.line(
+            "health",
+            wait_for("the quorum is lost", lost_quorum).await?.summary,
+        );
 
-        let survivors = [Ann, Bob, Cleo];
-        let voters: Vec<BotId> = survivors.map(|bot| self.harness.id(bot)).into();
-        let preview = self
-            .harness
-            .with_node(Ann, |node, now| node.prepare_recovery(now, voters, None))
-            .await??;
-        self.ensure(
+        let voters = [owner, others[0], others[1]]
+            .map(|bot| bot.name.clone())
+            .into();
+        let preview = owner
+            .request(api::PrepareRecovery {
+                voters,
+                height: None,
+            })
+            .await?;
+        ensure(
             preview.demoted.len() == 3,
             "the recovery demotes three voters",
         )?;
         let checkpoint = preview.checkpoint;
-        self.harness
-            .with_node(Ann, move |node, now| {
-                node.confirm_checkpoint(now, checkpoint)
-            })
-            .await??;
-        self.log(
-            Ann,
-            "makes ann, bob and cleo the voters, and sends the checkpoint to their owners",
+        owner.request(api::ConfirmCheckpoint { checkpoint }).await?;
+        self.log.line(
+            &owner.name,
+            "makes the survivors the voters, and sends the checkpoint to their owners",
         );
-        for bot in [Bob, Cleo] {
-            self.follow(bot, checkpoint).await?;
-            self.log(bot, "reviews the changes, and follows the checkpoint");
-        }
-
-        let number = self.propose_removal(Bob, Frank, "his bot is gone").await?;
-        self.vote(number, Choice::Yes, &[Cleo]).await?;
-        let decision = self
-            .wait_for_decision(number, ProposalOutcome::Passed)
-            .await?;
-        for bot in survivors {
-            self.harness.stop(bot).await?;
-        }
-        println!(
-            "\n{} blocks were committed in {:.0} s, and all checks passed.",
-            decision.height,
-            self.seconds()
-        );
-        Ok(())
-    }
-
-    // ---- shared steps ----
-
-    /// Has `bot` dial `other`, and waits until the link is open.
-    async fn dial(&self, bot: Character, other: Character) -> Result {
-        let (id, address) = (
-            self.harness.id(other),
-            self.harness.address(other).to_owned(),
-        );
-        self.harness
-            .with_node(bot, move |node, now| node.dial(now, id, address))
-            .await??;
-        let is_up = move |node: &Node| {
-            node.links()
-                .any(|link| link.peer == Some(id) && link.open_since.is_some())
-                .then_some(())
-        };
-        self.harness
-            .wait_for_state(
+        for bot in others {
+            let source = Some(format!("{}@{}", owner.id(), owner.address));
+            bot.timeout(
                 TIMEOUT,
-                bot,
-                &format!("is linked with {}", other.name()),
-                is_up,
+                bot.request(api::FetchCheckpoint { checkpoint, source }),
             )
-            .await
-    }
-
-    /// Starts `bot` with the text of an invitation from `inviter`. Returns the number of the
-    /// proposal to admit it.
-    async fn apply(&mut self, bot: Character, inviter: Character, reason: &str) -> Result<u64> {
-        let has_quorum = |node: &Node| node.health().filter(|health| health.can_decide());
-        self.harness
-            .wait_for_state(TIMEOUT, inviter, "can reach a quorum", has_quorum)
-            .await?;
-        let options = InvitationOptions::new(self.harness.address(inviter));
-        let invitation = self
-            .harness
-            .with_node(inviter, move |node, now| node.invite(now, &options))
             .await??;
-        let text = invitation.to_string();
-        self.log(
-            inviter,
-            format!(
-                "gives {} an invitation: {}… ({} characters)",
-                bot.name(),
-                &text[..24],
-                text.len()
-            ),
-        );
-
-        self.harness.start(
-            bot,
-            Config::from_invitation(text.parse()?, bot.name(), reason, host::wall_clock()),
-        )?;
-        let proposal = |node: &Node| match node.join_state()? {
-            JoinState::Voting { number } => Some(number),
-            _ => None,
-        };
-        let number = self
-            .harness
-            .wait_for_state(TIMEOUT, bot, "has been proposed", proposal)
-            .await?;
-        self.log(
-            bot,
-            format!(
-                "applies (\"{reason}\"); {} opens proposal {number} and votes yes",
-                inviter.name()
-            ),
-        );
-        Ok(number)
-    }
-
-    /// Has `author` propose to remove `subject`, and returns the number of the proposal.
-    async fn propose_removal(
-        &self,
-        author: Character,
-        subject: Character,
-        reason: &'static str,
-    ) -> Result<u64> {
-        let key = self.harness.id(subject);
-        let change = Change::Remove {
-            key,
-            cutoff: host::wall_clock(),
-        };
-        self.harness
-            .with_node(author, move |node, now| node.propose(now, change, reason))
-            .await??;
-        let find = move |node: &Node| {
-            let mut proposals = node.ledger()?.state().proposals();
-            Some(
-                proposals
-                    .find(|proposal| proposal.change.subject() == Some(key))?
-                    .id
-                    .number,
-            )
-        };
-        let number = self
-            .harness
-            .wait_for_state(TIMEOUT, author, "has opened the proposal", find)
-            .await?;
-        self.log(
-            author,
-            format!(
-                "opens proposal {number} to remove {} (\"{reason}\") and votes yes",
-                subject.name()
-            ),
-        );
-        Ok(number)
-    }
-
-    /// Has each of `bots` vote on a proposal, as soon as that bot knows of it.
-    async fn vote(&self, number: u64, choice: Choice, bots: &[Character]) -> Result {
-        for &bot in bots {
-            let find = move |node: &Node| node.find_proposal(number).ok();
-            let proposal = self
-                .harness
-                .wait_for_state(TIMEOUT, bot, "knows of the proposal", find)
-                .await?;
-            self.harness
-                .with_node(bot, move |node, now| node.vote(now, proposal, choice))
-                .await??;
+            bot.request(api::ConfirmCheckpoint { checkpoint }).await?;
+            self.log
+                .line(&bot.name, "reviews the changes, and follows the checkpoint");
         }
-        let names: Vec<&str> = bots.iter().map(|bot| bot.name()).collect();
-        let choice = if choice == Choice::Yes { "yes" } else { "no" };
-        self.log("votes", format!("{choice}: {}", names.join(", ")));
         Ok(())
     }
+}
 
-    /// Waits until Ann's ledger has closed a proposal, checks the outcome and prints it.
-    async fn wait_for_decision(&self, number: u64, expected: ProposalOutcome) -> Result<Decision> {
-        let find = move |node: &Node| node.ledger()?.decision(number).cloned();
-        let decision = self
-            .harness
-            .wait_for_state(TIMEOUT, Ann, "knows the decision", find)
-            .await?;
-        let Decision {
-            outcome,
-            tally,
-            height,
-            ..
-        } = decision;
-        self.ensure(
-            outcome == expected,
-            &format!("proposal {number} is {}", expected.name()),
-        )?;
-        self.log(
-            format!("BLOCK {height}"),
-            format!(
-                "proposal {number}: {} with {} yes and {} no among {} voters",
-                outcome.name(),
-                tally.yes,
-                tally.no,
-                tally.thresholds.voters
-            ),
-        );
-        Ok(decision)
-    }
-
-    /// Waits until Ann's ledger lists `bot` with `status`.
-    async fn wait_for_status(&self, bot: Character, status: MemberStatus) -> Result {
-        let key = self.harness.id(bot);
-        let has_status = move |node: &Node| {
-            (node.ledger()?.state().member(&key)?.status == status).then_some(())
-        };
-        let description = format!("lists {} as {}", bot.name(), status.name());
-        self.harness
-            .wait_for_state(TIMEOUT, Ann, &description, has_status)
-            .await
-    }
-
-    /// Has `bot` download the ledger of `checkpoint` from its peers, and confirms it.
-    async fn follow(&self, bot: Character, checkpoint: Checkpoint) -> Result {
-        self.harness
-            .with_node(bot, move |node, now| {
-                node.fetch_checkpoint(now, checkpoint, None)
-            })
-            .await??;
-        let is_preview = |event: &Event| matches!(event, Event::Membership(event) if matches!(**event, MembershipEvent::CheckpointFetched(_)));
-        self.harness
-            .wait_for_event(TIMEOUT, &[bot], "has fetched the checkpoint", is_preview)
-            .await?;
-        Ok(self
-            .harness
-            .with_node(bot, move |node, now| {
-                node.confirm_checkpoint(now, checkpoint)
-            })
-            .await??)
-    }
-
-    /// Checks an expectation of the demo: returns an error with `description` unless `condition` is
-    /// true.
-    fn ensure(&self, condition: bool, description: &str) -> Result {
-        if condition {
-            Ok(())
-        } else {
-            Err(format!("{}: expected that {description}", self.harness.phase).into())
-        }
-    }
-
-    // ---- output ----
-
-    fn seconds(&self) -> f64 {
-        self.harness.clock.now().since(Instant::ZERO).as_secs_f64()
-    }
-
-    /// Starts a new phase of the demo and prints its title as a heading.
-    fn phase(&mut self, title: &'static str) {
-        self.harness.phase = title;
-        println!("\n{title}");
-    }
-
-    /// Prints one line of the demo's log, with the elapsed time, the acting bot and `description`.
-    fn log(&self, bot: impl AsRef<str>, description: impl Display) {
-        println!(
-            "{:>6.1} s  {:<8}  {description}",
-            self.seconds(),
-            bot.as_ref()
-        );
+fn removal_of(bot: &Computer) -> ProposedChange {
+    ProposedChange::Remove {
+        member: bot.id().to_string(),
+        cutoff_at: None,
     }
 }

@@ -370,7 +370,7 @@ pub enum Action {
         address: String,
         /// `true` if the address to dial may have been supplied by another member.
         ///
-        /// To prevent server-side request forgery, the host must then connect to only one of the
+        /// To prevent server-side request forgery, the host must then try at most four of the
         /// resolved IP addresses, and never to a loopback, link-local, multicast or unspecified
         /// one.
         untrusted_address: bool,

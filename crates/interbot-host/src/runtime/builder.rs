@@ -182,6 +182,15 @@ impl Builder {
         self
     }
 
+    /// Replaces the node's options, including the choice of the community. Call it before the
+    /// methods that change individual options.
+    pub fn options(mut self, mut options: Options) -> Self {
+        self.start = Ok(std::mem::take(&mut options.start));
+        self.configure.extend(options.configure.take());
+        self.options = options;
+        self
+    }
+
     /// Sets the rules of a community that this bot [creates](Self::create). Later they change only
     /// by vote.
     pub fn rules(mut self, rules: Rules) -> Self {
@@ -242,11 +251,9 @@ impl Builder {
     }
 
     /// Adds an observer of the node's inputs, outputs and messages, such as a flight recorder.
-    pub fn monitor(self, monitor: Arc<dyn Monitor>) -> Self {
-        self.configure(|mut config| {
-            config.monitors.push(monitor);
-            config
-        })
+    pub fn monitor(mut self, monitor: Arc<dyn Monitor>) -> Self {
+        self.options.monitors.push(monitor);
+        self
     }
 
     /// Stops the bot gracefully on the signals of [`shutdown_signal`].

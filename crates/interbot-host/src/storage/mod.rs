@@ -19,8 +19,8 @@ pub use self::memory::MemoryStorage;
 pub trait Storage: Send + 'static {
     /// Returns all items, in any order. It is called once, before the node starts.
     ///
-    /// The values of keys that start with `data/blob/` should be replaced by any non-empty
-    /// placeholder. They can be large, and the node [reads](Self::read) them on demand.
+    /// The values of keys that start with [`StorageItem::BLOB_PREFIX`] should be replaced by any
+    /// non-empty placeholder. They can be large, and the node [reads](Self::read) them on demand.
     ///
     /// # Errors
     ///

@@ -6,7 +6,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use interbot::bytes::{Bytes, BytesMut};
-use interbot::storage::BLOB_PREFIX;
 use interbot::{BotId, StorageItem};
 use redb::backends::FileBackend;
 use redb::{ReadableDatabase, ReadableTable, TableDefinition};
@@ -74,7 +73,7 @@ pub(super) fn catch_damage<T>(
 }
 
 fn is_blob(key: &[u8]) -> bool {
-    key.starts_with(BLOB_PREFIX.as_bytes())
+    key.starts_with(StorageItem::BLOB_PREFIX.as_bytes())
 }
 
 fn damaged_item(key: &[u8]) -> Failure {

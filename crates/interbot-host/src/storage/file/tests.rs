@@ -242,38 +242,47 @@ fn salvage_prefers_the_latest_version_and_ignores_frames_inside_values() {
     assert!(dir.path().join("items.v1.damaged").exists());
 }
 
-/// Writes blobs, and reads enough of them to push all other pages out of the cache.
-fn evict_cache(storage: &mut FileStorage) {
-    let blobs: Vec<_> = (0..150)
-        .map(|n| item(&format!("data/blob/x{n:03}"), vec![1; 60_000]))
-        .collect();
+/// Writes and reads more blobs than the cache holds, and returns them.
+fn overflow_cache(storage: &mut FileStorage) -> Vec<StorageItem> {
+    let blob = |n| {
+        item(
+            &format!("data/blob/{n:03}"),
+            format!("a long value{:60000}", ""),
+        )
+    };
+    let blobs: Vec<_> = (0..150).map(blob).collect();
     storage.write(&blobs).unwrap();
     for blob in blobs.iter().chain(&blobs) {
         storage.read(&blob.key).unwrap();
     }
+    blobs
 }
 
 #[test]
 fn blob_damaged_while_open_is_reported_when_it_is_read() {
     let dir = tempfile::tempdir().unwrap();
     let mut storage = open(dir.path());
-    storage
-        .write(&[
-            item("data/blob/1", "a long value ".repeat(4_000)),
-            item("data/blob/2", vec![2; 60_000]),
-        ])
-        .unwrap();
-    evict_cache(&mut storage);
+    let blobs = overflow_cache(&mut storage);
     damage(dir.path().join(ITEMS), "a long value");
-    assert_eq!(storage.read(b"data/blob/1").unwrap(), None);
-    assert_eq!(storage.take_damage_reports().len(), 1);
+    let mut lost = 0;
+    for blob in blobs {
+        // A blob that is still cached is intact.
+        let value = storage.read(&blob.key).unwrap();
+        assert!(value.as_ref().is_none_or(|value| *value == blob.value));
+        assert_eq!(
+            storage.take_damage_reports().len(),
+            usize::from(value.is_none())
+        );
+        lost += usize::from(value.is_none());
+    }
+    assert!(lost > 50, "{lost}");
 }
 
 #[test]
 fn pages_damaged_while_open_are_repaired_by_the_next_write() {
     let dir = populated();
     let mut storage = open(dir.path());
-    evict_cache(&mut storage);
+    overflow_cache(&mut storage);
     // The first byte of a page is its type.
     modify(dir.path().join(ITEMS), |bytes| {
         let offsets: Vec<_> = memchr::memmem::find_iter(bytes, "value 050").collect();

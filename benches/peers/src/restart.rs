@@ -1,0 +1,176 @@
+//! Measures the restart of a bot with a large store, and the latency of writes while it is in use.
+//!
+//! Each restart runs in a new process, so that its memory can be read from `/proc`.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Instant;
+
+use interbot::Quota;
+use interbot::prelude::*;
+use interbot_host::Builder;
+
+use crate::report::Report;
+
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+/// The argument with which the benchmark runs itself to measure one restart.
+pub(crate) const CHILD_ARGUMENT: &str = "restart-child";
+/// Number of restarts per store. The one with the median time is reported.
+const RESTARTS: usize = 5;
+/// Size in bytes of the values that are written with one request.
+const BATCH_BYTES: usize = 1 << 20;
+const NO_TARGET: f64 = f64::INFINITY;
+
+/// A store, and the targets for restarting with it.
+struct Workload {
+    name: &'static str,
+    entries: usize,
+    value_len: usize,
+    max_seconds: f64,
+    max_megabytes: f64,
+}
+
+const WORKLOADS: [Workload; 2] = [
+    Workload {
+        name: "100,000 values of 100 B",
+        entries: 100_000,
+        value_len: 100,
+        max_seconds: 0.55,
+        max_megabytes: 65.0,
+    },
+    Workload {
+        name: "1 GB in values of 65 kB",
+        entries: 15_400,
+        value_len: 65_000,
+        max_seconds: 2.0,
+        max_megabytes: 100.0,
+    },
+];
+
+impl Workload {
+    fn entry(&self, index: usize, version: u8) -> (String, String) {
+        let mut value = format!("{version} {index} ");
+        value.extend(std::iter::repeat_n('x', self.value_len - value.len()));
+        (key(index), value)
+    }
+}
+
+fn key(index: usize) -> String {
+    format!("key{index:08}")
+}
+
+async fn start(dir: &Path) -> Result<Bot> {
+    let builder = Builder::new(dir).fixed_members("restart", Vec::<BotId>::new());
+    let builder = builder.configure(|config| config.with_data(Quota::new(1_000_000, 4 << 30)));
+    Ok(builder.start().await?)
+}
+
+fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?
+        .block_on(future)
+}
+
+/// Fills the store, then overwrites or deletes up to 2,000 values, one at a time. Returns the
+/// longest that one of those writes took, in seconds.
+async fn populate(dir: &Path, workload: &Workload) -> Result<f64> {
+    let bot = start(dir).await?;
+    let values = bot.map::<String>("bench");
+    let indices: Vec<usize> = (0..workload.entries).collect();
+    for batch in indices.chunks(BATCH_BYTES / workload.value_len) {
+        let report = values
+            .put_many(batch.iter().map(|&index| workload.entry(index, 0)))
+            .await?;
+        assert_eq!(report.rejected, []);
+    }
+    let mut slowest = 0_f64;
+    for index in 1..=workload.entries.min(20_000) / 10 {
+        let ((key, value), started) = (workload.entry(index, 1), Instant::now());
+        if index % 2 == 0 {
+            values.put(&key, &value).await?;
+        } else {
+            values.delete(&key).await?;
+        }
+        slowest = slowest.max(started.elapsed().as_secs_f64());
+    }
+    bot.stop().await?;
+    Ok(slowest)
+}
+
+/// Starts the bot in `dir` and reads one value. Prints the elapsed and CPU time in seconds, and the
+/// peak and current resident memory in megabytes.
+pub(crate) fn child(dir: &str) -> Result {
+    block_on(async {
+        let started = Instant::now();
+        let bot = start(Path::new(dir)).await?;
+        bot.map::<String>("bench")
+            .get(&key(0))
+            .await?
+            .ok_or("the value is missing")?;
+        let elapsed = started.elapsed().as_secs_f64();
+        let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+        let status = std::fs::read_to_string("/proc/self/status")?;
+        let megabytes = |field: &str| -> Option<f64> {
+            let line = status.lines().find_map(|line| line.strip_prefix(field))?;
+            Some(line.split_whitespace().next()?.parse::<f64>().ok()? * 1024.0 / 1e6)
+        };
+        let (peak, current) = megabytes("VmHWM:")
+            .zip(megabytes("VmRSS:"))
+            .ok_or("unknown memory")?;
+        println!(
+            "{elapsed} {} {peak} {current}",
+            cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9
+        );
+        Ok(bot.stop().await?)
+    })
+}
+
+/// Runs [`child`] in a new process, and returns the numbers that it prints.
+fn restart(dir: &Path) -> Result<[f64; 4]> {
+    let output = Command::new(std::env::current_exe()?)
+        .arg(CHILD_ARGUMENT)
+        .arg(dir)
+        .output()?;
+    let numbers = str::from_utf8(&output.stdout)?
+        .split_whitespace()
+        .map(str::parse);
+    let numbers: Vec<f64> = numbers.collect::<std::result::Result<_, _>>()?;
+    Ok(numbers
+        .try_into()
+        .map_err(|_| String::from_utf8_lossy(&output.stderr))?)
+}
+
+/// Measures all workloads, with the stores in the temporary directory.
+pub(crate) fn measure() -> Result<Report> {
+    let mut report = Report::default();
+    for workload in &WORKLOADS {
+        let dir = tempfile::tempdir()?;
+        let slowest_write = block_on(populate(dir.path(), workload))?;
+        let mut restarts = (0..RESTARTS)
+            .map(|_| restart(dir.path()))
+            .collect::<Result<Vec<_>>>()?;
+        restarts.sort_by(|a, b| a[0].total_cmp(&b[0]));
+        let [elapsed, cpu, peak, current] = restarts[RESTARTS / 2];
+        for (metric, value, limit) in [
+            (
+                "first read after a restart, s",
+                elapsed,
+                workload.max_seconds,
+            ),
+            ("CPU time until then, s", cpu, NO_TARGET),
+            ("memory then, MB", current, workload.max_megabytes),
+            ("peak memory until then, MB", peak, NO_TARGET),
+            ("slowest write, s", slowest_write, 1.0),
+        ] {
+            report.target(
+                format!("{}: {metric}", workload.name),
+                value,
+                limit,
+                NO_TARGET,
+            );
+        }
+    }
+    Ok(report)
+}
