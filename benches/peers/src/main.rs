@@ -13,6 +13,7 @@ mod public_key;
 #[path = "../../support/record.rs"]
 mod record;
 mod report;
+mod restart;
 mod sync;
 mod tls;
 
@@ -28,6 +29,7 @@ comparisons:
   tree    the Merkle tree, against merkle-search-tree
   sync    `tree`, plus set reconciliation against negentropy, merkle-search-tree and riblt
   host    the tokio host over TLS sockets, against a NATS server and against its own components
+  restart time and memory of a restart with a large store; needs Linux and 3 GB of disk space
 
 options:
   --quick  tree, sync: use at most 100,000 entries
@@ -42,6 +44,11 @@ fn main() -> ExitCode {
         ["gossip", "--long"] => gossip::compare(true),
         ["gossip", "--cpu"] => gossip::compare_cpu(),
         ["host"] => host::compare(),
+        ["restart"] => restart::measure().expect("the measurement failed"),
+        [restart::CHILD_ARGUMENT, dir] => {
+            restart::child(dir).expect("the restart failed");
+            return ExitCode::SUCCESS;
+        }
         ["tree"] => sync::compare_trees(false),
         ["tree", "--quick"] => sync::compare_trees(true),
         ["sync"] => sync::compare(false),

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use interbot::Identity;
-use interbot::protocol::data::replica::SyncState;
-use interbot_host::{Community, CommunityBuilder, RecordFile};
+use interbot::api::{self, Json, SyncPhase};
+use interbot::client::Bot;
+use interbot_host::{Builder, write_key};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
 use crate::proxy::{self, Traffic};
-use crate::{Result, Stopwatch, Timing, Workload};
+use crate::{Result, SYNC_TIMEOUT, Stopwatch, Timing, Workload};
 
 const NAMESPACE: &str = "bench";
 const WRITER: u8 = 1;
@@ -28,7 +29,7 @@ pub(crate) struct ColdSync {
 
 /// A running bot that has written a workload, and is reachable only through a proxy.
 pub(crate) struct InterbotWriter {
-    bot: Community,
+    bot: Bot,
     workload: Workload,
     address: SocketAddr,
     proxy: TcpListener,
@@ -39,10 +40,12 @@ fn identity(number: u8) -> Identity {
     Identity::from_seed([number; 32])
 }
 
-fn builder(dir: &TempDir, number: u8) -> Result<CommunityBuilder> {
-    let storage = RecordFile::open(&dir.path().join(number.to_string()))?;
+fn builder(dir: &TempDir, number: u8) -> Result<Builder> {
+    let dir = dir.path().join(number.to_string());
+    std::fs::create_dir(&dir)?;
+    write_key(dir.join("key"), &identity(number))?;
     let members = [WRITER, READER].map(|number| identity(number).id());
-    Ok(Community::with_store(identity(number), storage).members("bench", members))
+    Ok(Builder::new(dir).fixed_members("bench", members))
 }
 
 impl InterbotWriter {
@@ -52,10 +55,29 @@ impl InterbotWriter {
         let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
         let bot = builder(&dir, WRITER)?
             .listen(address.to_string())
-            .address(proxy.local_addr()?.to_string())
+            .advertise(proxy.local_addr()?.to_string())
             .start()
             .await?;
-        bot.put_many(NAMESPACE, workload.iter(), |_| {}).await?;
+        // The node does not parse values, so they can be the same bytes that iroh-docs gets.
+        let mut entries = workload
+            .iter()
+            .map(|(key, value)| api::BatchEntry {
+                key,
+                value: Json::from_raw(value),
+                expires_at: None,
+            })
+            .peekable();
+        while entries.peek().is_some() {
+            let (namespace, entries) = (NAMESPACE.into(), entries.by_ref().take(1_000).collect());
+            let report = bot
+                .request(api::PutBatch {
+                    namespace,
+                    entries,
+                    ..api::PutBatch::default()
+                })
+                .await?;
+            assert_eq!(report.rejected, []);
+        }
         Ok(Self {
             bot,
             workload,
@@ -77,14 +99,15 @@ impl InterbotWriter {
 
         let stopwatch = Stopwatch::start();
         let reader = builder(&self.dir, READER)?
-            .knows(self.bot.id(), proxy_address.to_string())
+            .connect(self.bot.id(), proxy_address.to_string())
             .start()
             .await?;
+        reader.ready_within(SYNC_TIMEOUT).await?;
         while !is_synchronised(&reader, self.workload.entries).await? {
             stopwatch.tick().await?;
         }
         // A write is confirmed only after all earlier ones are durable.
-        reader.put(NAMESPACE, "done", "").await?;
+        reader.map(NAMESPACE).put("done", &()).await?;
         let timing = stopwatch.read();
 
         tokio::time::sleep(SETTLE_TIME).await;
@@ -92,10 +115,14 @@ impl InterbotWriter {
         self.bot.stop().await?;
         proxy.abort();
         for (key, value) in self.workload.sample() {
+            let get = api::Get {
+                namespace: NAMESPACE.into(),
+                key,
+                ..api::Get::default()
+            };
             assert_eq!(
-                reader.get(NAMESPACE, &key).await?,
-                Some(value.into()),
-                "{key}"
+                reader.request(get).await?.map(|entry| entry.value),
+                Some(Json::from_raw(value))
             );
         }
         reader.stop().await?;
@@ -106,13 +133,7 @@ impl InterbotWriter {
     }
 }
 
-async fn is_synchronised(bot: &Community, entries: usize) -> Result<bool> {
-    let result = bot.with(move |node, _| {
-        // The status includes the Merkle root, which is too expensive to compute at every poll.
-        node.data().is_some_and(|data| data.len() >= entries)
-            && node
-                .data_status()
-                .is_some_and(|status| matches!(status.state, SyncState::Synchronised { .. }))
-    });
-    Ok(result.await?)
+async fn is_synchronised(bot: &Bot, entries: usize) -> Result<bool> {
+    let data = bot.status().await?.data;
+    Ok(data.entries >= entries as u64 && data.phase == SyncPhase::Synchronised)
 }

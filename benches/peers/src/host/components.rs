@@ -11,7 +11,7 @@ use interbot::{
     Action, BotInfo, ChannelBinding, CommunityId, Config, Event, Identity, Instant, LinkId, Node,
     Output, StorageItem, UnixMillis,
 };
-use interbot_host::{RecordFile, RecordStore};
+use interbot_host::{DataDir, Storage};
 use rustls::crypto::ring;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -312,8 +312,9 @@ impl Sockets {
 /// number, and each receiver's record of the last delivered post.
 fn storage() -> Work {
     let dir = TempDir::new("components");
-    let mut file =
-        RecordFile::open(&dir.path().join("storage")).expect("failed to create the storage file");
+    let mut file = DataDir::open_or_create(dir.path())
+        .and_then(|dir| dir.storage())
+        .expect("failed to create the storage");
     let mut number = 0_u64;
     Box::new(move || {
         let _keep_alive = &dir;
@@ -324,7 +325,7 @@ fn storage() -> Work {
                 key: b"posts/counter".to_vec().into(),
                 value: value.into(),
             };
-            file.put(&[item]).expect("failed to write a storage item");
+            file.write(&[item]).expect("failed to write a storage item");
         }
     })
 }

@@ -3,33 +3,47 @@
 
 use std::time::{Duration, Instant};
 
-use interbot_host::{Community, CommunityEvent};
+use interbot::prelude::*;
+use interbot_host::Builder;
 use tokio::sync::mpsc;
 
 use super::{BODY_LEN, Delivery, RECEIVERS, System, TIMEOUT, TempDir};
+
+const ECHO: Command<u64, u64> = Command::new("echo");
+const TOPIC: &str = "bench";
 
 /// Measures how many 200-byte key-value entries a bot signs and persists per second in a bulk
 /// import.
 pub(super) async fn put_many() -> f64 {
     const ENTRIES: u32 = 50_000;
     let dir = TempDir::new("many");
-    let open = Community::open(dir.path());
-    let bot = open.found().start().await.expect("failed to start a bot");
+    let bot = start(Builder::new(dir.path()).create()).await;
     let start = Instant::now();
-    let entries = (0..ENTRIES).map(|index| (format!("key{index}"), vec![b'v'; BODY_LEN]));
-    let stored = bot
-        .put_many("facts", entries, |_| {})
+    let entries = (0..ENTRIES).map(|index| (format!("key{index}"), "v".repeat(BODY_LEN)));
+    let report = bot
+        .map("facts")
+        .put_many(entries)
         .await
-        .expect("the entries are within the quota");
+        .expect("failed to write");
     let seconds = start.elapsed().as_secs_f64();
     bot.stop().await.expect("failed to stop a bot");
-    stored as f64 / seconds
+    report.written as f64 / seconds
+}
+
+async fn start(builder: Builder) -> Bot {
+    let bot = builder.start().await.expect("failed to start a bot");
+    bot.ready_within(TIMEOUT).await.expect("a bot is not ready");
+    bot
+}
+
+fn text(bytes: Vec<u8>) -> String {
+    String::from_utf8(bytes).expect("the benchmark's values are ASCII")
 }
 
 /// A running community of bots for the benchmark: one publishes posts, and the others receive them.
 pub(super) struct Interbot {
-    author: Community,
-    receivers: Vec<Community>,
+    author: Bot,
+    receivers: Vec<Bot>,
     deliveries: mpsc::UnboundedReceiver<Delivery>,
     _dir: TempDir,
 }
@@ -39,51 +53,37 @@ impl Interbot {
     /// bot's posts reach all of them.
     pub(super) async fn start() -> Self {
         let dir = TempDir::new("storage");
-        let open = |name: &str| Community::open(dir.path().join(name)).listen("127.0.0.1:0");
-        let author = open("author")
-            .found()
-            .start()
-            .await
-            .expect("failed to start a bot");
+        let builder = |name: &str| Builder::new(dir.path().join(name)).listen("127.0.0.1:0");
+        let author = start(builder("author").create()).await;
         let (sender, deliveries) = mpsc::unbounded_channel();
         let mut receivers = Vec::new();
         for index in 0..RECEIVERS {
+            // Learners are admitted by the author's vote alone.
+            let invite = api::Invite {
+                role: api::InvitedRole::Learner,
+                ..api::Invite::default()
+            };
             let invitation = author
-                .invite()
+                .request(invite)
                 .await
-                .expect("failed to create an invitation")
-                .to_string();
-            let receiver = open(&index.to_string())
-                .join(invitation)
-                .start()
-                .await
-                .expect("failed to start a bot");
-            let (bot, sender) = (receiver.clone(), sender.clone());
+                .expect("failed to create an invitation");
+            let builder = builder(&index.to_string()).command(ECHO, async |_, number| Ok(number));
+            let receiver = start(builder.join(invitation)).await;
+            let (mut posts, sender) = (receiver.topic::<String>(TOPIC).subscribe(), sender.clone());
+            let mut changes = receiver
+                .map::<String>(if index == 0 { "facts" } else { "unused" })
+                .watch("");
             tokio::spawn(async move {
-                while let Some(event) = bot.next().await {
-                    match event {
-                        CommunityEvent::Post { .. } => {
-                            let _ = sender.send(Delivery::Post);
-                        }
-                        CommunityEvent::Changed { namespace, key } if index == 0 => {
-                            assert!(
-                                bot.get(&namespace, &key)
-                                    .await
-                                    .is_ok_and(|value| value.is_some())
-                            );
-                            let _ = sender.send(Delivery::Value);
-                        }
-                        _ => {}
-                    }
+                loop {
+                    let _ = sender.send(tokio::select! {
+                        Some(post) = posts.next() => if post.is_ok() { Delivery::Post } else { continue },
+                        Some(_) = changes.next() => Delivery::Value,
+                        else => return,
+                    });
                 }
             });
             receivers.push(receiver);
         }
-        let echo = |_, number: u64| async move { Ok(number) };
-        receivers[0]
-            .offer("echo", echo)
-            .await
-            .expect("the command name is valid");
         let mut interbot = Self {
             author,
             receivers,
@@ -123,19 +123,28 @@ impl Interbot {
 
 impl System for Interbot {
     async fn post(&self, body: Vec<u8>) {
-        self.author.post(body).await.expect("failed to publish");
+        // Like a NATS client, do not wait for the post to leave.
+        let body = api::Json::encode(&text(body)).expect("a string is valid JSON");
+        self.author
+            .request(api::Publish {
+                topic: TOPIC.into(),
+                body,
+            })
+            .detach();
     }
 
     async fn put(&self, key: &str, value: Vec<u8>) {
         self.author
-            .put("facts", key, value)
+            .map("facts")
+            .put(key, &text(value))
             .await
             .expect("failed to write a value");
     }
 
     async fn call(&self, number: u64) -> u64 {
         self.author
-            .call_one(self.receivers[0].id(), "echo", &number)
+            .call(ECHO, number)
+            .on(self.receivers[0].id())
             .await
             .expect("the echo call failed")
     }

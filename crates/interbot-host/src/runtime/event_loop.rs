@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::future::poll_fn;
-use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -65,7 +64,7 @@ pub(super) struct EventLoop {
     streams: Streams,
     listeners: JoinSet<()>,
     accepted: mpsc::Receiver<Connection>,
-    dials: JoinSet<(LinkId, io::Result<Connection>)>,
+    dials: JoinSet<(LinkId, Result<Connection, String>)>,
     /// The dials that the node is still waiting for.
     pending_dials: HashMap<LinkId, AbortHandle>,
     /// The streams of closed links that are delivering their last bytes.
@@ -151,14 +150,12 @@ impl EventLoop {
             Poll::Ready(inputs) => inputs?,
             Poll::Pending => Vec::new(),
         };
-        // Requests and received bytes cause writes, so they wait while the disk is behind.
-        let may_take_work = !self.storage.is_congested();
+
         let mut has_progress = !inputs.is_empty();
-        has_progress |= may_take_work
-            && self
-                .driver
-                .poll_requests(cx, &mut self.node, self.clock.now())
-                .is_ready();
+        has_progress |= self
+            .driver
+            .poll_requests(cx, &mut self.node, self.clock.now())
+            .is_ready();
         if self
             .signal
             .as_mut()
@@ -172,7 +169,7 @@ impl EventLoop {
         if has_progress {
             self.drain();
         }
-        self.streams.poll(cx, may_take_work, &mut inputs);
+        self.streams.poll(cx, &mut inputs);
         // The timer comes last, so that bytes that arrived during a suspension keep their link
         // alive.
         if self.poll_timer(cx) {
@@ -213,7 +210,7 @@ impl EventLoop {
                         self.streams.insert(link, connection.stream);
                         Input::Dialled(link, connection.binding)
                     }
-                    Err(cause) => Input::Failed(link, cause.to_string()),
+                    Err(cause) => Input::Failed(link, cause),
                 });
             }
         }
@@ -273,15 +270,16 @@ impl EventLoop {
                 untrusted_address,
             } => {
                 let filter = AddressFilter::for_dial(untrusted_address, self.network.listener);
-                let dial = transport::dial(
-                    self.network.transports.clone(),
-                    DialTarget {
-                        peer,
-                        address,
-                        filter,
-                    },
-                );
-                let task = self.dials.spawn(async move { (link, dial.await) });
+                let target = DialTarget {
+                    peer,
+                    address: address.clone(),
+                    filter,
+                };
+                let dial = transport::dial(self.network.transports.clone(), target);
+                let explain = move |cause| format!("{}: {cause}", address.escape_debug());
+                let task = self
+                    .dials
+                    .spawn(async move { (link, dial.await.map_err(explain)) });
                 self.pending_dials.insert(link, task);
             }
             Action::PauseReading { link } => self.streams.set_paused(link, true),
@@ -345,7 +343,7 @@ impl EventLoop {
             }
             let mut inputs = Vec::new();
             self.streams
-                .poll(&mut Context::from_waker(Waker::noop()), false, &mut inputs);
+                .poll(&mut Context::from_waker(Waker::noop()), &mut inputs);
             inputs.retain(|input| matches!(input, Input::Written(..)));
             if self.storage.submit() {
                 inputs.extend(block_on(poll_fn(|cx| self.storage.poll_batch(cx)))?);

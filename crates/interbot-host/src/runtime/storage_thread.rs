@@ -1,5 +1,5 @@
 //! Runs a [`Storage`] on its own thread, with group commit: while one batch becomes durable, the
-//! next one accumulates.
+//! next one accumulates. The node pauses its links if that one grows too large.
 
 use std::io;
 use std::sync::mpsc;
@@ -15,16 +15,11 @@ use super::io_error;
 use crate::Storage;
 use crate::files::storage_error;
 
-/// Size in bytes of the waiting writes above which the host stops taking on more work.
-const MAX_BACKLOG: usize = 8 << 20;
-
 /// The writes and reads that are executed together.
 #[derive(Default)]
 struct Batch {
     writes: Vec<StorageItem>,
     last_write: Option<PersistId>,
-    /// The total size of `writes` in bytes.
-    len: usize,
     reads: Vec<Bytes>,
 }
 
@@ -92,17 +87,12 @@ impl StorageThread {
     }
 
     pub(super) fn write(&mut self, id: PersistId, item: StorageItem) {
-        self.next.len += item.key.len() + item.value.len();
         self.next.last_write = Some(id);
         self.next.writes.push(item);
     }
 
     pub(super) fn read(&mut self, key: Bytes) {
         self.next.reads.push(key);
-    }
-
-    pub(super) const fn is_congested(&self) -> bool {
-        self.next.len > MAX_BACKLOG
     }
 
     /// Starts the next batch unless one is running. Returns `false` if there is nothing to do.

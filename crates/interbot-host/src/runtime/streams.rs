@@ -65,15 +65,15 @@ impl Streams {
         self.streams.iter_mut().find(|stream| stream.link == link)
     }
 
-    /// Writes to the streams, reads from them if `may_read`, and appends the results to `inputs`.
+    /// Reads and writes the streams, and appends the results to `inputs`.
     /// If it appends nothing, the task is woken when a stream is ready.
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>, may_read: bool, inputs: &mut Vec<Input>) {
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>, inputs: &mut Vec<Input>) {
         self.read_buffer.resize(IO_CHUNK_LEN, 0);
         for _ in 0..self.streams.len() {
             if inputs.len() >= MAX_INPUTS {
                 break;
             }
-            self.streams[0].poll(cx, may_read.then_some(&mut self.read_buffer), inputs);
+            self.streams[0].poll(cx, &mut self.read_buffer, inputs);
             self.streams.rotate_left(1);
         }
     }
@@ -91,8 +91,8 @@ pub(super) struct LinkStream {
 }
 
 impl LinkStream {
-    /// Writes, and reads once if there is a `buffer`.
-    fn poll(&mut self, cx: &mut Context<'_>, buffer: Option<&mut [u8]>, inputs: &mut Vec<Input>) {
+    /// Writes, and reads once into `buffer`.
+    fn poll(&mut self, cx: &mut Context<'_>, buffer: &mut [u8], inputs: &mut Vec<Input>) {
         if !self.waker.task.will_wake(cx.waker()) {
             self.waker = FlagWaker::new(cx.waker().clone());
         }
@@ -108,17 +108,15 @@ impl LinkStream {
                 Poll::Pending => break false,
             }
         };
-        let mut buffer = buffer.filter(|_| !self.is_paused).map(ReadBuf::new);
-        let read = buffer
-            .as_mut()
-            .map(|buffer| Pin::new(&mut self.stream).poll_read(cx, buffer));
+        let mut buffer = ReadBuf::new(buffer);
+        let read = (!self.is_paused).then(|| Pin::new(&mut self.stream).poll_read(cx, &mut buffer));
         // Only a pending read has registered the waker.
         if !matches!(read, Some(Poll::Pending)) {
             self.waker.is_woken.store(true, Ordering::Release);
         }
-        match (read, buffer.as_ref().map(ReadBuf::filled)) {
+        match (read, buffer.filled()) {
             // A peer that has closed the stream may have sent its reason, so that is read first.
-            (Some(Poll::Ready(Ok(()))), Some(bytes @ [_, ..])) => {
+            (Some(Poll::Ready(Ok(()))), bytes @ [_, ..]) => {
                 inputs.push(Input::Bytes(self.link, Bytes::copy_from_slice(bytes)));
             }
             (None | Some(Poll::Pending), _) if !has_write_failed => {}
@@ -193,8 +191,8 @@ mod tests {
         streams.insert(link, Box::new(tokio::io::join(&b"bye"[..], full)));
         streams.send(link, b"hello");
         let (mut cx, mut inputs) = (Context::from_waker(Waker::noop()), Vec::new());
-        streams.poll(&mut cx, true, &mut inputs);
-        streams.poll(&mut cx, true, &mut inputs);
+        streams.poll(&mut cx, &mut inputs);
+        streams.poll(&mut cx, &mut inputs);
         assert_eq!(
             inputs,
             [Input::Bytes(link, "bye".into()), Input::Disconnected(link)]

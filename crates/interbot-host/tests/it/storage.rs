@@ -1,7 +1,7 @@
 //! Storage faults in a running bot: damage, a full disk, a slow disk, and `kill -9`.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -14,13 +14,15 @@ use crate::support::*;
 /// Flips a bit in every occurrence of `text` in the database of the bot in `dir`.
 fn flip_bits(dir: &Path, text: &[u8]) {
     let path = dir.join("state/items.v1.redb");
-    let mut bytes = fs::read(&path).unwrap();
+    let bytes = fs::read(&path).unwrap();
     let offsets: Vec<_> = memchr::memmem::find_iter(&bytes, text).collect();
     assert!(!offsets.is_empty());
+    // The bot may be running, so the rest of the file must stay untouched.
+    let mut file = fs::OpenOptions::new().write(true).open(path).unwrap();
     for offset in offsets {
-        bytes[offset] ^= 4;
+        file.seek(SeekFrom::Start(offset as u64)).unwrap();
+        file.write_all(&[bytes[offset] ^ 4]).unwrap();
     }
-    fs::write(path, bytes).unwrap();
 }
 
 /// Returns a distinct value that is stored as a blob.
@@ -79,6 +81,26 @@ async fn damaged_values_or_a_destroyed_database_are_fetched_again() {
             assert_replicated(&bob, key, value).await;
         }
     }
+}
+
+#[tokio::test]
+async fn values_damaged_while_the_bot_runs_are_reported_and_fetched_again() {
+    let dirs = Dirs::new();
+    let [ann, bob] = dirs.pair().await;
+    // Together the values exceed the cache.
+    let values: Vec<_> = (0..100)
+        .map(|number| (number.to_string(), long_value(number)))
+        .collect();
+    ann.map("facts").put_many(values.clone()).await.unwrap();
+    for (key, value) in &values {
+        assert_replicated(&bob, key, value).await;
+    }
+    // Every value starts with these bytes.
+    flip_bits(&dirs.path("bob"), b"\"000000");
+    for (key, value) in &values {
+        assert_replicated(&bob, key, value).await;
+    }
+    damage_warning(&bob).await;
 }
 
 #[cfg(unix)]

@@ -12,7 +12,7 @@ use interbot::{Identity, StorageItem};
 use interbot_host::{Builder, MemoryStorage, Storage, random_seed};
 
 /// How long anything may take on a loaded computer.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 pub(crate) const LOOPBACK: &str = "127.0.0.1:0";
 pub(crate) const ADD: Command<(u32, u32), u32> = Command::new("add");
 

@@ -143,15 +143,8 @@ impl Storage for FileStorage {
     fn read(&mut self, key: &[u8]) -> io::Result<Option<Bytes>> {
         match self.with_repair(|files| files.items.get(key))? {
             Lookup::Found { value, .. } => Ok(Some(value)),
-            Lookup::Missing => Ok(None),
-            // The node deletes the item and fetches it again, so the file needs no repair.
-            Lookup::Damaged => {
-                self.damage_reports.push(format!(
-                    "A value in {} is damaged. It is fetched again if another member has it.",
-                    self.dir.file(ITEMS, "redb").display()
-                ));
-                Ok(None)
-            }
+            // The node reports a damaged blob, deletes it and fetches it again.
+            Lookup::Missing | Lookup::Damaged => Ok(None),
         }
     }
 
