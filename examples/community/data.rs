@@ -17,7 +17,7 @@ const NAMESPACE: &str = "things";
 /// Runs the scenario with a store of `entries` entries, at least 100.
 pub(crate) async fn run(seed: u64, entries: u32) -> Result {
     let [mut ann, mut bob, mut cleo] = ["ann", "bob", "cleo"].map(|name| Computer::new(seed, name));
-    let (members, log) = ([&ann, &bob, &cleo].map(Computer::member), Log::start());
+    let (members, log) = ([&ann, &bob, &cleo].map(Computer::named), Log::start());
     let count = HumanCount(entries.into());
     println!("Data sync: three bots replicate a signed key-value store over TCP and TLS.");
 

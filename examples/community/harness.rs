@@ -48,7 +48,7 @@ impl Computer {
         Identity::from_seed(self.key_seed)
     }
 
-    pub(crate) fn member(&self) -> NamedBot {
+    pub(crate) fn named(&self) -> NamedBot {
         NamedBot {
             id: self.identity().id(),
             name: self.name.clone(),

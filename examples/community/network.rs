@@ -92,7 +92,7 @@ async fn start(seed: u64, bots: usize) -> Result<Vec<Participant>> {
     let computers: Vec<_> = (0..bots)
         .map(|index| Computer::new(seed, format!("bot-{index}")))
         .collect();
-    let members: Vec<_> = computers.iter().map(Computer::member).collect();
+    let members: Vec<_> = computers.iter().map(Computer::named).collect();
     let mut all = Vec::<Participant>::new();
     for mut bot in computers {
         let started = Instant::now();

@@ -1,4 +1,5 @@
 //! Tests of whole bots on real sockets and files.
+#![allow(clippy::unwrap_used, reason = "the helpers of tests may panic too")]
 
 mod addresses;
 mod blocking;

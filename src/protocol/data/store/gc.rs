@@ -334,7 +334,7 @@ impl EntryStore {
         let (namespace, key) = (signed.namespace(), signed.key());
         let may_collect =
             |obsolete_since| stable.is_some() || self.is_past_retention(now, obsolete_since);
-        if self.index.is_visible(signed) {
+        if !self.index.is_hidden(signed) {
             // A base of 0 is obsolete once the shards that it covers are gone.
             return signed
                 .counter_shard()

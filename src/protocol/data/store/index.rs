@@ -160,6 +160,67 @@ impl EntryIndex {
 
     // ---- Mutation ----
 
+    /// Fills an empty index with `entries`, whose distinct tree keys are `tree_keys`.
+    ///
+    /// The result equals that of [`insert`](Self::insert)ing each. Building the maps from sorted
+    /// lists is several times faster, and leaves their nodes full.
+    pub(super) fn fill(
+        &mut self,
+        tree_keys: impl Iterator<Item = TreeKey>,
+        entries: Vec<StoredEntry>,
+    ) {
+        self.slots = entries.into_iter().map(Some).collect();
+        self.slots.shrink_to_fit();
+        self.by_tree_key = tree_keys
+            .map(|tree_key| key_prefix(&tree_key))
+            .zip(0..)
+            .collect();
+        let mut versions = BTreeMap::<BotId, Vec<_>>::new();
+        let mut paths: Vec<(Box<[u8]>, EntrySlot)> = Vec::with_capacity(self.slots.len());
+        // The entries that may be hidden, or may hide others.
+        let mut contested = Vec::new();
+        for &(prefix, slot) in &self.by_tree_key {
+            let Some(StoredEntry { signed, .. }) = &self.slots[slot as usize] else {
+                continue;
+            };
+            let (author, namespace) = (
+                self.authors.entry(signed.author()).or_default(),
+                signed.namespace(),
+            );
+            if namespace == Namespace::GC {
+                author.marker = Marker::decode(signed);
+                continue;
+            }
+            author.total = author.total + QuotaUsage::of(signed);
+            author.visible = author.total;
+            versions
+                .entry(signed.author())
+                .or_default()
+                .push((signed.version(), prefix, slot));
+            paths.push((entry_path(signed).into(), slot));
+            self.by_expiry
+                .extend(signed.expiry().map(|expiry| (expiry, slot)));
+            if namespace.kind() == MergeKind::Counter || signed.is_deleted_at(self.clock) {
+                contested.push(slot);
+            }
+        }
+        for (author, versions) in versions {
+            self.authors.entry(author).or_default().by_version = versions.into_iter().collect();
+        }
+        paths.sort_unstable();
+        for pair in paths.windows(2) {
+            // Outside of counters, the last 32 bytes of a path are the author.
+            let [key, next_key] = [&pair[0].0, &pair[1].0].map(|path| &path[..path.len() - 32]);
+            if key == next_key {
+                contested.push(pair[1].1);
+            }
+        }
+        self.visible = paths.into_iter().collect();
+        for slot in contested {
+            self.move_entries(self.misplaced(self.signed(slot)));
+        }
+    }
+
     /// Stores an entry under `tree_key`, replacing any previous one.
     pub(super) fn insert(&mut self, tree_key: &TreeKey, stored: StoredEntry) {
         self.unlink(tree_key);
@@ -418,6 +479,12 @@ impl EntryIndex {
 
     pub(super) fn is_visible(&self, signed: &SignedEntry) -> bool {
         self.visible.contains_key(&entry_path(signed)[..])
+    }
+
+    /// Returns `true` if `signed` is stored and supplies no value. For a stored entry this is the
+    /// opposite of [`is_visible`](Self::is_visible), and usually searches a much smaller map.
+    pub(super) fn is_hidden(&self, signed: &SignedEntry) -> bool {
+        !self.hidden.is_empty() && self.hidden.contains_key(&entry_path(signed)[..])
     }
 
     /// Returns `true` if `signed` is a counter shard that its author's base covers (E-13.2).

@@ -30,6 +30,16 @@ const OVERRIDE_PREFIX: &str = "data/override/";
 /// The result of restoring a storage item: the hash of the blob that it refers to, if any.
 type Restored = Result<Option<ValueHash>, DecodeError>;
 
+/// The entries of the Merkle tree that have been decoded, but not indexed.
+#[derive(Default)]
+struct RestoredEntries {
+    /// The entries that arrived in ascending order of tree key, as all do when a node starts.
+    tree: Vec<TreeEntry>,
+    /// The contents of `tree`, in the same order.
+    stored: Vec<StoredEntry>,
+    unsorted: Vec<(TreeEntry, StoredEntry)>,
+}
+
 /// Builds a storage key from a prefix and 24 bytes of a hash, which resist collisions and fit the
 /// key length limit.
 fn storage_key(prefix: &str, hash: &[u8; 32]) -> Bytes {
@@ -63,7 +73,7 @@ impl EntryStore {
     ) -> (Self, Vec<String>) {
         let mut store = Self::new(crypto, identity, community);
         store.set_clock(now);
-        let (mut entries, mut corrupted) = (Vec::new(), Vec::new());
+        let (mut entries, mut corrupted) = (RestoredEntries::default(), Vec::new());
         for (key, value) in items {
             let prefix = [
                 ENTRY_PREFIX,
@@ -88,7 +98,7 @@ impl EntryStore {
                 Err(DecodeError) => corrupted.push(String::from_utf8_lossy(&key).into_owned()),
             }
         }
-        store.tree = Tree::build(super::sketch_seed(&community), entries);
+        store.index_entries(entries);
         store.remove_released_deferred();
         // A crash may have left entries below a GC floor.
         for author in store.index.authors() {
@@ -99,20 +109,38 @@ impl EntryStore {
         (store, corrupted)
     }
 
-    fn restore_entry(&mut self, mut r: FixedReader<'_>, entries: &mut Vec<TreeEntry>) -> Restored {
+    fn restore_entry(&mut self, mut r: FixedReader<'_>, entries: &mut RestoredEntries) -> Restored {
         let received_at = UnixMillis(r.u64()?);
         let signed = read_entry(r)?;
         let (entry, blob) = (self.tree_entry(&signed), blob_hash(&signed));
         self.observe(&signed.author(), entry.version);
-        self.index.insert(
-            &entry.key,
-            StoredEntry {
-                signed,
-                received_at,
-            },
-        );
-        entries.push(entry);
+        let stored = StoredEntry {
+            signed,
+            received_at,
+        };
+        if entries.tree.last().is_none_or(|last| last.key < entry.key) {
+            entries.tree.push(entry);
+            entries.stored.push(stored);
+        } else {
+            entries.unsorted.push((entry, stored));
+        }
         Ok(blob)
+    }
+
+    fn index_entries(
+        &mut self,
+        RestoredEntries {
+            mut tree,
+            stored,
+            unsorted,
+        }: RestoredEntries,
+    ) {
+        self.index.fill(tree.iter().map(|entry| entry.key), stored);
+        for (entry, stored) in unsorted {
+            self.index.insert(&entry.key, stored);
+            tree.push(entry);
+        }
+        self.tree = Tree::build(super::sketch_seed(&self.community), tree);
     }
 
     fn restore_retired(&mut self, mut r: FixedReader<'_>) -> Restored {

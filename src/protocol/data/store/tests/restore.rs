@@ -250,8 +250,11 @@ proptest! {
                     prop_assert!(found.version >= entry.version);
                 }
             }
-            let (mut reloaded, _) = restored(1, disk.clone());
-            prop_assert_eq!(reloaded.root(), store.root());
+            // Sorted items are indexed in bulk, and others one by one.
+            for (mut reloaded, _) in [restored(1, disk.clone()), restored(1, disk.clone().into_iter().rev())] {
+                prop_assert_eq!(reloaded.root(), store.root());
+                assert_consistent(&reloaded);
+            }
         }
     }
 }
