@@ -136,9 +136,9 @@ impl LinkTable {
         }
     }
 
-    /// Adds `bytes` to the number of bytes received on a link.
+    /// Adds `bytes` to the number of bytes received on a link, unless it is still being dialled.
     pub(crate) fn count_received(&mut self, id: LinkId, bytes: usize) {
-        if let Some(entry) = self.get_mut(id) {
+        if let Some(entry) = self.get_mut(id).filter(|entry| entry.link().is_some()) {
             entry.received_bytes += bytes as u64;
             self.received_bytes += bytes as u64;
         }
