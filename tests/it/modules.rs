@@ -128,9 +128,10 @@ fn module_graph_is_acyclic() {
 fn no_module_imports_from_higher_layer() {
     let protocol = Path::new(crate::ROOT).join("src/protocol");
     let layer = |module: &str| match module {
-        "sim" => 4,
-        "recording" | "trace" => 3,
-        "node" => 2,
+        "sim" => 5,
+        "client" | "recording" | "trace" => 4,
+        "node" => 3,
+        "api" => 2,
         "protocol" => 1,
         _ => u8::from(protocol.join(module).is_dir()),
     };
@@ -143,13 +144,15 @@ fn no_module_imports_from_higher_layer() {
 }
 
 /// Checks that no two types in one library have the same name, so that searching for a name finds
-/// one type. Test modules and programs are exempt.
+/// one type. Test modules and programs are exempt. The modules `api` and `client` count as
+/// libraries of their own, because they give applications the plain names for concepts of the
+/// protocol.
 #[test]
 fn type_names_are_unique() {
     let mut all_names = BTreeSet::new();
     let mut duplicates = BTreeMap::new();
     for directory in SANS_IO_SOURCES {
-        let mut files_by_name: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
+        let mut files_by_name: BTreeMap<_, BTreeSet<PathBuf>> = BTreeMap::new();
         for path in source_files(&Path::new(crate::ROOT).join(directory)) {
             let relative = path
                 .strip_prefix(crate::ROOT)
@@ -158,11 +161,17 @@ fn type_names_are_unique() {
             if relative.iter().any(|name| name == "tests" || name == "bin") {
                 continue;
             }
+            let facade = ["src/api", "src/client"]
+                .into_iter()
+                .find(|facade| relative.starts_with(facade));
             for name in declared_types(&read(&path)) {
-                files_by_name.entry(name).or_default().push(path.clone());
+                files_by_name
+                    .entry((facade, name))
+                    .or_default()
+                    .insert(path.clone());
             }
         }
-        for (name, files) in files_by_name {
+        for ((_, name), files) in files_by_name {
             all_names.insert(name.clone());
             if files.len() > 1 {
                 duplicates.insert((directory, name), files);
