@@ -4,28 +4,27 @@
 //! cargo run -p interbot-host --example mio_host -- DIR IP:PORT [INVITATION]
 //! ```
 //!
-//! For brevity, it blocks on the disk and on name lookups, and does not pace TLS handshakes. The
-//! host guide in the manual lists what a production host adds.
+//! For brevity, it blocks on the disk and on name lookups, does not pace TLS handshakes, and does
+//! not handle signals. The host guide in the manual has a checklist.
 
-use std::error::Error;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
-use interbot::client::{self, Bot, Driver};
-use interbot::{Action, Input, LinkId, Node, Options, Output, Start};
+use interbot::client::{self, Bot};
+use interbot::{Action, Input, Node, Options, Output, Start};
 use interbot_host::{
-    AddressFilter, Clock, DataDir, FileStorage, Storage, StreamEvent, TlsConfig, TlsStream,
-    random_seed, reachable_address,
+    AddressFilter, Clock, DataDir, Storage, StorageBatch, TlsConfig, TlsStreams, random_seed,
+    reachable_address,
 };
 use mio::net::{TcpListener, TcpStream};
-use mio::{Events, Interest, Poll, Token};
+use mio::{Events, Interest, Poll, Registry, Token};
 
-type Result<T = ()> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// Maximum number of inbound connections in their TLS handshake. The oldest makes room.
-const MAX_HANDSHAKES: usize = 64;
+/// Every wake-up polls all sources, so they share a token.
+const ANY: Token = Token(0);
 
 /// Interrupts `Poll::poll` when the application makes a request.
 struct Interrupt(mio::Waker);
@@ -36,220 +35,108 @@ impl Wake for Interrupt {
     }
 }
 
-struct Host {
-    node: Node,
-    driver: Driver,
-    clock: Clock,
-    storage: FileStorage,
-    tls: TlsConfig,
-    poll: Poll,
-    listener: TcpListener,
-    /// An inbound stream has no link until its TLS handshake is complete.
-    streams: Vec<(Option<LinkId>, TlsStream<TcpStream>)>,
-}
-
 /// Runs a bot until it stops. `app` receives its handle.
-pub(crate) fn run(dir: &str, listen: SocketAddr, start: Start, app: impl FnOnce(Bot)) -> Result {
-    let (dir, clock, poll) = (DataDir::open_or_create(dir)?, Clock::start(), Poll::new()?);
-    let (mut storage, mut listener) = (dir.storage()?, TcpListener::bind(listen)?);
-    poll.registry()
-        .register(&mut listener, Token(0), Interest::READABLE)?;
-    let waker = Waker::from(Arc::new(Interrupt(mio::Waker::new(
-        poll.registry(),
-        Token(1),
-    )?)));
+pub(crate) fn run(
+    dir: &str,
+    at: SocketAddr,
+    mut options: Options,
+    app: impl FnOnce(Bot),
+) -> Result {
+    let (dir, clock, mut poll) = (DataDir::open_or_create(dir)?, Clock::start(), Poll::new()?);
+    let (mut storage, mut listener) = (dir.storage()?, TcpListener::bind(at)?);
+    let (local, registry) = (listener.local_addr()?, poll.registry().try_clone()?);
+    registry.register(&mut listener, ANY, Interest::READABLE)?;
+    let waker = Waker::from(Arc::new(Interrupt(mio::Waker::new(&registry, ANY)?)));
+    let (mut cx, mut events) = (Context::from_waker(&waker), Events::with_capacity(64));
+    let mut streams = TlsStreams::new(TlsConfig::generate()?);
 
-    let mut options = Options::default();
-    options.start = start;
-    options
-        .addresses
-        .extend(reachable_address(listener.local_addr()?).map(|at| at.to_string()));
-    let node = Node::open(
-        options,
-        dir.identity(),
-        random_seed(),
-        clock.now(),
-        storage.load()?,
-    )?;
-    let (bot, driver) = client::channel(&node);
+    options.addresses = Vec::from_iter(reachable_address(local).map(|at| at.to_string()));
+    let items = storage.load()?;
+    let mut node = Node::open(options, dir.identity(), random_seed(), clock.now(), items)?;
+    let (bot, mut driver) = client::channel(&node);
     app(bot);
 
-    let (tls, streams) = (TlsConfig::generate()?, Vec::new());
-    let mut host = Host {
-        node,
-        driver,
-        clock,
-        storage,
-        tls,
-        poll,
-        listener,
-        streams,
-    };
-    let mut events = Events::with_capacity(64);
-    while let Some(timeout) = host.step(&mut Context::from_waker(&waker))? {
-        // An error is an interruption by a signal.
-        let _ = host.poll.poll(&mut events, Some(timeout));
-    }
-    drop((dir, host.storage, host.listener));
-    host.driver.close(Ok(()));
-    Ok(())
-}
-
-impl Host {
-    /// Handles all sources once. Returns how long to sleep, or `None` if the bot has stopped.
-    fn step(&mut self, cx: &mut Context<'_>) -> Result<Option<Duration>> {
-        let now = self.clock.now();
-        let mut is_busy = self
-            .driver
-            .poll_requests(cx, &mut self.node, now)
-            .is_ready();
-        while let Ok((socket, _)) = self.listener.accept() {
-            if self
-                .streams
-                .iter()
-                .filter(|(link, _)| link.is_none())
-                .count()
-                >= MAX_HANDSHAKES
-            {
-                self.streams
-                    .extract_if(.., |(link, _)| link.is_none())
-                    .next();
-            }
-            self.streams
-                .push((None, TlsStream::accept(&self.tls, self.register(socket)?)?));
+    'running: loop {
+        let now = clock.now();
+        while let Ok((socket, _)) = listener.accept() {
+            streams.accept(register(&registry, socket)?)?;
         }
-        self.streams.retain_mut(|(link, stream)| {
-            let Some(event) = stream.poll() else {
-                return true;
-            };
-            is_busy = true;
-            let input = match (event, *link) {
-                (StreamEvent::Established(binding), None) => {
-                    *link = self.node.accept(now, binding).ok();
-                    return link.is_some();
-                }
-                (_, None) => return false,
-                (StreamEvent::Established(binding), Some(link)) => Input::Dialled(link, binding),
-                (StreamEvent::Received(bytes), Some(link)) => Input::Bytes(link, bytes),
-                (StreamEvent::Written(len), Some(link)) => Input::Written(link, len),
-                (StreamEvent::Closed(cause), Some(link)) => Input::Failed(link, cause.to_string()),
-            };
-            let is_open = !matches!(input, Input::Failed(..));
-            self.node.handle(now, input).is_ok() && is_open
-        });
-        self.node.handle(now, Input::Timeout)?;
+        let mut is_busy = driver.poll_requests(&mut cx, &mut node, now).is_ready();
+        is_busy |= streams.poll(&mut node, now);
+        node.handle(now, Input::Timeout)?;
 
-        let (mut writes, mut last_write, mut reads) = (Vec::new(), None, Vec::new());
+        let mut batch = StorageBatch::default();
         let wake_at = loop {
-            let action = match self.node.poll() {
+            let action = match node.poll() {
                 Output::Do(action) => action,
                 Output::Idle { wake_at } => break wake_at,
             };
             is_busy = true;
             match action {
-                Action::Persist { id, item } => {
-                    writes.push(item);
-                    last_write = Some(id);
+                Action::Dial {
+                    link,
+                    address,
+                    untrusted_address,
+                    ..
+                } => {
+                    let filter = AddressFilter::for_dial(untrusted_address, Some(local));
+                    match dial(&registry, &address, filter) {
+                        Ok(socket) => streams.connect(link, &address, socket)?,
+                        Err(e) => {
+                            node.handle(now, Input::Failed(link, format!("{address}: {e}")))?
+                        }
+                    }
                 }
-                Action::Load { key } => reads.push(key),
-                Action::Stopped => return Ok(self.storage.write(&writes).map(|()| None)?),
-                action => self.execute(action)?,
+                Action::Send { link, bytes } => streams.send(link, &bytes),
+                Action::PauseReading { link } => streams.pause(link),
+                Action::ResumeReading { link } => streams.resume(link),
+                Action::CloseLink { link } => streams.close(link),
+                Action::Persist { id, item } => batch.persist(id, item),
+                Action::Load { key } => batch.load(key),
+                Action::Respond { id, result } => driver.respond(id, result),
+                Action::Deliver {
+                    subscription,
+                    event,
+                } => driver.deliver(subscription, event),
+                Action::Notify(_) => {}
+                Action::Stopped => break 'running,
             }
         };
-        if let Some(id) = last_write {
-            self.storage.write(&writes)?;
-            self.node.handle(self.clock.now(), Input::Persisted(id))?;
+        for input in batch.execute(&mut storage)? {
+            node.handle(clock.now(), input)?;
+            is_busy = true;
         }
-        for key in reads {
-            let value = self.storage.read(&key)?;
-            self.node
-                .handle(self.clock.now(), Input::Loaded(key, value))?;
-        }
-        for report in self.storage.take_damage_reports() {
-            eprintln!("{report}");
-        }
-        let idle_time = wake_at.map_or(Duration::from_secs(60), |at| self.clock.until(at));
-        Ok(Some(if is_busy { Duration::ZERO } else { idle_time }))
+        let idle_time = wake_at.map(|deadline| clock.until(deadline));
+        // An error is an interruption by a signal.
+        let _ = poll.poll(&mut events, is_busy.then_some(Duration::ZERO).or(idle_time));
     }
+    drop((dir, storage, listener));
+    driver.close(Ok(()));
+    Ok(())
+}
 
-    fn execute(&mut self, action: Action) -> Result {
-        match action {
-            Action::Dial {
-                link,
-                address,
-                untrusted_address,
-                ..
-            } => match self.dial(link, &address, untrusted_address) {
-                Ok(stream) => self.streams.push((Some(link), stream)),
-                Err(cause) => self
-                    .node
-                    .handle(self.clock.now(), Input::Failed(link, cause.to_string()))?,
-            },
-            Action::Send { link, bytes } => self.with_stream(link, |stream| stream.send(&bytes)),
-            Action::PauseReading { link } => {
-                self.with_stream(link, |stream| stream.set_paused(true))
-            }
-            Action::ResumeReading { link } => {
-                self.with_stream(link, |stream| stream.set_paused(false))
-            }
-            Action::CloseLink { link } => {
-                for (_, stream) in self.streams.extract_if(.., |(id, _)| *id == Some(link)) {
-                    stream.close();
-                }
-            }
-            Action::Respond { id, result } => self.driver.respond(id, result),
-            Action::Deliver {
-                subscription,
-                event,
-            } => self.driver.deliver(subscription, event),
-            Action::Notify(_) | Action::Persist { .. } | Action::Load { .. } | Action::Stopped => {}
-        }
-        Ok(())
-    }
+fn dial(registry: &Registry, address: &str, filter: AddressFilter) -> Result<TcpStream> {
+    let candidates = filter.select(address.to_socket_addrs()?)?;
+    // The node retries, so all addresses of a name are tried eventually.
+    let choice = usize::from(random_seed()[0]) % candidates.len();
+    register(registry, TcpStream::connect(candidates[choice])?)
+}
 
-    fn dial(
-        &self,
-        link: LinkId,
-        address: &str,
-        is_untrusted: bool,
-    ) -> Result<TlsStream<TcpStream>> {
-        let filter = AddressFilter::for_dial(is_untrusted, self.listener.local_addr().ok());
-        let candidates = filter.select(address.to_socket_addrs()?)?;
-        // Each retry has a new link id, so all addresses of a name are tried eventually.
-        let socket = TcpStream::connect(candidates[link.0 as usize % candidates.len()])?;
-        Ok(TlsStream::connect(
-            &self.tls,
-            address,
-            self.register(socket)?,
-        )?)
-    }
-
-    fn register(&self, mut socket: TcpStream) -> Result<TcpStream> {
-        socket.set_nodelay(true)?;
-        // Every wake-up polls all streams, so they share a token.
-        self.poll.registry().register(
-            &mut socket,
-            Token(0),
-            Interest::READABLE | Interest::WRITABLE,
-        )?;
-        Ok(socket)
-    }
-
-    fn with_stream(&mut self, link: LinkId, change: impl FnOnce(&mut TlsStream<TcpStream>)) {
-        if let Some((_, stream)) = self.streams.iter_mut().find(|(id, _)| *id == Some(link)) {
-            change(stream);
-        }
-    }
+fn register(registry: &Registry, mut socket: TcpStream) -> Result<TcpStream> {
+    // This fails only on a socket that is already broken, which its first read reports.
+    let _ = socket.set_nodelay(true);
+    registry.register(&mut socket, ANY, Interest::READABLE | Interest::WRITABLE)?;
+    Ok(socket)
 }
 
 /// The application. It would run unchanged on tokio or in the simulator.
 async fn app(bot: Bot) -> Result {
     bot.ready().await?;
+    let starts = bot.counter("starts").add("all", 1).await?;
     println!(
-        "start number {}",
-        bot.counter("starts").add("all", 1).await?
+        "start {starts}; invitation: {:?}",
+        bot.invite().await.map(|it| it.invitation)
     );
-    println!("invitation: {}", bot.invite().await?);
     let mut events = bot.events();
     while let Some(event) = events.next().await {
         println!("{event:?}");
@@ -258,19 +145,19 @@ async fn app(bot: Bot) -> Result {
 }
 
 fn main() -> Result {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    let start = match &args[..] {
-        [_, _] => Start::Create {
+    let (args, mut options) = (Vec::from_iter(std::env::args()), Options::default());
+    options.start = match &args[..] {
+        [_, _, _] => Start::Create {
             rules: Default::default(),
             description: String::new(),
         },
-        [_, _, text] => Start::Join {
+        [_, _, _, text] => Start::Join {
             invitation: Box::new(text.parse()?),
             reason: String::new(),
         },
         _ => return Err("usage: mio_host DIR IP:PORT [INVITATION]".into()),
     };
-    run(&args[0], args[1].parse()?, start, |bot| {
+    run(&args[1], args[2].parse()?, options, |bot| {
         let app = app(bot.clone());
         bot.spawn(async { app.await.unwrap_or_else(|error| eprintln!("{error}")) });
     })

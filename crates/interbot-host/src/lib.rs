@@ -41,9 +41,10 @@
 //! # Custom runtimes
 //!
 //! Without the feature `tokio`, the crate offers the parts that every host needs: the [`DataDir`]
-//! with the key and the [`FileStorage`], the [`TlsConfig`] and a non-blocking [`TlsStream`], the
-//! [`AddressFilter`], and the [`Clock`]. The example `mio_host` builds a complete member from them,
-//! and the [host guide](interbot::manual::host) lists a host's obligations.
+//! with the key and the [`FileStorage`], the [`StorageBatch`], the [`TlsConfig`] with non-blocking
+//! [`TlsStreams`], the [`AddressFilter`], and the [`Clock`]. The example `mio_host` builds a
+//! complete member from them, and the [host guide](interbot::manual::host) lists a host's
+//! obligations.
 //!
 //! # Features
 //!
@@ -81,9 +82,9 @@ pub use migration::{DroppedValue, Migration, MigrationReport, ValueKey};
 pub use runtime::{Builder, shutdown_signal};
 /// The `rustls` crate, whose types appear in [`TlsConfig`].
 pub use rustls;
-pub use storage::{FileStorage, MemoryStorage, Storage};
+pub use storage::{FileStorage, MemoryStorage, Storage, StorageBatch};
 pub use system::{Clock, has_aes, random_seed};
-pub use tls::{StreamEvent, TlsConfig, TlsStream};
+pub use tls::{TlsConfig, TlsStreams};
 
 /// Maximum number of bytes in one read from a stream, and in one write. The node detects slow peers
 /// from the progress of writes.

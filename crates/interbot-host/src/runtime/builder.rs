@@ -13,12 +13,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::event_loop::{EventLoop, Network};
-use super::storage_thread::{StorageThread, damage_warnings};
+use super::storage_thread::StorageThread;
 use super::{shutdown_signal, unblock};
 use crate::files::storage_error;
 use crate::transport::tcp::{Listen, TcpTransport};
 use crate::transport::{BoxFuture, Transport};
-use crate::{Clock, DataDir, Storage, blocking, check_address, has_aes, random_seed};
+use crate::{Clock, DataDir, Storage, StorageBatch, blocking, check_address, has_aes, random_seed};
 
 type Registration = Box<dyn FnOnce(&Bot) -> Pending<()> + Send>;
 type TransportFactory =
@@ -339,11 +339,14 @@ impl Builder {
 
         let clock = Clock::start();
         let (node, storage) = unblock(move || {
-            let items = storage
-                .load()
-                .map_err(|error| storage_error("the stored state", &error))?;
+            let failed = |error| storage_error("the stored state", &error);
+            let items = storage.load().map_err(failed)?;
             let mut node = Node::open(options, &identity, random_seed(), clock.now(), items)?;
-            for warning in damage_warnings(&mut *storage) {
+            // An empty batch yields the reports of repairs.
+            for warning in StorageBatch::default()
+                .execute(&mut *storage)
+                .map_err(failed)?
+            {
                 node.handle(clock.now(), warning)?;
             }
             Ok((node, StorageThread::spawn(storage)?))

@@ -284,8 +284,8 @@ impl EventLoop {
             }
             Action::PauseReading { link } => self.streams.set_paused(link, true),
             Action::ResumeReading { link } => self.streams.set_paused(link, false),
-            Action::Persist { id, item } => self.storage.write(id, item),
-            Action::Load { key } => self.storage.read(key),
+            Action::Persist { id, item } => self.storage.next.persist(id, item),
+            Action::Load { key } => self.storage.next.load(key),
             Action::Respond { id, result } => self.driver.respond(id, result),
             Action::Deliver {
                 subscription,

@@ -7,61 +7,24 @@ use std::task::{Context, Poll, ready};
 
 use futures_channel::mpsc::{UnboundedReceiver, unbounded};
 use futures_util::StreamExt;
-use interbot::api::{Error, Warning, WarningKind};
-use interbot::bytes::Bytes;
-use interbot::{Input, PersistId, StorageItem};
+use interbot::Input;
+use interbot::api::Error;
 
 use super::io_error;
-use crate::Storage;
 use crate::files::storage_error;
-
-/// The writes and reads that are executed together.
-#[derive(Default)]
-struct Batch {
-    writes: Vec<StorageItem>,
-    last_write: Option<PersistId>,
-    reads: Vec<Bytes>,
-}
-
-impl Batch {
-    /// Executes the batch, and returns the inputs that report it to the node.
-    fn execute(self, storage: &mut dyn Storage) -> io::Result<Vec<Input>> {
-        let mut inputs = Vec::new();
-        if let Some(id) = self.last_write {
-            storage.write(&self.writes)?;
-            inputs.push(Input::Persisted(id));
-        }
-        // A read may overtake later writes, because the node does not change what it is reading.
-        for key in self.reads {
-            let value = storage.read(&key)?;
-            inputs.push(Input::Loaded(key, value));
-        }
-        inputs.extend(damage_warnings(storage));
-        Ok(inputs)
-    }
-}
-
-/// Returns the inputs that report the damage which `storage` has repaired.
-pub(super) fn damage_warnings(storage: &mut dyn Storage) -> impl Iterator<Item = Input> + use<> {
-    storage.take_damage_reports().into_iter().map(|message| {
-        Input::Warning(Warning {
-            kind: WarningKind::StorageCorrupted,
-            member: None,
-            message,
-        })
-    })
-}
+use crate::{Storage, StorageBatch};
 
 pub(super) struct StorageThread {
-    batches: mpsc::Sender<Batch>,
+    batches: mpsc::Sender<StorageBatch>,
     results: UnboundedReceiver<io::Result<Vec<Input>>>,
-    next: Batch,
+    /// The actions that wait for the running batch.
+    pub(super) next: StorageBatch,
     is_busy: bool,
 }
 
 impl StorageThread {
     pub(super) fn spawn(mut storage: Box<dyn Storage>) -> Result<Self, Error> {
-        let ((batches, queue), (done, results)) = (mpsc::channel::<Batch>(), unbounded());
+        let ((batches, queue), (done, results)) = (mpsc::channel::<StorageBatch>(), unbounded());
         let run = move || {
             for batch in queue {
                 let result = batch.execute(&mut *storage);
@@ -81,23 +44,14 @@ impl StorageThread {
         Ok(Self {
             batches,
             results,
-            next: Batch::default(),
+            next: StorageBatch::default(),
             is_busy: false,
         })
     }
 
-    pub(super) fn write(&mut self, id: PersistId, item: StorageItem) {
-        self.next.last_write = Some(id);
-        self.next.writes.push(item);
-    }
-
-    pub(super) fn read(&mut self, key: Bytes) {
-        self.next.reads.push(key);
-    }
-
     /// Starts the next batch unless one is running. Returns `false` if there is nothing to do.
     pub(super) fn submit(&mut self) -> bool {
-        if !self.is_busy && (self.next.last_write.is_some() || !self.next.reads.is_empty()) {
+        if !self.is_busy && !self.next.is_empty() {
             self.is_busy = true;
             // If the thread has ended, `poll_batch` reports it.
             let _ = self.batches.send(std::mem::take(&mut self.next));

@@ -1,5 +1,6 @@
 //! The storage interface of a host, and its implementations on disk and in memory.
 
+mod batch;
 mod file;
 mod memory;
 
@@ -8,6 +9,7 @@ use std::io;
 use interbot::StorageItem;
 use interbot::bytes::Bytes;
 
+pub use self::batch::StorageBatch;
 pub use self::file::FileStorage;
 pub use self::memory::MemoryStorage;
 

@@ -1,6 +1,7 @@
 //! TLS 1.3 below the links.
 
 mod stream;
+mod streams;
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -12,7 +13,7 @@ use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signat
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme};
 
-pub use self::stream::{StreamEvent, TlsStream};
+pub use self::streams::TlsStreams;
 
 /// The rustls configurations for a bot's connections: TLS 1.3 with a self-signed certificate.
 ///

@@ -1,4 +1,4 @@
-//! TLS on a non-blocking socket, for hosts with an event loop of their own.
+//! TLS on one non-blocking socket.
 
 use std::io::{self, ErrorKind, Read, Write};
 
@@ -12,24 +12,21 @@ use crate::IO_CHUNK_LEN;
 /// Something that has happened on a [`TlsStream`]. Each variant corresponds to an
 /// [`Input`](interbot::Input) of the node.
 #[derive(Debug)]
-pub enum StreamEvent {
+pub(super) enum StreamEvent {
     /// The TLS handshake is complete. This is the first event, unless the handshake fails.
     Established(ChannelBinding),
     /// These bytes were received.
     Received(Bytes),
     /// This many of the bytes passed to [`TlsStream::send`] were written to the socket.
     Written(usize),
-    /// The connection has ended or failed. Drop the stream.
-    Closed(io::Error),
+    /// The connection has ended or failed, for this reason.
+    Closed(String),
 }
 
 /// A TLS connection on a non-blocking socket, with the buffering and progress reports that a node
 /// requires.
-///
-/// Call [`poll`](Self::poll) until it returns `None` whenever the socket is readable or writable,
-/// and after each other method. That also works with edge-triggered readiness, as in `mio`.
 #[derive(Debug)]
-pub struct TlsStream<S> {
+pub(super) struct TlsStream<S> {
     socket: S,
     session: Connection,
     /// Plaintext that has not been encrypted yet.
@@ -37,26 +34,24 @@ pub struct TlsStream<S> {
     /// The length of the plaintext that has been encrypted, but not reported as written.
     in_flight: usize,
     is_established: bool,
-    is_paused: bool,
+    pub(super) is_paused: bool,
+    /// The dialled address, or `None` for an inbound stream.
+    address: Option<String>,
 }
 
 impl<S: Read + Write> TlsStream<S> {
     /// Starts the client's handshake on a socket that is connected, or connecting, to `address`.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the system's random number generator does.
-    pub fn connect(config: &TlsConfig, address: &str, socket: S) -> io::Result<Self> {
+    pub(super) fn connect(config: &TlsConfig, address: &str, socket: S) -> io::Result<Self> {
         let session = ClientConnection::new(config.client(), TlsConfig::server_name(address));
-        Ok(Self::new(socket, session.map_err(io::Error::other)?.into()))
+        let stream = Self::new(socket, session.map_err(io::Error::other)?.into());
+        Ok(Self {
+            address: Some(address.into()),
+            ..stream
+        })
     }
 
     /// Starts the server's handshake on an accepted socket.
-    ///
-    /// # Errors
-    ///
-    /// Fails if rustls rejects the configuration.
-    pub fn accept(config: &TlsConfig, socket: S) -> io::Result<Self> {
+    pub(super) fn accept(config: &TlsConfig, socket: S) -> io::Result<Self> {
         let session = ServerConnection::new(config.server());
         Ok(Self::new(socket, session.map_err(io::Error::other)?.into()))
     }
@@ -69,31 +64,31 @@ impl<S: Read + Write> TlsStream<S> {
             in_flight: 0,
             is_established: false,
             is_paused: false,
+            address: None,
         }
     }
 
     /// Queues bytes for sending. The node bounds the queue, by waiting for
     /// [`Written`](StreamEvent::Written).
-    pub fn send(&mut self, bytes: &[u8]) {
+    pub(super) fn send(&mut self, bytes: &[u8]) {
         self.unsent.extend_from_slice(bytes);
     }
 
-    /// Stops or resumes reading from the socket.
-    pub fn set_paused(&mut self, is_paused: bool) {
-        self.is_paused = is_paused;
-    }
-
     /// Writes as much of the queue as the socket accepts without blocking, and closes it.
-    pub fn close(mut self) {
+    pub(super) fn close(mut self) {
         while let Ok(Some(_)) = self.write() {}
         self.session.send_close_notify();
         let _ = self.write();
     }
 
     /// Performs I/O until there is an event. Returns `None` if the socket would block.
-    pub fn poll(&mut self) -> Option<StreamEvent> {
-        self.step()
-            .unwrap_or_else(|error| Some(StreamEvent::Closed(error)))
+    pub(super) fn poll(&mut self) -> Option<StreamEvent> {
+        self.step().unwrap_or_else(|error| {
+            Some(StreamEvent::Closed(match &self.address {
+                Some(address) => format!("{}: {error}", address.escape_debug()),
+                None => error.to_string(),
+            }))
+        })
     }
 
     fn step(&mut self) -> io::Result<Option<StreamEvent>> {

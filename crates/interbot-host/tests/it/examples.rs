@@ -17,8 +17,18 @@ use crate::support::*;
 async fn start_on_mio(dirs: &Dirs, name: &str, start: Start) -> Bot {
     let (dir, (sender, bot)) = (dirs.path(name), oneshot::channel());
     std::thread::spawn(move || {
-        let app = |bot| sender.send(bot).unwrap();
-        mio_host::run(dir.to_str().unwrap(), LOOPBACK.parse().unwrap(), start, app).unwrap();
+        let (app, mut options) = (
+            |bot| sender.send(bot).unwrap(),
+            interbot::Options::default(),
+        );
+        options.start = start;
+        mio_host::run(
+            dir.to_str().unwrap(),
+            LOOPBACK.parse().unwrap(),
+            options,
+            app,
+        )
+        .unwrap();
     });
     let bot: Bot = bot.await.unwrap();
     bot.ready_within(DEADLINE).await.unwrap();
