@@ -147,7 +147,8 @@ fn command() -> Command {
 /// Returns a template for the top-level help that lists the subcommands by topic, which clap cannot
 /// do itself.
 fn grouped_help() -> String {
-    let groups: [(&str, fn(Command) -> Command); 6] = [
+    type AddVerbs = fn(Command) -> Command;
+    let groups: [(&str, AddVerbs); 6] = [
         ("Start the bot", run::StartVerb::augment_subcommands),
         ("Inspect and control it", StatusVerb::augment_subcommands),
         ("Members and voting", MembershipVerb::augment_subcommands),

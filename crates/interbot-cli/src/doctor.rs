@@ -109,6 +109,12 @@ async fn check_running(client: &Client) -> Result<Vec<(&'static str, Finding)>> 
     Ok(findings)
 }
 
+/// Returns a message if other users can open the key in `dir` or replace it.
+pub(crate) fn permission_problem(dir: &Path) -> Option<String> {
+    let (outcome, message) = permissions(dir);
+    (outcome == Outcome::Failed).then_some(message)
+}
+
 #[cfg(unix)]
 fn permissions(dir: &Path) -> Finding {
     use std::os::unix::fs::MetadataExt;

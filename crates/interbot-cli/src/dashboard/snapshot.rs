@@ -1,6 +1,6 @@
 //! The state of a bot, formatted for display.
 
-use interbot::api::{self, JoinRequest, MemberStatus, NamespaceInfo, ProposalId};
+use interbot::api::{self, JoinRequest, NamespaceInfo, ProposalId};
 use serde::Serialize;
 
 use crate::error::Result;
@@ -67,10 +67,7 @@ impl Snapshot {
         proposals.sort_by_key(|proposal| proposal.outcome.is_some());
         let open = proposals.partition_point(|proposal| proposal.outcome.is_none());
         proposals.truncate(open + MAX_CLOSED_PROPOSALS);
-        let is_voter = matches!(
-            status.status,
-            Some(MemberStatus::Validator | MemberStatus::Suspended)
-        );
+        let is_voter = views::is_voter(&status);
         let details = proposals.iter().map(|proposal| ProposalDetails {
             id: proposal.id,
             is_open: proposal.outcome.is_none(),

@@ -1,6 +1,6 @@
 //! One-line descriptions of events.
 
-use interbot::api::{Event, Proposal};
+use interbot::api::{Event, JoinProgress, Proposal};
 
 use super::{count, escape, label, token, value_text};
 
@@ -106,11 +106,12 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
             request.applicant.id,
             token(&request.role)
         ),
-        Event::JoinProgress(progress) => progress.message.clone(),
+        Event::JoinProgress(progress) => describe_progress(progress),
         Event::CheckpointAdopted { checkpoint } => {
             format!("This bot now follows the checkpoint {checkpoint}.")
         }
         Event::LinkUp { peer } => format!("Linked with {}.", label(peer)),
+        Event::LinkDown { reason, .. } if reason == "replaced" => return None,
         Event::LinkDown { peer, message, .. } => format!("No link with {}: {message}", label(peer)),
         Event::SyncProgress { done, expected } => {
             format!("Downloaded {done} of about {expected} entries.")
@@ -127,6 +128,19 @@ pub(crate) fn describe_event(event: &Event) -> Option<String> {
     Some(escape(&text))
 }
 
+/// Describes the state of this bot's application, and what to do if it waits for the owner.
+pub(super) fn describe_progress(progress: &JoinProgress) -> String {
+    match &progress.preview {
+        Some(preview) => format!(
+            "{} {} If you trust these voters, run `interbot confirm {}`.",
+            progress.message,
+            preview.summary.join(" "),
+            preview.checkpoint
+        ),
+        None => progress.message.clone(),
+    }
+}
+
 fn describe_open(proposal: &Proposal) -> String {
     let Proposal {
         number,
@@ -140,7 +154,7 @@ fn describe_open(proposal: &Proposal) -> String {
         format!(" ({reason:?})")
     };
     format!(
-        "Proposal {number} by {}: {summary}{reason}. Vote with `interbot vote {number} yes` or `no`.",
+        "Proposal {number} by {}: {summary}{reason}.",
         label(&proposal.author)
     )
 }

@@ -8,6 +8,7 @@ use interbot::api::{
 };
 use interbot::{BotId, UnixMillis};
 
+use super::events::describe_progress;
 use super::{
     Cell, Table, Tone, count, duration, id_prefix, label, labels, time, token, value_text,
 };
@@ -68,9 +69,17 @@ pub(crate) fn membership(status: &Status) -> Cell {
     match &status.joining {
         _ if status.is_member && status.has_fixed_members => "member of a fixed list".into(),
         _ if status.is_member => role(status.status),
-        Some(joining) => Tone::Warning.cell(&joining.message),
+        Some(joining) => Tone::Warning.cell(describe_progress(joining)),
         None => Tone::Bad.cell("not a member; to return, join with a new invitation"),
     }
+}
+
+/// Returns `true` if the bot can vote now.
+pub(crate) fn is_voter(status: &Status) -> bool {
+    matches!(
+        status.status,
+        Some(MemberStatus::Validator | MemberStatus::Suspended)
+    )
 }
 
 fn role(status: Option<MemberStatus>) -> Cell {

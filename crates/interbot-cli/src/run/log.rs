@@ -8,7 +8,7 @@ use interbot::client::Bot;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
-use crate::output::{Output, Tone, describe_event, escape_lines, now, time};
+use crate::output::{Output, Tone, describe_event, escape_lines, now, time, views};
 
 /// Maximum number of entries that wait for a slow reader. Further ones are dropped.
 const QUEUE_LEN: usize = 4_096;
@@ -59,18 +59,16 @@ impl Log {
 
     /// Logs the events of `bot` until it stops.
     pub(super) fn follow(&self, bot: &Bot) {
-        let (log, mut events) = (self.clone(), bot.events());
+        let (log, bot, mut events) = (self.clone(), bot.clone(), bot.events());
         tokio::spawn(async move {
             while let Some(event) = events.next().await {
                 if let Ok(event) = event {
-                    log.event(&event);
+                    let text = describe_event(&event);
+                    let prompt = vote_prompt(&bot, &event).await.unwrap_or_default();
+                    log.entry(json!(event), text.map(|text| text + &prompt));
                 }
             }
         });
-    }
-
-    fn event(&self, event: &Event) {
-        self.entry(json!(event), describe_event(event));
     }
 
     pub(super) async fn flush(&self) {
@@ -78,4 +76,19 @@ impl Log {
         let _ = self.0.try_send(Message::Flush(done));
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, flushed).await;
     }
+}
+
+/// Returns the request to vote that follows `event`, if it shows a proposal that awaits this bot.
+async fn vote_prompt(bot: &Bot, event: &Event) -> Option<String> {
+    let (Event::Proposed { proposal } | Event::Reminder { proposal }) = event else {
+        return None;
+    };
+    // The author's own vote follows in a later block (M-49).
+    let is_due = proposal.author.id != bot.id() && views::is_voter(&bot.status().await.ok()?);
+    is_due.then(|| {
+        format!(
+            " Vote with `interbot vote {} yes` or `no`.",
+            proposal.number
+        )
+    })
 }

@@ -147,7 +147,12 @@ impl StartVerb {
                     drop(service.migrator.begin(&invitation));
                     service.start(service.builder()).await?
                 }
-                result => result?,
+                result => {
+                    let mut instance = result?;
+                    // A parent process learns the outcome from `ready`.
+                    instance.is_applying = !args.rpc;
+                    instance
+                }
             },
             Self::Run {
                 members: Some(file),

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use interbot::api::ErrorKind;
+use interbot::api::{Error, ErrorKind, Event, JoinPhase, JoinProgress};
 use interbot::client::Bot;
 use interbot_host::{Builder, Migration};
 use serde_json::json;
@@ -37,6 +37,8 @@ pub(crate) struct Service {
 /// A started bot, whose control socket is bound but not yet served.
 pub(crate) struct Instance {
     pub(super) bot: Bot,
+    /// `true` if the program ends when the bot's application fails.
+    pub(super) is_applying: bool,
     socket: ControlSocket,
 }
 
@@ -91,7 +93,11 @@ impl Service {
             "cannot listen on {}",
             rpc::socket_path(&self.config.data_dir).display()
         ))?;
-        Ok(Instance { bot, socket })
+        Ok(Instance {
+            bot,
+            socket,
+            is_applying: false,
+        })
     }
 
     /// Serves the bot until it stops.
@@ -109,7 +115,11 @@ impl Service {
     /// Serves a bot until it stops, or until it migrates and the next instance has started.
     async fn serve_instance(
         &mut self,
-        Instance { bot, socket }: Instance,
+        Instance {
+            bot,
+            socket,
+            is_applying,
+        }: Instance,
     ) -> Result<Option<Instance>> {
         // The parent of an RPC bot subscribes itself, and must get the warnings from the start.
         if !self.is_rpc {
@@ -132,6 +142,10 @@ impl Service {
             outcome = &mut server => return outcome.map(|()| None),
             never = monitoring => match never {},
             () = &mut self.shutdown => return tokio::join!(bot.stop(), server).0.map(|()| None),
+            Some(error) = application_failure(&bot), if is_applying => {
+                let _ = tokio::join!(bot.stop(), server);
+                return Err(error);
+            }
             migration = self.applications.next_admitted(&bot, &self.log) => migration,
         };
         let finish = async {
@@ -162,6 +176,9 @@ impl Service {
         text += &format!(": {}", views::membership(&status).text);
         let started = json!({ "type": "started", "status": status, "metrics": metrics });
         self.log.entry(started, Some(escape(&text)));
+        if let Some(problem) = crate::doctor::permission_problem(&self.config.data_dir) {
+            self.log.notice(&format!("Warning: {problem}."));
+        }
         if let Some(address) = metrics {
             self.log
                 .notice(&format!("Metrics are at http://{address}/metrics"));
@@ -172,5 +189,26 @@ impl Service {
             );
         }
         Ok(())
+    }
+}
+
+/// Waits until the bot's application has failed for good. Returns `None` if the bot stops first.
+async fn application_failure(bot: &Bot) -> Option<Error> {
+    let has_failed = |progress: &JoinProgress| {
+        matches!(
+            progress.phase,
+            JoinPhase::InvalidInvitation | JoinPhase::Rejected | JoinPhase::LedgerMismatch
+        )
+    };
+    let mut events = bot.events();
+    let mut latest = bot.status().await.ok()?.joining;
+    loop {
+        if let Some(progress) = latest.take_if(|progress| has_failed(progress)) {
+            let error = Error::new(ErrorKind::NotAMember, "this bot was not admitted");
+            return Some(error.with_hint(progress.message));
+        }
+        if let Ok(Event::JoinProgress(progress)) = events.next().await? {
+            latest = Some(*progress);
+        }
     }
 }

@@ -12,7 +12,7 @@ assert switch != bait
 for bot in ann, bob:
     bot.expect("voted", proposal=switch, voter={"id": mallory.id})
     bot.expect_outcome(bait, "withdrawn")
-    assert f"proposal {bait} is not open" in execute(bot.name, f"vote {bait} yes", None).stderr
+    assert f"proposal {bait} is closed" in execute(bot.name, f"vote {bait} yes", status=1).stderr
 confirmation = ann.run(f"vote {switch} no")
 assert "remove" in confirmation and dan.id[:20] in confirmation, confirmation
 assert dan.id in ann.members()

@@ -154,6 +154,34 @@ fn wrapped_invitation_is_read_from_standard_input() {
 }
 
 #[test]
+fn join_with_a_used_invitation_fails_and_can_be_repeated_elsewhere() {
+    let (ann, mut bob, mut eve) = (TestBot::create("ann"), TestBot::new(), TestBot::new());
+    let join = format!("join --no-listen {}", ann.run("invite --role learner"));
+    bob.start(&join);
+    bob.run("ready --timeout 90s");
+    eve.fails(&join, 5, "error: this bot was not admitted\nhint: ");
+
+    let other = TestBot::create("other");
+    other.run("put facts tea hot");
+    eve.start(&format!("join {}", other.run("invite --role learner")));
+    wait_until(|| eve.try_run("get facts tea").is_some());
+}
+
+#[test]
+fn log_asks_only_other_voters_to_vote() {
+    let (mut ann, bob) = (TestBot::new(), TestBot::new());
+    ann.process = Some(ann.spawn("create --name ann --listen 127.0.0.1:0"));
+    ann.run("ready --timeout 90s");
+    let log = bob.spawn(&format!("join --no-listen {}", ann.run("invite")));
+    wait_until(|| log.stdout().contains("This bot is a voter."));
+    ann.run("propose amend voting-period=3d");
+    wait_until(|| log.stdout().contains("Vote with `interbot vote 2 yes`"));
+    let log = ann.process.as_ref().unwrap();
+    wait_until(|| log.stdout().contains("voted yes on proposal 2"));
+    assert!(!log.stdout().contains("Vote with"), "{}", log.stdout());
+}
+
+#[test]
 fn sigterm_stops_the_bot_even_if_its_log_is_closed() {
     let bot = TestBot::new();
     let mut child = bot

@@ -11,20 +11,27 @@ use crate::output::{Cell, Table, Tone, escape};
 
 /// The rows of the status that the header shows. The others are in `interbot status`.
 const HEADER_ROWS: [&str; 4] = ["Membership", "Members", "Data", "Voting"];
+/// Maximum number of lines that the layout reserves for one row of the header.
+const MAX_HEADER_ROW_HEIGHT: usize = 3;
 const COLUMN_SPACING: u16 = 2;
 
 impl Screen {
     pub(in super::super) fn draw(&mut self, frame: &mut Frame<'_>, snapshot: &Snapshot) {
         let header = header(snapshot);
+        let width = usize::from(frame.area().width).max(1);
+        let header_height = header
+            .iter()
+            .map(|line| line.width().div_ceil(width).clamp(1, MAX_HEADER_ROW_HEIGHT))
+            .sum();
         let footer_height = if self.notice.is_some() { 2 } else { 1 };
         let [top, tabs, body, bottom] = Layout::vertical([
-            Constraint::Length(cells(header.len()) + 1),
+            Constraint::Length(cells(header_height) + 1),
             Constraint::Length(1),
             Constraint::Fill(1),
             Constraint::Length(footer_height),
         ])
         .areas(frame.area());
-        frame.render_widget(Paragraph::new(header), top);
+        frame.render_widget(Paragraph::new(header).wrap(Wrap { trim: false }), top);
         let titles = TABS
             .iter()
             .zip(1..)
