@@ -1,0 +1,12 @@
+# The container image. The build context holds the static binaries, as amd64/interbot and
+# arm64/interbot. See .github/workflows/release.yml.
+#
+#   docker run -v interbot:/home/nonroot -p 7700:7700 IMAGE create --advertise bot.example.org:7700
+FROM gcr.io/distroless/static-debian12:nonroot
+ARG TARGETARCH
+COPY --chmod=755 ${TARGETARCH}/interbot /usr/local/bin/interbot
+ENV INTERBOT_DATA_DIR=/home/nonroot/data
+VOLUME /home/nonroot
+EXPOSE 7700
+ENTRYPOINT ["/usr/local/bin/interbot"]
+CMD ["run"]

@@ -1,0 +1,212 @@
+import { Api } from "./api.js";
+import type { Client, RequestOptions } from "./client.js";
+import { serve, type Command, type CommandOptions, type Handler } from "./commands.js";
+import { Counter, Endorsements, PerAuthor, SharedMap, Topic } from "./handles.js";
+import type { GapOptions, Subscription } from "./subscription.js";
+import type * as types from "./types.js";
+
+/** A member, or its id, name or id prefix. */
+export type MemberRef = string | { id: types.BotId };
+
+export interface CallOptions extends RequestOptions {
+  /** The callee. By default, any member that has registered the command. */
+  on?: MemberRef;
+  /** How long to wait for the result. Defaults to 30 seconds. */
+  timeoutMs?: number;
+}
+
+export interface ClaimOptions {
+  /** How long the other claimants wait for a holder that has died. Defaults to 10 seconds. */
+  leaseMs?: number;
+  /** How long later claims of a completed task are refused. Defaults to 10 minutes. */
+  rememberMs?: number;
+}
+
+/** The right to handle a task. */
+export interface Claim {
+  /** Aborts if the claim is lost, for example after a partition. Check it before acting. */
+  signal: AbortSignal;
+}
+
+const memberText = (member: MemberRef) => (typeof member === "string" ? member : member.id);
+
+/** A running bot. Every method rejects with a subclass of `InterbotError` if it fails. */
+export class Bot {
+  /** The bot's public key. */
+  readonly id: types.BotId;
+  /** All JSON-RPC methods, including those that have no shorthand here. */
+  readonly api: Api;
+  readonly #client: Client;
+
+  /** @internal */
+  constructor(client: Client, id: types.BotId) {
+    [this.#client, this.id, this.api] = [client, id, new Api(client)];
+  }
+
+  /** The process id of the current child, or `undefined` after `connect`. */
+  get pid(): number | undefined {
+    return this.#client.connection.pid;
+  }
+
+  /** Disconnects. A child process stops, after making its state durable. */
+  close(): Promise<void> {
+    return this.#client.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  /** Waits until the bot has stopped for good. Rejects with the cause if it has failed. */
+  async waitClosed(): Promise<void> {
+    const failure = await this.#client.closed;
+    if (failure) throw failure;
+  }
+
+  /** Waits until this bot is a member and has the community's data. */
+  async ready({ timeoutMs }: { timeoutMs?: number } = {}): Promise<void> {
+    await this.api.ready({ timeout_ms: timeoutMs });
+  }
+
+  /** Subscribes to proposals, decisions, changes of members and links, and warnings. */
+  events(): Subscription<types.Event> {
+    return this.api.events();
+  }
+
+  /** Returns the map `name`. A name has 1 to 32 lower-case ASCII letters, digits and `-`. */
+  map<T = unknown>(name: string): SharedMap<T> {
+    return new SharedMap(this.api, name, "last_writer_wins");
+  }
+
+  /** Returns the namespace `name`, in which each member has its own value for each key. */
+  perAuthor<T = unknown>(name: string): PerAuthor<T> {
+    return new PerAuthor(this.api, name, "per_author");
+  }
+
+  /** Returns the counters in the namespace `name`. */
+  counter(name: string): Counter {
+    return new Counter(this.api, name);
+  }
+
+  /** Returns the values in `perAuthor(name)` that `threshold` current voters have written. */
+  endorsements<T = unknown>(name: string, threshold: number): Endorsements<T> {
+    return new Endorsements(this.api, name, threshold);
+  }
+
+  /** Returns the topic `name`. To subscribe to all topics with a prefix, end it with `*`. */
+  topic<T = unknown>(name: string): Topic<T> {
+    return new Topic(this.api, name);
+  }
+
+  /**
+   * Sends an end-to-end encrypted message to one member, and resolves to its id. The message waits
+   * for the recipient for `ttlMs`, by default for 7 days.
+   */
+  send(to: MemberRef, body: unknown, { ttlMs }: { ttlMs?: number } = {}): Promise<string> {
+    return this.api.send({ to: memberText(to), body, ttl_ms: ttlMs });
+  }
+
+  /** Subscribes to direct messages. Each is delivered at least once, until it is acknowledged. */
+  inbox<T = unknown>(options?: GapOptions): Subscription<types.Message & { body: T }> {
+    return this.api.inbox().only("message", options);
+  }
+
+  /** Confirms that a direct message was processed, so that it is not delivered again. */
+  async acknowledge(message: types.Message): Promise<void> {
+    await this.api.acknowledge({ message: message.id });
+  }
+
+  /**
+   * Serves a command. If the handler throws, the caller gets a `CommandFailedError` with its
+   * message. The type `A` of the arguments is not checked at run time.
+   */
+  async register<A = unknown>(
+    name: string,
+    handler: Handler<A>,
+    { help, allow }: CommandOptions = {},
+  ): Promise<Command> {
+    const callers = Array.isArray(allow) ? { only: allow } : allow;
+    const events = this.api.registerCommand({ name, help, allow: callers });
+    await events.opened;
+    void serve(this.#client, events, handler as Handler);
+    return { close: () => events.close() };
+  }
+
+  /**
+   * Calls a command on one member, and resolves to its result. The command runs at most once.
+   * After a `TimeoutError` it may or may not have run.
+   */
+  async call<R = unknown>(command: string, args?: unknown, options: CallOptions = {}): Promise<R> {
+    const member = options.on === undefined ? undefined : memberText(options.on);
+    const params = { command, arguments: args, member, timeout_ms: options.timeoutMs };
+    return (await this.api.call(params, options)).result as R;
+  }
+
+  /** Calls a command on all other members that have it, and yields each one's outcome. */
+  callAll(
+    command: string,
+    args?: unknown,
+    { timeoutMs }: { timeoutMs?: number } = {},
+  ): Subscription<types.CallResultEvent> {
+    const params = { command, arguments: args, timeout_ms: timeoutMs };
+    return this.api.callAll(params).only("call_result");
+  }
+
+  /**
+   * Runs `task` on only one of the connected members that claim the same group and key, such as a
+   * channel and a message id. Resolves to whether this bot has run it.
+   *
+   * The other members wait until the task has completed. If it throws, the next one takes over at
+   * once. During a partition each side may run it.
+   */
+  async claim(
+    group: string,
+    key: string,
+    task: (claim: Claim) => unknown,
+    { leaseMs = 10_000, rememberMs }: ClaimOptions = {},
+  ): Promise<boolean> {
+    const events = this.api.claim({ group, key, lease_ms: leaseMs });
+    try {
+      if (!(await events.opened)) return false;
+      const loss = new AbortController();
+      const abort = () => loss.abort();
+      events.next().then(abort, abort);
+      await task({ signal: loss.signal });
+      await this.api.completeClaim({ group, key, remember_ms: rememberMs });
+      return true;
+    } finally {
+      events.close();
+    }
+  }
+
+  /** Resolves to the state of this bot: its membership, addresses and synchronisation. */
+  status(): Promise<types.Status> {
+    return this.api.status();
+  }
+
+  /** Resolves to all members, including this bot. */
+  members(): Promise<types.Member[]> {
+    return this.api.members();
+  }
+
+  /** Resolves to an invitation with which one bot can apply within 7 days. Keep it secret. */
+  async invite(role: types.InvitedRole = "voter"): Promise<string> {
+    return (await this.api.invite({ role })).invitation;
+  }
+
+  /** Resolves to the open proposals. */
+  proposals(): Promise<types.Proposal[]> {
+    return this.api.proposals();
+  }
+
+  /** Puts a change to the vote, and votes yes on it. */
+  propose(change: types.ProposedChange, reason = ""): Promise<types.Receipt> {
+    return this.api.propose({ change, reason });
+  }
+
+  /** Votes on an open proposal, given by itself, number or id. Ask the owner first. */
+  vote(proposal: types.Proposal | number | string, choice: types.Choice): Promise<types.Receipt> {
+    const reference = typeof proposal === "object" ? proposal.id : String(proposal);
+    return this.api.vote({ proposal: reference, choice });
+  }
+}

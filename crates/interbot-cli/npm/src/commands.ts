@@ -1,0 +1,55 @@
+import type { Client } from "./client.js";
+import { InvalidArgumentError, StoppedError, TooLargeError } from "./errors.js";
+import type { Subscription } from "./subscription.js";
+import type * as types from "./types.js";
+
+/** Runs a command. `signal` aborts when the caller stops waiting. */
+export type Handler<A = unknown> = (
+  caller: types.NamedBot,
+  args: A,
+  signal: AbortSignal,
+) => unknown;
+
+export interface CommandOptions {
+  /** One line that describes the command to other members. */
+  help?: string;
+  /** All members, which is the default, the voters, or the members with these ids or names. */
+  allow?: "members" | "voters" | string[];
+}
+
+/** A registered command. */
+export interface Command {
+  /** Unregisters the command. Calls that are running continue. */
+  close(): void;
+}
+
+/** @internal Runs `handler` for each invocation, until the subscription ends. */
+export async function serve(client: Client, events: Subscription<types.Event>, handler: Handler) {
+  try {
+    for await (const event of events) {
+      if (event.type === "invocation") void run(client, event, handler);
+    }
+  } catch (error) {
+    if (!(error instanceof StoppedError)) client.warn(`cannot serve a command: ${error}`);
+  }
+}
+
+async function run(client: Client, invocation: types.Invocation, handler: Handler) {
+  // The id of an invocation means something else to a restarted program.
+  const { connection } = client;
+  const respond = (outcome: object) =>
+    connection.send("respond", { invocation: invocation.id, ...outcome }).response;
+  let outcome;
+  try {
+    const signal = AbortSignal.timeout(invocation.timeout_ms);
+    outcome = { result: await handler(invocation.caller, invocation.arguments, signal) };
+  } catch (error) {
+    outcome = { error: error instanceof Error ? error.message : String(error) };
+  }
+  await respond(outcome).catch((error) => {
+    // Any other error means that the caller has stopped waiting, or that the bot has stopped.
+    if (error instanceof InvalidArgumentError || error instanceof TooLargeError) {
+      void respond({ error: `invalid result: ${error.message}` });
+    }
+  });
+}

@@ -1,0 +1,81 @@
+import { resolve } from "node:path";
+import { Bot } from "./bot.js";
+import { Client } from "./client.js";
+import { Connection } from "./connection.js";
+import { dial, spawnProgram, type Transport } from "./transport.js";
+
+export interface ConnectOptions {
+  /** Receives notes about restarts and missed events. Defaults to `process.emitWarning`. */
+  onWarning?(message: string): void;
+}
+
+export interface OpenOptions extends ConnectOptions {
+  /** The name under which the bot becomes a member. */
+  name?: string;
+  /**
+   * The address on which the bot accepts links, such as `"0.0.0.0:7700"`. A bot that does not
+   * listen only dials, and cannot invite.
+   */
+  listen?: string;
+  /** The addresses at which other members reach the bot, if they differ from `listen`. */
+  advertise?: string | string[];
+  /** A member's invitation. */
+  invitation?: string;
+  /** If `false`, an empty directory without an invitation is a `NoCommunityError`. */
+  create?: boolean;
+  /** Unless `false`, waits like {@link Bot.ready}, which takes as long as a new member's vote. */
+  wait?: boolean;
+  /** A configuration file of the program. */
+  config?: string;
+}
+
+/**
+ * Starts a bot as a child process, with its key and state in `dataDir`.
+ *
+ * If the directory holds a community, the bot resumes there. Otherwise it applies with the
+ * invitation or, without one, creates a new community. If the child dies, it is restarted, and
+ * commands and subscriptions are restored. Requests that were open at that moment reject with a
+ * `StoppedError`, and may have taken effect.
+ */
+export async function open(dataDir: string, options: OpenOptions = {}): Promise<Bot> {
+  const { name, listen, advertise = [], invitation, create = true, wait = true, config } = options;
+  const args = [
+    "--rpc",
+    `--data-dir=${resolve(dataDir)}`,
+    listen ? `--listen=${listen}` : "--no-listen",
+    ...[advertise].flat().map((address) => `--advertise=${address}`),
+    ...(config ? [`--config=${resolve(config)}`] : []),
+  ];
+  const verb = invitation ? "join" : create ? "create" : "run";
+  const first = [verb, ...args, ...(name && verb !== "run" ? [`--name=${name}`] : [])];
+  const reopen = () => spawnProgram(["run", ...args]);
+  const bot = await establish(await spawnProgram(first, invitation), reopen, options);
+  try {
+    if (wait) await bot.ready();
+    return bot;
+  } catch (error) {
+    await bot.close().catch(() => {});
+    throw error;
+  }
+}
+
+/**
+ * Connects to a bot that is running in `dataDir`.
+ *
+ * Closing the connection leaves the bot running. If the bot is restarted within half a minute, the
+ * connection, commands and subscriptions are restored.
+ */
+export async function connect(dataDir: string, options: ConnectOptions = {}): Promise<Bot> {
+  const path = resolve(dataDir);
+  return establish(await dial(path), () => dial(path), options);
+}
+
+async function establish(
+  transport: Transport,
+  reopen: () => Promise<Transport>,
+  { onWarning = (message) => process.emitWarning(message, "InterbotWarning") }: ConnectOptions,
+): Promise<Bot> {
+  const connection = new Connection(transport);
+  const id = await connection.started;
+  return new Bot(new Client(connection, reopen, onWarning), id);
+}

@@ -1,0 +1,309 @@
+"""The asyncio interface to one bot."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Sequence
+from pathlib import Path
+from typing import Any, TypeAlias, TypeVar
+
+from . import types
+from ._api import Api
+from ._client import Client, establish
+from ._codec import Duration, millis, optional_millis
+from ._commands import Allow, Command, Handler, allow_list
+from ._handles import Counter, Endorsements, Map, PerAuthor, Topic
+from ._subscription import GapHandler, Subscription, only
+from ._transport import Transport, dial, spawn
+from .errors import Error
+
+H = TypeVar("H", bound=Handler)
+MemberRef: TypeAlias = str | types.NamedBot | types.Member
+"""A member, or its id, name or id prefix."""
+
+
+def open(
+    data_dir: str | os.PathLike[str],
+    *,
+    name: str | None = None,
+    listen: str | None = None,
+    advertise: str | Sequence[str] = (),
+    invitation: str | None = None,
+    create: bool = True,
+    wait: bool = True,
+    config: str | os.PathLike[str] | None = None,
+) -> Opening:
+    """Starts a bot as a child process. Use it with `async with` or `await`.
+
+    If `data_dir` holds a community, the bot resumes there. Otherwise it applies with `invitation`
+    or, without one, creates a new community. If the child dies, it is restarted, and commands and
+    subscriptions are restored. Requests that were open at that moment raise `StoppedError`, and may
+    have taken effect.
+
+    Args:
+        data_dir: The directory for the bot's key and state.
+        name: The name under which the bot becomes a member.
+        listen: The address on which it accepts links, such as `"0.0.0.0:7700"`. A bot that does not
+            listen only dials, and cannot invite.
+        advertise: The addresses at which other members reach it, if they differ from `listen`.
+        invitation: A member's invitation.
+        create: If `False`, an empty directory without an invitation is a `NoCommunityError`.
+        wait: If `True`, waits like `Bot.ready`, which for a new member takes as long as the vote.
+        config: A configuration file of the program.
+    """
+    options = ["--rpc", f"--data-dir={Path(data_dir).absolute()}"]
+    options.append(f"--listen={listen}" if listen else "--no-listen")
+    options += [
+        f"--advertise={a}" for a in ([advertise] if isinstance(advertise, str) else advertise)
+    ]
+    options += [f"--config={Path(config).absolute()}"] if config else []
+    verb = "join" if invitation else "create" if create else "run"
+    first = [verb, *options] + ([f"--name={name}"] if name and verb != "run" else [])
+    return Opening(lambda: spawn(first, invitation), lambda: spawn(["run", *options]), wait)
+
+
+def connect(data_dir: str | os.PathLike[str]) -> Opening:
+    """Connects to a bot that is running in `data_dir`. Use it with `async with` or `await`.
+
+    Closing the connection leaves the bot running. If the bot is restarted within half a minute,
+    the connection, commands and subscriptions are restored.
+    """
+    path = Path(data_dir).absolute()
+    return Opening(lambda: dial(path), lambda: dial(path), wait=False)
+
+
+@dataclasses.dataclass
+class Opening:
+    """A bot that is yet to be started. `async with` also closes it at the end of the block."""
+
+    first: Callable[[], Awaitable[Transport]]
+    again: Callable[[], Awaitable[Transport]]
+    wait: bool
+
+    def __await__(self) -> Generator[Any, None, Bot]:
+        return self.__aenter__().__await__()
+
+    async def __aenter__(self) -> Bot:
+        connection, bot_id = await establish(await self.first())
+        self._bot = bot = Bot(Client(connection, self.again), bot_id)
+        try:
+            if self.wait:
+                await bot.ready()
+        except BaseException:
+            with contextlib.suppress(Error):
+                await bot.close()
+            raise
+        return bot
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._bot.close()
+
+
+class Bot:
+    """A running bot. Every method raises a subclass of `Error` if it fails.
+
+    Attributes:
+        id: The bot's public key.
+        api: All JSON-RPC methods, including those that have no shorthand here.
+    """
+
+    def __init__(self, client: Client, id: str) -> None:
+        self._client, self.id, self.api = client, id, Api(client)
+
+    @property
+    def pid(self) -> int | None:
+        """The process id of the current child, or `None` after `connect`."""
+        return self._client.connection.pid
+
+    async def close(self) -> None:
+        """Disconnects. A child process stops, after making its state durable."""
+        await self._client.close()
+
+    async def wait_closed(self) -> None:
+        """Waits until the bot has stopped for good. Raises the cause if it has failed."""
+        await self._client.wait_closed()
+
+    async def ready(self, timeout: Duration | None = None) -> None:
+        """Waits until this bot is a member and has the community's data."""
+        await self.api.ready(timeout_ms=optional_millis(timeout))
+
+    def events(self) -> Subscription[types.Event]:
+        """Subscribes to proposals, decisions, changes of members and links, and warnings."""
+        return self.api.events()
+
+    def map(self, name: str) -> Map:
+        """Returns the map `name`. A name has 1 to 32 lower-case ASCII letters, digits and `-`."""
+        return Map(self.api, name)
+
+    def per_author(self, name: str) -> PerAuthor:
+        """Returns the namespace `name`, in which each member has its own value for each key."""
+        return PerAuthor(self.api, name)
+
+    def counter(self, name: str) -> Counter:
+        """Returns the counters in the namespace `name`."""
+        return Counter(self.api, name)
+
+    def endorsements(self, name: str, threshold: int) -> Endorsements:
+        """Returns the values in `per_author(name)` that `threshold` current voters have written."""
+        return Endorsements(self.api, name, threshold)
+
+    def topic(self, name: str) -> Topic:
+        """Returns the topic `name`. To subscribe to all topics with a prefix, end it with `*`."""
+        return Topic(self.api, name)
+
+    async def send(self, to: MemberRef, body: Any, *, ttl: Duration | None = None) -> str:
+        """Sends an end-to-end encrypted message to one member, and returns its id.
+
+        The message waits for the recipient for `ttl` seconds, by default for 7 days.
+        """
+        return await self.api.send(to=_member(to), body=body, ttl_ms=optional_millis(ttl))
+
+    def inbox(self, *, on_gap: GapHandler | None = None) -> Subscription[types.MessageEvent]:
+        """Subscribes to direct messages. Each is delivered at least once, until `acknowledge`."""
+        return only(self.api.inbox(), types.MessageEvent, on_gap)
+
+    async def acknowledge(self, message: types.Message) -> None:
+        """Confirms that a direct message was processed, so that it is not delivered again."""
+        await self.api.acknowledge(message=message.id)
+
+    async def register(
+        self, name: str, handler: Handler, *, help: str = "", allow: Allow = "members"
+    ) -> Command:
+        """Serves a command with `handler(caller, arguments)`, which may be a coroutine function.
+
+        `allow` is `"members"`, `"voters"`, or a list of the ids or names of the permitted callers.
+        If the handler raises an exception, the caller gets a `CommandFailedError` with its text.
+        The handler is cancelled when the caller stops waiting.
+        """
+        command = self._register(name, handler, help, allow)
+        await command.registered()
+        return command
+
+    def command(self, name: str, *, help: str = "", allow: Allow = "members") -> Callable[[H], H]:
+        """Returns a decorator that works like `register`, but logs a failure to register."""
+
+        def decorate(handler: H) -> H:
+            self._register(name, handler, help, allow)
+            return handler
+
+        return decorate
+
+    def _register(self, name: str, handler: Handler, help: str, allow: Allow) -> Command:
+        invocations = self.api.register_command(name=name, help=help, allow=allow_list(allow))
+        return Command(self._client, invocations, handler)
+
+    async def call(
+        self,
+        command: str,
+        arguments: Any = None,
+        *,
+        on: MemberRef | None = None,
+        timeout: Duration = 30,
+    ) -> Any:
+        """Calls a command on the member `on`, or on any that has it, and returns the result.
+
+        The command runs at most once. After a `TimeoutError` it may or may not have run.
+        """
+        member = None if on is None else _member(on)
+        reply = await self.api.call(
+            command=command, arguments=arguments, member=member, timeout_ms=millis(timeout)
+        )
+        return reply.result
+
+    def call_all(
+        self, command: str, arguments: Any = None, *, timeout: Duration = 30
+    ) -> Subscription[types.CallResultEvent]:
+        """Calls a command on all other members that have it, and yields each one's outcome."""
+        events = self.api.call_all(command=command, arguments=arguments, timeout_ms=millis(timeout))
+        return only(events, types.CallResultEvent)
+
+    @contextlib.asynccontextmanager
+    async def claim(self, group: str, key: str, *, lease: Duration = 10) -> AsyncIterator[Claim]:
+        """Asks for the exclusive right to handle a task, such as answering one chat message.
+
+            async with bot.claim("#rust", message_id) as claim:
+                if claim:
+                    await answer()
+
+        One of the connected members that ask gets a true claim. The others wait, and get a false
+        one when its block has completed. If the block raises an exception, the next claimant takes
+        over at once. If the holder dies, that happens after `lease` seconds. During a partition
+        each side may have a holder.
+        """
+        events = self.api.claim(group=group, key=key, lease_ms=millis(lease))
+        claim = Claim(self.api, group, key, events)
+        try:
+            await claim._acquire()
+            yield claim
+            if claim._is_won:
+                await claim.done()
+        finally:
+            claim._release()
+
+    async def status(self) -> types.Status:
+        """Returns the state of this bot: its membership, addresses and synchronisation."""
+        return await self.api.status()
+
+    async def members(self) -> list[types.Member]:
+        """Returns all members, including this bot."""
+        return await self.api.members()
+
+    async def invite(self, role: types.InvitedRole = "voter") -> str:
+        """Returns an invitation with which one bot can apply within 7 days. Keep it secret."""
+        return (await self.api.invite(role=role)).invitation
+
+    async def proposals(self) -> list[types.Proposal]:
+        """Returns the open proposals."""
+        return await self.api.proposals()
+
+    async def propose(self, change: types.ProposedChange, reason: str = "") -> types.Receipt:
+        """Puts a change to the vote, and votes yes on it."""
+        return await self.api.propose(change=change, reason=reason)
+
+    async def vote(
+        self, proposal: types.Proposal | int | str, choice: types.Choice
+    ) -> types.Receipt:
+        """Votes on an open proposal, given by itself, number or id. Ask the owner first."""
+        reference = proposal.id if isinstance(proposal, types.Proposal) else str(proposal)
+        return await self.api.vote(proposal=reference, choice=choice)
+
+
+class Claim:
+    """The outcome of `Bot.claim`. It is true for as long as this bot holds the claim."""
+
+    def __init__(self, api: Api, group: str, key: str, events: Subscription[types.Event]) -> None:
+        self._api, self._group, self._key, self._events = api, group, key, events
+        self._is_won = False
+        self._loss: asyncio.Task[None] | None = None
+
+    def __bool__(self) -> bool:
+        return self._is_won and self._loss is not None and not self._loss.done()
+
+    async def done(self, *, remember: Duration | None = None) -> None:
+        """Completes the task before the end of the block.
+
+        For `remember` seconds, by default ten minutes, later claims of the task are false.
+        """
+        self._is_won = False
+        await self._api.complete_claim(
+            group=self._group, key=self._key, remember_ms=optional_millis(remember)
+        )
+
+    async def _acquire(self) -> None:
+        self._is_won = await self._events.result()
+        self._loss = asyncio.create_task(self._wait_for_loss())
+
+    async def _wait_for_loss(self) -> None:
+        with contextlib.suppress(Error):
+            await anext(self._events, None)
+
+    def _release(self) -> None:
+        self._is_won = False
+        self._events.close()
+
+
+def _member(member: MemberRef) -> str:
+    return member if isinstance(member, str) else member.id

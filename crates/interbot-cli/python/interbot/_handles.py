@@ -1,0 +1,200 @@
+"""Handles to namespaces and topics. Values are anything that `json` can encode, or dataclasses."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from typing import Any, ClassVar
+
+from . import types
+from ._api import Api
+from ._codec import Duration, encode, optional_millis
+from ._subscription import GapHandler, Subscription, only
+
+MAX_BATCH_ENTRIES = 1000
+# With one more entry, a batch of this size still fits into a line of 8 MiB.
+MAX_BATCH_BYTES = 4 << 20
+
+
+class _Handle:
+    def __init__(self, api: Api, name: str) -> None:
+        self._api, self.name = api, name
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self.name!r})"
+
+
+class _Writable(_Handle):
+    _kind: ClassVar[types.MergeKind]
+
+    async def put(self, key: str, value: Any, *, ttl: Duration | None = None) -> None:
+        """Writes a value, and returns when it is durable on this bot.
+
+        A key has 1 to 128 bytes without control characters, and a value at most 65,024 bytes of
+        JSON. The value expires after `ttl` seconds, if that is given.
+        """
+        await self._api.put(
+            namespace=self.name, kind=self._kind, key=key, value=value, ttl_ms=optional_millis(ttl)
+        )
+
+    async def delete(self, key: str) -> bool:
+        """Deletes a key, or this bot's value if each member has one. Returns whether it existed."""
+        return await self._api.delete(namespace=self.name, kind=self._kind, key=key)
+
+
+class _Values(_Writable):
+    async def put_many(
+        self, entries: Mapping[str, Any], *, mode: types.WriteMode = "overwrite"
+    ) -> types.BatchReport:
+        """Writes any number of values, not atomically, and reports those that were not written."""
+        total = types.BatchReport(written=0, skipped=[], rejected=[])
+        for batch in _batches(entries):
+            report = await self._api.put_batch(
+                namespace=self.name, kind=self._kind, entries=batch, mode=mode
+            )
+            total.skipped.extend(report.skipped)
+            total.rejected.extend(report.rejected)
+            total = dataclasses.replace(total, written=total.written + report.written)
+        return total
+
+    def scan(self, prefix: str = "") -> AsyncIterator[types.Entry]:
+        """Yields the entries whose keys start with `prefix`, by key. It is not a snapshot."""
+        return _pages(self._api.scan, namespace=self.name, kind=self._kind, prefix=prefix)
+
+    async def history(self, key: str) -> list[types.Revision]:
+        """Returns the known writes and deletions of a key, most recent first."""
+        return await self._api.history(namespace=self.name, kind=self._kind, key=key)
+
+    def watch(
+        self, prefix: str = "", *, on_gap: GapHandler | None = None
+    ) -> Subscription[types.ChangedEvent]:
+        """Subscribes to changes of the keys that start with `prefix`, including this bot's own.
+
+        The `entry` of a change is `None` if the key was deleted or has expired.
+        """
+        events = self._api.watch(namespace=self.name, kind=self._kind, prefix=prefix)
+        return only(events, types.ChangedEvent, on_gap)
+
+
+class Map(_Values):
+    """A replicated map in which the last write to a key wins. Created by `Bot.map`.
+
+    Two bots that read, change and write a key can lose an update, so use a `Counter` to count.
+    """
+
+    _kind = "last_writer_wins"
+
+    async def get(self, key: str, default: Any = None) -> Any:
+        """Returns the value of a key, or `default` if it has none."""
+        entry = await self.entry(key)
+        return entry.value if entry else default
+
+    async def entry(self, key: str) -> types.Entry | None:
+        """Returns the value of a key with its author and times, or `None` if it has none."""
+        return await self._api.get(namespace=self.name, key=key)
+
+
+class PerAuthor(_Values):
+    """A replicated map with one value per key and member. Created by `Bot.per_author`."""
+
+    _kind = "per_author"
+
+    async def get(self, author: str, key: str, default: Any = None) -> Any:
+        """Returns the value that the member with the id `author` has written, or `default`."""
+        entry = await self._api.get(namespace=self.name, kind=self._kind, key=key, author=author)
+        return entry.value if entry else default
+
+    async def get_all(self, key: str) -> list[types.Entry]:
+        """Returns the entries of all members under a key."""
+        entries = []
+        # The key itself sorts before all longer keys with that prefix.
+        async for entry in self.scan(key):
+            if entry.key != key:
+                break
+            entries.append(entry)
+        return entries
+
+
+class Endorsements(_Writable):
+    """A map in which a value counts once enough voters have put it. See `Bot.endorsements`."""
+
+    _kind = "per_author"
+
+    def __init__(self, api: Api, name: str, threshold: int) -> None:
+        super().__init__(api, name)
+        self.threshold = threshold
+
+    async def get(self, key: str) -> types.EndorsedEntry | None:
+        """Returns the endorsed value of a key with its endorsers, or `None` if there is none."""
+        return await self._api.get_endorsed(namespace=self.name, key=key, threshold=self.threshold)
+
+    def scan(self, prefix: str = "") -> AsyncIterator[types.EndorsedEntry]:
+        """Yields the endorsed values whose keys start with `prefix`, by key."""
+        scan = self._api.scan_endorsed
+        return _pages(scan, namespace=self.name, threshold=self.threshold, prefix=prefix)
+
+    def watch(
+        self, prefix: str = "", *, on_gap: GapHandler | None = None
+    ) -> Subscription[types.EndorsementChangedEvent]:
+        """Subscribes to changes of the endorsed values whose keys start with `prefix`."""
+        watch = self._api.watch_endorsed
+        events = watch(namespace=self.name, threshold=self.threshold, prefix=prefix)
+        return only(events, types.EndorsementChangedEvent, on_gap)
+
+
+class Counter(_Handle):
+    """Replicated counters, to which all members can add concurrently. See `Bot.counter`."""
+
+    async def add(self, key: str, amount: int = 1) -> int:
+        """Adds `amount`, which may be negative. Returns the total once the change is durable."""
+        return await self._api.increment(namespace=self.name, key=key, amount=amount)
+
+    async def get(self, key: str) -> int:
+        """Returns the total of a counter, which is 0 if it was never incremented."""
+        return await self._api.get_counter(namespace=self.name, key=key)
+
+    def scan(self, prefix: str = "") -> AsyncIterator[types.CounterEntry]:
+        """Yields the counters whose keys start with `prefix`, by key."""
+        return _pages(self._api.scan_counters, namespace=self.name, prefix=prefix)
+
+    def watch(
+        self, prefix: str = "", *, on_gap: GapHandler | None = None
+    ) -> Subscription[types.CounterChangedEvent]:
+        """Subscribes to changes of the counters whose keys start with `prefix`."""
+        events = self._api.watch(namespace=self.name, kind="counter", prefix=prefix)
+        return only(events, types.CounterChangedEvent, on_gap)
+
+
+class Topic(_Handle):
+    """A broadcast channel to the members that are online. Created by `Bot.topic`."""
+
+    async def publish(self, body: Any) -> None:
+        """Posts to the other members. Delivery is at most once, and in order for each author."""
+        await self._api.publish(topic=self.name, body=body)
+
+    def subscribe(self, *, on_gap: GapHandler | None = None) -> Subscription[types.PostEvent]:
+        """Subscribes to the other members' posts."""
+        return only(self._api.subscribe(topic=self.name), types.PostEvent, on_gap)
+
+
+async def _pages(scan: Callable[..., Awaitable[Any]], **params: Any) -> AsyncIterator[Any]:
+    cursor = None
+    while True:
+        page = await scan(cursor=cursor, **params)
+        for item in page.items:
+            yield item
+        if (cursor := page.next) is None:
+            return
+
+
+def _batches(entries: Mapping[str, Any]) -> Iterator[list[types.BatchEntry]]:
+    batch: list[types.BatchEntry] = []
+    size = 0
+    for key, value in entries.items():
+        batch.append(types.BatchEntry(key=key, value=value))
+        size += len(encode(batch[-1]))
+        if len(batch) == MAX_BATCH_ENTRIES or size >= MAX_BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch

@@ -1,0 +1,221 @@
+"""The interface of `interbot` for programs that use threads.
+
+    with interbot.blocking.open("state", name="teabot") as bot:
+        bot.map("facts").put("tea", "hot")
+
+Each class has the methods of its asyncio namesake, and may be used from any thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, ParamSpec, TypeVar
+
+from . import _bot, _commands, _handles, types
+from ._api import BlockingApi as Api
+from ._codec import Duration
+from ._commands import Allow, Handler
+from ._threads import BlockingSubscription as Subscription
+from ._threads import Wrapper, blocking, blocking_iterator, blocking_subscription, call, run
+
+__all__ = [
+    "Api",
+    "Bot",
+    "Claim",
+    "Command",
+    "Counter",
+    "Endorsements",
+    "Map",
+    "PerAuthor",
+    "Subscription",
+    "Topic",
+    "connect",
+    "open",
+]
+
+P = ParamSpec("P")
+H = TypeVar("H", bound=Handler)
+
+# The number of command handlers of one bot that can run at the same time.
+MAX_HANDLER_THREADS = 64
+
+
+class _Values(Wrapper):
+    put = blocking(_handles.Map.put)
+    put_many = blocking(_handles.Map.put_many)
+    delete = blocking(_handles.Map.delete)
+    scan = blocking_iterator(_handles.Map.scan)
+    history = blocking(_handles.Map.history)
+    watch = blocking_subscription(_handles.Map.watch)
+
+
+class Map(_Values):
+    """The blocking form of `interbot.Map`."""
+
+    get = blocking(_handles.Map.get)
+    entry = blocking(_handles.Map.entry)
+
+
+class PerAuthor(_Values):
+    """The blocking form of `interbot.PerAuthor`."""
+
+    get = blocking(_handles.PerAuthor.get)
+    get_all = blocking(_handles.PerAuthor.get_all)
+
+
+class Endorsements(Wrapper):
+    """The blocking form of `interbot.Endorsements`."""
+
+    put = blocking(_handles.Endorsements.put)
+    delete = blocking(_handles.Endorsements.delete)
+    get = blocking(_handles.Endorsements.get)
+    scan = blocking_iterator(_handles.Endorsements.scan)
+    watch = blocking_subscription(_handles.Endorsements.watch)
+
+
+class Counter(Wrapper):
+    """The blocking form of `interbot.Counter`."""
+
+    add = blocking(_handles.Counter.add)
+    get = blocking(_handles.Counter.get)
+    scan = blocking_iterator(_handles.Counter.scan)
+    watch = blocking_subscription(_handles.Counter.watch)
+
+
+class Topic(Wrapper):
+    """The blocking form of `interbot.Topic`."""
+
+    publish = blocking(_handles.Topic.publish)
+    subscribe = blocking_subscription(_handles.Topic.subscribe)
+
+
+class Command(Wrapper):
+    """The blocking form of `interbot.Command`."""
+
+    registered = blocking(_commands.Command.registered)
+
+    def close(self) -> None:
+        """Unregisters the command. Calls that are running continue."""
+        call(self._inner.close)
+
+
+class Claim(Wrapper):
+    """The blocking form of `interbot.Claim`."""
+
+    done = blocking(_bot.Claim.done)
+
+    def __bool__(self) -> bool:
+        return bool(self._inner)
+
+
+class Bot(Wrapper):
+    """The blocking form of `interbot.Bot`. `with` closes it at the end of the block."""
+
+    def __init__(self, inner: _bot.Bot) -> None:
+        super().__init__(inner)
+        self._bot, self.id, self.api = inner, inner.id, Api(inner.api)
+        self._handlers = ThreadPoolExecutor(MAX_HANDLER_THREADS, "interbot-command")
+
+    wait_closed = blocking(_bot.Bot.wait_closed)
+    ready = blocking(_bot.Bot.ready)
+    events = blocking_subscription(_bot.Bot.events)
+    send = blocking(_bot.Bot.send)
+    inbox = blocking_subscription(_bot.Bot.inbox)
+    acknowledge = blocking(_bot.Bot.acknowledge)
+    call = blocking(_bot.Bot.call)
+    call_all = blocking_subscription(_bot.Bot.call_all)
+    status = blocking(_bot.Bot.status)
+    members = blocking(_bot.Bot.members)
+    invite = blocking(_bot.Bot.invite)
+    proposals = blocking(_bot.Bot.proposals)
+    propose = blocking(_bot.Bot.propose)
+    vote = blocking(_bot.Bot.vote)
+
+    @property
+    def pid(self) -> int | None:
+        """The process id of the current child, or `None` after `connect`."""
+        return self._bot.pid
+
+    def map(self, name: str) -> Map:
+        """See `interbot.Bot.map`."""
+        return Map(self._bot.map(name))
+
+    def per_author(self, name: str) -> PerAuthor:
+        """See `interbot.Bot.per_author`."""
+        return PerAuthor(self._bot.per_author(name))
+
+    def counter(self, name: str) -> Counter:
+        """See `interbot.Bot.counter`."""
+        return Counter(self._bot.counter(name))
+
+    def endorsements(self, name: str, threshold: int) -> Endorsements:
+        """See `interbot.Bot.endorsements`."""
+        return Endorsements(self._bot.endorsements(name, threshold))
+
+    def topic(self, name: str) -> Topic:
+        """See `interbot.Bot.topic`."""
+        return Topic(self._bot.topic(name))
+
+    def register(
+        self, name: str, handler: Handler, *, help: str = "", allow: Allow = "members"
+    ) -> Command:
+        """Like `interbot.Bot.register`. The handler runs on a thread of a pool, and may block."""
+
+        def on_thread(caller: types.NamedBot, arguments: Any) -> asyncio.Future[Any]:
+            loop = asyncio.get_running_loop()
+            return loop.run_in_executor(self._handlers, handler, caller, arguments)
+
+        return Command(run(lambda: self._bot.register(name, on_thread, help=help, allow=allow)))
+
+    def command(self, name: str, *, help: str = "", allow: Allow = "members") -> Callable[[H], H]:
+        """Returns a decorator that calls `register`."""
+
+        def decorate(handler: H) -> H:
+            self.register(name, handler, help=help, allow=allow)
+            return handler
+
+        return decorate
+
+    @contextlib.contextmanager
+    def claim(self, group: str, key: str, *, lease: Duration = 10) -> Iterator[Claim]:
+        """Like `interbot.Bot.claim`, for `with`."""
+        manager = self._bot.claim(group, key, lease=lease)
+        claim = run(manager.__aenter__)
+        try:
+            yield Claim(claim)
+        except BaseException:
+            call(claim._release)
+            raise
+        finally:
+            # A claim that has been released is not completed.
+            run(lambda: manager.__aexit__(None, None, None))
+
+    def close(self) -> None:
+        """Disconnects. A child process stops, after making its state durable."""
+        try:
+            run(self._bot.close)
+        finally:
+            self._handlers.shutdown(wait=False, cancel_futures=True)
+
+    def __enter__(self) -> Bot:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def _opener(function: Callable[P, _bot.Opening]) -> Callable[P, Bot]:
+    @functools.wraps(function)
+    def wrapper(*args: P.args, **kwargs: P.kwargs) -> Bot:
+        return Bot(run(lambda: function(*args, **kwargs)))
+
+    wrapper.__doc__ = f"Like `interbot.{function.__name__}`, but blocks until it has a `Bot`."
+    return wrapper
+
+
+open = _opener(_bot.open)
+connect = _opener(_bot.connect)
