@@ -1,0 +1,234 @@
+//! Reconciles one channel's ban list with the shared bans.
+//!
+//! Changes are computed when they can be sent, not when a shared ban changes. A ban that ends
+//! while others are ahead of it is therefore never set.
+
+use std::collections::BTreeMap;
+
+use interbot::UnixMillis;
+
+use super::{Ban, CaseMapping, Mask};
+use crate::config::Channel;
+use crate::message::{ChannelBan, Event};
+
+/// The maximum total length of the masks in one event, so that its `MODE` command fits a line.
+const MAX_MASK_BYTES: usize = 300;
+
+/// The state of one channel. All maps are keyed by the canonical form of the mask.
+#[derive(Debug)]
+pub(crate) struct BanList {
+    /// The integration's last report, without its `bans`.
+    pub(crate) channel: Channel,
+    listed: BTreeMap<String, Listed>,
+    /// The number of entries in the report that are not in `listed`: duplicate or malformed masks.
+    other_entries: usize,
+    /// The shared bans to be set here, with their rank by age.
+    wanted: BTreeMap<String, (usize, ChannelBan)>,
+    /// The shared bans that an operator has removed, with the expiry that they had.
+    lifted: BTreeMap<String, Option<UnixMillis>>,
+    /// The number of entries at which the server has refused another.
+    observed_capacity: Option<usize>,
+    is_overflow_reported: bool,
+}
+
+#[derive(Debug)]
+struct Listed {
+    mask: Mask,
+    is_managed: bool,
+    /// `false` while the ban has been requested, but has not been in a report. It is not requested
+    /// again, because the report may predate the request, or the server may reject the mask.
+    is_confirmed: bool,
+    /// The expiry that the integration was last told in this session.
+    announced_expiry: Option<Option<UnixMillis>>,
+}
+
+impl BanList {
+    pub(crate) fn new(name: &str) -> Self {
+        Self {
+            channel: Channel::new(name),
+            listed: BTreeMap::new(),
+            other_entries: 0,
+            wanted: BTreeMap::new(),
+            lifted: BTreeMap::new(),
+            observed_capacity: None,
+            is_overflow_reported: false,
+        }
+    }
+
+    /// Accepts the integration's report of the channel.
+    pub(crate) fn update(&mut self, mut channel: Channel) {
+        let (report, mut old) = (
+            std::mem::take(&mut channel.bans),
+            std::mem::take(&mut self.listed),
+        );
+        for entry in &report {
+            if let Ok(mask) = entry.mask.parse::<Mask>() {
+                let key = mask.canonical().to_owned();
+                let announced_expiry = old.remove(&key).and_then(|old| old.announced_expiry);
+                self.listed.insert(
+                    key,
+                    Listed {
+                        mask,
+                        is_managed: entry.managed,
+                        is_confirmed: true,
+                        announced_expiry,
+                    },
+                );
+            }
+        }
+        self.other_entries = report.len() - self.listed.len();
+        // An incomplete list does not show that a ban was removed.
+        for (key, missing) in old
+            .into_iter()
+            .filter(|_| self.channel.apply_bans && channel.apply_bans)
+        {
+            if !missing.is_confirmed {
+                self.listed.insert(key, missing);
+            } else if let Some((_, ban)) = self.wanted.get(&key) {
+                self.lifted.insert(key, ban.expires_at);
+            }
+        }
+        self.channel = channel;
+    }
+
+    /// Accepts the server's refusal of `mask` because the list is full. Without a mask, all
+    /// unconfirmed bans count as refused.
+    pub(crate) fn handle_list_full(&mut self, mask: Option<&Mask>) {
+        self.listed
+            .retain(|_, it| it.is_confirmed || mask.is_some_and(|mask| *mask != it.mask));
+        self.observed_capacity = Some(self.len());
+    }
+
+    /// Selects this channel's bans from all shared bans, which are ordered by age.
+    pub(crate) fn set_shared(&mut self, bans: &[Ban], mapping: CaseMapping) {
+        self.wanted.clear();
+        for (rank, ban) in bans.iter().enumerate() {
+            if ban.active
+                && ban.objection.is_none()
+                && ban.scope.includes_channel(&self.channel.name, mapping)
+            {
+                let new = ChannelBan {
+                    mask: ban.mask.clone(),
+                    reason: ban.reason().into(),
+                    expires_at: ban.expires_at,
+                };
+                // Bans with different scopes can have the same mask. The longest one counts.
+                let (_, merged) = self
+                    .wanted
+                    .entry(ban.mask.canonical().into())
+                    .or_insert((rank, new));
+                merged.expires_at = merged.expires_at.zip(ban.expires_at).map(|(a, b)| a.max(b));
+            }
+        }
+        self.lifted.retain(|key, expiry| {
+            self.wanted
+                .get(key)
+                .is_some_and(|(_, ban)| ban.expires_at == *expiry)
+        });
+    }
+
+    /// Returns an event for each ban whose expiry the integration does not know yet.
+    pub(crate) fn take_expiry_changes(&mut self) -> Vec<Event> {
+        let mut events = Vec::new();
+        for (key, listed) in self
+            .listed
+            .iter_mut()
+            .filter(|(_, it)| it.is_managed && self.channel.apply_bans)
+        {
+            if let Some((_, ban)) = self.wanted.get(key)
+                && listed.announced_expiry.replace(ban.expires_at) != Some(ban.expires_at)
+            {
+                let ban = ChannelBan {
+                    mask: listed.mask.clone(),
+                    ..ban.clone()
+                };
+                events.push(Event::BanExpiryChanged {
+                    channel: self.channel.name.clone(),
+                    ban,
+                });
+            }
+        }
+        events
+    }
+
+    /// Returns the number of bans that do not fit, once for each time that the list fills up.
+    pub(crate) fn take_overflow(&mut self) -> Option<usize> {
+        let overflow = self.missing().count();
+        let is_full = overflow > 0 && self.room() == 0 && self.obsolete().next().is_none();
+        let is_new = is_full && !self.is_overflow_reported;
+        self.is_overflow_reported = is_full || self.is_overflow_reported && overflow > 0;
+        is_new.then_some(overflow)
+    }
+
+    pub(crate) fn has_changes(&self) -> bool {
+        self.obsolete().next().is_some() || self.room() > 0 && self.missing().next().is_some()
+    }
+
+    /// Returns the next change of at most `max_masks` masks, and assumes that it is carried out.
+    /// Removals come first, because they make room. Then the newest bans are set.
+    pub(crate) fn take_change(&mut self, max_masks: usize) -> Option<Event> {
+        let channel = self.channel.name.clone();
+        let masks = one_line(self.obsolete().cloned(), max_masks, |mask| mask);
+        if !masks.is_empty() {
+            for mask in &masks {
+                self.listed.remove(mask.canonical());
+            }
+            return Some(Event::Unban { channel, masks });
+        }
+        let mut missing: Vec<_> = self.missing().collect();
+        missing.sort_by_key(|(rank, _)| std::cmp::Reverse(*rank));
+        let bans = one_line(
+            missing.into_iter().map(|(_, ban)| ban.clone()),
+            max_masks.min(self.room()),
+            |ban| &ban.mask,
+        );
+        for ban in &bans {
+            let listed = Listed {
+                mask: ban.mask.clone(),
+                is_managed: true,
+                is_confirmed: false,
+                announced_expiry: Some(ban.expires_at),
+            };
+            self.listed.insert(ban.mask.canonical().into(), listed);
+        }
+        (!bans.is_empty()).then_some(Event::Ban { channel, bans })
+    }
+
+    fn obsolete(&self) -> impl Iterator<Item = &Mask> {
+        let listed = self.listed.iter().take_while(|_| self.channel.apply_bans);
+        listed
+            .filter(|(key, it)| it.is_managed && !self.wanted.contains_key(*key))
+            .map(|(_, it)| &it.mask)
+    }
+
+    fn missing(&self) -> impl Iterator<Item = &(usize, ChannelBan)> {
+        let wanted = self.wanted.iter().take_while(|_| self.channel.apply_bans);
+        wanted
+            .filter(|(key, _)| !self.listed.contains_key(*key) && !self.lifted.contains_key(*key))
+            .map(|(_, ban)| ban)
+    }
+
+    fn len(&self) -> usize {
+        self.listed.len() + self.other_entries
+    }
+
+    fn room(&self) -> usize {
+        let capacity = self
+            .channel
+            .max_bans
+            .map(|max| max as usize)
+            .into_iter()
+            .chain(self.observed_capacity)
+            .min();
+        capacity.unwrap_or(usize::MAX).saturating_sub(self.len())
+    }
+}
+
+fn one_line<T>(items: impl Iterator<Item = T>, max_masks: usize, mask: fn(&T) -> &Mask) -> Vec<T> {
+    let mut bytes = 0;
+    let fits = |item: &T| {
+        bytes += mask(item).as_str().len() + 1;
+        bytes <= MAX_MASK_BYTES
+    };
+    items.take(max_masks).take_while(fits).collect()
+}

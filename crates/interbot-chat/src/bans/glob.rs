@@ -1,0 +1,137 @@
+//! Wildcard patterns as IRC servers read them: `*` is any text, and `?` is any one character.
+
+use serde::{Deserialize, Serialize};
+
+use crate::facts::fold;
+
+/// The characters that a server treats as equal in nicknames, channel names and masks.
+///
+/// An IRC server announces it as `CASEMAPPING` in `RPL_ISUPPORT`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(
+    feature = "schemars",
+    derive(schemars::JsonSchema),
+    schemars(rename = "ChatCaseMapping")
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum CaseMapping {
+    /// `A` to `Z` equal `a` to `z`.
+    Ascii,
+    /// As `ascii`, and `[`, `]`, `\` and `~` equal `{`, `}`, `|` and `^`.
+    #[default]
+    Rfc1459,
+    /// As `rfc1459`, but `~` and `^` differ.
+    #[serde(alias = "rfc1459-strict")]
+    StrictRfc1459,
+    /// Unicode case folding.
+    #[serde(alias = "rfc7613")]
+    Rfc8265,
+}
+
+impl CaseMapping {
+    /// Returns the form of `text` that is the same for all texts that the server treats as equal.
+    #[must_use]
+    pub fn fold(self, text: &str) -> String {
+        if self == Self::Rfc8265 {
+            return fold(text);
+        }
+        let lower = |character: char| match (character, self) {
+            ('[', Self::Rfc1459 | Self::StrictRfc1459) => '{',
+            (']', Self::Rfc1459 | Self::StrictRfc1459) => '}',
+            ('\\', Self::Rfc1459 | Self::StrictRfc1459) => '|',
+            ('~', Self::Rfc1459) => '^',
+            _ => character.to_ascii_lowercase(),
+        };
+        text.chars().map(lower).collect()
+    }
+}
+
+/// Returns `true` if some text matches both patterns. A text without wildcards is a pattern too.
+///
+/// Takes time proportional to the product of the lengths.
+pub(super) fn intersects(a: &str, b: &str, mapping: CaseMapping) -> bool {
+    let (a, b) = (mapping.fold(a), mapping.fold(b));
+    // Most servers match `?` against one byte, and others against one character.
+    sequences_intersect(a.as_bytes(), b.as_bytes(), b'*', b'?')
+        || !(a.is_ascii() && b.is_ascii()) && {
+            let [a, b] = [&a, &b].map(|text| text.chars().collect::<Vec<_>>());
+            sequences_intersect(&a, &b, '*', '?')
+        }
+}
+
+/// Searches the product automaton. State `(i, j)` is reachable if some text matches both `a[..i]`
+/// and `b[..j]`, where a star at either position may have consumed its end.
+fn sequences_intersect<T: Copy + Eq>(a: &[T], b: &[T], star: T, any: T) -> bool {
+    let width = b.len() + 1;
+    let mut reachable = vec![false; (a.len() + 1) * width];
+    reachable[0] = true;
+    for state in 0..reachable.len() {
+        if !reachable[state] {
+            continue;
+        }
+        match (a.get(state / width), b.get(state % width)) {
+            (x, y) if x == Some(&star) || y == Some(&star) => {
+                if x.is_some() {
+                    reachable[state + width] = true;
+                }
+                if y.is_some() {
+                    reachable[state + 1] = true;
+                }
+            }
+            (Some(&x), Some(&y)) if x == y || x == any || y == any => {
+                reachable[state + width + 1] = true;
+            }
+            _ => {}
+        }
+    }
+    reachable[reachable.len() - 1]
+}
+
+pub(super) fn has_wildcard(pattern: &str) -> bool {
+    pattern.contains(['*', '?'])
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn matches(pattern: &[u8], text: &[u8]) -> bool {
+        match pattern.split_first() {
+            None => text.is_empty(),
+            Some((b'*', rest)) => (0..=text.len()).any(|skip| matches(rest, &text[skip..])),
+            Some((first, rest)) => text.split_first().is_some_and(|(byte, text)| {
+                (first == byte || *first == b'?') && matches(rest, text)
+            }),
+        }
+    }
+
+    #[test]
+    fn case_mapping_decides_which_characters_are_equal() {
+        use CaseMapping::*;
+        for (a, b, expected) in [
+            ("ANN", "ann", [true; 4]),
+            ("ann[m]", "ann{m}", [false, true, true, false]),
+            ("a~", "a^", [false, true, false, false]),
+            ("Ölaf", "ölaf", [false, false, false, true]),
+            ("?laf", "ölaf", [true; 4]),
+            ("??laf", "ölaf", [true; 4]),
+        ] {
+            let found =
+                [Ascii, Rfc1459, StrictRfc1459, Rfc8265].map(|mapping| intersects(a, b, mapping));
+            assert_eq!(found, expected, "{a} {b}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn intersection_agrees_with_exhaustive_search(a in "[ab*?]{0,4}", b in "[ab*?]{0,4}") {
+            let mut texts = (0..=8).flat_map(|len| {
+                (0..1u32 << len).map(move |bits| (0..len).map(|at| b"ab"[(bits >> at & 1) as usize]).collect::<Vec<u8>>())
+            });
+            let expected = texts.any(|text| matches(a.as_bytes(), &text) && matches(b.as_bytes(), &text));
+            prop_assert_eq!(intersects(&a, &b, CaseMapping::Ascii), expected);
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! The host part of a mask: a wildcard pattern, or an address range in CIDR notation.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use super::glob::{self, CaseMapping};
+
+/// Shorter prefixes cover so much of the address space that they count as matching all users.
+const MIN_IPV4_PREFIX: u32 = 8;
+const MIN_IPV6_PREFIX: u32 = 16;
+/// The length of `::ffff:0:0/96`, the range to which IPv4 addresses are mapped.
+const MAPPED_PREFIX: u32 = 96;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Host {
+    pub(super) pattern: String,
+    /// The addresses, if `pattern` is an address or a CIDR range.
+    pub(super) range: Option<Range>,
+}
+
+/// A range of IPv6 addresses or IPv4-mapped addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Range {
+    address: u128,
+    prefix: u32,
+}
+
+impl Host {
+    /// Returns `None` for a malformed range, such as `10.1/16`, which servers read in different
+    /// ways.
+    pub(super) fn parse(pattern: &str) -> Option<Self> {
+        let range = match pattern.split_once('/') {
+            Some((address, prefix))
+                if is_numeric(address) && !prefix.contains(char::is_alphabetic) =>
+            {
+                Some(Range::new(
+                    address.parse().ok()?,
+                    Some(prefix.parse().ok()?),
+                )?)
+            }
+            _ => pattern
+                .parse()
+                .ok()
+                .and_then(|address| Range::new(address, None)),
+        };
+        Some(Self {
+            pattern: pattern.to_owned(),
+            range,
+        })
+    }
+
+    /// Returns `true` if some host matches both.
+    pub(super) fn intersects(&self, other: &Self, mapping: CaseMapping) -> bool {
+        glob::intersects(&self.pattern, &other.pattern, mapping)
+            || match (self.range, other.range) {
+                (Some(a), Some(b)) => a.overlaps(b),
+                (Some(range), None) => range.intersects_pattern(&other.pattern),
+                (None, Some(range)) => range.intersects_pattern(&self.pattern),
+                (None, None) => false,
+            }
+    }
+}
+
+/// Distinguishes the address in `10.1/16` from the start of a cloak such as `user/1234`.
+fn is_numeric(address: &str) -> bool {
+    let is_ipv6 = address.contains(':');
+    address
+        .chars()
+        .all(|c| c.is_ascii_digit() || ".:*?".contains(c) || is_ipv6 && c.is_ascii_hexdigit())
+        && address.contains(|c: char| c == ':' || c.is_ascii_digit())
+}
+
+impl Range {
+    const IPV4: Self = Self {
+        address: Ipv4Addr::UNSPECIFIED.to_ipv6_mapped().to_bits(),
+        prefix: MAPPED_PREFIX,
+    };
+
+    fn new(address: IpAddr, prefix: Option<u8>) -> Option<Self> {
+        let (address, offset) = match address {
+            IpAddr::V4(address) => (address.to_ipv6_mapped(), MAPPED_PREFIX),
+            IpAddr::V6(address) => (address, 0),
+        };
+        let prefix = prefix.map_or(128, |prefix| offset + u32::from(prefix));
+        (prefix <= 128).then_some(Self {
+            address: address.to_bits(),
+            prefix,
+        })
+    }
+
+    pub(super) fn is_broad(self) -> bool {
+        if self.overlaps(Self::IPV4) {
+            self.prefix < MAPPED_PREFIX + MIN_IPV4_PREFIX
+        } else {
+            self.prefix < MIN_IPV6_PREFIX
+        }
+    }
+
+    fn overlaps(self, other: Self) -> bool {
+        (self.address ^ other.address).leading_zeros() >= self.prefix.min(other.prefix)
+    }
+
+    fn intersects_pattern(self, pattern: &str) -> bool {
+        let pattern = pattern.to_ascii_lowercase();
+        let is_only_ipv4 = self.overlaps(Self::IPV4) && self.prefix >= MAPPED_PREFIX;
+        self.overlaps(Self::IPV4) && self.intersects_ipv4_pattern(pattern.as_bytes())
+            || !is_only_ipv4 && self.intersects_ipv6_pattern(&pattern)
+    }
+
+    /// Runs the pattern as a nondeterministic automaton over all values of each octet.
+    fn intersects_ipv4_pattern(self, pattern: &[u8]) -> bool {
+        if !pattern.iter().all(|byte| b"0123456789.*?".contains(byte)) {
+            return false;
+        }
+        let host_bits = u32::MAX
+            .checked_shr(self.prefix.saturating_sub(MAPPED_PREFIX))
+            .unwrap_or(0);
+        let address = self.address as u32;
+        let (first, last) = (
+            (address & !host_bits).to_be_bytes(),
+            (address | host_bits).to_be_bytes(),
+        );
+        let mut states = skip_stars(pattern, [0]);
+        for octet in 0..4 {
+            let dot = if octet == 0 { "" } else { "." };
+            states = (first[octet]..=last[octet])
+                .flat_map(|value| {
+                    format!("{dot}{value}")
+                        .bytes()
+                        .fold(states.clone(), |states, byte| step(pattern, &states, byte))
+                })
+                .collect();
+        }
+        states.contains(&pattern.len())
+    }
+
+    /// Exact for one address. An address has many spellings, so for a wider range only the groups
+    /// before the first wildcard or `::` are compared, which errs towards `true`.
+    fn intersects_ipv6_pattern(self, pattern: &str) -> bool {
+        if self.prefix == 128 {
+            let address = Ipv6Addr::from_bits(self.address).to_string();
+            return glob::intersects(pattern, &address, CaseMapping::Ascii);
+        }
+        let is_address = pattern
+            .chars()
+            .all(|c| c.is_ascii_hexdigit() || ":*?".contains(c));
+        let Some(wildcard) = pattern.find(['*', '?']).filter(|_| is_address) else {
+            return false;
+        };
+        let complete = pattern[..wildcard]
+            .rsplit_once(':')
+            .map_or("", |(groups, _)| groups);
+        let mut known = Self {
+            address: 0,
+            prefix: 0,
+        };
+        for group in complete
+            .split(':')
+            .map_while(|group| u16::from_str_radix(group, 16).ok())
+            .take(8)
+        {
+            known.prefix += 16;
+            known.address |= u128::from(group) << (128 - known.prefix);
+        }
+        self.overlaps(known)
+    }
+}
+
+/// Returns the pattern positions that follow `states` after `byte`.
+fn step(pattern: &[u8], states: &BTreeSet<usize>, byte: u8) -> BTreeSet<usize> {
+    let next = states.iter().filter_map(|&at| match *pattern.get(at)? {
+        b'*' => Some(at),
+        expected => (expected == b'?' || expected == byte).then_some(at + 1),
+    });
+    skip_stars(pattern, next)
+}
+
+/// Adds the positions that are reached if stars match the empty text.
+fn skip_stars(pattern: &[u8], states: impl IntoIterator<Item = usize>) -> BTreeSet<usize> {
+    let stars = |at: usize| {
+        pattern[at..]
+            .iter()
+            .take_while(|&&byte| byte == b'*')
+            .count()
+    };
+    states
+        .into_iter()
+        .flat_map(|at| at..=at + stars(at))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn intersects(a: &str, b: &str) -> bool {
+        let [a, b] = [a, b].map(|host| Host::parse(host).unwrap());
+        assert_eq!(
+            a.intersects(&b, CaseMapping::Ascii),
+            b.intersects(&a, CaseMapping::Ascii)
+        );
+        a.intersects(&b, CaseMapping::Ascii)
+    }
+
+    #[test]
+    fn ranges_intersect_addresses_ranges_and_patterns() {
+        for (a, b, expected) in [
+            ("192.0.2.0/24", "192.0.2.77", true),
+            ("192.0.2.0/26", "192.0.2.77", false),
+            ("192.0.2.9/16", "192.0.7.0/24", true),
+            ("::ffff:c000:200/120", "192.0.2.77", true),
+            ("192.0.2.64/26", "192.0.2.7?", true),
+            ("192.0.2.128/25", "192.0.2.7?", false),
+            ("192.0.2.0/24", "*.example", false),
+            ("2001:db8::/32", "2001:DB8:0:0::1", true),
+            ("2001:db8:0:0:0:0:0:1", "*::1", true),
+            ("2001:db8::/32", "2001:db8:5:*", true),
+            ("2001:db8::/32", "2001:db9:*", false),
+            ("2001:db8::/32", "192.0.2.*", false),
+            ("user/1234", "user/*", true),
+        ] {
+            assert_eq!(intersects(a, b), expected, "{a} {b}");
+        }
+    }
+
+    #[test]
+    fn malformed_range_is_rejected() {
+        for host in [
+            "0/0",
+            "10.1/16",
+            "1.2.3.4/33",
+            "1.2.3.*/8",
+            "::/129",
+            "1.2.3.4/",
+            "1.2.3.4/-1",
+        ] {
+            assert_eq!(Host::parse(host), None, "{host}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn ipv4_intersection_agrees_with_enumeration(start: u8, prefix in 26u32..=32, pattern in "(1\\.2\\.3\\.|\\*)[12*?]{1,3}") {
+            let size = 1u32 << (32 - prefix);
+            let first = u32::from(start) / size * size;
+            let expected = (first..first + size).any(|last| glob::intersects(&pattern, &format!("1.2.3.{last}"), CaseMapping::Ascii));
+            let range = Host::parse(&format!("1.2.3.{start}/{prefix}")).unwrap().range.unwrap();
+            prop_assert_eq!(range.intersects_pattern(&pattern), expected);
+        }
+    }
+}

@@ -1,0 +1,517 @@
+//! Parses ban masks as servers do.
+//!
+//! The extended bans (extbans) are those of Solanum (`$a:name`), UnrealIRCd (`~account:name`),
+//! InspIRCd (`account:name`) and Ergo (`m:mask`).
+
+use std::fmt;
+use std::net::Ipv6Addr;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use super::glob::{self, CaseMapping};
+use super::host::Host;
+
+/// The maximum length of a [`Mask`] in bytes.
+pub const MAX_MASK_LEN: usize = 128;
+
+/// A pattern with fewer letters and digits than this, and a wildcard, counts as matching all users.
+const MIN_LITERALS: usize = 3;
+
+/// Extbans that restrict an action of the users who match the mask that follows.
+const ACTING_EXTBANS: &[&str] = &[
+    "~q",
+    "~quiet",
+    "~n",
+    "~nickchange",
+    "~j",
+    "~join",
+    "~p",
+    "~partmsg",
+    "m",
+    "mute",
+    "N",
+    "nonick",
+    "c",
+    "blockcolor",
+    "C",
+    "noctcp",
+    "T",
+    "nonotice",
+    "p",
+    "partmsg",
+    "Q",
+    "nokick",
+    "A",
+    "blockinvite",
+    "B",
+    "anticaps",
+    "S",
+    "stripcolor",
+    "u",
+    "opmoderated",
+    // These match only the users who are not logged in, so the mask is an upper bound.
+    "U",
+    "unauthed",
+];
+/// Extbans with an argument (a forward channel, or minutes) before the mask.
+const PARAMETERISED_EXTBANS: &[&str] = &["~f", "~forward", "~t", "~time", "d", "redirect"];
+
+/// A pattern that selects users of a chat network.
+///
+/// | form | example |
+/// | --- | --- |
+/// | hostmask, with `*` and `?` | `*!*@*.spam.example`, `troll`, `~bot@host` |
+/// | address range | `*!*@192.0.2.0/24`, `*!*@2001:db8::/48` |
+/// | account | `$a:troll`, `~account:troll`, `R:troll` |
+/// | real name | `$r:*casino*`, `~realname:*casino*` |
+/// | restriction of one action | `mute:troll!*@*`, `~quiet:~account:troll` |
+/// | forward | `troll!*@*$##overflow`, `~forward:#overflow:troll!*@*` |
+/// | Matrix user id | `@*:spam.example` |
+///
+/// Other extbans parse too, but a bot cannot determine which users they match, and never sets them.
+///
+/// `Display` returns the original spelling. Two masks are equal if they differ only in the case of
+/// ASCII letters outside extban names, in repeated stars, or in omitted parts of a hostmask.
+///
+/// ```
+/// # use interbot_chat::{CaseMapping, Mask};
+/// let ban: Mask = "mute:*!*@192.0.2.0/24".parse()?;
+/// assert_eq!(ban.intersects(&"ann!*@192.0.2.7?".parse()?, CaseMapping::Rfc1459), Some(true));
+/// assert!("*!*@*$##overflow".parse::<Mask>()?.is_too_broad());
+/// # Ok::<(), interbot_chat::InvalidMask>(())
+/// ```
+#[derive(Clone, Debug, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+#[cfg_attr(
+    feature = "schemars",
+    derive(schemars::JsonSchema),
+    schemars(
+        inline,
+        description = "A ban mask, such as `*!*@spam.example` or `$a:troll`."
+    )
+)]
+pub struct Mask {
+    spelling: String,
+    canonical: String,
+    target: Target,
+}
+
+/// The users that a mask selects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Target {
+    Hostmask {
+        nick: String,
+        user: String,
+        host: Host,
+    },
+    Account(String),
+    RealName(String),
+    MatrixUser(String),
+    /// An extban that is negated or unknown, or that depends on state such as channel membership.
+    Unknown,
+}
+
+/// The attribute of a user that a mask tests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MaskKind {
+    Hostmask,
+    Account,
+    RealName,
+    MatrixUser,
+    Unknown,
+}
+
+/// The reason why a text is not a [`Mask`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum InvalidMask {
+    /// The text has this number of bytes, which is more than [`MAX_MASK_LEN`].
+    #[error("the mask has {0} bytes, and the limit is {MAX_MASK_LEN}")]
+    TooLong(usize),
+    /// The text has white space, a control character or a comma, or starts with a colon.
+    #[error("a mask cannot contain spaces or commas, or start with a colon")]
+    InvalidCharacter,
+    /// A part is empty, or `!` or `@` is repeated or out of order.
+    #[error("the mask is not of the form nick!user@host")]
+    Malformed,
+    /// The host resembles an address range, but is not in full CIDR notation.
+    #[error("the address range is not of the form 192.0.2.0/24 or 2001:db8::/48")]
+    InvalidRange,
+}
+
+impl Mask {
+    /// Returns the original spelling.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.spelling
+    }
+
+    /// Returns whether a user can exist who matches both masks.
+    ///
+    /// Returns `None` if the masks test different attributes, such as a host and an account, or if
+    /// one is an unknown extban. Host names are not resolved. For an IPv6 range and a wildcard
+    /// pattern, the result errs towards `true`.
+    #[must_use]
+    pub fn intersects(&self, other: &Self, mapping: CaseMapping) -> Option<bool> {
+        let overlap = |a: &str, b: &str| glob::intersects(a, b, mapping);
+        match (&self.target, &other.target) {
+            (
+                Target::Hostmask { nick, user, host },
+                Target::Hostmask {
+                    nick: other_nick,
+                    user: other_user,
+                    host: other_host,
+                },
+            ) => Some(
+                overlap(nick, other_nick)
+                    && overlap(user, other_user)
+                    && host.intersects(other_host, mapping),
+            ),
+            (Target::Account(a), Target::Account(b))
+            | (Target::RealName(a), Target::RealName(b))
+            | (Target::MatrixUser(a), Target::MatrixUser(b)) => Some(overlap(a, b)),
+            _ => None,
+        }
+    }
+
+    /// Returns `true` if the mask matches all users, or nearly all.
+    ///
+    /// A mask is narrow enough if it has three letters or digits, a part without wildcards, or an
+    /// address range of at most /8 (IPv4) or /16 (IPv6). Extban names and forward channels do not
+    /// count. Returns `false` for an unknown extban.
+    #[must_use]
+    pub fn is_too_broad(&self) -> bool {
+        let parts: Vec<&str> = match &self.target {
+            Target::Hostmask { nick, user, host } => match host.range {
+                Some(range) if range.is_broad() => vec![nick, user],
+                Some(_) => return false,
+                None => vec![nick, user, &host.pattern],
+            },
+            Target::Account(name) | Target::RealName(name) | Target::MatrixUser(name) => vec![name],
+            Target::Unknown => return false,
+        };
+        let literals: usize = parts
+            .iter()
+            .map(|part| part.matches(char::is_alphanumeric).count())
+            .sum();
+        literals < MIN_LITERALS && parts.iter().all(|part| glob::has_wildcard(part))
+    }
+
+    pub(crate) fn kind(&self) -> MaskKind {
+        match self.target {
+            Target::Hostmask { .. } => MaskKind::Hostmask,
+            Target::Account(_) => MaskKind::Account,
+            Target::RealName(_) => MaskKind::RealName,
+            Target::MatrixUser(_) => MaskKind::MatrixUser,
+            Target::Unknown => MaskKind::Unknown,
+        }
+    }
+
+    /// Returns the text that equal masks have in common.
+    pub(crate) fn canonical(&self) -> &str {
+        &self.canonical
+    }
+}
+
+impl FromStr for Mask {
+    type Err = InvalidMask;
+
+    fn from_str(text: &str) -> Result<Self, InvalidMask> {
+        if text.len() > MAX_MASK_LEN {
+            return Err(InvalidMask::TooLong(text.len()));
+        }
+        if text.starts_with(':')
+            || text.contains(|c: char| c.is_whitespace() || c.is_control() || c == ',')
+        {
+            return Err(InvalidMask::InvalidCharacter);
+        }
+        // Solanum cuts a mask at the first `$` after its first character.
+        let dollar = text.match_indices('$').find(|(at, _)| *at > 0);
+        let (mask, forward) = text.split_at(dollar.map_or(text.len(), |(at, _)| at));
+        let mut canonical = String::new();
+        let mut target = parse_target(mask, &mut canonical)?;
+        // Other servers read the whole text, which is harmless only if the rest is a channel name.
+        let is_channel = forward.starts_with("$#") && !forward.contains(['!', '@', ':', '*', '?']);
+        if !forward.is_empty() && !is_channel {
+            target = Target::Unknown;
+        }
+        canonical.push_str(&forward.to_ascii_lowercase());
+        Ok(Self {
+            spelling: text.to_owned(),
+            canonical,
+            target,
+        })
+    }
+}
+
+/// Parses a mask without a `$#channel` suffix, and appends its canonical form to `canonical`.
+fn parse_target(text: &str, canonical: &mut String) -> Result<Target, InvalidMask> {
+    let is_address = |text: &str| {
+        text.split('/')
+            .next()
+            .is_some_and(|it| it.parse::<Ipv6Addr>().is_ok())
+    };
+    if text
+        .strip_prefix('@')
+        .is_some_and(|id| id.contains(':') && !id.contains(['!', '@']))
+    {
+        let id = normalise(text)?;
+        canonical.push_str(&id);
+        return Ok(Target::MatrixUser(id));
+    }
+    let (name, argument) = text.split_once(':').unwrap_or((text, ""));
+    let letters = name.strip_prefix(['~', '!']).unwrap_or(name);
+    let is_extban = text.starts_with('$')
+        || name.len() < text.len()
+            && letters.chars().all(|c| c.is_ascii_alphabetic() || c == '-')
+            && !is_address(text);
+    if !is_extban {
+        return parse_hostmask(text, canonical);
+    }
+    canonical.push_str(name);
+    canonical.push(':');
+    let target = match (name, argument.split_once(':')) {
+        _ if ACTING_EXTBANS.contains(&name) => return parse_target(argument, canonical),
+        (_, Some((parameter, mask))) if PARAMETERISED_EXTBANS.contains(&name) => {
+            canonical.push_str(&parameter.to_ascii_lowercase());
+            canonical.push(':');
+            return parse_target(mask, canonical);
+        }
+        ("$a", _) if argument.is_empty() => Target::Account("*".into()),
+        // In UnrealIRCd this is every user who is not logged in.
+        ("~a" | "~account", _) if argument == "0" => Target::Unknown,
+        ("$a" | "~a" | "~account" | "R" | "account", _) => Target::Account(normalise(argument)?),
+        // UnrealIRCd matches an underscore against a space.
+        ("$r" | "~r" | "~realname" | "r" | "realname", _) => {
+            Target::RealName(normalise(argument)?.replace('_', "?"))
+        }
+        _ => {
+            canonical.push_str(argument);
+            return Ok(Target::Unknown);
+        }
+    };
+    canonical.push_str(&argument.to_ascii_lowercase());
+    Ok(target)
+}
+
+/// Completes a partial hostmask with stars, as servers do.
+fn parse_hostmask(text: &str, canonical: &mut String) -> Result<Target, InvalidMask> {
+    let (nick, user, host) = match (text.split_once('!'), text.split_once('@')) {
+        (Some((nick, rest)), _) => {
+            let (user, host) = rest.split_once('@').unwrap_or((rest, "*"));
+            (nick, user, host)
+        }
+        (None, Some((user, host))) => ("*", user, host),
+        (None, None) if text.contains(['.', ':', '/']) => ("*", "*", text),
+        (None, None) => (text, "*", "*"),
+    };
+    if [nick, user, host]
+        .iter()
+        .any(|part| part.contains(['!', '@']))
+    {
+        return Err(InvalidMask::Malformed);
+    }
+    let (nick, user, host) = (normalise(nick)?, normalise(user)?, normalise(host)?);
+    canonical.push_str(&format!("{nick}!{user}@{host}"));
+    let host = Host::parse(&host).ok_or(InvalidMask::InvalidRange)?;
+    Ok(Target::Hostmask { nick, user, host })
+}
+
+/// Lower-cases ASCII letters, which every case mapping does, and merges adjacent stars.
+fn normalise(pattern: &str) -> Result<String, InvalidMask> {
+    let mut chars: Vec<char> = pattern.to_ascii_lowercase().chars().collect();
+    chars.dedup_by(|a, b| *a == '*' && *b == '*');
+    if chars.is_empty() {
+        return Err(InvalidMask::Malformed);
+    }
+    Ok(chars.into_iter().collect())
+}
+
+impl PartialEq for Mask {
+    fn eq(&self, other: &Self) -> bool {
+        self.canonical == other.canonical
+    }
+}
+
+impl fmt::Display for Mask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.spelling)
+    }
+}
+
+impl TryFrom<String> for Mask {
+    type Error = InvalidMask;
+
+    fn try_from(text: String) -> Result<Self, InvalidMask> {
+        text.parse()
+    }
+}
+
+impl From<Mask> for String {
+    fn from(mask: Mask) -> Self {
+        mask.spelling
+    }
+}
+
+impl From<InvalidMask> for interbot::api::Error {
+    fn from(error: InvalidMask) -> Self {
+        crate::invalid(error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn mask(text: &str) -> Mask {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn spelling_is_kept_and_ignored_by_equality() {
+        for (a, b) in [
+            ("N:*!*@Renamer.example", "N:renamer.example"),
+            ("Ölaf!**@*", "ÖLAF"),
+            ("$a:Troll", "$a:troll"),
+        ] {
+            assert_eq!(mask(a).to_string(), a);
+            assert_eq!(mask(a), mask(b));
+        }
+        for (a, b) in [
+            ("R:troll", "r:troll"),
+            ("Ölaf", "ölaf"),
+            ("m:troll", "troll"),
+            ("troll$#a", "troll"),
+        ] {
+            assert_ne!(mask(a), mask(b));
+        }
+    }
+
+    #[test]
+    fn mask_for_all_users_is_too_broad_in_any_notation() {
+        for text in [
+            "*",
+            "*!*@*",
+            "??*!*@*",
+            "*!~*@*.*",
+            "*e*!*@*",
+            "*!*@*$##overflow",
+            "mute:*!*@*",
+            "~quiet:*!*@*",
+            "~time:600:~forward:#overflow:*",
+            "redirect:#overflow:*!*@*",
+            "unauthed:*",
+            "*!*@0.0.0.0/0",
+            "*!*@128.0.0.0/1",
+            "*!*@2000::/3",
+            "*!*@::ffff:0:0/96",
+            "*!*@::/64",
+            "*!*@*:*",
+            "$a",
+            "$a:*",
+            "~account:?*",
+            "$r:*_*",
+            "@*:*",
+        ] {
+            assert!(mask(text).is_too_broad(), "{text}");
+        }
+    }
+
+    #[test]
+    fn narrow_mask_is_not_too_broad() {
+        for text in [
+            "*!*@1.2.3.4",
+            "*!*@5.6.7.*",
+            "al",
+            "*!*@10.0.0.0/8",
+            "2001:db8::/32",
+            "dead:beef::1",
+            "$a:al",
+            "@*:spam.example",
+        ] {
+            assert!(
+                !mask(text).is_too_broad() && mask(text).kind() != MaskKind::Unknown,
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn extban_with_undecidable_target_is_unknown() {
+        for text in [
+            "$~a",
+            "$~a:ann",
+            "!account:ann",
+            "~a:0",
+            "$j:#tea",
+            "$z",
+            "~channel:#tea",
+            "mute:j:#tea",
+            "~f:troll",
+            "x$y!*@*",
+        ] {
+            assert_eq!(mask(text).kind(), MaskKind::Unknown, "{text}");
+        }
+    }
+
+    #[test]
+    fn intersection_sees_through_notation() {
+        for (ban, owner, expected) in [
+            ("*!*@192.0.2.0/24", "*!*@192.0.2.77", Some(true)),
+            ("ann{m}!*@*", "ann[m]!*@home.example", Some(true)),
+            (
+                "*!*@home.example$##elsewhere",
+                "ann!*@home.example",
+                Some(true),
+            ),
+            ("~quiet:a*!*@*.example", "*n!*@home.*", Some(true)),
+            ("troll", "*!*@user/ann", Some(true)),
+            ("troll", "ann!*@user/ann", Some(false)),
+            ("mute:R:An?", "$a:ann", Some(true)),
+            ("$a:ann", "ann!*@*", None),
+        ] {
+            assert_eq!(
+                mask(ban).intersects(&mask(owner), CaseMapping::Rfc1459),
+                expected,
+                "{ban}"
+            );
+        }
+    }
+
+    #[test]
+    fn malformed_mask_is_rejected() {
+        for text in [
+            "",
+            "!u@h",
+            "a!b!c@d",
+            "a@b!c",
+            "a!b@c@d",
+            "a b",
+            "a,b",
+            "a\r\nQUIT",
+            ":a",
+            "mute:",
+            "R:",
+            "*!*@10.1/8",
+        ] {
+            assert!(text.parse::<Mask>().is_err(), "{text:?}");
+        }
+        assert_eq!(
+            "a".repeat(129).parse::<Mask>(),
+            Err(InvalidMask::TooLong(129))
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn any_known_mask_intersects_itself(text in "([$~!@:*?/#.0-2amRü]|mute:|~t:){1,12}") {
+            if let Ok(mask) = text.parse::<Mask>() {
+                let expected = (mask.kind() != MaskKind::Unknown).then_some(true);
+                prop_assert_eq!(mask.intersects(&mask, CaseMapping::Rfc8265), expected);
+            }
+        }
+    }
+}

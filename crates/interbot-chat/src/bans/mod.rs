@@ -1,0 +1,319 @@
+//! Shared bans: what they are, and which of them a bot refuses to set.
+
+mod channel;
+mod glob;
+mod host;
+mod mask;
+mod store;
+
+use std::fmt;
+
+use interbot::UnixMillis;
+use interbot::api::NamedBot;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use channel::BanList;
+pub use glob::CaseMapping;
+use mask::MaskKind;
+pub use mask::{InvalidMask, MAX_MASK_LEN, Mask};
+pub(crate) use store::{BanStore, NAMESPACE, voters};
+
+use crate::config::{Config, Protocol};
+use crate::import::Rejection;
+
+json_types! {
+    "ChatBanScope":
+    /// Where a ban applies. By default it applies in every channel of every network.
+    #[derive(Default)]
+    #[serde(default, deny_unknown_fields)]
+    pub struct Scope {
+        /// If given, the ban applies only on the network with this name.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub network: Option<String>,
+        /// If given, the ban applies only in channels with this name.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub channel: Option<String>,
+    }
+
+    "ChatBanRequest":
+    /// A ban that this bot endorses.
+    #[serde(deny_unknown_fields)]
+    #[non_exhaustive]
+    pub struct BanRequest {
+        /// The mask, such as `*!*@spam.example` or `$a:troll`.
+        pub mask: String,
+        /// The reason. It is shortened to 160 bytes.
+        #[serde(default)]
+        pub reason: String,
+        /// The chat user who asked for the ban.
+        #[serde(default)]
+        pub by: String,
+        /// Where the ban applies.
+        #[serde(default)]
+        pub scope: Scope,
+        /// When the endorsement ends. If it is `None` or over 100 years away, it is permanent.
+        pub expires_at: Option<UnixMillis>,
+    }
+
+    "ChatBan":
+    /// A mask and scope that at least one member has endorsed.
+    #[non_exhaustive]
+    pub struct Ban {
+        /// The mask, as spelt in the first endorsement.
+        pub mask: Mask,
+        /// Where the ban applies.
+        pub scope: Scope,
+        /// `true` if enough voters endorse the ban. This bot sets it unless there is an
+        /// `objection`.
+        pub active: bool,
+        /// The number of further voters that must endorse the ban.
+        pub endorsements_needed: u32,
+        /// When too few endorsements will remain or, if the ban is not active, none. `None` if that
+        /// never happens.
+        pub expires_at: Option<UnixMillis>,
+        /// The reason why this bot does not set the ban even if it is active.
+        pub objection: Option<Objection>,
+        /// The endorsements: those of voters first, and then by age. There is at least one.
+        pub endorsements: Vec<Endorsement>,
+    }
+
+    "ChatBanEndorsement":
+    /// One member's support for a ban.
+    #[non_exhaustive]
+    pub struct Endorsement {
+        /// The member.
+        pub bot: NamedBot,
+        /// `true` if the member is a voter. Only then does the endorsement count.
+        pub is_voter: bool,
+        /// The reason: at most 160 bytes without control characters.
+        pub reason: String,
+        /// The chat user who asked for the ban. It may be empty.
+        pub by: String,
+        /// When the member first endorsed the ban.
+        pub created_at: UnixMillis,
+        /// When the endorsement ends, or `None` if it is permanent.
+        pub expires_at: Option<UnixMillis>,
+    }
+
+    "ChatBanObjection":
+    /// The reason why a bot does not set a ban.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub enum Objection {
+        /// The mask matches all users, or nearly all.
+        TooBroad,
+        /// The mask is an extban whose users no bot can determine.
+        UnknownExtban,
+        /// The mask or the scope is for another network.
+        OtherNetwork,
+        /// The mask can match one of this bot's owners.
+        MatchesOwner,
+        /// The mask matches this bot.
+        MatchesBot,
+        /// The mask tests a host, account or real name, and this bot does not know its own or its
+        /// owners'.
+        Unverifiable,
+        /// An owner has removed the ban on this bot. The exemption ends with the ban.
+        Exempt,
+    }
+
+    "ChatShareReport":
+    /// The result of sharing a ban list.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct ShareReport {
+        /// The number of endorsements that were added or changed.
+        pub written: u64,
+        /// The number of endorsements that were withdrawn, because they are no longer in the list.
+        pub withdrawn: u64,
+        /// The bans that were not shared.
+        pub rejected: Vec<Rejection>,
+    }
+}
+
+impl Scope {
+    pub(crate) fn includes_channel(&self, channel: &str, mapping: CaseMapping) -> bool {
+        self.channel
+            .as_ref()
+            .is_none_or(|name| mapping.fold(name) == mapping.fold(channel))
+    }
+}
+
+impl BanRequest {
+    /// Returns a permanent ban that applies everywhere.
+    pub fn new(mask: impl Into<String>, reason: impl Into<String>) -> Self {
+        Self {
+            mask: mask.into(),
+            reason: reason.into(),
+            by: String::new(),
+            scope: Scope::default(),
+            expires_at: None,
+        }
+    }
+}
+
+impl Ban {
+    /// Returns the reason in the first endorsement.
+    #[must_use]
+    pub fn reason(&self) -> &str {
+        self.endorsements
+            .first()
+            .map_or("", |endorsement| &endorsement.reason)
+    }
+
+    /// Returns the key that all endorsements of this ban share.
+    pub(crate) fn id(&self) -> String {
+        store::ban_id(&self.mask, &self.scope)
+    }
+
+    /// Returns the mask followed by the scope, such as `troll!*@* in #tea on libera`.
+    pub(crate) fn subject(&self) -> String {
+        let channel = self
+            .scope
+            .channel
+            .iter()
+            .map(|channel| format!(" in {channel}"));
+        let network = self
+            .scope
+            .network
+            .iter()
+            .map(|network| format!(" on {network}"));
+        format!(
+            "{}{}",
+            self.mask,
+            channel.chain(network).collect::<String>()
+        )
+    }
+}
+
+/// Writes a clause about the mask, such as `it matches this bot`.
+impl fmt::Display for Objection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::TooBroad => "it matches nearly all users",
+            Self::UnknownExtban => "a bot cannot check which users that kind of extban matches",
+            Self::OtherNetwork => "it is for another network",
+            Self::MatchesOwner => "it can match a mask of this bot's owner",
+            Self::MatchesBot => "it matches this bot",
+            Self::Unverifiable => "the bot's settings have no host, account or real name of its owner or itself to check it against",
+            Self::Exempt => "an owner has removed it here",
+        })
+    }
+}
+
+/// Decides whether the bot with this `config` may set a ban.
+fn objection(mask: &Mask, scope: &Scope, config: &Config) -> Option<Objection> {
+    let protocol = match mask.kind() {
+        _ if mask.is_too_broad() => return Some(Objection::TooBroad),
+        MaskKind::Unknown => return Some(Objection::UnknownExtban),
+        MaskKind::MatrixUser => Protocol::Matrix,
+        MaskKind::Hostmask | MaskKind::Account | MaskKind::RealName => Protocol::Irc,
+    };
+    let is_elsewhere = scope
+        .network
+        .as_ref()
+        .is_some_and(|name| !name.eq_ignore_ascii_case(&config.network));
+    if is_elsewhere || protocol != config.protocol {
+        return Some(Objection::OtherNetwork);
+    }
+    let owners = config
+        .owners
+        .iter()
+        .filter_map(|owner| mask.intersects(owner, config.case_mapping));
+    let matches_owner = owners.max().or(config.owners.is_empty().then_some(false));
+    match (matches_owner, matches_bot(mask, config)) {
+        (Some(true), _) => Some(Objection::MatchesOwner),
+        (_, Some(true)) => Some(Objection::MatchesBot),
+        (None, _) | (_, None) => Some(Objection::Unverifiable),
+        (Some(false), Some(false)) => None,
+    }
+}
+
+/// Returns `None` if the bot does not know the attribute that `mask` tests.
+fn matches_bot(mask: &Mask, config: &Config) -> Option<bool> {
+    let matches = |own: &str| {
+        let own = own.replace(|c: char| c.is_whitespace() || c == ',', "?");
+        mask.intersects(&own.parse().ok()?, config.case_mapping)
+    };
+    match (mask.kind(), &config.hostmask, &config.account) {
+        (MaskKind::Hostmask, Some(hostmask), _) => matches(hostmask.as_str()),
+        (MaskKind::Hostmask, None, _) => {
+            matches(&format!("{}!*@*", config.nick)).filter(|hit| !hit)
+        }
+        (MaskKind::Account, _, Some(account)) => matches(&format!("$a:{account}")),
+        (MaskKind::Account, _, None) => Some(false),
+        (MaskKind::RealName, ..) => matches(&format!("$r:{}", config.real_name.as_ref()?)),
+        (MaskKind::MatrixUser, _, account) => matches(account.as_ref()?),
+        (MaskKind::Unknown, ..) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(config: &Config, cases: &[(&str, Option<Objection>)]) {
+        for (mask, expected) in cases {
+            assert_eq!(
+                objection(&mask.parse().unwrap(), &Scope::default(), config),
+                *expected,
+                "{mask}"
+            );
+        }
+    }
+
+    #[test]
+    fn ban_is_checked_against_each_known_attribute() {
+        let mut config = Config::new("libera", "teabot");
+        config.hostmask = "teabot!~tea@192.0.2.1".parse().ok();
+        (config.account, config.real_name) = (Some("TeaBot".into()), Some("The tea bot".into()));
+        config.owners = ["ann!*@user/ann", "$a:ann", "$r:Ann"]
+            .map(|mask| mask.parse().unwrap())
+            .into();
+        check(
+            &config,
+            &[
+                ("troll", None),
+                ("$a:troll", None),
+                ("$r:*casino*", None),
+                ("*!*@user/*", Some(Objection::MatchesOwner)),
+                ("~account:ANN", Some(Objection::MatchesOwner)),
+                ("mute:*!*@192.0.2.0/28", Some(Objection::MatchesBot)),
+                ("R:tea*", Some(Objection::MatchesBot)),
+                ("~r:*tea_bot", Some(Objection::MatchesBot)),
+                ("$~a", Some(Objection::UnknownExtban)),
+                ("@2001:db8:*", Some(Objection::OtherNetwork)),
+            ],
+        );
+    }
+
+    #[test]
+    fn ban_on_unknown_attribute_is_unverifiable() {
+        let mut config = Config::new("libera", "teabot");
+        config.owners = vec!["ann!*@user/ann".parse().unwrap()];
+        let unverifiable = Some(Objection::Unverifiable);
+        check(
+            &config,
+            &[
+                ("troll", None),
+                ("*!*@spam.example", unverifiable),
+                ("$a:troll", unverifiable),
+                ("$r:casino", unverifiable),
+            ],
+        );
+    }
+
+    #[test]
+    fn matrix_bot_accepts_only_user_ids() {
+        let mut config = Config::new("matrix", "teabot");
+        (config.protocol, config.account) = (Protocol::Matrix, Some("@teabot:tea.example".into()));
+        check(
+            &config,
+            &[
+                ("@*:spam.example", None),
+                ("@*:tea.example", Some(Objection::MatchesBot)),
+                ("troll", Some(Objection::OtherNetwork)),
+            ],
+        );
+    }
+}

@@ -1,0 +1,374 @@
+//! Stores endorsements of bans in a per-author namespace.
+//!
+//! The key is a hash of the canonical mask and the scope, so members agree on a ban whatever their
+//! spelling, reason and duration. Readers validate every entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
+use std::sync::Arc;
+
+use futures_util::TryStreamExt;
+use futures_util::future::try_join_all;
+use interbot::api::{self, Entry, Error, ErrorKind};
+use interbot::client::{Bot, PerAuthor, ScanStream};
+use interbot::{BotId, UnixMillis};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Ban, BanRequest, CaseMapping, Endorsement, Mask, Objection, Scope, ShareReport, objection,
+};
+use crate::config::Config;
+use crate::facts::MAX_NICK_LEN;
+use crate::import::Rejection;
+use crate::{invalid, text, well_typed};
+
+pub(crate) const NAMESPACE: &str = "chat-bans";
+/// Maps the id of a ban to the creation time of its newest endorsement when it was exempted.
+const EXEMPTIONS: &str = "chat-ban-exemptions";
+
+/// Keeps a record small enough to travel inside its entry.
+const MAX_REASON_LEN: usize = 160;
+const MAX_SCOPE_LEN: usize = 100;
+/// A later expiry counts as none, because integrations cannot represent it.
+const MAX_LIFETIME_MS: u64 = 100 * 365 * 86_400_000;
+
+/// The stored form of an endorsement. Its expiry is that of the entry.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Record {
+    mask: Mask,
+    #[serde(default)]
+    scope: Scope,
+    #[serde(default)]
+    reason: String,
+    #[serde(default)]
+    by: String,
+    created_at: UnixMillis,
+    /// The network whose ban list this record mirrors, if `share` wrote it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    mirror_of: Option<String>,
+}
+
+impl Record {
+    /// Returns `None` if the record, which is stored under `key`, breaks the rules.
+    fn validated(self, key: &str) -> Option<Self> {
+        self.sanitised()
+            .ok()
+            .filter(|record| ban_id(&record.mask, &record.scope) == key)
+    }
+
+    fn sanitised(self) -> Result<Self, Error> {
+        let is_invalid = |name: &String| {
+            !(1..=MAX_SCOPE_LEN).contains(&name.len())
+                || name.contains(|c: char| c.is_whitespace() || c.is_control())
+        };
+        if self
+            .scope
+            .network
+            .iter()
+            .chain(&self.scope.channel)
+            .any(is_invalid)
+        {
+            return Err(invalid(format!(
+                "a network or channel name must be 1 to {MAX_SCOPE_LEN} bytes without spaces"
+            )));
+        }
+        Ok(Self {
+            reason: text::excerpt(&self.reason, MAX_REASON_LEN),
+            by: text::excerpt(&self.by, MAX_NICK_LEN),
+            ..self
+        })
+    }
+}
+
+pub(super) fn ban_id(mask: &Mask, scope: &Scope) -> String {
+    let [network, channel] = [&scope.network, &scope.channel]
+        .map(|name| CaseMapping::Ascii.fold(name.as_deref().unwrap_or_default()));
+    blake3::hash(format!("{} {network} {channel}", mask.canonical()).as_bytes()).to_hex()[..32]
+        .into()
+}
+
+fn bounded(expires_at: Option<UnixMillis>, now: UnixMillis) -> Option<UnixMillis> {
+    expires_at.filter(|time| time.0.saturating_sub(now.0) <= MAX_LIFETIME_MS)
+}
+
+/// Returns the members whose endorsements count. With a fixed member list, that is all of them.
+pub(crate) async fn voters(bot: &Bot) -> Result<BTreeSet<BotId>, Error> {
+    let members = bot.members().await?.into_iter();
+    Ok(members
+        .filter(|member| member.status.is_none_or(api::MemberStatus::is_voter))
+        .map(|member| member.id)
+        .collect())
+}
+
+/// The shared bans as a bot with one configuration sees them.
+pub(crate) struct BanStore {
+    pub(crate) bot: Bot,
+    pub(crate) config: Arc<Config>,
+}
+
+impl BanStore {
+    /// Returns the bans whose ids start with `prefix`, oldest first.
+    pub(crate) async fn load(&self, prefix: &str) -> Result<Vec<Ban>, Error> {
+        let (voters, now) = (voters(&self.bot).await?, self.bot.now().await?.wall);
+        let exemptions = self.own(self.exemptions().scan(prefix)).await?;
+        let mut groups: BTreeMap<String, Vec<(Mask, Scope, Endorsement)>> = BTreeMap::new();
+        let mut entries = well_typed(self.records().scan(prefix));
+        while let Some(entry) = entries.try_next().await? {
+            if let Some(Record {
+                mask,
+                scope,
+                reason,
+                by,
+                created_at,
+                ..
+            }) = entry.value.validated(&entry.key)
+            {
+                let (is_voter, expires_at) = (
+                    voters.contains(&entry.author.id),
+                    bounded(entry.expires_at, now),
+                );
+                let endorsement = Endorsement {
+                    bot: entry.author,
+                    is_voter,
+                    reason,
+                    by,
+                    created_at,
+                    expires_at,
+                };
+                groups
+                    .entry(entry.key)
+                    .or_default()
+                    .push((mask, scope, endorsement));
+            }
+        }
+        let mut bans: Vec<Ban> = groups
+            .into_iter()
+            .filter_map(|(id, group)| {
+                self.tally(group, exemptions.get(&id).map(|entry| entry.value))
+            })
+            .collect();
+        bans.sort_by_key(|ban| ban.endorsements.first().map(|first| first.created_at));
+        Ok(bans)
+    }
+
+    fn tally(
+        &self,
+        mut group: Vec<(Mask, Scope, Endorsement)>,
+        exemption: Option<UnixMillis>,
+    ) -> Option<Ban> {
+        group.sort_by_key(|(.., endorsement)| (!endorsement.is_voter, endorsement.created_at));
+        let (mask, scope, first) = group.first()?.clone();
+        let endorsements: Vec<Endorsement> = group.into_iter().map(|(.., it)| it).collect();
+        let mut ends: Vec<_> = endorsements
+            .iter()
+            .filter(|it| it.is_voter)
+            .map(|it| it.expires_at)
+            .collect();
+        ends.sort_by_key(|end| std::cmp::Reverse((end.is_none(), *end)));
+        let threshold = self.config.limits.ban_threshold;
+        let end = ends.get(threshold as usize - 1);
+        // If all endorsements are newer than the exemption, this is another ban: the exempted one
+        // has ended while this bot was offline.
+        let is_exempt = end.is_some() && exemption.is_some_and(|time| first.created_at <= time);
+        Some(Ban {
+            active: end.is_some(),
+            endorsements_needed: threshold.saturating_sub(ends.len() as u32),
+            expires_at: *end.or(ends.first()).unwrap_or(&first.expires_at),
+            objection: if is_exempt {
+                Some(Objection::Exempt)
+            } else {
+                objection(&mask, &scope, &self.config)
+            },
+            mask,
+            scope,
+            endorsements,
+        })
+    }
+
+    /// Endorses a ban in place of an earlier endorsement, and ends its exemption.
+    pub(crate) async fn endorse(&self, request: BanRequest) -> Result<Ban, Error> {
+        let (record, expires_at) = self.prepare(request, self.bot.now().await?.wall)?;
+        let id = ban_id(&record.mask, &record.scope);
+        let old = self.own(self.records().scan(&id)).await?.remove(&id);
+        let created_at = old.map_or(record.created_at, |old| old.value.created_at);
+        self.write(
+            &id,
+            &Record {
+                created_at,
+                ..record
+            },
+            expires_at,
+        )
+        .await?;
+        self.exemptions().delete(&id).await?;
+        self.load(&id)
+            .await?
+            .pop()
+            .ok_or_else(|| invalid("the ban has already expired"))
+    }
+
+    /// Withdraws this bot's endorsements of `mask`, and exempts the bans that remain active.
+    /// Returns the bans that remain.
+    pub(crate) async fn remove(
+        &self,
+        mask: &Mask,
+        scope: Option<&Scope>,
+    ) -> Result<Vec<Ban>, Error> {
+        let mut ids: Vec<String> = self
+            .load("")
+            .await?
+            .iter()
+            .filter(|ban| ban.mask == *mask)
+            .map(Ban::id)
+            .collect();
+        ids.retain(|id| scope.is_none_or(|scope| *id == ban_id(mask, scope)));
+        if ids.is_empty() {
+            return Err(Error::new(
+                ErrorKind::NotFound,
+                format!("there is no such ban of {mask}"),
+            ));
+        }
+        let mut remaining = Vec::new();
+        for id in ids {
+            self.records().delete(&id).await?;
+            for mut ban in self.load(&id).await? {
+                let voters = ban.endorsements.iter().filter(|it| it.is_voter);
+                if let Some(newest) = voters.map(|it| it.created_at).max().filter(|_| ban.active) {
+                    self.exemptions().put(&id, &newest).await?;
+                    ban.objection = Some(Objection::Exempt);
+                }
+                remaining.push(ban);
+            }
+        }
+        Ok(remaining)
+    }
+
+    /// Makes the endorsements that mirror this network's ban list equal to `list`.
+    pub(crate) async fn share(&self, list: Vec<BanRequest>) -> Result<ShareReport, Error> {
+        let (now, mirror_of) = (
+            self.bot.now().await?.wall,
+            Some(self.config.network.to_ascii_lowercase()),
+        );
+        let mut own = self.own(self.records().scan("")).await?;
+        let (mut report, mut seen, mut changes) =
+            (ShareReport::default(), BTreeSet::new(), Vec::new());
+        for request in list {
+            let mask = request.mask.clone();
+            let (mut record, expires_at) = match self.prepare(request, now) {
+                Ok(prepared) => prepared,
+                Err(error) => {
+                    report.rejected.push(Rejection::new(&mask, error));
+                    continue;
+                }
+            };
+            let id = ban_id(&record.mask, &record.scope);
+            let old = own.remove(&id);
+            record.mirror_of.clone_from(&mirror_of);
+            record.created_at = old.as_ref().map_or(now, |old| old.value.created_at);
+            let is_kept = old.is_some_and(|old| {
+                old.value.mirror_of != mirror_of
+                    || (&old.value, old.expires_at) == (&record, expires_at)
+            });
+            if seen.insert(id.clone()) && !is_kept {
+                changes.push((id, record, expires_at));
+            }
+        }
+        // Concurrent writes share a disk flush.
+        for batch in changes.chunks(256) {
+            try_join_all(
+                batch
+                    .iter()
+                    .map(|(id, record, end)| self.write(id, record, *end)),
+            )
+            .await?;
+        }
+        report.written = changes.len() as u64;
+        for (id, _) in own
+            .iter()
+            .filter(|(_, old)| old.value.mirror_of == mirror_of)
+        {
+            report.withdrawn += u64::from(self.records().delete(id).await?);
+        }
+        Ok(report)
+    }
+
+    /// Deletes the exemptions whose bans have ended.
+    pub(crate) async fn prune_exemptions(&self) -> Result<(), Error> {
+        for id in self.own(self.exemptions().scan("")).await?.keys() {
+            let is_in_use = self
+                .load(id)
+                .await?
+                .iter()
+                .any(|ban| ban.objection == Some(Objection::Exempt));
+            // A bot that is still downloading the data may have the exemption before the ban.
+            if !is_in_use && self.bot.status().await?.is_ready {
+                self.exemptions().delete(id).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn prepare(
+        &self,
+        request: BanRequest,
+        now: UnixMillis,
+    ) -> Result<(Record, Option<UnixMillis>), Error> {
+        let BanRequest {
+            mask,
+            reason,
+            by,
+            scope,
+            expires_at,
+        } = request;
+        let mask: Mask = mask.parse()?;
+        match objection(&mask, &scope, &self.config) {
+            // Other bots may be able to set these.
+            None | Some(Objection::OtherNetwork | Objection::Unverifiable) => {}
+            Some(objection) => return Err(invalid(format!("cannot ban {mask}: {objection}"))),
+        }
+        if expires_at.is_some_and(|time| time <= now) {
+            return Err(invalid("the ban has already expired"));
+        }
+        let record = Record {
+            mask,
+            scope,
+            reason,
+            by,
+            created_at: now,
+            mirror_of: None,
+        };
+        Ok((record.sanitised()?, bounded(expires_at, now)))
+    }
+
+    async fn write(
+        &self,
+        id: &str,
+        record: &Record,
+        expires_at: Option<UnixMillis>,
+    ) -> Result<(), Error> {
+        let put = self.records().put(id, record);
+        match expires_at {
+            Some(time) => put.expires_at(time).await,
+            None => put.await,
+        }
+    }
+
+    /// Returns this bot's entries by key.
+    async fn own<T>(
+        &self,
+        scan: ScanStream<Entry<T>>,
+    ) -> Result<BTreeMap<String, Entry<T>>, Error> {
+        let own = well_typed(scan).try_filter(|entry| ready(entry.author.id == self.bot.id()));
+        own.map_ok(|entry| (entry.key.clone(), entry))
+            .try_collect()
+            .await
+    }
+
+    fn records(&self) -> PerAuthor<Record> {
+        self.bot.per_author(NAMESPACE)
+    }
+
+    fn exemptions(&self) -> PerAuthor<UnixMillis> {
+        self.bot.per_author(EXEMPTIONS)
+    }
+}

@@ -1,0 +1,285 @@
+//! Executes the commands about membership and voting.
+
+use interbot::api::{
+    self, Checkpoint, Choice, Error, InvitedRole, MemberRole, Presence, ProposedChange,
+};
+use interbot::client::Bot;
+use interbot::{BotId, Invitation, UnixMillis};
+
+use super::parse::parse_duration;
+use super::{Reply, ReplyStyle, describe};
+use crate::message::Event;
+use crate::{invalid, text};
+
+const MAX_LISTED_MEMBERS: usize = 20;
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum CommunityCommand {
+    Status,
+    Health,
+    Members,
+    Proposals,
+    Rules,
+    Invite(InvitedRole),
+    Vote(String, Choice),
+    /// The words after `propose`. Their meaning depends on the state of the ledger.
+    Propose(String),
+    Withdraw(String),
+    Connect {
+        member: String,
+        address: String,
+    },
+    Join(String),
+    Resign,
+    Leave,
+    Recover {
+        voters: Vec<String>,
+        height: Option<u64>,
+    },
+    Follow {
+        checkpoint: Checkpoint,
+        source: Option<String>,
+    },
+    Confirm(Checkpoint),
+}
+
+impl CommunityCommand {
+    pub(super) async fn execute(self, bot: &Bot, nick: &str) -> Result<Reply, Error> {
+        let text = match self {
+            Self::Status => status(bot).await?,
+            Self::Health => bot.health().await?.summary,
+            Self::Members => text::list(
+                bot.members().await?.into_iter().map(member),
+                MAX_LISTED_MEMBERS,
+                "; ",
+            ),
+            Self::Proposals => proposals(bot).await?,
+            Self::Rules => bot
+                .rules()
+                .await?
+                .values()
+                .map(|(name, value)| format!("{name}={value}"))
+                .join(" "),
+            Self::Invite(role) => {
+                let invitation = bot
+                    .request(api::Invite {
+                        role,
+                        ..api::Invite::default()
+                    })
+                    .await?;
+                let text = format!(
+                    "Send this invitation privately to the other bot's owner. It works once.\n{invitation}"
+                );
+                return Ok(Reply::styled(ReplyStyle::Secret, text));
+            }
+            // The receipt repeats what was voted on (M-50).
+            Self::Vote(proposal, choice) => bot.vote(proposal, choice).await?.message,
+            Self::Propose(words) => propose(bot, &words).await?,
+            Self::Withdraw(proposal) => bot.withdraw(proposal).await?.message,
+            Self::Connect { member, address } => {
+                bot.connect(&member, &address).await?;
+                format!("This bot is now linked with {member} at {address}.")
+            }
+            Self::Join(invitation) => return join(bot, &invitation, nick).await,
+            Self::Resign => bot.resign().await?.message,
+            Self::Leave => bot.leave().await?.message,
+            Self::Recover { voters, height } => {
+                let preview = bot.request(api::PrepareRecovery { voters, height }).await?;
+                return Ok(Reply::styled(
+                    ReplyStyle::Complete,
+                    describe::preview(&preview),
+                ));
+            }
+            Self::Follow { checkpoint, source } => match bot
+                .request(api::FetchCheckpoint { checkpoint, source })
+                .await?
+            {
+                Some(preview) => {
+                    return Ok(Reply::styled(
+                        ReplyStyle::Complete,
+                        describe::preview(&preview),
+                    ));
+                }
+                None => "This bot follows the checkpoint. It needs no confirmation.".into(),
+            },
+            Self::Confirm(checkpoint) => {
+                bot.request(api::ConfirmCheckpoint { checkpoint }).await?;
+                let source = bot
+                    .status()
+                    .await?
+                    .addresses
+                    .first()
+                    .map(|address| format!(" {}@{address}", bot.id()));
+                format!(
+                    "This bot follows the checkpoint. Every other owner must do the same, starting with:\n`follow {checkpoint}{}`",
+                    source.unwrap_or_default()
+                )
+            }
+        };
+        Ok(text.into())
+    }
+}
+
+async fn status(bot: &Bot) -> Result<String, Error> {
+    let status = bot.status().await?;
+    if !status.is_member {
+        let progress = status.joining.as_ref().map_or(
+            "To return, send `join INVITATION`.".into(),
+            describe::join_progress,
+        );
+        return Ok(format!("This bot is not a member. {progress}"));
+    }
+    let advice = match status.members {
+        _ if status.has_fixed_members => String::new(),
+        1 => "`invite` lets another bot in, and `join INVITATION` moves this one to another community.".into(),
+        _ => bot.health().await?.summary,
+    };
+    let [members, links] = [(status.members, "member"), (status.links, "link")]
+        .map(|(count, noun)| text::count(count as usize, noun));
+    Ok(format!(
+        "{} has {links}. The community has {members}, {} online. {advice}",
+        describe::bot(&status.bot),
+        status.online_members
+    ))
+}
+
+fn member(member: api::Member) -> String {
+    let presence = match member.presence {
+        Presence::Online => "online",
+        Presence::Unknown => "not seen",
+        _ => "offline",
+    };
+    let role = if member.status.is_some_and(|status| !status.is_voter()) {
+        ", no vote"
+    } else {
+        ""
+    };
+    format!(
+        "{}: {presence}{role}",
+        describe::bot(&api::NamedBot {
+            id: member.id,
+            name: member.name
+        })
+    )
+}
+
+async fn proposals(bot: &Bot) -> Result<String, Error> {
+    let (proposals, status) = (bot.proposals().await?, bot.status().await?.status);
+    let mut lines: Vec<_> = proposals
+        .iter()
+        .map(|proposal| describe::proposal(proposal, status))
+        .collect();
+    lines.extend(
+        bot.request(api::ListJoinRequests {})
+            .await?
+            .iter()
+            .map(describe::join_request),
+    );
+    Ok(if lines.is_empty() {
+        "No proposals are open.".into()
+    } else {
+        lines.join("\n")
+    })
+}
+
+/// Parses and submits a verb, a bot, `NAME=VALUE` options and a reason.
+async fn propose(bot: &Bot, words: &str) -> Result<String, Error> {
+    let (verb, arguments) = text::split_word(words);
+    let (subject, mut rest) = text::split_word(arguments);
+    let (member, mut default_reason) = (subject.to_owned(), String::new());
+    let mut change = match verb {
+        "admit" => {
+            let id: BotId = subject
+                .parse()
+                .map_err(|error| invalid(error).with_hint("give the bot's full id"))?;
+            let requests = bot.request(api::ListJoinRequests {}).await?;
+            let request = requests
+                .into_iter()
+                .find(|request| request.applicant.id == id);
+            let role = request
+                .as_ref()
+                .map_or(MemberRole::Voter, |request| request.role);
+            default_reason.extend(request.map(|request| request.reason));
+            ProposedChange::Admit {
+                bot: id,
+                role,
+                name: String::new(),
+            }
+        }
+        "promote" => ProposedChange::SetRole {
+            member,
+            role: MemberRole::Voter,
+        },
+        "demote" => ProposedChange::SetRole {
+            member,
+            role: MemberRole::Learner,
+        },
+        "remove" => ProposedChange::Remove {
+            member,
+            cutoff_at: None,
+        },
+        _ if subject.contains('=') => {
+            rest = arguments;
+            ProposedChange::Amend {
+                rules: bot.rules().await?,
+            }
+        }
+        _ => {
+            return Err(invalid("usage: `propose amend RULE=VALUE... [REASON]`")
+                .with_hint("`rules` lists the rules"));
+        }
+    };
+    while let Some((option, value)) = text::split_word(rest).0.split_once('=') {
+        match (&mut change, option, value) {
+            (ProposedChange::Admit { role, .. }, "role", "voter") => *role = MemberRole::Voter,
+            (ProposedChange::Admit { role, .. }, "role", "learner") => *role = MemberRole::Learner,
+            (ProposedChange::Admit { name, .. }, "name", _) => *name = value.into(),
+            (ProposedChange::Remove { cutoff_at, .. }, "cutoff", _) => {
+                *cutoff_at = Some(cutoff(value, bot.now().await?.wall)?)
+            }
+            (ProposedChange::Amend { rules }, ..) => rules.set(option, value)?,
+            _ => {
+                return Err(invalid(format!(
+                    "`{option}={value}` is not an option of `propose {verb}`"
+                )));
+            }
+        }
+        rest = text::split_word(rest).1;
+    }
+    Ok(bot
+        .propose(
+            change,
+            if rest.is_empty() {
+                &default_reason
+            } else {
+                rest
+            },
+        )
+        .await?
+        .message)
+}
+
+/// Returns the time after which a removed member's entries are void.
+fn cutoff(text: &str, now: UnixMillis) -> Result<UnixMillis, Error> {
+    let seconds = match text {
+        "all" => u64::MAX,
+        "now" => 0,
+        _ => parse_duration(text)
+            .ok_or_else(|| invalid("cutoff must be now, all or a duration such as 3d"))?
+            .as_secs(),
+    };
+    Ok(UnixMillis(
+        now.0.saturating_sub(seconds.saturating_mul(1_000)),
+    ))
+}
+
+async fn join(bot: &Bot, text: &str, nick: &str) -> Result<Reply, Error> {
+    let invitation: Invitation = text.parse().map_err(invalid)?;
+    if invitation.expires_at() <= bot.now().await?.wall {
+        return Err(invalid("the invitation has expired").with_hint("ask for a new one"));
+    }
+    Ok(Reply {
+        event: Some(Event::Migrate { invitation: invitation.to_string(), nick: nick.into() }),
+        ..Reply::from("This bot applies to that community. It stays in this one until it is admitted, and then takes its data along.".to_owned())
+    })
+}

@@ -1,0 +1,194 @@
+//! Sentences about errors, bans and proposals.
+//!
+//! Names and reasons come from other bots. They are quoted and escaped, so that they cannot pass
+//! for a part of the sentence.
+
+use std::time::Duration;
+
+use interbot::UnixMillis;
+use interbot::api::{
+    Choice, Error, JoinProgress, JoinRequest, MemberRole, MemberStatus, NamedBot, Proposal,
+    ProposalOutcome, RecoveryPreview,
+};
+
+use crate::bans::Ban;
+use crate::text;
+
+/// Turns the message and the hint into sentences.
+pub(crate) fn error(error: &Error) -> String {
+    let sentence = |text: &String| {
+        let mut chars = text.trim_end_matches('.').chars();
+        let first: String = chars
+            .next()
+            .into_iter()
+            .flat_map(char::to_uppercase)
+            .collect();
+        format!("{first}{}.", chars.as_str())
+    };
+    [&error.message]
+        .into_iter()
+        .chain(&error.hint)
+        .map(sentence)
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+/// Names need not be unique, so the id is always shown.
+pub(crate) fn bot(bot: &NamedBot) -> String {
+    match bot.name.as_str() {
+        "" => bot.id.short(),
+        name => format!("{name:?} ({})", bot.id.short()),
+    }
+}
+
+/// Returns `permanent`, or the remaining time such as `30d`.
+pub(crate) fn term(expires_at: Option<UnixMillis>, now: UnixMillis) -> String {
+    expires_at.map_or("permanent".into(), |end| {
+        text::duration(Duration::from_millis(end.0.saturating_sub(now.0)))
+    })
+}
+
+pub(crate) fn endorsements(ban: &Ban) -> String {
+    let items = ban.endorsements.iter().map(|endorsement| {
+        let by = if endorsement.by.is_empty() {
+            String::new()
+        } else {
+            format!("{}: ", endorsement.by)
+        };
+        let vote = if endorsement.is_voter {
+            ""
+        } else {
+            ", no vote"
+        };
+        format!("{} ({by}{:?}{vote})", endorsement.bot, endorsement.reason)
+    });
+    text::list(items, 3, ", ")
+}
+
+pub(crate) fn ban(ban: &Ban, now: UnixMillis) -> String {
+    let state = match ban.endorsements_needed {
+        0 => format!("is active ({})", term(ban.expires_at, now)),
+        needed => format!("needs {}", text::count(needed as usize, "more voter")),
+    };
+    let objection = ban
+        .objection
+        .map(|objection| format!(" This bot does not set it: {objection}."));
+    format!(
+        "The ban of {} {state}.{} Endorsed by {}.",
+        ban.subject(),
+        objection.unwrap_or_default(),
+        endorsements(ban)
+    )
+}
+
+/// Describes an open or closed proposal to the owner of a bot with this `status`.
+pub(crate) fn proposal(proposal: &Proposal, status: Option<MemberStatus>) -> String {
+    let Proposal {
+        number,
+        summary,
+        thresholds,
+        ..
+    } = proposal;
+    let tally = format!(
+        "{} yes, {} no of {}",
+        proposal.yes.len(),
+        proposal.no.len(),
+        text::count(thresholds.voters, "voter")
+    );
+    if let Some(outcome) = proposal.outcome {
+        let outcome = match outcome {
+            ProposalOutcome::Passed => "passed",
+            ProposalOutcome::Inapplicable => "passed, but could not take effect",
+            ProposalOutcome::Rejected => "was rejected",
+            ProposalOutcome::Withdrawn => "was withdrawn",
+            ProposalOutcome::Superseded => "was superseded by another decision",
+            ProposalOutcome::Cancelled => "was cancelled by a recovery",
+            _ => "was closed",
+        };
+        return format!("Proposal {number} {outcome} ({tally}): {summary}.");
+    }
+    let advice = match proposal.own_vote {
+        Some(Choice::Yes) => " This bot voted yes.".into(),
+        Some(Choice::No) => " This bot voted no.".into(),
+        None if status.is_some_and(MemberStatus::is_voter) => {
+            format!(" To vote, send `vote {number} yes` or `vote {number} no`.")
+        }
+        None => String::new(),
+    };
+    let remaining = text::duration(Duration::from_millis(
+        proposal.remaining_ms.unwrap_or_default(),
+    ));
+    format!(
+        "Proposal {number}: {summary}. {} So far {tally}, {remaining} left.{advice}",
+        origin(proposal)
+    )
+}
+
+fn origin(proposal: &Proposal) -> String {
+    format!(
+        "Proposed by {}{}.",
+        bot(&proposal.author),
+        reason(&proposal.reason)
+    )
+}
+
+fn reason(reason: &str) -> String {
+    if reason.is_empty() {
+        String::new()
+    } else {
+        format!(": {reason:?}")
+    }
+}
+
+/// Describes a proposal with its author and the names of its voters.
+pub(crate) fn votes(proposal: &Proposal) -> String {
+    let names = |voters: &[NamedBot]| {
+        if voters.is_empty() {
+            "none".into()
+        } else {
+            text::list(voters.iter().map(bot), 10, ", ")
+        }
+    };
+    let origin = if proposal.outcome.is_some() {
+        origin(proposal)
+    } else {
+        String::new()
+    };
+    format!(
+        "{} {origin}\nYes: {}. No: {}.",
+        self::proposal(proposal, None),
+        names(&proposal.yes),
+        names(&proposal.no)
+    )
+}
+
+pub(crate) fn join_request(request: &JoinRequest) -> String {
+    let role = if request.role == MemberRole::Voter {
+        "voter"
+    } else {
+        "learner"
+    };
+    format!(
+        "{} has invited {} as a {role}{}. To put that to the vote, send `propose admit {}`.",
+        bot(&request.sponsor),
+        bot(&request.applicant),
+        reason(&text::excerpt(&request.reason, 80)),
+        request.applicant.id
+    )
+}
+
+pub(crate) fn join_progress(progress: &JoinProgress) -> String {
+    let preview = progress
+        .preview
+        .as_ref()
+        .map(|it| format!("\n{}", preview(it)));
+    format!("{}{}", progress.message, preview.unwrap_or_default())
+}
+
+pub(crate) fn preview(preview: &RecoveryPreview) -> String {
+    format!(
+        "{}\nNothing has changed yet. If you trust these voters, send `confirm {}`.",
+        preview.summary.join("\n"),
+        preview.checkpoint
+    )
+}

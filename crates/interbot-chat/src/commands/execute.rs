@@ -1,0 +1,317 @@
+//! Executes the commands about factoids, karma and bans.
+
+use std::time::Duration;
+
+use interbot::UnixMillis;
+use interbot::api::{self, Error, ErrorKind, Json};
+use serde_json::Value;
+
+use super::parse::{Command, TypedScope};
+use super::{Reply, ReplyStyle, describe, help};
+use crate::bans::{BanRequest, Mask, Scope};
+use crate::facts::{self, ALIAS_TAG, Fact, Facts, Key, fold};
+use crate::karma::Karma;
+use crate::message::Message;
+use crate::session::Chat;
+use crate::{invalid, text};
+
+const REVERT_PERIOD: Duration = Duration::from_secs(7 * 86_400);
+/// The maximum number of keys or scores in a list.
+const MAX_LISTED: usize = 20;
+/// The length of a text that is quoted in a confirmation.
+const QUOTE_LEN: usize = 160;
+
+pub(crate) async fn execute(
+    chat: &Chat,
+    message: &Message,
+    command: Command,
+) -> Result<Reply, Error> {
+    let (bot, nick) = (chat.bot(), message.nick.as_str());
+    let (facts, karma) = (Facts::new(bot), Karma::new(bot));
+    let text = match command {
+        Command::Help(name) => help(&name, message.role, &chat.config().disabled_commands)?,
+        Command::What(key) => {
+            let unknown = || {
+                facts::unknown(&key)
+                    .with_hint("`search TEXT` finds similar ones, and `learn KEY = TEXT` adds one")
+            };
+            return Ok(render(
+                &facts.resolve(&key).await?.ok_or_else(unknown)?,
+                nick,
+            ));
+        }
+        Command::Learn { key, text } => format!(
+            "Learned `{key}`.{}",
+            replaced(facts.learn(&key, &text, nick).await?)
+        ),
+        Command::Alias { key, target } => {
+            // An alias of an alias could form a cycle.
+            let target: Key = facts
+                .resolve(&target)
+                .await?
+                .ok_or_else(|| facts::unknown(&target))?
+                .key
+                .parse()?;
+            if key == target {
+                return Err(invalid("a factoid cannot be an alias of itself"));
+            }
+            let old = facts
+                .learn(&key, &format!("{ALIAS_TAG}{target}"), nick)
+                .await?;
+            format!("`{key}` is now an alias of `{target}`.{}", replaced(old))
+        }
+        Command::Forget(key) => format!(
+            "Forgot `{key}`.{}",
+            replaced(Some(facts.forget(&key, nick).await?))
+        ),
+        Command::History(key) => history(chat, message, &key).await?,
+        Command::Undo { key, version } => match facts.undo(&key, version, nick).await? {
+            Some(fact) => format!("Restored `{key}` to {}.", quote(&fact)),
+            None => format!("`{key}` is forgotten again."),
+        },
+        Command::Search(query) => {
+            let found = facts.search(&query, MAX_LISTED + 1).await?;
+            let keys: Vec<_> = found
+                .iter()
+                .take(MAX_LISTED)
+                .map(|fact| format!("`{}`", fact.key))
+                .collect();
+            match found.len() {
+                0 => "No factoid contains that.".into(),
+                1..=MAX_LISTED => format!("Found {}.", keys.join(", ")),
+                _ => format!("Found {} and more.", keys.join(", ")),
+            }
+        }
+        Command::Lock(key) => facts
+            .set_locked(&key, true, nick)
+            .await
+            .map(|()| format!("Locked `{key}`."))?,
+        Command::Unlock(key) => facts
+            .set_locked(&key, false, nick)
+            .await
+            .map(|()| format!("Unlocked `{key}`."))?,
+        Command::Revert(user) => {
+            let keys = facts.revert(&user, REVERT_PERIOD, nick).await?;
+            format!(
+                "Reverted {} that {user} had changed.",
+                text::count(keys.len(), "factoid")
+            )
+        }
+        Command::Karma(Some(key)) => format!("`{key}` has karma {}.", karma.get(&key).await?),
+        Command::Karma(None) => match &karma.top(MAX_LISTED / 2).await?[..] {
+            [] => "There are no scores yet. NAME++ adds one.".into(),
+            top => format!(
+                "Highest karma: {}.",
+                text::list(
+                    top.iter().map(|(key, score)| format!("{key} ({score})")),
+                    MAX_LISTED,
+                    ", "
+                )
+            ),
+        },
+        Command::AddKarma { key, .. } if key.folded() == fold(nick) => {
+            "You cannot change your own karma.".into()
+        }
+        Command::AddKarma { key, amount } => {
+            format!("`{key}` now has karma {}.", karma.add(&key, amount).await?)
+        }
+        Command::Bans(query) => bans(chat, message, &query).await?,
+        Command::Ban {
+            mask,
+            duration,
+            scope,
+            reason,
+        } => {
+            let now = bot.now().await?.wall;
+            let expires_at =
+                duration.map(|duration| UnixMillis(now.0 + duration.as_secs() * 1_000));
+            let scope = resolve_scope(chat, message, scope)?.unwrap_or_default();
+            let ban = chat
+                .ban(BanRequest {
+                    by: nick.into(),
+                    scope,
+                    expires_at,
+                    ..BanRequest::new(mask, reason)
+                })
+                .await?;
+            format!(
+                "This bot endorses the ban ({}). {}",
+                describe::term(expires_at, now),
+                describe::ban(&ban, now)
+            )
+        }
+        Command::Unban { mask, scope } => {
+            let remaining = chat
+                .unban(&mask, resolve_scope(chat, message, scope)?.as_ref())
+                .await?;
+            if remaining.iter().any(|ban| ban.active) {
+                format!(
+                    "Other voters keep the ban of {mask} active. This bot lifts it, and ignores it until it ends."
+                )
+            } else {
+                format!("This bot does not endorse the ban of {mask}, and it is not active.")
+            }
+        }
+        Command::Why(subject) => why(chat, message, &subject).await?,
+        Command::Call {
+            bot: member,
+            command,
+            text,
+        } => {
+            let arguments = if text.is_empty() {
+                Json::NULL
+            } else {
+                Json::encode(&text)?
+            };
+            let reply = bot
+                .request(api::Call {
+                    command,
+                    arguments,
+                    member: Some(member),
+                    ..api::Call::default()
+                })
+                .await?;
+            match reply.result.decode()? {
+                Value::Null => "Done.".into(),
+                Value::String(text) => text,
+                other => other.to_string(),
+            }
+        }
+        Command::Community(command) => return command.execute(bot, nick).await,
+    };
+    Ok(text.into())
+}
+
+fn render(fact: &Fact, nick: &str) -> Reply {
+    let (style, text) = match (fact.strip_tag("<reply>"), fact.strip_tag("<action>")) {
+        (Some(text), _) => (ReplyStyle::Verbatim, text.into()),
+        (_, Some(text)) => (ReplyStyle::Action, text.into()),
+        _ => (ReplyStyle::Normal, format!("{} = {}", fact.key, fact.text)),
+    };
+    Reply::styled(style, text.replace("$who", nick))
+}
+
+fn quote(fact: &Fact) -> String {
+    let by = if fact.by.is_empty() {
+        String::new()
+    } else {
+        format!(" by {}", fact.by)
+    };
+    format!("\"{}\"{by}", text::excerpt(&fact.text, QUOTE_LEN))
+}
+
+fn replaced(old: Option<Fact>) -> String {
+    old.map(|old| format!(" It was {}; `undo {}` restores that.", quote(&old), old.key))
+        .unwrap_or_default()
+}
+
+/// Returns how many items of one line each fit into the reply, with a line for the rest.
+fn max_items(message: &Message) -> usize {
+    if message.channel.is_some() { 3 } else { 11 }
+}
+
+async fn history(chat: &Chat, message: &Message, key: &Key) -> Result<String, Error> {
+    let (versions, now) = (
+        Facts::new(chat.bot()).history(key).await?,
+        chat.bot().now().await?.wall,
+    );
+    if versions.is_empty() {
+        return Err(facts::unknown(key));
+    }
+    let lines = versions.iter().zip(1..).map(|(version, number)| {
+        let content = match &version.fact {
+            Some(fact) => format!(
+                "\"{}\"{}",
+                text::excerpt(&fact.text, QUOTE_LEN),
+                if fact.locked { ", locked" } else { "" }
+            ),
+            None => "forgotten".into(),
+        };
+        let user = if version.user.is_empty() {
+            String::new()
+        } else {
+            format!("{} via ", version.user)
+        };
+        let age = text::duration(Duration::from_millis(
+            now.0.saturating_sub(version.written_at.0),
+        ));
+        format!(
+            "Version #{number}: {content} ({user}{}, {age} ago)",
+            version.bot
+        )
+    });
+    Ok(text::list(lines, max_items(message), "\n"))
+}
+
+async fn bans(chat: &Chat, message: &Message, query: &str) -> Result<String, Error> {
+    let (mut bans, now, query) = (
+        chat.bans().await?,
+        chat.bot().now().await?.wall,
+        fold(query),
+    );
+    bans.retain(|ban| fold(&ban.subject()).contains(&query) || fold(ban.reason()).contains(&query));
+    if bans.is_empty() {
+        return Ok(if query.is_empty() {
+            "There are no shared bans."
+        } else {
+            "No shared ban matches that."
+        }
+        .into());
+    }
+    // Active bans first, and then the newest.
+    bans.sort_by_key(|ban| ban.active);
+    Ok(text::list(
+        bans.iter()
+            .rev()
+            .map(|ban| text::excerpt(&describe::ban(ban, now), 340)),
+        max_items(message),
+        "\n",
+    ))
+}
+
+async fn why(chat: &Chat, message: &Message, subject: &str) -> Result<String, Error> {
+    if let Ok(number) = subject.parse::<u64>() {
+        match chat.bot().proposal(number).await {
+            Ok(proposal) => return Ok(describe::votes(&proposal)),
+            Err(error) if error.kind == ErrorKind::Ambiguous => return Err(error),
+            Err(_) => {}
+        }
+    }
+    let (mask, now) = (subject.parse::<Mask>().ok(), chat.bot().now().await?.wall);
+    let bans = chat.bans().await?;
+    let lines: Vec<_> = bans
+        .iter()
+        .filter(|ban| Some(&ban.mask) == mask.as_ref())
+        .map(|ban| describe::ban(ban, now))
+        .collect();
+    if !lines.is_empty() {
+        return Ok(lines.join("\n"));
+    }
+    history(chat, message, &subject.parse()?)
+        .await
+        .map_err(|error| match error.kind {
+            ErrorKind::NotFound => Error::new(
+                error.kind,
+                format!("`{subject}` is not a proposal, a ban or a factoid"),
+            ),
+            _ => error,
+        })
+}
+
+fn resolve_scope(
+    chat: &Chat,
+    message: &Message,
+    scope: Option<TypedScope>,
+) -> Result<Option<Scope>, Error> {
+    Ok(match scope {
+        None => None,
+        Some(TypedScope::Named(scope)) => Some(scope),
+        Some(TypedScope::Here) if message.channel.is_none() => {
+            return Err(invalid("`here` works only in a channel").with_hint("use channel=NAME"));
+        }
+        Some(TypedScope::Here) => Some(Scope {
+            network: Some(chat.config().network),
+            channel: message.channel.clone(),
+        }),
+    })
+}

@@ -1,0 +1,193 @@
+//! What an integration tells the chat layer about its bot and its channels.
+
+use serde::{Deserialize, Serialize};
+
+use crate::bans::{CaseMapping, Mask};
+
+json_types! {
+    "ChatConfig":
+    /// The settings of one bot on one chat network.
+    #[serde(deny_unknown_fields)]
+    #[non_exhaustive]
+    pub struct Config {
+        /// The name of the network, such as `libera` or `matrix`. Case is ignored. All bots on a
+        /// network must use the same name, or each of them answers.
+        pub network: String,
+        /// The bot's current nickname. A message that starts with it and `:` or `,` is a command.
+        pub nick: String,
+        /// The chat protocol, which determines the masks that apply. Defaults to IRC.
+        #[serde(default)]
+        pub protocol: Protocol,
+        /// The bot's `nick!user@host`. Bans by host are not set until it is known.
+        pub hostmask: Option<Mask>,
+        /// The bot's services account if it is logged in, or its Matrix user id.
+        pub account: Option<String>,
+        /// The bot's IRC real name. Bans by real name are not set unless it is known.
+        pub real_name: Option<String>,
+        /// The users that no ban may match: the bot's owners, as hostmasks, accounts (`$a:ann`) or
+        /// Matrix user ids. Add the IP address behind a cloak too, because servers match both.
+        ///
+        /// A wildcard protects every user that it matches, so `*!*@home.example` rules out all bans
+        /// by nickname. Unless the list is empty, bans by account need an account in it, bans by
+        /// host a hostmask, and bans by real name a real name (`$r:Ann`).
+        #[serde(default)]
+        pub owners: Vec<Mask>,
+        /// The server's `CASEMAPPING`. Defaults to `rfc1459`.
+        #[serde(default)]
+        pub case_mapping: CaseMapping,
+        /// The text that marks a message as a command. Defaults to `!`. If it is empty, the bot
+        /// must be addressed.
+        #[serde(default = "default_prefix")]
+        pub prefix: String,
+        /// Commands that this bot ignores, for example because another plugin has the same name.
+        /// Disabling `karma` also disables `name++`.
+        #[serde(default)]
+        pub disabled_commands: Vec<String>,
+        /// Thresholds and rate limits.
+        #[serde(default)]
+        pub limits: Limits,
+    }
+
+    "ChatProtocol":
+    /// A chat protocol.
+    #[derive(Copy, Default)]
+    #[non_exhaustive]
+    pub enum Protocol {
+        /// IRC. Hostmasks and extbans apply.
+        #[default]
+        Irc,
+        /// Matrix. Masks of the form `@user:server` apply.
+        Matrix,
+        /// Any other platform. No ban applies.
+        Other,
+    }
+
+    "ChatLimits":
+    /// Thresholds and rate limits.
+    ///
+    /// The daily limits apply to each visitor, identified by account or else by host. All visitors
+    /// together get ten times as much. They are kept in memory, and reset when the session ends.
+    #[derive(Copy)]
+    #[serde(default, deny_unknown_fields)]
+    #[non_exhaustive]
+    pub struct Limits {
+        /// The number of voters that must endorse a ban before it is active, at least 1. Defaults
+        /// to 2.
+        pub ban_threshold: u32,
+        /// The maximum number of masks in one `ban` or `unban` event, at least 1: the server's
+        /// `MODES`. Defaults to 3.
+        pub bans_per_line: u32,
+        /// The number of lines that the bot may send at once, at least 1. Defaults to 4.
+        pub line_burst: u32,
+        /// The time between lines after a burst. Defaults to 2 seconds.
+        pub line_interval_ms: u64,
+        /// The number of changes to factoids that a visitor may make per day. Defaults to 30.
+        pub edits_per_day: u32,
+        /// How many of those may overwrite or forget another user's text. Defaults to 10.
+        pub removals_per_day: u32,
+        /// The number of karma changes that a visitor may make per day. Defaults to 30.
+        pub karma_per_day: u32,
+    }
+
+    "ChatChannel":
+    /// The state of a channel or room that the bot is in.
+    #[serde(deny_unknown_fields)]
+    #[non_exhaustive]
+    pub struct Channel {
+        /// The name of the channel, or the id of the room.
+        pub name: String,
+        /// If `true`, changes of shared bans are announced here. Defaults to `false`.
+        #[serde(default)]
+        pub announce: bool,
+        /// If `true`, `ban` and `unban` events keep the channel's ban list up to date. Set it only
+        /// while the bot has the privilege and `bans` is complete. Defaults to `false`.
+        #[serde(default)]
+        pub apply_bans: bool,
+        /// The channel's current ban list. A shared ban that an operator removes from it is not set
+        /// again until its expiry changes or the bot rejoins.
+        #[serde(default)]
+        pub bans: Vec<ListedBan>,
+        /// The capacity of the ban list: the server's `MAXLIST`. By default it is unlimited.
+        pub max_bans: Option<u32>,
+    }
+
+    "ChatListedBan":
+    /// An entry of a channel's ban list.
+    #[serde(deny_unknown_fields)]
+    pub struct ListedBan {
+        /// The mask as the server lists it.
+        pub mask: String,
+        /// `true` if the integration set it because of a `ban` event, in this run or an earlier
+        /// one. Only such bans are ever removed. Defaults to `false`.
+        #[serde(default)]
+        pub managed: bool,
+    }
+}
+
+fn default_prefix() -> String {
+    "!".into()
+}
+
+impl Config {
+    /// Returns the default settings for a bot with this nickname on this network.
+    pub fn new(network: impl Into<String>, nick: impl Into<String>) -> Self {
+        Self {
+            network: network.into(),
+            nick: nick.into(),
+            protocol: Protocol::default(),
+            hostmask: None,
+            account: None,
+            real_name: None,
+            owners: Vec::new(),
+            case_mapping: CaseMapping::default(),
+            prefix: default_prefix(),
+            disabled_commands: Vec::new(),
+            limits: Limits::default(),
+        }
+    }
+
+    pub(crate) fn validate(&self) -> Result<(), interbot::api::Error> {
+        let Limits {
+            ban_threshold,
+            bans_per_line,
+            line_burst,
+            ..
+        } = self.limits;
+        if self.network.is_empty() {
+            return Err(crate::invalid("the network name is empty"));
+        }
+        if [ban_threshold, bans_per_line, line_burst].contains(&0) {
+            return Err(crate::invalid(
+                "ban_threshold, bans_per_line and line_burst must be at least 1",
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            ban_threshold: 2,
+            bans_per_line: 3,
+            line_burst: 4,
+            line_interval_ms: 2_000,
+            edits_per_day: 30,
+            removals_per_day: 10,
+            karma_per_day: 30,
+        }
+    }
+}
+
+impl Channel {
+    /// Returns a channel in which bans are neither announced nor applied.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self {
+            name: name.into(),
+            announce: false,
+            apply_bans: false,
+            bans: Vec::new(),
+            max_bans: None,
+        }
+    }
+}

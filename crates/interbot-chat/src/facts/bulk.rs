@@ -1,0 +1,146 @@
+//! Operations on many factoids: importing them, and reverting a vandal's changes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::TryStreamExt;
+use interbot::UnixMillis;
+use interbot::api::{self, Error, Json, WriteMode};
+use serde::{Deserialize, Serialize};
+
+use super::{Fact, FactVersion, Facts, Key, MAX_NICK_LEN, NAMESPACE, fold};
+use crate::import::Rejection;
+use crate::{text, well_typed};
+
+/// The maximum number of entries in an `api::PutBatch`.
+const BATCH_LEN: usize = 1_000;
+
+json_types! {
+    "ChatImportOptions":
+    /// How factoids are imported.
+    #[derive(Copy, Default)]
+    #[serde(default, deny_unknown_fields)]
+    pub struct ImportOptions {
+        /// If `true`, existing factoids are replaced, even locked ones, and forgotten ones return.
+        pub overwrite: bool,
+        /// If `true`, nothing is written, and the report says what would happen.
+        pub dry_run: bool,
+    }
+
+    "ChatImportReport":
+    /// The result of an import.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct ImportReport {
+        /// The number of factoids that were written.
+        pub written: u64,
+        /// The number of factoids that were skipped, because their key exists or was forgotten.
+        pub skipped: u64,
+        /// The factoids that are invalid, repeat an earlier key, or could not be written.
+        pub rejected: Vec<Rejection>,
+    }
+}
+
+impl Facts {
+    /// Stores many factoids. By default it skips keys that exist or were forgotten, so importing a
+    /// file again keeps the edits that were made since.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if this bot cannot write at all. Problems with single factoids are
+    /// reported.
+    pub async fn import(
+        &self,
+        facts: Vec<Fact>,
+        options: ImportOptions,
+    ) -> Result<ImportReport, Error> {
+        let (mut report, mut seen, mut entries) =
+            (ImportReport::default(), BTreeSet::new(), Vec::new());
+        for fact in facts {
+            let name = fact.key.clone();
+            match fact.sanitised() {
+                Err(error) => report.rejected.push(Rejection::new(&name, error)),
+                Ok((_, fact)) if fact.text.is_empty() => report
+                    .rejected
+                    .push(Rejection::new(&name, "the text is empty")),
+                Ok((key, _)) if !seen.insert(key.folded().to_owned()) => {
+                    report
+                        .rejected
+                        .push(Rejection::new(&name, "an earlier factoid has the same key"));
+                }
+                Ok((key, fact)) => entries.push(api::BatchEntry {
+                    key: key.folded().into(),
+                    value: Json::encode(&fact)?,
+                    expires_at: None,
+                }),
+            }
+        }
+        for batch in entries.chunks(BATCH_LEN) {
+            let request = api::PutBatch {
+                namespace: NAMESPACE.into(),
+                entries: batch.to_vec(),
+                mode: if options.overwrite {
+                    WriteMode::Overwrite
+                } else {
+                    WriteMode::SkipExistingAndDeleted
+                },
+                dry_run: options.dry_run,
+                ..api::PutBatch::default()
+            };
+            let result = self.bot.request(request).await?;
+            report.written += result.written;
+            report.skipped += result.skipped.len() as u64;
+            report.rejected.extend(
+                result
+                    .rejected
+                    .iter()
+                    .map(|it| Rejection::new(&it.key, &it.error)),
+            );
+        }
+        Ok(report)
+    }
+
+    /// Undoes what the chat user `user` has done within the last `period`, on behalf of the user
+    /// `by`. Returns the keys that were changed.
+    ///
+    /// A factoid that is locked, or that another user has changed since, is left as it is. One for
+    /// which this bot has no earlier version is forgotten.
+    pub async fn revert(&self, user: &str, period: Duration, by: &str) -> Result<Vec<Key>, Error> {
+        let period = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
+        let since = UnixMillis(self.bot.now().await?.wall.0.saturating_sub(period));
+        let user = fold(&text::excerpt(user, MAX_NICK_LEN));
+        let involves_user = |fact: &Fact| {
+            fact.editor
+                .iter()
+                .chain([&fact.by])
+                .any(|name| fold(name) == user)
+        };
+        let is_unwanted = |version: &FactVersion| {
+            version.written_at >= since
+                && (fold(&version.user) == user || version.fact.as_ref().is_some_and(involves_user))
+        };
+        let mut reverted = Vec::new();
+        let mut entries = well_typed(self.map.scan(""));
+        while let Some(entry) = entries.try_next().await? {
+            let current = entry
+                .value
+                .validated(&entry.key)
+                .filter(|fact| !fact.locked && involves_user(fact));
+            let Some(current) = current.filter(|_| entry.written_at >= Some(since)) else {
+                continue;
+            };
+            let key: Key = current.key.parse()?;
+            let earlier = self
+                .history(&key)
+                .await?
+                .into_iter()
+                .find(|version| !is_unwanted(version));
+            let earlier = earlier.and_then(|version| version.fact);
+            if earlier.as_ref().map_or("", |fact| &fact.text) != current.text {
+                self.restore(&key, earlier, by).await?;
+                reverted.push(key);
+            }
+        }
+        Ok(reverted)
+    }
+}

@@ -1,0 +1,323 @@
+//! Factoids: short texts that chat users teach under a key.
+
+mod bulk;
+mod key;
+
+use std::time::Duration;
+
+use futures_util::TryStreamExt;
+use interbot::UnixMillis;
+use interbot::api::{Error, ErrorKind, NamedBot};
+use interbot::client::{Bot, Map};
+use serde::{Deserialize, Serialize};
+
+pub use bulk::{ImportOptions, ImportReport};
+pub(crate) use key::fold;
+pub use key::{InvalidKey, Key};
+
+use crate::{invalid, text, well_typed};
+
+const NAMESPACE: &str = "chat-facts";
+pub(crate) const ALIAS_TAG: &str = "<alias>";
+const MAX_TEXT_LEN: usize = 4_000;
+pub(crate) const MAX_NICK_LEN: usize = 64;
+const MAX_ALIAS_DEPTH: usize = 5;
+/// A forgotten factoid is stored with an empty text for as long as the history is kept (E-11).
+/// Unlike a tombstone, that version names the user, and a scan finds it.
+const FORGOTTEN_TTL: Duration = Duration::from_secs(30 * 86_400);
+
+json_types! {
+    "ChatFact":
+    /// A factoid.
+    #[non_exhaustive]
+    pub struct Fact {
+        /// The key in its original spelling.
+        pub key: String,
+        /// One line of at most 4,000 bytes. It may start with `<reply>` to be shown without its
+        /// key, `<action>` to be shown as an action, or `<alias>` to refer to another key.
+        pub text: String,
+        /// The chat user who wrote the text, as reported by the bot that stored it. It may be
+        /// empty.
+        #[serde(default)]
+        pub by: String,
+        /// `true` if the factoid must be unlocked before it can be changed.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub locked: bool,
+        /// The chat user who has since restored, locked or unlocked the text.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub editor: Option<String>,
+    }
+
+    "ChatFactVersion":
+    /// One version in the history of a factoid.
+    #[non_exhaustive]
+    pub struct FactVersion {
+        /// The factoid, or `None` if this version forgot it.
+        pub fact: Option<Fact>,
+        /// The chat user who made the change. It may be empty.
+        pub user: String,
+        /// The member that stored the change.
+        pub bot: NamedBot,
+        /// When the change was made.
+        pub written_at: UnixMillis,
+    }
+}
+
+impl Fact {
+    /// Returns an unlocked factoid. It is validated when it is stored.
+    pub fn new(key: impl Into<String>, text: impl Into<String>, by: impl Into<String>) -> Self {
+        Self {
+            key: key.into(),
+            text: text.into(),
+            by: by.into(),
+            locked: false,
+            editor: None,
+        }
+    }
+
+    /// Returns the text after `tag`, if the text starts with it in any case.
+    pub(crate) fn strip_tag(&self, tag: &str) -> Option<&str> {
+        let (start, rest) = self.text.split_at_checked(tag.len())?;
+        start.eq_ignore_ascii_case(tag).then(|| rest.trim_start())
+    }
+
+    /// Removes formatting and control characters. Any member can write any value, so this applies
+    /// to reads as well as writes.
+    fn sanitised(self) -> Result<(Key, Self), Error> {
+        let (key, text) = (self.key.parse::<Key>()?, text::plain(&self.text));
+        if text.len() > MAX_TEXT_LEN {
+            let message = format!(
+                "the text has {} bytes, and the limit is {MAX_TEXT_LEN}",
+                text.len()
+            );
+            return Err(Error::new(ErrorKind::TooLarge, message));
+        }
+        let fact = Self {
+            key: key.to_string(),
+            text,
+            by: text::excerpt(&self.by, MAX_NICK_LEN),
+            locked: self.locked,
+            editor: self
+                .editor
+                .map(|editor| text::excerpt(&editor, MAX_NICK_LEN)),
+        };
+        Ok((key, fact))
+    }
+
+    /// Validates a value that is stored under `stored_key`. The text of the result may be empty.
+    fn validated(self, stored_key: &str) -> Option<Self> {
+        let (key, fact) = self.sanitised().ok()?;
+        (key.folded() == stored_key).then_some(fact)
+    }
+
+    fn unless_forgotten(self) -> Option<Self> {
+        (!self.text.is_empty()).then_some(self)
+    }
+}
+
+/// The community's factoids. For each key, the last writer wins.
+///
+/// These methods respect locks, but apply no rate limits and check no roles: [`Chat`](crate::Chat)
+/// does that for chat users. A lock protects against chat users, not against members of the
+/// community. Each method fails if the bot has stopped, and each write if the bot is not a member
+/// or its quota is used up.
+#[derive(Clone, Debug)]
+pub struct Facts {
+    bot: Bot,
+    map: Map<Fact>,
+}
+
+impl Facts {
+    /// Returns a handle to the factoids in the namespace `chat-facts`.
+    #[must_use]
+    pub fn new(bot: &Bot) -> Self {
+        Self {
+            bot: bot.clone(),
+            map: bot.map(NAMESPACE),
+        }
+    }
+
+    /// Returns the factoid of `key` without following an alias, or `None` if there is none.
+    pub async fn get(&self, key: &Key) -> Result<Option<Fact>, Error> {
+        match self.map.get(key.folded()).await {
+            Err(error) if error.kind == ErrorKind::InvalidValue => Ok(None),
+            fact => Ok(fact?.and_then(|fact| fact.validated(key.folded())?.unless_forgotten())),
+        }
+    }
+
+    /// Like [`get`](Self::get), but follows up to five aliases.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ErrorKind::InvalidValue`] if there are more, or if they form a cycle.
+    pub async fn resolve(&self, key: &Key) -> Result<Option<Fact>, Error> {
+        let mut next = key.clone();
+        for _ in 0..=MAX_ALIAS_DEPTH {
+            let fact = self.get(&next).await?;
+            match fact
+                .as_ref()
+                .and_then(|fact| fact.strip_tag(ALIAS_TAG)?.parse().ok())
+            {
+                Some(target) => next = target,
+                None => return Ok(fact),
+            }
+        }
+        let message = format!(
+            "the aliases of `{key}` form a cycle or a chain of more than {MAX_ALIAS_DEPTH}"
+        );
+        Err(Error::new(ErrorKind::InvalidValue, message))
+    }
+
+    /// Stores `text` as written by the chat user `by`, and returns the factoid that it replaces.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the text is empty or too long, or the factoid is locked.
+    pub async fn learn(&self, key: &Key, text: &str, by: &str) -> Result<Option<Fact>, Error> {
+        let fact = Fact::new(key.to_string(), text::plain(text), by).unless_forgotten();
+        self.replace(key, fact.ok_or_else(|| invalid("the text is empty"))?)
+            .await
+    }
+
+    /// Forgets a factoid for the chat user `by`, and returns it. It can be restored for 30 days.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the factoid does not exist or is locked.
+    pub async fn forget(&self, key: &Key, by: &str) -> Result<Fact, Error> {
+        let fact = self.get(key).await?.ok_or_else(|| unknown(key))?;
+        self.replace(key, Fact::new(key.to_string(), "", by))
+            .await?;
+        Ok(fact)
+    }
+
+    /// Locks or unlocks a factoid for the chat user `by`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the factoid does not exist.
+    pub async fn set_locked(&self, key: &Key, locked: bool, by: &str) -> Result<(), Error> {
+        let fact = self.get(key).await?.ok_or_else(|| unknown(key))?;
+        self.write(Fact {
+            locked,
+            editor: Some(by.into()),
+            ..fact
+        })
+        .await
+    }
+
+    /// Returns the versions of a factoid that this bot has received, starting with the current one.
+    /// Earlier versions are kept for 30 days.
+    pub async fn history(&self, key: &Key) -> Result<Vec<FactVersion>, Error> {
+        let revisions = self.map.history(key.folded()).await?.into_iter().flatten();
+        let versions = revisions.map(|revision| {
+            let fact = revision
+                .entry
+                .and_then(|entry| entry.value.validated(key.folded()));
+            let user = fact
+                .as_ref()
+                .map(|fact| fact.editor.as_ref().unwrap_or(&fact.by).clone());
+            FactVersion {
+                fact: fact.and_then(Fact::unless_forgotten),
+                user: user.unwrap_or_default(),
+                bot: revision.author,
+                written_at: revision.written_at,
+            }
+        });
+        Ok(versions.collect())
+    }
+
+    /// Restores an earlier version for the chat user `by`, and returns it.
+    ///
+    /// `version` is an index into the [`history`](Self::history). The default is the latest version
+    /// with a different text. If there is no such version, the factoid is left as it is.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the version is not known, or the factoid is locked.
+    pub async fn undo(
+        &self,
+        key: &Key,
+        version: Option<usize>,
+        by: &str,
+    ) -> Result<Option<Fact>, Error> {
+        let history = self.history(key).await?;
+        let current = self.get(key).await?.map(|fact| fact.text);
+        let target = match version {
+            Some(index) => history.get(index),
+            None => history
+                .iter()
+                .find(|it| it.fact.as_ref().map(|fact| &fact.text) != current.as_ref()),
+        };
+        let message = format!("this bot has no such earlier version of `{key}`");
+        let fact = target
+            .ok_or_else(|| Error::new(ErrorKind::NotFound, message))?
+            .fact
+            .clone();
+        self.restore(key, fact.clone(), by).await?;
+        Ok(fact)
+    }
+
+    /// Returns at most `limit` factoids whose key or text contains `query` in any case, matches in
+    /// the key first.
+    pub async fn search(&self, query: &str, limit: usize) -> Result<Vec<Fact>, Error> {
+        let query = fold(&text::plain(query));
+        let (mut by_key, mut by_text) = (Vec::new(), Vec::new());
+        let mut entries = well_typed(self.map.scan(""));
+        while by_key.len() < limit
+            && let Some(entry) = entries.try_next().await?
+        {
+            let Some(fact) = entry
+                .value
+                .validated(&entry.key)
+                .and_then(Fact::unless_forgotten)
+            else {
+                continue;
+            };
+            if entry.key.contains(&query) {
+                by_key.push(fact);
+            } else if by_text.len() < limit && fold(&fact.text).contains(&query) {
+                by_text.push(fact);
+            }
+        }
+        Ok(by_key.into_iter().chain(by_text).take(limit).collect())
+    }
+
+    async fn restore(&self, key: &Key, fact: Option<Fact>, by: &str) -> Result<(), Error> {
+        let fact = fact.map_or_else(
+            || Fact::new(key.to_string(), "", by),
+            |fact| Fact {
+                locked: false,
+                editor: Some(by.into()),
+                ..fact
+            },
+        );
+        self.replace(key, fact).await.map(drop)
+    }
+
+    async fn replace(&self, key: &Key, fact: Fact) -> Result<Option<Fact>, Error> {
+        let old = self.get(key).await?;
+        if old.as_ref().is_some_and(|old| old.locked) {
+            return Err(Error::new(
+                ErrorKind::PermissionDenied,
+                format!("`{key}` is locked"),
+            ));
+        }
+        self.write(fact).await?;
+        Ok(old)
+    }
+
+    async fn write(&self, fact: Fact) -> Result<(), Error> {
+        let (key, fact) = fact.sanitised()?;
+        let put = self.map.put(key.folded(), &fact);
+        if fact.text.is_empty() {
+            put.ttl(FORGOTTEN_TTL).await
+        } else {
+            put.await
+        }
+    }
+}
+
+pub(crate) fn unknown(key: &Key) -> Error {
+    Error::new(ErrorKind::NotFound, format!("there is no factoid `{key}`"))
+}

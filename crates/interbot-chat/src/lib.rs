@@ -1,0 +1,53 @@
+#![doc = include_str!("../README.md")]
+
+/// Applies the JSON conventions of `interbot::api`. The literal before each type is its name in a
+/// JSON Schema, which it shares with the types of the core.
+macro_rules! json_types {
+    ($($schema_name:literal: $item:item)*) => {$(
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        #[serde(rename_all = "snake_case")]
+        #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = $schema_name))]
+        $item
+    )*};
+}
+
+mod bans;
+mod commands;
+mod config;
+mod facts;
+pub mod import;
+mod karma;
+mod message;
+mod rate;
+mod session;
+mod text;
+
+use std::future::ready;
+
+use futures_util::{Stream, StreamExt};
+use interbot::api::{Error, ErrorKind};
+use interbot::client::ScanStream;
+
+pub use bans::{
+    Ban, BanRequest, CaseMapping, Endorsement, InvalidMask, MAX_MASK_LEN, Mask, Objection, Scope,
+    ShareReport,
+};
+pub use config::{Channel, Config, Limits, ListedBan, Protocol};
+pub use facts::{Fact, FactVersion, Facts, ImportOptions, ImportReport, InvalidKey, Key};
+pub use karma::Karma;
+pub use message::{ChannelBan, Event, Line, Message, Role};
+pub use session::{Chat, Events, Responder};
+pub use text::MAX_LINE_LEN;
+
+/// The prefix of the namespaces in which this crate stores its data. Write to them only through
+/// this crate, which ignores entries that break its rules.
+pub const NAMESPACE_PREFIX: &str = "chat-";
+
+fn invalid(message: impl std::fmt::Display) -> Error {
+    Error::new(ErrorKind::InvalidArgument, message)
+}
+
+/// Skips the values of the wrong type, which any member can write.
+fn well_typed<T>(scan: ScanStream<T>) -> impl Stream<Item = Result<T, Error>> + Unpin {
+    scan.filter(|item| ready(!matches!(item, Err(error) if error.kind == ErrorKind::InvalidValue)))
+}

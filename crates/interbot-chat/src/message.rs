@@ -1,0 +1,181 @@
+//! The messages that an integration passes in, and the events that it carries out.
+
+use interbot::UnixMillis;
+use serde::{Deserialize, Serialize};
+
+use crate::bans::Mask;
+
+json_types! {
+    "ChatMessage":
+    /// A message that the bot has received from another user.
+    #[serde(deny_unknown_fields)]
+    #[non_exhaustive]
+    pub struct Message {
+        /// The channel or room, or `None` for a private message.
+        pub channel: Option<String>,
+        /// The sender's nickname or Matrix user id.
+        pub nick: String,
+        /// The text as it was received, with any prefix and formatting.
+        pub text: String,
+        /// The sender's host, if the platform has one.
+        pub host: Option<String>,
+        /// The sender's account, if it is logged in.
+        pub account: Option<String>,
+        /// What the sender may do. Defaults to a visitor.
+        #[serde(default)]
+        pub role: Role,
+        /// An id that every bot receives with this message, such as a Matrix event id. Omit it on
+        /// IRC, where not every bot receives `msgid`: messages are then identified by their
+        /// content.
+        pub id: Option<String>,
+        /// `true` if the integration has already removed a prefix or the bot's name from `text`.
+        #[serde(default)]
+        pub addressed: bool,
+    }
+
+    "ChatRole":
+    /// The privileges of a chat user. The integration must have authenticated them: a nickname
+    /// proves nothing.
+    #[derive(Copy, Default, PartialOrd, Ord)]
+    pub enum Role {
+        /// May ask, and may change factoids and karma within the daily limits.
+        #[default]
+        Visitor,
+        /// Has no daily limits, and may use `lock`, `unlock` and `revert`. Suits channel operators.
+        Trusted,
+        /// May also ban, invite and vote in this bot's name.
+        Owner,
+    }
+
+    "ChatEvent":
+    /// Something that the integration must do. Its JSON form names the variant in the member
+    /// `type`.
+    ///
+    /// The events that cause chat traffic are already paced and ordered by priority. Carry them out
+    /// at once.
+    #[serde(tag = "type")]
+    #[non_exhaustive]
+    pub enum Event {
+        /// The session has started, and knows no channels. Report the current settings and
+        /// channels.
+        Opened,
+        /// Send a line.
+        Say(Line),
+        /// Send a line privately to each owner that is online, or log it.
+        NotifyOwners {
+            /// At most 350 bytes without control characters.
+            text: String,
+        },
+        /// Add masks to a channel's ban list.
+        Ban {
+            /// The channel, as spelt by the integration.
+            channel: String,
+            /// The bans, which fit into one `MODE` command.
+            bans: Vec<ChannelBan>,
+        },
+        /// Remove masks from a channel's ban list.
+        Unban {
+            /// The channel, as spelt by the integration.
+            channel: String,
+            /// The masks, which fit into one `MODE` command.
+            masks: Vec<Mask>,
+        },
+        /// A ban that is already set has a new expiry. Only an integration that stores expiry times
+        /// needs this, since an `unban` event ends every ban.
+        BanExpiryChanged {
+            /// The channel, as spelt by the integration.
+            channel: String,
+            /// The ban, with its new expiry.
+            ban: ChannelBan,
+        },
+        /// An owner has typed `join`. Migrate the bot to the invitation's community, and tell the
+        /// owner the result. The `interbot` program does this itself, and does not pass the event
+        /// on.
+        Migrate {
+            /// The invitation, which is well formed and has not expired.
+            invitation: String,
+            /// The nickname of the owner.
+            nick: String,
+        },
+    }
+
+    "ChatLine":
+    /// One line of output.
+    #[non_exhaustive]
+    pub struct Line {
+        /// The channel or, if `private` is `true`, the nickname to send it to.
+        pub target: String,
+        /// `true` if only the user `target` may read the line. It may hold an invitation.
+        pub private: bool,
+        /// At most 350 bytes without control characters. It is data: never evaluate it as a
+        /// command.
+        pub text: String,
+        /// `true` if the line is an action (`/me`).
+        pub action: bool,
+        /// The nickname to put in front of the text, if the integration's replies have that form.
+        pub addressee: Option<String>,
+        /// The `id` of the message that the line answers.
+        pub in_reply_to: Option<String>,
+    }
+
+    "ChatChannelBan":
+    /// A shared ban that has been validated for one channel.
+    #[non_exhaustive]
+    pub struct ChannelBan {
+        /// The mask in its original spelling.
+        pub mask: Mask,
+        /// The reason: at most 160 bytes without control characters.
+        pub reason: String,
+        /// When the ban ends, or `None` if it is permanent.
+        pub expires_at: Option<UnixMillis>,
+    }
+}
+
+impl Message {
+    /// Returns a visitor's message in a channel.
+    pub fn in_channel(
+        channel: impl Into<String>,
+        nick: impl Into<String>,
+        text: impl Into<String>,
+    ) -> Self {
+        Self {
+            channel: Some(channel.into()),
+            ..Self::private(nick, text)
+        }
+    }
+
+    /// Returns a visitor's private message to the bot.
+    pub fn private(nick: impl Into<String>, text: impl Into<String>) -> Self {
+        Self {
+            channel: None,
+            nick: nick.into(),
+            text: text.into(),
+            host: None,
+            account: None,
+            role: Role::Visitor,
+            id: None,
+            addressed: false,
+        }
+    }
+
+    /// Sets the sender's role.
+    #[must_use]
+    pub fn with_role(mut self, role: Role) -> Self {
+        self.role = role;
+        self
+    }
+}
+
+impl Line {
+    /// Returns a line that addresses no user in particular.
+    pub(crate) fn new(target: &str, text: String) -> Self {
+        Self {
+            target: target.to_owned(),
+            private: false,
+            text,
+            action: false,
+            addressee: None,
+            in_reply_to: None,
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! Follows the shared bans, and announces their changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_channel::mpsc::Receiver;
+use futures_util::FutureExt;
+use futures_util::stream::{self, Stream, StreamExt};
+use interbot::UnixMillis;
+use interbot::api::{self, Error, ErrorKind, Event, MergeKind};
+
+use super::claim::TaskKey;
+use super::notices::Topic;
+use super::{Chat, Signal};
+use crate::bans::{self, Ban, Objection};
+use crate::commands::describe;
+use crate::text;
+
+/// Changes of the store are collected for this long before the bans are read again.
+const RELOAD_DELAY: Duration = Duration::from_millis(500);
+/// Changes are announced when none has followed for this long, or after `MAX_QUIET_ROUNDS` times
+/// as long.
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
+const MAX_QUIET_ROUNDS: usize = 10;
+/// The minimum time between two announcements of bans in a channel.
+const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(20);
+/// More changes than this are summarised in one line.
+const MAX_ITEMISED: usize = 3;
+
+impl Chat {
+    /// Keeps the session's bans up to date. `signals` reports new settings and exemptions.
+    pub(super) async fn watch_bans(self, signals: Receiver<()>) -> Result<(), Error> {
+        let watch = api::Watch {
+            namespace: bans::NAMESPACE.into(),
+            kind: MergeKind::PerAuthor,
+            ..api::Watch::default()
+        };
+        let (opened, writes) = self.bot().subscribe(watch);
+        let mut events = stream::select(
+            stream::select(writes, self.bot().events()).map(Result::ok),
+            signals.map(|()| None),
+        );
+        opened.await?;
+
+        let (mut wake_announcer, changes) = Signal::new();
+        let mut refused = BTreeSet::new();
+        let mut announcer = Some(changes);
+        loop {
+            let voters = bans::voters(self.bot()).await?;
+            let bans = self.reload_bans().await?;
+            self.report_refusals(&bans, &mut refused).await?;
+            match announcer.take() {
+                Some(changes) => self.spawn(self.clone().announce_bans(bans, changes)),
+                None => wake_announcer.raise(),
+            }
+            if let Err(error) = self.ban_store().prune_exemptions().await {
+                tracing::debug!(%error, "cannot delete an exemption");
+            }
+            // Writes of other members do not count, so they cannot keep this bot busy.
+            let is_relevant = |event: &Option<Event>| match event {
+                Some(Event::Changed(change)) => voters.contains(&change.author.id),
+                Some(
+                    Event::MemberAdded { .. }
+                    | Event::MemberChanged { .. }
+                    | Event::MemberRemoved { .. }
+                    | Event::CheckpointAdopted { .. }
+                    | Event::Lagged { .. },
+                )
+                | None => true,
+                Some(_) => false,
+            };
+            while !is_relevant(&events.next().await.ok_or_else(Error::stopped)?) {}
+            self.bot().sleep(RELOAD_DELAY).await?;
+            drain(&mut events);
+        }
+    }
+
+    /// Reads the active bans, and passes them to the channels.
+    async fn reload_bans(&self) -> Result<Arc<[Ban]>, Error> {
+        let store = self.ban_store();
+        let bans: Arc<[Ban]> = store
+            .load("")
+            .await?
+            .into_iter()
+            .filter(|ban| ban.active)
+            .collect();
+        let state = &mut *self.state();
+        // If the settings have changed meanwhile, a signal is pending.
+        if Arc::ptr_eq(&state.config, &store.config) {
+            for list in state.channels.values_mut() {
+                list.set_shared(&bans, store.config.case_mapping);
+            }
+            state.bans = Some(bans.clone());
+            state.wake_output.raise();
+        }
+        Ok(bans)
+    }
+
+    /// Tells the owners about each active ban that this bot has begun to refuse.
+    async fn report_refusals(
+        &self,
+        bans: &[Ban],
+        refused: &mut BTreeSet<String>,
+    ) -> Result<(), Error> {
+        let (now, known) = (self.now().await?, std::mem::take(refused));
+        // Before the bot is connected, it does not know its own host.
+        let applies_bans = self
+            .state()
+            .channels
+            .values()
+            .any(|list| list.channel.apply_bans);
+        for ban in bans {
+            match ban.objection {
+                None | Some(Objection::Exempt | Objection::OtherNetwork) => {}
+                Some(Objection::Unverifiable) if !applies_bans => {}
+                Some(objection) => {
+                    if !known.contains(&ban.id()) {
+                        let text = format!(
+                            "This bot does not set the ban of {}: {objection}. Endorsed by {}.",
+                            ban.subject(),
+                            describe::endorsements(ban)
+                        );
+                        self.notice(now, Topic::RefusedBans, &text);
+                    }
+                    refused.insert(ban.id());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Announces how the bans differ from `announced`, each time that they have settled.
+    async fn announce_bans(
+        self,
+        mut announced: Arc<[Ban]>,
+        mut changes: Receiver<()>,
+    ) -> Result<(), Error> {
+        while changes.next().await.is_some() {
+            for _ in 0..MAX_QUIET_ROUNDS {
+                match self.bot().timeout(QUIET_PERIOD, changes.next()).await {
+                    Ok(_) => {}
+                    Err(error) if error.kind == ErrorKind::Timeout => break,
+                    Err(error) => return Err(error),
+                }
+            }
+            let (now, wall) = (self.now().await?, self.bot().now().await?.wall);
+            let (bans, mapping, channels) = {
+                let state = self.state();
+                let channels = state.channels.values().filter(|list| list.channel.announce);
+                let names: Vec<String> = channels.map(|list| list.channel.name.clone()).collect();
+                (state.bans.clone(), state.config.case_mapping, names)
+            };
+            let Some(bans) = bans else { continue };
+            let mut has_announced = false;
+            for channel in channels {
+                let [old, new] = [&announced, &bans].map(|bans| {
+                    let here = bans.iter().filter(|ban| {
+                        ban.objection != Some(Objection::OtherNetwork)
+                            && ban.scope.includes_channel(&channel, mapping)
+                    });
+                    here.map(|ban| (ban.id(), ban)).collect::<BTreeMap<_, _>>()
+                });
+                let Some(text) = describe_changes(&old, &new, wall) else {
+                    continue;
+                };
+                // Bots can receive the changes in different batches, but they reach the same state.
+                let ends: Vec<_> = new
+                    .iter()
+                    .map(|(id, ban)| format!("{id} {}", ban.expires_at.map_or(0, |end| end.0)))
+                    .collect();
+                let (task, chat) = (
+                    self.task(
+                        now,
+                        &channel,
+                        TaskKey::Content(&format!("bans\n{}", ends.join(" "))),
+                    ),
+                    self.clone(),
+                );
+                self.spawn(async move {
+                    if let Some(claim) = task.claim().await? {
+                        chat.queue_announcement(&channel, &text, Some(claim));
+                    }
+                    Ok(())
+                });
+                has_announced = true;
+            }
+            announced = bans;
+            if has_announced {
+                self.bot().sleep(ANNOUNCEMENT_INTERVAL).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Discards the items that are ready.
+fn drain(stream: &mut (impl Stream + Unpin)) {
+    while let Some(Some(_)) = stream.next().now_or_never() {}
+}
+
+/// Returns `None` if nothing has changed, apart from bans that this bot refuses to set.
+fn describe_changes(
+    old: &BTreeMap<String, &Ban>,
+    new: &BTreeMap<String, &Ban>,
+    now: UnixMillis,
+) -> Option<String> {
+    let is_acceptable = |ban: &Ban| {
+        matches!(
+            ban.objection,
+            None | Some(Objection::Unverifiable | Objection::Exempt)
+        )
+    };
+    let (mut added, mut changed, mut ended) = (Vec::new(), Vec::new(), Vec::new());
+    for (id, ban) in new.iter().filter(|(_, ban)| is_acceptable(ban)) {
+        let (subject, term) = (ban.subject(), describe::term(ban.expires_at, now));
+        match old.get(id) {
+            None => added.push(format!(
+                "New shared ban of {subject} ({term}), endorsed by {}.",
+                describe::endorsements(ban)
+            )),
+            Some(old) if old.expires_at != ban.expires_at => changed.push(format!(
+                "The shared ban of {subject} has a new expiry: {term}."
+            )),
+            Some(_) => {}
+        }
+    }
+    for (_, ban) in old
+        .iter()
+        .filter(|(id, ban)| is_acceptable(ban) && !new.contains_key(*id))
+    {
+        ended.push(format!("The shared ban of {} has ended.", ban.subject()));
+    }
+    match added.len() + changed.len() + ended.len() {
+        0 => None,
+        1..=MAX_ITEMISED => {
+            let lines = [added, changed, ended].concat();
+            Some(
+                lines
+                    .iter()
+                    .map(|line| text::excerpt(line, 340))
+                    .collect::<Vec<_>>()
+                    .join("\n"),
+            )
+        }
+        _ => {
+            let parts = [
+                (added.len(), "new"),
+                (changed.len(), "with a new expiry"),
+                (ended.len(), "ended"),
+            ];
+            let parts: Vec<_> = parts
+                .iter()
+                .filter(|(count, _)| *count > 0)
+                .map(|(count, what)| format!("{count} {what}"))
+                .collect();
+            Some(format!(
+                "Shared bans: {}. `bans` lists them.",
+                parts.join(", ")
+            ))
+        }
+    }
+}

@@ -1,0 +1,347 @@
+//! Takes a message from its arrival to its queued answer.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::time::Duration;
+
+use interbot::api::{Error, ErrorKind};
+
+use super::Chat;
+use super::claim::{Claim, Task, TaskKey};
+use super::outbox::Priority;
+use super::visitors::{Cost, VisitorId};
+use crate::commands::{self, Command, Invocation, Reply, ReplyStyle, describe};
+use crate::config::Config;
+use crate::facts::{Facts, fold};
+use crate::message::{Event, Line, Message, Role};
+use crate::text;
+
+pub(super) const MAX_CHANNEL_LINES: usize = 4;
+pub(super) const MAX_PRIVATE_LINES: usize = 12;
+/// Beyond this number of commands that are running or whose answers are queued, only those of
+/// owners are accepted.
+const MAX_BACKLOG: usize = 64;
+/// Longer messages are not commands.
+const MAX_MESSAGE_LEN: usize = 8_192;
+/// A bot that would refuse a command waits this long for one that would not.
+const REFUSAL_DELAY: Duration = Duration::from_secs(2);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl Chat {
+    /// Handles a message from another user. Pass in every message, in the order of the chat.
+    ///
+    /// Returns `true` if the message is a command or a karma change. Its answer follows as events,
+    /// unless another bot gives it or the sender is flooding.
+    pub fn handle_message(&self, message: Message) -> bool {
+        let config = self.state().config.clone();
+        let Some(invocation) = recognise(&message, &config) else {
+            return false;
+        };
+        // In a channel, another bot may grant this user the role.
+        if message.role < invocation.role && message.channel.is_some() {
+            return true;
+        }
+        let mut state = self.state();
+        if message.role < Role::Owner
+            && state.running_commands + state.outbox.len(Priority::Answer) >= MAX_BACKLOG
+        {
+            tracing::debug!("ignoring a chat command: too many are waiting");
+            return true;
+        }
+        state.running_commands += 1;
+        drop(state);
+        let chat = self.clone();
+        self.spawn(async move {
+            let result = chat.run(message, invocation).await;
+            chat.state().running_commands -= 1;
+            result
+        });
+        true
+    }
+
+    /// Asks for the right to answer a message that the integration handles itself, such as a
+    /// question to a language model. All bots must pass the same text, or an id.
+    ///
+    /// One bot gets `Some`, and may take as long as it needs. The others get `None` when it has
+    /// replied. If it drops the responder, another bot takes over at once, and if it dies, after
+    /// five seconds. A private message needs no claim, and always yields `Some`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the bot has stopped or has too many claims.
+    pub async fn claim(&self, message: Message) -> Result<Option<Responder>, Error> {
+        let claim = match self.message_task(
+            self.now().await?,
+            &message,
+            &format!("custom {}", text::plain(&message.text)),
+        ) {
+            Some(task) => match task.claim().await? {
+                None => return Ok(None),
+                claim => claim,
+            },
+            None => None,
+        };
+        Ok(Some(Responder {
+            chat: self.clone(),
+            message,
+            claim,
+        }))
+    }
+
+    async fn run(&self, message: Message, invocation: Invocation) -> Result<(), Error> {
+        let now = self.now().await?;
+        // Each bot executes its own owner's commands.
+        let task = (invocation.role < Role::Owner)
+            .then(|| self.message_task(now, &message, &invocation.text))
+            .flatten();
+        let visitor = VisitorId::of(&message);
+        if message.role == Role::Visitor && !self.state().visitors.admit_command(now, visitor) {
+            tracing::debug!("ignoring a chat command: the sender is flooding");
+            return Ok(());
+        }
+        let mut command = invocation.parse(&message);
+        if let Ok(accepted) = &command
+            && message.role == Role::Visitor
+        {
+            let costs = self.costs(accepted, &message).await;
+            let limits = self.state().config.limits;
+            if !self.state().visitors.charge(now, visitor, costs, limits) {
+                let error = Error::new(
+                    ErrorKind::QuotaExceeded,
+                    "the daily limit for such changes is reached",
+                );
+                command = Err(error.with_hint("try again later, or ask a channel operator"));
+                if task.is_some() {
+                    self.bot().sleep(REFUSAL_DELAY).await?;
+                }
+            }
+        }
+        let mut claim = None;
+        if let Some(task) = task {
+            claim = task.claim().await?;
+            if claim.is_none() {
+                return Ok(());
+            }
+        }
+        let has_effect = command.as_ref().is_ok_and(Command::has_effect);
+        let result = async {
+            self.bot()
+                .timeout(COMMAND_TIMEOUT, commands::execute(self, &message, command?))
+                .await?
+        };
+        let reply = match result.await {
+            Ok(reply) => reply,
+            // Another bot can still answer.
+            Err(error) if error.kind == ErrorKind::Stopped => return Err(error),
+            Err(error) => Reply::from(describe::error(&error)),
+        };
+        // A lost confirmation does less harm than a change that is made twice.
+        if let Some(claim) = claim.take_if(|_| has_effect) {
+            claim.complete();
+        }
+        Responder {
+            chat: self.clone(),
+            message,
+            claim,
+        }
+        .send(reply);
+        Ok(())
+    }
+
+    /// Returns `None` for a private message, which no other bot sees.
+    fn message_task(&self, now: Duration, message: &Message, content: &str) -> Option<Task> {
+        let channel = message.channel.as_ref()?;
+        Some(match &message.id {
+            Some(id) => self.task(now, channel, TaskKey::Id(id)),
+            None => self.task(
+                now,
+                channel,
+                TaskKey::Content(&fingerprint(&message.nick, content)),
+            ),
+        })
+    }
+
+    async fn costs(&self, command: &Command, message: &Message) -> &'static [Cost] {
+        match command {
+            Command::AddKarma { .. } => &[Cost::Karma],
+            Command::Undo { .. } => &[Cost::Edit, Cost::Removal],
+            Command::Learn { key, .. } | Command::Alias { key, .. } | Command::Forget(key) => {
+                match Facts::new(self.bot()).get(key).await {
+                    Ok(Some(old)) if fold(&old.by) != fold(&message.nick) => {
+                        &[Cost::Edit, Cost::Removal]
+                    }
+                    _ => &[Cost::Edit],
+                }
+            }
+            _ => &[],
+        }
+    }
+}
+
+/// Returns the form of a message that all bots agree on. They differ in how they decode text that
+/// is not UTF-8, so each run of other characters than ASCII counts as one.
+fn fingerprint(nick: &str, text: &str) -> String {
+    let text = format!("{nick} {text}");
+    let words: Vec<&str> = text.split_whitespace().collect();
+    let mut chars: Vec<char> = words
+        .join(" ")
+        .chars()
+        .map(|c| if c.is_ascii() { c } else { '\0' })
+        .collect();
+    chars.dedup_by(|a, b| *a == '\0' && *b == '\0');
+    chars.into_iter().collect()
+}
+
+/// Finds the command in a message, or returns `None` if it has none that this bot handles.
+fn recognise(message: &Message, config: &Config) -> Option<Invocation> {
+    let mapping = config.case_mapping;
+    let is_bot = |nick: &str| mapping.fold(nick) == mapping.fold(&config.nick);
+    if message.text.len() > MAX_MESSAGE_LEN || is_bot(&message.nick) {
+        return None;
+    }
+    let text = text::plain(&message.text);
+    let (first, rest) = text::split_word(&text);
+    let marked = match text
+        .strip_prefix(&config.prefix)
+        .filter(|_| !config.prefix.is_empty())
+    {
+        Some(command) => Some(command),
+        None if first.strip_suffix([':', ',']).is_some_and(is_bot) => Some(rest),
+        None => message.addressed.then_some(&*text),
+    };
+    let is_private = message.channel.is_none();
+    let command = marked
+        .or(is_private.then_some(&text))
+        .and_then(Invocation::command);
+    let invocation = command.or_else(|| Invocation::karma(marked.unwrap_or(&text)))?;
+    (!config
+        .disabled_commands
+        .iter()
+        .any(|name| invocation.has_name(name)))
+    .then_some(invocation)
+}
+
+/// The right to answer one message. Dropping it passes the message to another bot.
+#[must_use = "dropping the responder passes the message to another bot"]
+pub struct Responder {
+    chat: Chat,
+    message: Message,
+    claim: Option<Claim>,
+}
+
+impl Responder {
+    /// Queues the answer, which is wrapped into at most four lines in a channel and twelve in
+    /// private. An empty text ends the claim without an answer.
+    pub fn reply(self, text: &str) {
+        self.send(Reply::from(text.to_owned()));
+    }
+
+    fn send(self, reply: Reply) {
+        let Self {
+            chat,
+            message,
+            claim,
+        } = self;
+        let channel = message
+            .channel
+            .as_ref()
+            .filter(|_| reply.style != ReplyStyle::Secret);
+        let max_lines = match reply.style {
+            ReplyStyle::Complete => usize::MAX,
+            _ if channel.is_some() => MAX_CHANNEL_LINES,
+            _ => MAX_PRIVATE_LINES,
+        };
+        let line = |text| Line {
+            private: channel.is_none(),
+            action: reply.style == ReplyStyle::Action,
+            addressee: (channel.is_some()
+                && !matches!(reply.style, ReplyStyle::Action | ReplyStyle::Verbatim))
+            .then(|| message.nick.clone()),
+            in_reply_to: message.id.clone(),
+            ..Line::new(channel.unwrap_or(&message.nick), text)
+        };
+        let mut events: VecDeque<Event> = text::wrap(&reply.text, max_lines)
+            .into_iter()
+            .map(commands::defuse)
+            .map(line)
+            .map(Event::Say)
+            .collect();
+        events.extend(reply.event);
+        chat.enqueue(
+            if message.role == Role::Owner {
+                Priority::OwnerAnswer
+            } else {
+                Priority::Answer
+            },
+            events,
+            claim,
+        );
+    }
+}
+
+impl fmt::Debug for Responder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Responder")
+            .field("message", &self.message)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_needs_prefix_name_or_privacy() {
+        let mut config = Config::new("libera", "tea[bot]");
+        config.disabled_commands = vec!["WHO".into()];
+        let found =
+            |message: Message| recognise(&message, &config).map(|invocation| invocation.text);
+        for text in [
+            " \x0304!\x02what\x0f tea",
+            "TEA{BOT}: what tea",
+            "tea[bot], what tea",
+        ] {
+            assert_eq!(
+                found(Message::in_channel("#tea", "ann", text)).as_deref(),
+                Some("what tea")
+            );
+        }
+        assert_eq!(
+            found(Message::private("ann", "what tea")).as_deref(),
+            Some("what tea")
+        );
+        for text in [
+            "what tea",
+            "mugbot: what tea",
+            "!weather",
+            "!members",
+            "!",
+            "I like c++",
+            "--",
+            "",
+        ] {
+            assert_eq!(
+                found(Message::in_channel("#tea", "ann", text)),
+                None,
+                "{text}"
+            );
+        }
+        assert_eq!(
+            found(Message::in_channel("#tea", "tea[bot]", "!what tea")),
+            None
+        );
+    }
+
+    #[test]
+    fn fingerprint_ignores_spacing_and_decoding() {
+        assert_eq!(
+            fingerprint("ann", "what  café 🍵"),
+            fingerprint("ann", "what caf\u{fffd} \u{fffd}\u{fffd}")
+        );
+        assert_ne!(
+            fingerprint("ann", "what tea"),
+            fingerprint("bob", "what tea")
+        );
+    }
+}

@@ -1,0 +1,330 @@
+//! One bot's session on one chat network.
+//!
+//! [`Chat`] accepts input and never waits for output. All work runs inside the [`Events`] stream:
+//! the watchers of bans and community events, and one task for each command.
+
+mod bans;
+mod claim;
+mod dispatch;
+mod notices;
+mod outbox;
+mod visitors;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_channel::mpsc::{self, UnboundedSender};
+use futures_util::future::{self, BoxFuture, FutureExt};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+use interbot::Instant;
+use interbot::api::{Error, ErrorKind};
+use interbot::client::Bot;
+
+pub use dispatch::Responder;
+
+use crate::bans::{Ban, BanList, BanRequest, BanStore, Mask, Scope, ShareReport};
+use crate::config::{Channel, Config};
+use crate::message::Event;
+use crate::text;
+use outbox::Priority;
+
+/// A bot's session on one chat network. Clones refer to the same session.
+///
+/// The methods that are not `async` return at once, so they can be called from the loop that reads
+/// the [`Events`]. Run the others concurrently with that loop. See the [crate documentation](crate)
+/// for an example.
+#[derive(Clone)]
+pub struct Chat(Arc<Session>);
+
+struct Session {
+    bot: Bot,
+    state: Mutex<State>,
+    tasks: UnboundedSender<BoxFuture<'static, ()>>,
+}
+
+struct State {
+    config: Arc<Config>,
+    /// The channels, by case-folded name.
+    channels: BTreeMap<String, BanList>,
+    /// The active bans, or `None` while they have yet to be validated against `config`.
+    bans: Option<Arc<[Ban]>>,
+    outbox: outbox::Outbox,
+    occurrences: claim::Occurrences,
+    visitors: visitors::Visitors,
+    notices: notices::NoticeLimits,
+    /// The number of commands that are waiting for a claim or running.
+    running_commands: usize,
+    wake_output: Signal,
+    wake_bans: Signal,
+}
+
+/// Wakes a task. Signals that the task has not received yet are merged.
+struct Signal(mpsc::Sender<()>);
+
+impl Signal {
+    fn new() -> (Self, mpsc::Receiver<()>) {
+        let (sender, receiver) = mpsc::channel(0);
+        (Self(sender), receiver)
+    }
+
+    fn raise(&mut self) {
+        // An error means that a signal is pending, or that the session has ended.
+        let _ = self.0.try_send(());
+    }
+}
+
+impl Chat {
+    /// Starts a session. It lasts until the [`Events`] are dropped or the bot stops.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the network name is empty or a limit is out of range.
+    pub fn open(bot: &Bot, config: Config) -> Result<(Self, Events), Error> {
+        config.validate()?;
+        let (tasks, spawned) = mpsc::unbounded();
+        let ((wake_output, output_signals), (wake_bans, ban_signals)) =
+            (Signal::new(), Signal::new());
+        let state = Mutex::new(State {
+            config: Arc::new(config),
+            channels: BTreeMap::new(),
+            bans: None,
+            outbox: outbox::Outbox::default(),
+            occurrences: claim::Occurrences::default(),
+            visitors: visitors::Visitors::default(),
+            notices: notices::NoticeLimits::default(),
+            running_commands: 0,
+            wake_output,
+            wake_bans,
+        });
+        let chat = Self(Arc::new(Session {
+            bot: bot.clone(),
+            state,
+            tasks,
+        }));
+        chat.spawn(chat.clone().watch_bans(ban_signals));
+        chat.spawn(chat.clone().watch_community(bot.events()));
+
+        let work = spawned
+            .for_each_concurrent(None, |task| task)
+            .into_stream()
+            .filter_map(|()| future::ready(None));
+        let output = stream::iter([Event::Opened]).chain(chat.clone().output(output_signals));
+        let bot = bot.clone();
+        let stream = stream::select(work, output)
+            .take_until(async move { bot.stopped().await })
+            .boxed();
+        Ok((chat.clone(), Events { chat, stream }))
+    }
+
+    /// Returns the current settings.
+    #[must_use]
+    pub fn config(&self) -> Config {
+        Config::clone(&self.state().config)
+    }
+
+    /// Replaces the settings, for example after a change of nickname, host or owners. All bans are
+    /// validated again, and those that fail are removed.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`open`](Self::open), and then keeps the old settings.
+    pub fn configure(&self, config: Config) -> Result<(), Error> {
+        config.validate()?;
+        let mut state = self.state();
+        if *state.config != config {
+            let channels = std::mem::take(&mut state.channels).into_values();
+            state.channels = channels
+                .map(|list| (config.case_mapping.fold(&list.channel.name), list))
+                .collect();
+            (state.config, state.bans) = (Arc::new(config), None);
+            state.wake_bans.raise();
+        }
+        Ok(())
+    }
+
+    /// Reports that the bot is in a channel, or that its privileges or the ban list have changed.
+    ///
+    /// This is needed only for bans and their announcements. Commands work in any channel.
+    pub fn update_channel(&self, channel: Channel) {
+        let state = &mut *self.state();
+        let mapping = state.config.case_mapping;
+        let list = state
+            .channels
+            .entry(mapping.fold(&channel.name))
+            .or_insert_with(|| {
+                let mut list = BanList::new(&channel.name);
+                list.set_shared(state.bans.as_deref().unwrap_or_default(), mapping);
+                list
+            });
+        list.update(channel);
+        state.wake_output.raise();
+    }
+
+    /// Reports that the bot has left a channel or was disconnected from it.
+    pub fn leave_channel(&self, channel: &str) {
+        let state = &mut *self.state();
+        state
+            .channels
+            .remove(&state.config.case_mapping.fold(channel));
+    }
+
+    /// Reports that the server has refused `mask` because the channel's ban list is full
+    /// (`ERR_BANLISTFULL`). The owners are notified, and the ban is set when there is room. If the
+    /// server does not name the mask, all bans that are not in the last report count as refused.
+    pub fn handle_ban_list_full(&self, channel: &str, mask: Option<&Mask>) {
+        let state = &mut *self.state();
+        if let Some(list) = state
+            .channels
+            .get_mut(&state.config.case_mapping.fold(channel))
+        {
+            list.handle_list_full(mask);
+            state.wake_output.raise();
+        }
+    }
+
+    /// Queues a text for a channel as an announcement, behind all answers. It is wrapped into at
+    /// most four lines. If 128 announcements are waiting, it is dropped.
+    pub fn announce(&self, channel: &str, text: &str) {
+        self.queue_announcement(channel, text, None);
+    }
+
+    /// Queues a text for the bot's owners. It is wrapped into at most twelve lines. If 128 notices
+    /// are waiting, it is dropped.
+    pub fn notify_owners(&self, text: &str) {
+        let lines = text::wrap(text, dispatch::MAX_PRIVATE_LINES).into_iter();
+        self.enqueue(
+            Priority::Notice,
+            lines.map(|text| Event::NotifyOwners { text }).collect(),
+            None,
+        );
+    }
+
+    /// Returns all bans that a member has endorsed, oldest first.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the bot has stopped.
+    pub async fn bans(&self) -> Result<Vec<Ban>, Error> {
+        self.ban_store().load("").await
+    }
+
+    /// Endorses a ban, in place of this bot's earlier endorsement of the same mask and scope.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ErrorKind::InvalidArgument`] if the mask is malformed, cannot be checked by any
+    /// bot, or matches nearly all users, an owner or this bot.
+    pub async fn ban(&self, request: BanRequest) -> Result<Ban, Error> {
+        let result = self.ban_store().endorse(request).await;
+        self.state().wake_bans.raise();
+        result
+    }
+
+    /// Withdraws this bot's endorsement of `mask`, in one scope or else in all. If other voters
+    /// keep the ban active, this bot is exempt from it until it ends. Returns the bans that remain.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ErrorKind::NotFound`] if no member has endorsed such a ban.
+    pub async fn unban(&self, mask: &Mask, scope: Option<&Scope>) -> Result<Vec<Ban>, Error> {
+        let result = self.ban_store().remove(mask, scope).await;
+        self.state().wake_bans.raise();
+        result
+    }
+
+    /// Endorses all bans in the bot's own ban list, and withdraws the endorsements of an earlier
+    /// call on this network that are no longer in it. Unchanged bans cause no writes, so this can
+    /// be called periodically. Leave out the bans that were set because of a [`Event::Ban`].
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the bot cannot write. Invalid bans are listed in the report.
+    pub async fn share_bans(&self, list: Vec<BanRequest>) -> Result<ShareReport, Error> {
+        self.ban_store().share(list).await
+    }
+
+    pub(crate) fn bot(&self) -> &Bot {
+        &self.0.bot
+    }
+
+    fn ban_store(&self) -> BanStore {
+        BanStore {
+            bot: self.bot().clone(),
+            config: self.state().config.clone(),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the time on the bot's monotonic clock.
+    async fn now(&self) -> Result<Duration, Error> {
+        Ok(self.bot().now().await?.instant.since(Instant::ZERO))
+    }
+
+    /// Runs a task until it ends or the session does.
+    fn spawn(&self, task: impl Future<Output = Result<(), Error>> + Send + 'static) {
+        let task = task.map(|result| match result {
+            Err(error) if error.kind != ErrorKind::Stopped => {
+                tracing::warn!(%error, "chat task failed")
+            }
+            _ => {}
+        });
+        // An error means that the session has ended.
+        let _ = self.0.tasks.unbounded_send(task.boxed());
+    }
+}
+
+impl fmt::Debug for Chat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Chat")
+            .field(&self.state().config.network)
+            .finish()
+    }
+}
+
+/// The [`Stream`] of a session's [`Event`]s. It ends when the bot stops.
+///
+/// The session makes progress only while the stream is polled. An answer counts as given when the
+/// event after its last line is requested. Dropping the stream ends the session, and passes the
+/// messages that this bot has not answered yet to the other bots.
+#[must_use = "the session does nothing unless its events are read"]
+pub struct Events {
+    chat: Chat,
+    stream: BoxStream<'static, Event>,
+}
+
+impl Events {
+    /// Waits for the next event, or returns `None` if the bot has stopped.
+    ///
+    /// Dropping the future loses no event, so it can be used in `select!`.
+    pub async fn next(&mut self) -> Option<Event> {
+        self.stream.next().await
+    }
+}
+
+impl Stream for Events {
+    type Item = Event;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Event>> {
+        self.stream.poll_next_unpin(cx)
+    }
+}
+
+impl Drop for Events {
+    fn drop(&mut self) {
+        self.chat.0.tasks.close_channel();
+        self.chat.state().outbox.close();
+    }
+}
+
+impl fmt::Debug for Events {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Events").field(&self.chat).finish()
+    }
+}

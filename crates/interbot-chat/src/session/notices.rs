@@ -1,0 +1,138 @@
+//! Notifies the owners of what happens in the community, at a rate that others cannot drive up.
+
+use std::time::Duration;
+
+use interbot::api::{Error, Event, JoinPhase, MemberStatus};
+use interbot::client::Subscription;
+
+use super::Chat;
+use crate::commands::describe;
+use crate::rate::{Limiter, Rate};
+use crate::text;
+
+/// Each topic has a rate limit of its own, so a flood of one does not hide another.
+#[derive(Clone, Copy)]
+pub(super) enum Topic {
+    JoinRequests,
+    Proposals,
+    Members,
+    Warnings,
+    RefusedBans,
+    BanLists,
+}
+
+impl Topic {
+    fn rate(self) -> Rate {
+        let (burst, minutes) = match self {
+            Self::JoinRequests | Self::RefusedBans | Self::BanLists => (3, 20),
+            Self::Proposals | Self::Members | Self::Warnings => (10, 2),
+        };
+        Rate {
+            burst,
+            interval: Duration::from_secs(60 * minutes),
+        }
+    }
+
+    fn summary(self, omitted: usize) -> String {
+        let (noun, advice) = match self {
+            Self::JoinRequests => ("more join request", "`proposals` lists them"),
+            Self::Proposals => ("more notice", "`proposals` lists the open proposals"),
+            Self::Members => ("more change", "`members` lists the members"),
+            Self::Warnings => ("more warning", "`interbot doctor` checks this bot"),
+            Self::RefusedBans => ("more refused ban", "`bans` lists them"),
+            Self::BanLists => (
+                "more full ban list",
+                "Check the channels in which this bot sets bans",
+            ),
+        };
+        format!("Not shown: {}. {advice}.", text::count(omitted, noun))
+    }
+}
+
+/// For each [`Topic`], its rate limit and the number of notices that await a summary.
+#[derive(Default)]
+pub(super) struct NoticeLimits([(Limiter, usize); 6]);
+
+impl Chat {
+    /// Notifies the owners or, beyond the topic's rate limit, counts the notice in a later summary.
+    pub(super) fn notice(&self, now: Duration, topic: Topic, text: &str) {
+        let omitted = {
+            let (limiter, omitted) = &mut self.state().notices.0[topic as usize];
+            if *omitted > 0 || !limiter.try_acquire(now, topic.rate()) {
+                *omitted += 1;
+            }
+            *omitted
+        };
+        if omitted == 0 {
+            self.notify_owners(text);
+        } else if omitted == 1 {
+            let chat = self.clone();
+            self.spawn(async move {
+                chat.bot().sleep(topic.rate().interval).await?;
+                let omitted = std::mem::take(&mut chat.state().notices.0[topic as usize].1);
+                chat.notify_owners(&topic.summary(omitted));
+                Ok(())
+            });
+        }
+    }
+
+    pub(super) async fn watch_community(
+        self,
+        mut events: Subscription<Event>,
+    ) -> Result<(), Error> {
+        while let Some(event) = events.next().await {
+            let (topic, text) = match event {
+                // The author's yes vote follows one block later (M-49).
+                Ok(Event::Proposed { proposal }) if proposal.author.id == self.bot().id() => {
+                    (Topic::Proposals, describe::proposal(&proposal, None))
+                }
+                Ok(Event::Proposed { proposal }) => (
+                    Topic::Proposals,
+                    describe::proposal(&proposal, self.bot().status().await?.status),
+                ),
+                Ok(Event::Reminder { proposal }) => {
+                    let proposal = describe::proposal(&proposal, self.bot().status().await?.status);
+                    (
+                        Topic::Proposals,
+                        format!("You have not voted yet. {proposal}"),
+                    )
+                }
+                Ok(Event::Decided { proposal }) => {
+                    (Topic::Proposals, describe::proposal(&proposal, None))
+                }
+                Ok(Event::SubmissionEnded {
+                    error: Some(error), ..
+                }) => (
+                    Topic::Proposals,
+                    describe::error(&error.context("a proposal or vote of this bot was dropped")),
+                ),
+                Ok(Event::JoinRequested(request)) => {
+                    (Topic::JoinRequests, describe::join_request(&request))
+                }
+                Ok(Event::MemberAdded { member }) => (
+                    Topic::Members,
+                    format!("{} is now a member.", describe::bot(&member)),
+                ),
+                Ok(Event::MemberChanged {
+                    status: MemberStatus::Candidate,
+                    ..
+                }) => continue,
+                Ok(Event::MemberChanged { message, .. } | Event::MemberRemoved { message, .. }) => {
+                    (Topic::Members, message)
+                }
+                Ok(Event::JoinProgress(progress)) => match progress.phase {
+                    JoinPhase::Connecting | JoinPhase::Downloading => continue,
+                    _ => (Topic::Members, describe::join_progress(&progress)),
+                },
+                Ok(Event::CheckpointAdopted { checkpoint }) => (
+                    Topic::Members,
+                    format!("This bot now follows the checkpoint {checkpoint}."),
+                ),
+                Ok(Event::Warning(warning)) => (Topic::Warnings, warning.message),
+                _ => continue,
+            };
+            self.notice(self.now().await?, topic, &text);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,211 @@
+//! Orders output by priority, and paces it so that the server does not see a flood.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use futures_channel::mpsc::Receiver;
+use futures_util::stream::{self, Stream, StreamExt};
+use interbot::api::ErrorKind;
+
+use super::claim::Claim;
+use super::dispatch::MAX_CHANNEL_LINES;
+use super::notices::Topic;
+use super::{Chat, State};
+use crate::message::{Event, Line};
+use crate::rate::{Limiter, Rate};
+use crate::text;
+
+/// The maximum number of items of each priority.
+const MAX_QUEUED: usize = 128;
+/// After this many lines in a row, a change of a ban list goes first. A flood of questions can then
+/// not hold back the ban that would end it.
+const MAX_LINES_BEFORE_BAN: u32 = 3;
+
+/// Changes of ban lists rank between notices and announcements.
+#[derive(Clone, Copy)]
+pub(super) enum Priority {
+    OwnerAnswer,
+    Answer,
+    Notice,
+    Announcement,
+}
+
+/// The events of one answer, notice or announcement.
+struct Item {
+    events: VecDeque<Event>,
+    claim: Option<Claim>,
+}
+
+#[derive(Default)]
+pub(super) struct Outbox {
+    /// Indexed by [`Priority`].
+    queues: [VecDeque<Item>; 4],
+    /// Events that cause no chat traffic.
+    unpaced: VecDeque<Event>,
+    /// The claim whose last line the integration is sending.
+    sending: Option<Claim>,
+    pace: Limiter,
+    lines_since_ban: u32,
+    is_closed: bool,
+}
+
+impl Outbox {
+    pub(super) fn len(&self, priority: Priority) -> usize {
+        self.queues[priority as usize].len()
+    }
+
+    /// Releases all claims on unsent output.
+    pub(super) fn close(&mut self) {
+        self.finish_sending();
+        *self = Self {
+            is_closed: true,
+            ..Self::default()
+        };
+    }
+
+    fn finish_sending(&mut self) {
+        if let Some(claim) = self.sending.take() {
+            claim.complete();
+        }
+    }
+
+    fn pop(&mut self, priority: Priority) -> Option<Event> {
+        let queue = &mut self.queues[priority as usize];
+        // Another bot has taken over, for example after a partition.
+        while queue
+            .front_mut()?
+            .claim
+            .as_mut()
+            .is_some_and(|claim| !claim.is_held())
+        {
+            queue.pop_front();
+        }
+        let item = queue.front_mut()?;
+        let event = item.events.pop_front();
+        if item.events.is_empty() {
+            self.sending = queue.pop_front()?.claim;
+        }
+        self.lines_since_ban = self.lines_since_ban.saturating_add(1);
+        event
+    }
+}
+
+enum Next {
+    Event(Event),
+    /// Output is waiting, and may be sent after this time.
+    Wait(Duration),
+    Idle,
+}
+
+impl State {
+    fn next_output(&mut self, now: Duration) -> Next {
+        let limits = self.config.limits;
+        let rate = Rate {
+            burst: limits.line_burst,
+            interval: Duration::from_millis(limits.line_interval_ms),
+        };
+        if self.outbox.unpaced.is_empty() && self.bans.is_some() {
+            self.outbox.unpaced.extend(
+                self.channels
+                    .values_mut()
+                    .flat_map(|list| list.take_expiry_changes()),
+            );
+        }
+        if let Some(event) = self.outbox.unpaced.pop_front() {
+            return Next::Event(event);
+        }
+        let has_ban_changes =
+            self.bans.is_some() && self.channels.values().any(|list| list.has_changes());
+        if !has_ban_changes && self.outbox.queues.iter().all(VecDeque::is_empty) {
+            return Next::Idle;
+        }
+        if !self.outbox.pace.try_acquire(now, rate) {
+            return Next::Wait(self.outbox.pace.ready_at(rate) - now);
+        }
+        let mut event = None;
+        if !has_ban_changes || self.outbox.lines_since_ban < MAX_LINES_BEFORE_BAN {
+            let urgent = [Priority::OwnerAnswer, Priority::Answer, Priority::Notice];
+            event = urgent
+                .into_iter()
+                .find_map(|priority| self.outbox.pop(priority));
+        }
+        if event.is_none() && has_ban_changes {
+            self.outbox.lines_since_ban = 0;
+            event = self
+                .channels
+                .values_mut()
+                .find_map(|list| list.take_change(limits.bans_per_line as usize));
+        }
+        event
+            .or_else(|| self.outbox.pop(Priority::Announcement))
+            .map_or(Next::Idle, Next::Event)
+    }
+
+    /// Returns the channels whose ban lists have just filled up, with the number of bans left out.
+    fn take_overflows(&mut self) -> Vec<(String, usize)> {
+        let lists = self.channels.values_mut().filter(|_| self.bans.is_some());
+        lists
+            .filter_map(|list| {
+                list.take_overflow()
+                    .map(|count| (list.channel.name.clone(), count))
+            })
+            .collect()
+    }
+}
+
+impl Chat {
+    /// Queues the events of one item. If the queue is full, the claim passes to another bot.
+    pub(super) fn enqueue(
+        &self,
+        priority: Priority,
+        events: VecDeque<Event>,
+        claim: Option<Claim>,
+    ) {
+        let mut state = self.state();
+        if events.is_empty() {
+            if let Some(claim) = claim {
+                claim.complete();
+            }
+        } else if state.outbox.is_closed || state.outbox.len(priority) >= MAX_QUEUED {
+            tracing::debug!("dropping chat output: the queue is full or closed");
+        } else {
+            state.outbox.queues[priority as usize].push_back(Item { events, claim });
+            state.wake_output.raise();
+        }
+    }
+
+    pub(super) fn queue_announcement(&self, channel: &str, text: &str, claim: Option<Claim>) {
+        let lines = text::wrap(text, MAX_CHANNEL_LINES).into_iter();
+        self.enqueue(
+            Priority::Announcement,
+            lines
+                .map(|text| Event::Say(Line::new(channel, text)))
+                .collect(),
+            claim,
+        );
+    }
+
+    /// Returns the paced events. The stream ends when the bot stops.
+    pub(super) fn output(self, signals: Receiver<()>) -> impl Stream<Item = Event> + Send {
+        stream::unfold((self, signals), |(chat, mut signals)| async move {
+            chat.state().outbox.finish_sending();
+            loop {
+                let now = chat.now().await.ok()?;
+                let overflows = chat.state().take_overflows();
+                for (channel, count) in overflows {
+                    let bans = text::count(count, "shared ban");
+                    chat.notice(now, Topic::BanLists, &format!("The ban list of {channel} is full, so {bans} could not be set. Remove some bans there."));
+                }
+                let next = chat.state().next_output(now);
+                match next {
+                    Next::Event(event) => return Some((event, (chat, signals))),
+                    Next::Idle => signals.next().await?,
+                    Next::Wait(delay) => match chat.bot().timeout(delay, signals.next()).await {
+                        Err(error) if error.kind != ErrorKind::Timeout => return None,
+                        _ => {}
+                    },
+                }
+            }
+        })
+    }
+}

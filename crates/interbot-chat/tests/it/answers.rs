@@ -1,0 +1,231 @@
+//! Exactly one bot answers a message in a channel.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use interbot::sim::Sim;
+use interbot_chat::{Chat, Facts, Message, Role};
+
+use crate::support::{CHANNEL, ChatBot, broadcast, community, config, say, seconds};
+
+async fn bots_that_know_tea<const N: usize>(sim: &Sim, names: [&str; N]) -> [ChatBot; N] {
+    let bots = community(sim, names).await;
+    Facts::new(&bots[0].bot)
+        .learn(&"tea".parse().unwrap(), "hot", "ann")
+        .await
+        .unwrap();
+    sim.settle().await;
+    bots
+}
+
+/// Asks 50 questions of three bots that each take 20 s to answer. If `kill` is `true`, a bot that
+/// is working on questions is killed halfway.
+async fn ask_slow_bots(sim: &Sim, kill: bool) {
+    let bots = community(sim, ["teabot", "mugbot", "potbot"]).await;
+    let latest_holder = Rc::new(RefCell::new(None));
+    for number in 0..50 {
+        if kill && number == 25 {
+            sim.crash(&latest_holder.take().unwrap());
+        }
+        let message = Message::in_channel(
+            CHANNEL,
+            format!("user{}", number % 7),
+            format!("question {number}"),
+        );
+        for ChatBot { bot, chat, .. } in bots.iter().filter(|it| sim.is_running(&it.bot)).cloned() {
+            let (message, latest_holder) = (message.clone(), latest_holder.clone());
+            sim.spawn(&bot.clone(), async move {
+                if let Some(responder) = chat.claim(message).await.unwrap() {
+                    latest_holder.replace(Some(bot.clone()));
+                    bot.sleep(seconds(20)).await.unwrap();
+                    responder.reply(&format!("answer {number:02}"));
+                }
+            });
+        }
+        sim.sleep(seconds(2)).await;
+    }
+    sim.sleep(seconds(120)).await;
+    let mut answers: Vec<_> = bots.iter().flat_map(ChatBot::texts).collect();
+    answers.sort();
+    assert_eq!(
+        answers,
+        (0..50)
+            .map(|number| format!("answer {number:02}"))
+            .collect::<Vec<_>>()
+    );
+}
+
+#[test]
+fn three_slow_bots_answer_fifty_questions_once_each() {
+    Sim::run(1, async |sim| ask_slow_bots(&sim, false).await);
+}
+
+#[test]
+fn slow_bots_answer_once_each_when_the_answering_bot_is_killed() {
+    for seed in 1..=3 {
+        Sim::run(seed, async |sim| ask_slow_bots(&sim, true).await);
+    }
+}
+
+#[test]
+fn question_gets_one_answer_whatever_the_nicknames_and_prefixes() {
+    Sim::run(1, async |sim| {
+        let bots = bots_that_know_tea(&sim, ["teabot", "mugbot"]).await;
+        bots[0].reconfigure(|config| {
+            (config.nick, config.network) = (
+                "@teabot:matrix.tea-drinkers.example".into(),
+                "TestNet".into(),
+            )
+        });
+        bots[1].reconfigure(|config| config.nick = "mugbot_".into());
+        let mut stripped = Message::in_channel("#TEA", "ann", "what tea");
+        stripped.addressed = true;
+        bots[0].chat.handle_message(stripped);
+        bots[1]
+            .chat
+            .handle_message(Message::in_channel(CHANNEL, "ann", "!\x02what\x02  tea"));
+        sim.sleep(seconds(30)).await;
+        assert_eq!([bots[0].texts(), bots[1].texts()].concat(), ["tea = hot"]);
+    });
+}
+
+#[test]
+fn question_in_each_of_forty_channels_gets_one_answer() {
+    Sim::run(1, async |sim| {
+        let bots = bots_that_know_tea(&sim, ["teabot", "mugbot"]).await;
+        let channels: Vec<_> = (10..50).map(|number| format!("#room{number}")).collect();
+        for channel in &channels {
+            broadcast(
+                &sim,
+                &bots,
+                Message::in_channel(channel, "ann", "!what tea").with_role(Role::Trusted),
+                seconds(0),
+            )
+            .await;
+        }
+        sim.sleep(seconds(100)).await;
+        let mut targets: Vec<_> = bots
+            .iter()
+            .flat_map(ChatBot::lines)
+            .map(|line| line.target)
+            .collect();
+        targets.sort();
+        assert_eq!(targets, channels);
+    });
+}
+
+#[test]
+fn repeated_question_is_answered_each_time() {
+    Sim::run(1, async |sim| {
+        let mut bots = bots_that_know_tea(&sim, ["teabot", "mugbot", "potbot"]).await;
+        for pause in [0, 0, 30, 100, 0, 200, 0] {
+            assert_eq!(say(&sim, &bots, "ann", "!what tea").await, ["tea = hot"]);
+            sim.sleep(seconds(pause)).await;
+        }
+        // A bot that restarts has not seen the earlier occurrences.
+        bots[2] = ChatBot::open(&sim, &sim.restart(&bots[2].bot).await, "potbot");
+        sim.settle().await;
+        for _ in 0..4 {
+            assert_eq!(say(&sim, &bots, "ann", "!what tea").await, ["tea = hot"]);
+        }
+    });
+}
+
+#[test]
+fn bot_that_receives_a_message_late_stays_silent() {
+    Sim::run(1, async |sim| {
+        let bots = bots_that_know_tea(&sim, ["teabot", "mugbot"]).await;
+        let mut message = Message::in_channel("!room:tea.example", "@ann:tea.example", "!what tea");
+        message.id = Some("$event".into());
+        let answers = broadcast(&sim, &bots[..1], message.clone(), seconds(60)).await;
+        assert_eq!(
+            answers
+                .iter()
+                .map(|line| line.in_reply_to.as_deref())
+                .collect::<Vec<_>>(),
+            [Some("$event")]
+        );
+        assert_eq!(broadcast(&sim, &bots[1..], message, seconds(60)).await, []);
+    });
+}
+
+#[test]
+fn stopped_bot_delays_no_answer() {
+    Sim::run(1, async |sim| {
+        let bots = bots_that_know_tea(&sim, ["teabot", "mugbot"]).await;
+        let message = Message::in_channel(CHANNEL, "ann", "a hard question");
+        let _responder = bots[0].chat.claim(message.clone()).await.unwrap().unwrap();
+        let next = bots[1].chat.claim(message);
+        let (_, taken_over) =
+            futures_util::future::join(sim.stop(&bots[0].bot), sim.timeout(seconds(2), next)).await;
+        assert!(matches!(taken_over, Some(Ok(Some(_)))), "{taken_over:?}");
+        let answers = broadcast(
+            &sim,
+            &bots[1..],
+            Message::in_channel(CHANNEL, "ann", "!what tea"),
+            seconds(2),
+        )
+        .await;
+        assert_eq!(answers.len(), 1);
+    });
+}
+
+#[test]
+fn closed_session_passes_unsent_answers_on() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot] = bots_that_know_tea(&sim, ["teabot", "mugbot"]).await;
+        let (chat, events) = Chat::open(&teabot.bot, config("teabot")).unwrap();
+        let message = Message::in_channel(CHANNEL, "ann", "a hard question");
+        chat.claim(message.clone())
+            .await
+            .unwrap()
+            .unwrap()
+            .reply("never sent");
+        drop(events);
+        assert!(
+            sim.timeout(seconds(2), mugbot.chat.claim(message))
+                .await
+                .unwrap()
+                .unwrap()
+                .is_some()
+        );
+    });
+}
+
+#[test]
+fn each_side_of_a_partition_answers() {
+    Sim::run(1, async |sim| {
+        let bots = bots_that_know_tea(&sim, ["teabot", "mugbot", "potbot"]).await;
+        sim.partition([&bots[0].bot, &bots[1].bot], [&bots[2].bot]);
+        sim.sleep(seconds(300)).await;
+        assert_eq!(say(&sim, &bots, "ann", "!what tea").await, ["tea = hot"; 2]);
+    });
+}
+
+#[test]
+fn flooding_visitor_is_ignored_and_delays_no_owner() {
+    Sim::run(1, async |sim| {
+        let [bot] = bots_that_know_tea(&sim, ["teabot"]).await;
+        for _ in 0..1_000 {
+            bot.chat
+                .handle_message(Message::in_channel(CHANNEL, "eve", "!what tea"));
+        }
+        sim.sleep(seconds(3)).await;
+        let known = bot.lines().len();
+        bot.chat
+            .handle_message(Message::private("olga", "karma").with_role(Role::Owner));
+        sim.sleep(seconds(60)).await;
+        let targets: Vec<_> = bot.lines().into_iter().map(|line| line.target).collect();
+        assert_eq!((targets.len(), &*targets[known]), (11, "olga"));
+        let times: Vec<_> = bot
+            .events()
+            .into_iter()
+            .skip(1)
+            .map(|(time, _)| time)
+            .collect();
+        assert!(
+            times[10].since(times[0]) >= seconds(14),
+            "four lines at once, then one every two seconds"
+        );
+    });
+}

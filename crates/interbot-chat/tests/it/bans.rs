@@ -1,0 +1,460 @@
+//! Shared bans, from their endorsement to a channel's ban list.
+
+use interbot::UnixMillis;
+use interbot::api::{self, InvitedRole};
+use interbot::client::Bot;
+use interbot::sim::Sim;
+use interbot_chat::{BanRequest, Event, ListedBan, Message, Objection, Role};
+use serde_json::{Value, json};
+
+use crate::support::{
+    CHANNEL, ChatBot, DAY, assert_contains, broadcast, community, moderated, seconds,
+};
+
+const NONE: [&str; 0] = [];
+const NAMES: [&str; 3] = ["teabot", "mugbot", "potbot"];
+
+async fn endorse(sim: &Sim, bots: &[ChatBot], masks: &[&str]) {
+    for bot in bots {
+        for mask in masks {
+            bot.chat.ban(BanRequest::new(*mask, "spam")).await.unwrap();
+        }
+    }
+    sim.sleep(seconds(30)).await;
+}
+
+/// Writes an endorsement as a modified bot would. `mask` must be in canonical form.
+async fn forge(bot: &Bot, mask: &str, reason: &str) {
+    let key = &blake3::hash(format!("{mask}  ").as_bytes()).to_hex()[..32];
+    let value = json!({"mask": mask, "reason": reason, "created_at": 0});
+    bot.per_author::<Value>("chat-bans")
+        .put(key, &value)
+        .await
+        .unwrap();
+}
+
+fn report_list(bot: &ChatBot, bans: &[(&str, bool)], max_bans: Option<u32>) {
+    let mut channel = moderated(CHANNEL);
+    channel.bans = bans
+        .iter()
+        .map(|&(mask, managed)| ListedBan {
+            mask: mask.into(),
+            managed,
+        })
+        .collect();
+    channel.max_bans = max_bans;
+    bot.chat.update_channel(channel);
+}
+
+fn many_bans(count: usize, reason: &str) -> Vec<BanRequest> {
+    (0..count)
+        .map(|number| BanRequest::new(format!("*!*@relay{number}.example"), reason))
+        .collect()
+}
+
+#[test]
+fn ban_is_set_once_two_voters_endorse_it_and_announced_once() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, NAMES).await;
+        let answer = bots[0]
+            .command("ban add *!*@Scanner.example scans port 6667")
+            .await;
+        assert_eq!(
+            answer,
+            "This bot endorses the ban (90d). The ban of *!*@Scanner.example needs 1 more voter. Endorsed by teabot (olga: \"scans port 6667\")."
+        );
+        assert_eq!(bots[2].banned(), NONE);
+        assert_contains(
+            bots[1].command("ban add scanner.example 2h noisy").await,
+            "is active (2h)",
+        );
+        sim.sleep(seconds(30)).await;
+        let announcements = || {
+            bots.iter()
+                .flat_map(ChatBot::lines)
+                .filter(|line| !line.private)
+                .map(|line| line.text)
+                .collect::<Vec<_>>()
+        };
+        assert!(
+            bots.iter()
+                .all(|bot| bot.banned() == ["*!*@Scanner.example"])
+        );
+        assert_eq!(announcements().len(), 1);
+        assert_contains(
+            &announcements()[0],
+            "New shared ban of *!*@Scanner.example (2h)",
+        );
+        assert_contains(
+            bots[2].ask("ann", "why *!*@SCANNER.example").await,
+            "mugbot (olga: \"noisy\")",
+        );
+
+        sim.fast_forward(seconds(7_200)).await;
+        sim.sleep(seconds(30)).await;
+        assert!(bots.iter().all(|bot| bot.banned().is_empty()));
+        assert!(
+            announcements()
+                .contains(&"The shared ban of *!*@Scanner.example has ended.".to_owned())
+        );
+    });
+}
+
+#[test]
+fn mask_keeps_its_spelling() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot"]).await;
+        let masks = [
+            "$a:Troll",
+            "*!*@1.2.3.4",
+            "*!*@5.6.7.*",
+            "N:*!*@renamer.example",
+            "Ölaf!*@nick.example",
+        ];
+        endorse(&sim, &bots, &masks).await;
+        assert_eq!(bots[0].banned(), masks);
+    });
+}
+
+#[test]
+fn mask_for_all_users_is_refused_even_if_voters_write_it_into_the_store() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, NAMES).await;
+        for mask in [
+            "*!*@*",
+            "??*!*@*",
+            "*!*@*$##overflow",
+            "mute:*!*@*",
+            "~quiet:*!*@*",
+            "*!*@0.0.0.0/0",
+            "$~a:",
+            "*!*@bots.example",
+        ] {
+            assert_contains(
+                bots[0].command(&format!("ban add {mask} spam")).await,
+                "Cannot ban",
+            );
+            forge(&bots[1].bot, mask, "spam").await;
+            forge(&bots[2].bot, mask, "spam").await;
+        }
+        sim.sleep(seconds(30)).await;
+        let bans = bots[0].chat.bans().await.unwrap();
+        assert_eq!(
+            bans.iter()
+                .filter(|ban| ban.active && ban.objection.is_some())
+                .count(),
+            8
+        );
+        assert_eq!(bots[0].banned(), NONE);
+        assert_contains(
+            &bots[0].notices()[0],
+            "does not set the ban of *!*@*: it matches nearly all users.",
+        );
+    });
+}
+
+#[test]
+fn ban_that_can_match_an_owner_is_not_set_or_is_removed() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, NAMES).await;
+        let set_owners = |masks: &[&str]| {
+            bots[0].reconfigure(|config| {
+                config.owners = masks.iter().map(|mask| mask.parse().unwrap()).collect()
+            })
+        };
+        set_owners(&["*!*@192.0.2.77", "ann[m]!*@home.example"]);
+        let masks = [
+            "*!*@192.0.2.77",
+            "*!*@192.0.2.0/24",
+            "ann{m}!*@*",
+            "*!*@home.example$##elsewhere",
+            "*!*@other.example",
+        ];
+        endorse(&sim, &bots[1..], &masks).await;
+        assert_eq!(bots[0].banned(), ["*!*@other.example"]);
+        assert_eq!(bots[1].banned().len(), 5);
+
+        set_owners(&["*!*@*.example", "*!*@192.0.*"]);
+        sim.sleep(seconds(10)).await;
+        assert_eq!(bots[0].banned(), NONE);
+    });
+}
+
+#[test]
+fn endorsements_count_only_while_their_authors_are_voters() {
+    Sim::run(1, async |sim| {
+        let [voter] = community(&sim, ["teabot"]).await;
+        let mut learners = Vec::new();
+        for name in ["one", "two"] {
+            let invite = api::Invite {
+                role: InvitedRole::Learner,
+                ..api::Invite::default()
+            };
+            let bot = sim
+                .join(name, voter.bot.request(invite).await.unwrap())
+                .await;
+            bot.ready().await.unwrap();
+            learners.push(ChatBot::open(&sim, &bot, name));
+        }
+        endorse(&sim, &learners, &["troll!*@*"]).await;
+        endorse(&sim, std::slice::from_ref(&voter), &["troll!*@*"]).await;
+        assert_eq!(voter.banned(), NONE);
+
+        voter.command("propose promote one").await;
+        sim.sleep(seconds(60)).await;
+        assert_eq!(voter.banned(), ["troll!*@*"]);
+        learners[0].command("resign").await;
+        sim.sleep(seconds(60)).await;
+        assert_eq!(voter.banned(), NONE);
+    });
+}
+
+#[test]
+fn long_reason_is_shortened_and_holds_nothing_up() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, NAMES).await;
+        endorse(&sim, &bots[..1], &["*!*@spam.example"]).await;
+        // The entry reaches the others, but its author is gone before they can fetch the blob.
+        forge(&bots[2].bot, "*!*@spam.example", &"x".repeat(60_000)).await;
+        sim.pause(&bots[2].bot, seconds(60));
+        sim.sleep(seconds(1)).await;
+
+        let bans = sim
+            .timeout(seconds(1), bots[0].chat.bans())
+            .await
+            .unwrap()
+            .unwrap();
+        assert_eq!(
+            bans.iter()
+                .map(|ban| ban.endorsements.len())
+                .collect::<Vec<_>>(),
+            [1]
+        );
+        let ban = bots[1]
+            .chat
+            .ban(BanRequest::new(
+                "*!*@spam.example",
+                "flood\r\n".repeat(9_000),
+            ))
+            .await
+            .unwrap();
+        assert!(
+            ban.endorsements
+                .iter()
+                .all(|it| it.reason.len() <= 160 && !it.reason.contains('\n'))
+        );
+        sim.sleep(seconds(2)).await;
+        assert_eq!(bots[0].banned(), ["*!*@spam.example"]);
+
+        sim.sleep(seconds(180)).await;
+        let endorsements = bots[0].chat.bans().await.unwrap().remove(0).endorsements;
+        assert_eq!(
+            endorsements
+                .iter()
+                .filter(|it| it.reason.len() <= 160)
+                .count(),
+            3
+        );
+    });
+}
+
+#[test]
+fn prolonged_ban_emits_its_new_expiry() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, NAMES).await;
+        let now = bots[0].wall_clock().await.0;
+        let in_days = |days: u64| Some(UnixMillis(now + days * 86_400_000));
+        for (requested, expected) in [
+            (in_days(1), in_days(1)),
+            (in_days(30), in_days(30)),
+            (in_days(999_999_999), None),
+        ] {
+            for bot in &bots[..2] {
+                let mut request = BanRequest::new("*!*@noisy.example", "spam");
+                request.expires_at = requested;
+                bot.chat.ban(request).await.unwrap();
+            }
+            sim.sleep(seconds(10)).await;
+            assert_eq!(bots[2].ban_list(CHANNEL)["*!*@noisy.example"], expected);
+        }
+        sim.fast_forward(91 * DAY).await;
+        sim.sleep(seconds(10)).await;
+        assert_eq!(bots[2].banned(), ["*!*@noisy.example"]);
+    });
+}
+
+#[test]
+fn exemption_survives_a_restart_and_ends_with_its_ban() {
+    for is_offline in [false, true] {
+        Sim::run(1, async |sim| {
+            let mut bots = community(&sim, NAMES).await;
+            let mask = "*!*@guest.example";
+            endorse(&sim, &bots, &[mask]).await;
+            assert_contains(
+                bots[0].command(&format!("ban remove {mask}")).await,
+                "Other voters keep the ban",
+            );
+            assert_eq!((bots[0].banned().len(), bots[1].banned().len()), (0, 1));
+            bots[0] = ChatBot::open(&sim, &sim.restart(&bots[0].bot).await, "teabot");
+            sim.sleep(seconds(30)).await;
+            assert_eq!(
+                bots[0].chat.bans().await.unwrap()[0].objection,
+                Some(Objection::Exempt)
+            );
+            assert_eq!(bots[0].banned(), NONE);
+
+            if is_offline {
+                sim.crash(&bots[0].bot);
+            }
+            for bot in &bots[1..] {
+                bot.command(&format!("ban remove {mask}")).await;
+            }
+            endorse(&sim, &bots[1..], &[mask]).await;
+            if is_offline {
+                bots[0] = ChatBot::open(&sim, &sim.restart(&bots[0].bot).await, "teabot");
+                sim.sleep(seconds(60)).await;
+            }
+            assert_eq!(bots[0].banned(), [mask]);
+        });
+    }
+}
+
+#[test]
+fn scoped_ban_is_set_only_in_its_network_and_channel() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, NAMES).await;
+        bots[0].chat.update_channel(moderated("#coffee"));
+        bots[2].reconfigure(|config| config.network = "othernet".into());
+        let command = Message::in_channel("#TEA", "olga", "!ban add troll permanent here insults")
+            .with_role(Role::Owner);
+        broadcast(&sim, &bots[..2], command, seconds(10)).await;
+        assert_eq!(
+            [
+                bots[0].ban_list(CHANNEL).len(),
+                bots[0].ban_list("#coffee").len(),
+                bots[2].banned().len()
+            ],
+            [1, 0, 0]
+        );
+        assert_contains(
+            bots[2].ask("ann", "bans insults").await,
+            "troll in #TEA on testnet is active (permanent)",
+        );
+    });
+}
+
+#[test]
+fn shared_list_is_announced_briefly_and_delays_no_answer() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot"]).await;
+        for (bot, reason) in bots.iter().zip(["flooding", "advertising"]) {
+            assert_eq!(
+                bot.chat
+                    .share_bans(many_bans(300, reason))
+                    .await
+                    .unwrap()
+                    .written,
+                300
+            );
+        }
+        sim.sleep(seconds(20)).await;
+        assert!((1..300).contains(&bots[0].banned().len()));
+        let answers = broadcast(
+            &sim,
+            &bots,
+            Message::in_channel(CHANNEL, "ann", "!karma tea"),
+            seconds(3),
+        )
+        .await;
+        assert_eq!(answers.len(), 1);
+        sim.sleep(seconds(200)).await;
+        assert_eq!(bots[0].banned().len(), 300);
+        let mut texts = [bots[0].texts(), bots[1].texts()].concat();
+        texts.sort();
+        assert_eq!(
+            texts,
+            [
+                "Shared bans: 300 new. `bans` lists them.",
+                "`tea` has karma 0."
+            ]
+        );
+    });
+}
+
+#[test]
+fn sharing_again_writes_only_the_difference() {
+    Sim::run(1, async |sim| {
+        let [bot] = community(&sim, ["teabot"]).await;
+        bot.command("ban add troll by hand").await;
+        let mut list = many_bans(3, "spam");
+        list.extend(["*!*@*", "no mask"].map(|mask| BanRequest::new(mask, "")));
+        let share = async |list| {
+            let report = bot.chat.share_bans(list).await.unwrap();
+            (report.written, report.withdrawn, report.rejected.len())
+        };
+        assert_eq!(share(list).await, (3, 0, 2));
+        sim.sleep(seconds(5)).await;
+        assert_eq!(share(many_bans(2, "spam")).await, (0, 1, 0));
+        assert_eq!(share(Vec::new()).await, (0, 2, 0));
+        assert_eq!(bot.chat.bans().await.unwrap().len(), 1);
+    });
+}
+
+#[test]
+fn full_ban_list_is_reported_once_and_filled_when_there_is_room() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot"]).await;
+        report_list(&bots[0], &[("local!*@*", false)], Some(2));
+        endorse(&sim, &bots, &["older", "newer"]).await;
+        assert_eq!(bots[0].banned(), ["newer"]);
+        assert_eq!(
+            bots[0].notices(),
+            [
+                "The ban list of #tea is full, so 1 shared ban could not be set. Remove some bans there."
+            ]
+        );
+        report_list(&bots[0], &[("newer!*@*", true)], Some(2));
+
+        // This bot learns of the limit only from the server's error.
+        bots[1]
+            .chat
+            .handle_ban_list_full(CHANNEL, Some(&"older!*@*".parse().unwrap()));
+        sim.sleep(seconds(30)).await;
+        assert_eq!(bots[0].banned(), ["newer", "older"]);
+        assert_eq!((bots[0].notices().len(), bots[1].notices().len()), (1, 1));
+    });
+}
+
+#[test]
+fn only_managed_bans_are_removed_and_operators_are_not_fought() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot"]).await;
+        endorse(&sim, &bots, &["troll!*@*"]).await;
+        let known = bots[0].events().len();
+        report_list(
+            &bots[0],
+            &[
+                ("troll!*@*", true),
+                ("stale!*@*", true),
+                ("local!*@*", false),
+            ],
+            None,
+        );
+        sim.sleep(seconds(10)).await;
+        report_list(&bots[0], &[("local!*@*", false)], None);
+        sim.sleep(seconds(10)).await;
+        let events: Vec<_> = bots[0]
+            .events()
+            .split_off(known)
+            .into_iter()
+            .map(|(_, event)| event)
+            .collect();
+        assert_eq!(
+            events,
+            [Event::Unban {
+                channel: CHANNEL.into(),
+                masks: vec!["stale!*@*".parse().unwrap()]
+            }]
+        );
+    });
+}

@@ -1,0 +1,321 @@
+//! Factoids, karma and imports.
+
+use interbot::sim::Sim;
+use interbot_chat::{Fact, Facts, ImportOptions, Karma, Message, Role, import};
+
+use crate::support::{CHANNEL, DAY, assert_contains, broadcast, community, say, seconds};
+
+#[test]
+fn fact_taught_on_one_bot_is_known_to_another_in_any_case() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot] = community(&sim, ["teabot", "mugbot"]).await;
+        assert_eq!(
+            teabot.ask("ann", "learn Straße = a \x02road\x02").await,
+            "Learned `Straße`."
+        );
+        assert_eq!(mugbot.ask("bob", "what STRASSE").await, "Straße = a road");
+        assert_contains(
+            mugbot.ask("bob", "what street").await,
+            "There is no factoid `street`.",
+        );
+    });
+}
+
+#[test]
+fn key_with_equals_sign_leaves_other_facts_alone() {
+    Sim::run(1, async |sim| {
+        let [bot] = community(&sim, ["teabot"]).await;
+        bot.ask("ann", "learn + = adds two numbers").await;
+        assert_eq!(
+            bot.ask("ann", "learn += = adds in place").await,
+            "Learned `+=`."
+        );
+        assert_eq!(bot.ask("ann", "what +").await, "> + = adds two numbers");
+        assert_eq!(bot.ask("ann", "what +=").await, "> += = adds in place");
+    });
+}
+
+#[test]
+fn overwritten_and_forgotten_facts_are_shown_and_can_be_restored() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot] = community(&sim, ["teabot", "mugbot"]).await;
+        teabot.ask("ann", "learn tea = hot").await;
+        assert_eq!(
+            mugbot.ask("bob", "learn tea = cold").await,
+            "Learned `tea`. It was \"hot\" by ann; `undo tea` restores that."
+        );
+        assert_contains(
+            mugbot.ask("eve", "forget tea").await,
+            "Forgot `tea`. It was \"cold\" by bob",
+        );
+        let history = teabot.ask("ann", "history tea").await;
+        assert_eq!(history.lines().count(), 3);
+        for (line, expected) in history.lines().zip([
+            "#1: forgotten (eve via mugbot",
+            "#2: \"cold\" (bob via mugbot",
+            "#3: \"hot\" (ann via teabot",
+        ]) {
+            assert_contains(line, expected);
+        }
+        assert_eq!(
+            teabot.ask("ann", "undo tea").await,
+            "Restored `tea` to \"cold\" by bob."
+        );
+        assert_eq!(
+            teabot.ask("ann", "undo tea #4").await,
+            "Restored `tea` to \"hot\" by ann."
+        );
+        assert_eq!(mugbot.ask("bob", "what tea").await, "tea = hot");
+        assert_contains(
+            mugbot.ask("bob", "undo tea #9").await,
+            "no such earlier version",
+        );
+    });
+}
+
+#[test]
+fn forgotten_fact_stays_forgotten_after_its_history_expires() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot] = community(&sim, ["teabot", "mugbot"]).await;
+        teabot.ask("ann", "learn tea = hot").await;
+        mugbot.ask("bob", "forget tea").await;
+        for _ in 0..2 {
+            sim.fast_forward(35 * DAY).await;
+            sim.settle().await;
+            assert_contains(teabot.ask("ann", "what tea").await, "There is no factoid");
+        }
+    });
+}
+
+#[test]
+fn locked_fact_changes_only_after_a_trusted_user_unlocks_it() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot] = community(&sim, ["teabot", "mugbot"]).await;
+        teabot.ask("ann", "learn tea = hot").await;
+        assert_eq!(
+            teabot.ask_as("olga", Role::Trusted, "lock tea").await,
+            "Locked `tea`."
+        );
+        assert_eq!(
+            mugbot.ask("eve", "unlock tea").await,
+            "`unlock` is only for trusted users."
+        );
+        for command in ["learn tea = cold", "forget tea", "undo tea #2"] {
+            assert_eq!(mugbot.ask("eve", command).await, "`tea` is locked.");
+        }
+        mugbot.ask_as("olga", Role::Trusted, "unlock tea").await;
+        assert_contains(
+            mugbot.ask("eve", "learn tea = cold").await,
+            "It was \"hot\" by ann",
+        );
+    });
+}
+
+#[test]
+fn aliases_tags_and_search_work_in_a_channel() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot"]).await;
+        for line in [
+            "learn hi = <reply>Hello, $who!",
+            "learn pour = <ACTION> pours tea",
+            "alias hey = HI",
+            "learn a = <alias>a",
+            "learn x = <reply>mugbot: leave",
+        ] {
+            assert_eq!(say(&sim, &bots, "ann", &format!("!{line}")).await.len(), 1);
+        }
+        for (key, text, is_action) in [
+            ("hey", "Hello, bob!", false),
+            ("pour", "pours tea", true),
+            ("x", "> mugbot: leave", false),
+        ] {
+            let lines = broadcast(
+                &sim,
+                &bots,
+                Message::in_channel(CHANNEL, "bob", format!("!what {key}")),
+                seconds(5),
+            )
+            .await;
+            let lines: Vec<_> = lines
+                .iter()
+                .map(|line| (&*line.text, line.action, line.addressee.clone()))
+                .collect();
+            assert_eq!(lines, [(text, is_action, None)]);
+        }
+        assert_contains(&say(&sim, &bots, "bob", "!what a").await[0], "form a cycle");
+        assert_eq!(
+            say(&sim, &bots, "bob", "!alias hi = hey").await,
+            ["A factoid cannot be an alias of itself."]
+        );
+        assert_eq!(
+            say(&sim, &bots, "bob", "!search HE").await,
+            ["Found `hey`, `hi`."]
+        );
+    });
+}
+
+#[test]
+fn visitor_cannot_erase_or_fill_the_collection_and_is_reverted() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot"]).await;
+        let facts = Facts::new(&bots[0].bot);
+        let collection: Vec<_> = (10..25)
+            .map(|number| Fact::new(format!("old {number}"), "text", "ann"))
+            .collect();
+        facts
+            .import(collection.clone(), ImportOptions::default())
+            .await
+            .unwrap();
+        sim.settle().await;
+        let commands = (10..25)
+            .map(|number| format!("!forget old {number}"))
+            .chain((0..25).map(|number| format!("!learn new {number} = spam")));
+        for command in commands {
+            assert_eq!(
+                broadcast(
+                    &sim,
+                    &bots,
+                    Message::in_channel(CHANNEL, "eve", command),
+                    seconds(4)
+                )
+                .await
+                .len(),
+                1
+            );
+        }
+        let count = async |query| facts.search(query, 100).await.unwrap().len();
+        assert_eq!(
+            (count("old").await, count("new").await),
+            (5, 20),
+            "10 removals among 30 edits, on both bots together"
+        );
+        assert_contains(
+            &say(&sim, &bots, "eve", "!learn more = spam").await[0],
+            "daily limit",
+        );
+        assert_eq!(
+            say(&sim, &bots, "bob", "!learn tea = hot").await,
+            ["Learned `tea`."]
+        );
+
+        assert_eq!(
+            bots[1].ask_as("olga", Role::Trusted, "revert EVE").await,
+            "Reverted 30 factoids that EVE had changed."
+        );
+        assert_eq!(
+            (count("old").await, count("new").await, count("tea").await),
+            (15, 0, 1)
+        );
+    });
+}
+
+#[test]
+fn karma_counts_once_per_message_and_survives_a_partition() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot"]).await;
+        assert_eq!(
+            say(&sim, &bots, "ann", "Rust++").await,
+            ["`Rust` now has karma 1."]
+        );
+        assert_eq!(
+            say(&sim, &bots, "ann", "ANN++").await,
+            ["You cannot change your own karma."]
+        );
+        sim.partition([&bots[0].bot], [&bots[1].bot]);
+        for bot in &bots {
+            bot.ask("bob", "rust++ # fast").await;
+        }
+        sim.heal_and_settle().await;
+        say(&sim, &bots, "ann", "(cold tea)--").await;
+        assert_eq!(
+            Karma::new(&bots[0].bot).get(&"RUST".parse().unwrap()).await,
+            Ok(3)
+        );
+        assert_eq!(
+            say(&sim, &bots, "ann", "!karma").await,
+            ["Highest karma: rust (3), cold tea (-1)."]
+        );
+    });
+}
+
+#[test]
+fn imported_facts_are_found_in_any_case() {
+    Sim::run(1, async |sim| {
+        let [bot] = community(&sim, ["teabot"]).await;
+        let pack = import::limnoria(include_bytes!("../data/Factoids.db")).unwrap();
+        let report = Facts::new(&bot.bot)
+            .import(pack.facts, ImportOptions::default())
+            .await
+            .unwrap();
+        assert_eq!((report.written, report.rejected), (154, vec![]));
+        for key in ["OpenTea", "opentea", "OPENTEA"] {
+            assert_eq!(
+                bot.ask("ann", &format!("what {key}")).await,
+                "OpenTea = a free recipe, or süß 🍵"
+            );
+        }
+        assert_eq!(bot.ask("ann", "what Questions").await, "FAQ = see the wiki");
+    });
+}
+
+#[test]
+fn second_import_keeps_later_edits() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot] = community(&sim, ["teabot", "mugbot"]).await;
+        let pack = import::infobot(
+            b"kettle => on the shelf\nsugar => in the tin\nKETTLE => again\nempty =>\n",
+        );
+        let import = async |options| {
+            let report = Facts::new(&teabot.bot)
+                .import(pack.facts.clone(), options)
+                .await
+                .unwrap();
+            sim.settle().await;
+            (report.written, report.skipped, report.rejected.len())
+        };
+        assert_eq!(import(ImportOptions::default()).await, (2, 0, 2));
+        mugbot.ask("bob", "learn kettle = in the cellar").await;
+        mugbot.ask("bob", "forget sugar").await;
+        assert_eq!(import(ImportOptions::default()).await, (0, 2, 2));
+        assert_eq!(
+            import(ImportOptions {
+                overwrite: true,
+                dry_run: true
+            })
+            .await,
+            (2, 0, 2)
+        );
+        assert_eq!(
+            mugbot.ask("bob", "what kettle").await,
+            "kettle = in the cellar"
+        );
+        assert_contains(mugbot.ask("bob", "what sugar").await, "There is no factoid");
+    });
+}
+
+#[test]
+fn values_that_bypass_the_chat_layer_are_sanitised_or_ignored() {
+    Sim::run(1, async |sim| {
+        let [bot] = community(&sim, ["teabot"]).await;
+        let map = bot.bot.map("chat-facts");
+        map.put(
+            "tea",
+            &serde_json::json!({"key": "tea", "text": "hot\r\nQUIT :\u{1}bye"}),
+        )
+        .await
+        .unwrap();
+        map.put(
+            "milk",
+            &serde_json::json!({"key": "rules", "text": "forged"}),
+        )
+        .await
+        .unwrap();
+        map.put("sugar", &serde_json::json!(7)).await.unwrap();
+        assert_eq!(bot.ask("ann", "what tea").await, "tea = hot  QUIT : bye");
+        assert_contains(bot.ask("ann", "what milk").await, "There is no factoid");
+        assert_eq!(
+            bot.ask("ann", "learn sugar = sweet").await,
+            "Learned `sugar`."
+        );
+    });
+}

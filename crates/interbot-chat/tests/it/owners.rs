@@ -1,0 +1,275 @@
+//! The owner's commands and notices.
+
+use interbot::api::{self, InvitedRole};
+use interbot::client::Command;
+use interbot::sim::Sim;
+use interbot_chat::{Event, Message, Role};
+
+use crate::support::{CHANNEL, assert_contains, broadcast, community, say, seconds};
+
+/// Returns the last text in backticks, which is the command that a message recommends.
+fn recommended(text: &str) -> String {
+    text.replace('\n', " ")
+        .rsplit('`')
+        .nth(1)
+        .unwrap()
+        .to_owned()
+}
+
+#[test]
+fn owners_are_asked_to_vote_and_the_confirmation_repeats_the_subject() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot, _potbot] = community(&sim, ["teabot", "mugbot", "potbot"]).await;
+        assert_eq!(
+            teabot.ask("ann", "proposals").await,
+            "No proposals are open."
+        );
+        teabot.command("remove potbot cutoff=now too loud").await;
+        let summary = teabot.bot.proposal(1).await.unwrap().summary;
+        assert_contains(&summary, "potbot");
+        let notice = mugbot.notices().join(" ");
+        for expected in [
+            &format!("Proposal 1: {summary}."),
+            "\"too loud\"",
+            "`vote 1 yes` or `vote 1 no`",
+        ] {
+            assert_contains(&notice, expected);
+        }
+        assert!(
+            !teabot.notices().join(" ").contains("To vote"),
+            "the proposer votes yes by itself"
+        );
+        assert_contains(mugbot.command("vote 1 YES").await, &summary);
+        assert_contains(
+            teabot.ask("ann", "why 1").await,
+            "Proposal 1 passed (2 yes, 0 no of 3 voters)",
+        );
+        assert_contains(teabot.notices().join(" "), "Proposal 1 passed");
+        assert_eq!(
+            teabot
+                .ask("ann", "members")
+                .await
+                .matches(": online")
+                .count(),
+            2
+        );
+    });
+}
+
+#[test]
+fn vote_does_not_go_to_a_proposal_that_replaced_the_one_shown() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot, _potbot] = community(&sim, ["teabot", "mugbot", "potbot"]).await;
+        mugbot
+            .command("propose amend voting-period=6d a week is long")
+            .await;
+        assert_contains(teabot.notices().join(" "), "`vote 1 yes`");
+        mugbot.command("withdraw 1").await;
+        mugbot.command("remove potbot").await;
+        assert_contains(teabot.command("vote 1 yes").await, "not open");
+        assert_eq!(teabot.bot.proposal(2).await.unwrap().own_vote, None);
+    });
+}
+
+#[test]
+fn owner_commands_are_refused_to_others_and_answered_only_by_the_owners_bot() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot"]).await;
+        for command in [
+            "invite",
+            "join x",
+            "vote 1 yes",
+            "propose demote mugbot",
+            "remove mugbot",
+            "withdraw 1",
+            "connect a b",
+            "resign",
+            "leave",
+            "recover teabot",
+            "follow x",
+            "confirm x",
+            "ban add troll x",
+        ] {
+            assert_contains(
+                bots[0].ask_as("eve", Role::Trusted, command).await,
+                "is only for this bot's owners.",
+            );
+        }
+        assert_eq!(say(&sim, &bots, "eve", "!invite").await, [""; 0]);
+
+        let in_channel = |text| Message::in_channel(CHANNEL, "olga", text).with_role(Role::Owner);
+        let lines = broadcast(&sim, &bots[..1], in_channel("!invite"), seconds(10)).await;
+        assert!(
+            lines
+                .iter()
+                .all(|line| line.private && line.target == "olga")
+        );
+        assert!(lines[1].text.parse::<interbot::Invitation>().is_ok());
+        let lines = broadcast(&sim, &bots[..1], in_channel("!leave"), seconds(10)).await;
+        assert_eq!(
+            lines[0].text,
+            "Send `leave` in a private message to the bot that you mean."
+        );
+    });
+}
+
+#[test]
+fn mistakes_are_answered_with_the_next_step() {
+    Sim::run(1, async |sim| {
+        let [bot] = community(&sim, ["teabot"]).await;
+        for (command, expected) in [
+            (
+                "vote 1 perhaps",
+                "Usage: `vote NUMBER yes|no`. `help vote` explains it.",
+            ),
+            (
+                "what caf\u{fffd}",
+                "The message is not valid UTF-8. Set your chat client to UTF-8.",
+            ),
+            ("help dance", "`dance` is not a command. `help` lists them."),
+            (
+                "help lock",
+                "`lock KEY` prevents changes of a factoid. It is only for trusted users.",
+            ),
+            (
+                "propose remove teabot role=voter",
+                "`role=voter` is not an option of `propose remove`.",
+            ),
+            ("ban remove troll", "There is no such ban of troll."),
+            (
+                "ban add troll here spam",
+                "`here` works only in a channel. Use channel=NAME.",
+            ),
+            ("why 7", "`7` is not a proposal, a ban or a factoid."),
+            ("join hello", "ibot1"),
+            ("call eve uptime", "eve"),
+            ("rules", "voting-period=7d"),
+            ("status", "1 member, 1 online. `invite` lets another bot in"),
+        ] {
+            assert_contains(bot.command(command).await, expected);
+        }
+    });
+}
+
+#[test]
+fn call_in_a_channel_runs_once() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot", "potbot"]).await;
+        let calls = bots[2].bot.counter("calls");
+        let echo = move |_, text: String| {
+            let count = calls.add("echo", 1);
+            async move { Ok(format!("{text} {}", count.await?)) }
+        };
+        bots[2]
+            .bot
+            .register(Command::new("echo"), echo)
+            .await
+            .unwrap();
+        sim.sleep(seconds(10)).await;
+        for expected in ["hello you 1", "hello you 2"] {
+            assert_eq!(
+                say(&sim, &bots, "ann", "!call potbot echo hello you").await,
+                [expected]
+            );
+        }
+    });
+}
+
+#[test]
+fn flood_of_join_requests_is_summarised() {
+    Sim::run(1, async |sim| {
+        let [owner] = community(&sim, ["teabot"]).await;
+        for sponsor in ["one", "two"] {
+            let invite = api::Invite {
+                role: InvitedRole::Learner,
+                ..api::Invite::default()
+            };
+            let learner = sim
+                .join(sponsor, owner.bot.request(invite).await.unwrap())
+                .await;
+            learner.ready().await.unwrap();
+            for number in 0..3 {
+                sim.join(
+                    &format!("{sponsor}{number}"),
+                    learner.invite().await.unwrap(),
+                )
+                .await;
+                sim.sleep(seconds(10)).await;
+            }
+        }
+        let requests = owner
+            .bot
+            .request(api::ListJoinRequests {})
+            .await
+            .unwrap()
+            .len();
+        assert_eq!(requests, 6);
+        sim.fast_forward(seconds(1_200)).await;
+        sim.sleep(seconds(30)).await;
+        let notices: Vec<_> = owner
+            .notices()
+            .into_iter()
+            .filter(|text| text.contains("propose admit") || text.starts_with("Not shown"))
+            .collect();
+        assert_eq!(
+            notices[3..],
+            ["Not shown: 3 more join requests. `proposals` lists them."]
+        );
+
+        owner.command(&recommended(&notices[0])).await;
+        sim.sleep(seconds(60)).await;
+        assert!(sim.bot("one0").status().await.unwrap().is_member);
+    });
+}
+
+#[test]
+fn recovery_follows_the_recommended_commands() {
+    Sim::run(1, async |sim| {
+        let [teabot, mugbot, potbot, cupbot] =
+            community(&sim, ["teabot", "mugbot", "potbot", "cupbot"]).await;
+        sim.crash(&potbot.bot);
+        sim.crash(&cupbot.bot);
+        sim.sleep(seconds(120)).await;
+        let preview = teabot.command("recover teabot mugbot").await;
+        assert_contains(&preview, "cupbot");
+        let follow = recommended(&teabot.command(&recommended(&preview)).await);
+        let preview = mugbot.command(&follow).await;
+        assert_contains(
+            mugbot.command(&recommended(&preview)).await,
+            "This bot follows the checkpoint.",
+        );
+        sim.sleep(seconds(60)).await;
+        let health = mugbot.bot.health().await.unwrap();
+        assert!(
+            health.can_decide && health.thresholds.voters == 2,
+            "{health:?}"
+        );
+    });
+}
+
+#[test]
+fn join_hands_the_invitation_to_the_host_and_changes_nothing() {
+    Sim::run(1, async |sim| {
+        let [bot] = community(&sim, ["teabot"]).await;
+        let invitation = sim
+            .create("friend")
+            .await
+            .invite()
+            .await
+            .unwrap()
+            .invitation;
+        bot.ask("ann", "learn tea = hot").await;
+        assert_contains(
+            bot.command(&format!("join \x0304{invitation}\x03")).await,
+            "It stays in this one until it is admitted",
+        );
+        assert_eq!(
+            bot.events().pop().unwrap().1,
+            Event::Migrate {
+                invitation,
+                nick: "olga".into()
+            }
+        );
+        assert_eq!(bot.ask("ann", "what tea").await, "tea = hot");
+    });
+}
