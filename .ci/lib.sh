@@ -42,6 +42,25 @@ provide() {
     }
 }
 
+# The toolchain that builds for targets whose standard library is not installed. conda-forge has no
+# WebAssembly library for 1.95.
+cross_version=1.96.0
+cross=$tools/cross-rust-$cross_version
+
+# Installs that toolchain from conda-forge, with the sources of the standard library.
+install_cross() {
+    [ ! -x "$cross/bin/rustc" ] || return 0
+    command -v micromamba >/dev/null || return 1
+    mkdir -p "$tools"
+    nice -n 5 micromamba create --yes --quiet --no-deps --prefix "$cross.new.$$" --override-channels --channel conda-forge \
+        {rust,rust-src,rust-std-x86_64-unknown-linux-gnu,rust-std-wasm32-unknown-unknown}"=$cross_version" </dev/null || return 1
+    rm -rf "$cross.new.$$/share"
+    mv -T "$cross.new.$$" "$cross" 2>/dev/null || rm -rf "$cross.new.$$"
+    "$cross/bin/rustc" --version
+}
+
+has_target() { [ -d "$(rustc --print sysroot)/lib/rustlib/$1/lib" ]; }
+
 cxx() { provide c++ g++; }
 
 # Installs what examples/irc_bot needs to link against OpenSSL.

@@ -59,7 +59,6 @@ impl FailureFile {
 
     /// Repeats the failing simulation run with logging and input recording enabled.
     pub(crate) fn run(&self) -> Result<RunReport, Box<dyn std::error::Error>> {
-        std::panic::set_hook(Box::new(|_| {}));
         Ok(self
             .scenario
             .run_schedule(self.seed, &self.schedule, |net| {

@@ -98,8 +98,6 @@ pub(crate) fn run(args: &RunArgs) -> Outcome {
     if let Some(dir) = &args.record {
         failure::create_dir(dir)?;
     }
-    // The simulator reports panics as violations, so silence the default hook.
-    std::panic::set_hook(Box::new(|_| {}));
     let seeds = args.seeds.unwrap_or((args.seed, args.seed));
     let bar = progress(
         seeds.1 - seeds.0 + 1,
@@ -299,7 +297,6 @@ fn random_scenario(seed: u64) -> Scenario {
 pub(crate) fn soak(args: &SoakArgs) -> Outcome {
     let given = args.scenario.as_deref().map(read).transpose()?;
     failure::create_dir(&args.record)?;
-    std::panic::set_hook(Box::new(|_| {}));
     let first = match args.seed {
         Some(seed) => seed,
         None => {

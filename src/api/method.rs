@@ -67,6 +67,7 @@ macro_rules! methods {
         api_types! {
             /// Any request of an application. Its JSON form has the members `method` and `params`.
             #[cfg_attr(feature = "serde", serde(tag = "method", content = "params"))]
+            #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
             #[non_exhaustive]
             pub enum Request {$(
                 #[doc = concat!("See [`", stringify!($method), "`].")]

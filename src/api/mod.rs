@@ -43,6 +43,7 @@ macro_rules! request_types {
     ($($item:item)*) => {
         api_types! {$(
             #[cfg_attr(feature = "serde", serde(deny_unknown_fields))]
+            #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
             $item
         )*}
     };

@@ -101,19 +101,32 @@ impl Driver {
     /// Returns `Ready` if it has made progress. The host must then poll the node, and call this
     /// method again before it waits. After `Pending`, the waker in `cx` signals new work.
     pub fn poll_requests(&mut self, cx: &mut Context<'_>, node: &mut Node, now: Now) -> Poll<()> {
+        self.poll_with(cx, |request| node.request(now, request))
+    }
+
+    /// Like [`poll_requests`](Self::poll_requests), but passes each request to `submit`.
+    pub(crate) fn poll_with(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut submit: impl FnMut(Request) -> RequestId,
+    ) -> Poll<()> {
         while let Poll::Ready(Some(())) = self.tasks.poll_next_unpin(cx) {}
         let mut progress = Poll::Pending;
         for _ in 0..MAX_BATCH {
             let Poll::Ready(Some(message)) = self.messages.poll_next_unpin(cx) else {
                 break;
             };
-            self.handle_message(node, now, message);
+            self.handle_message(&mut submit, message);
             progress = Poll::Ready(());
         }
         progress
     }
 
-    fn handle_message(&mut self, node: &mut Node, now: Now, message: DriverMessage) {
+    fn handle_message(
+        &mut self,
+        mut submit: impl FnMut(Request) -> RequestId,
+        message: DriverMessage,
+    ) {
         match message {
             DriverMessage::Request(submission) => {
                 let Submission {
@@ -129,7 +142,7 @@ impl Driver {
                     return;
                 }
                 let events = events.filter(|_| request.is_subscription());
-                let id = *slot.get_or_init(|| node.request(now, request));
+                let id = *slot.get_or_init(|| submit(request));
                 self.replies.insert(id, reply);
                 self.subscribers.extend(events.map(|events| (id, events)));
             }
@@ -138,7 +151,7 @@ impl Driver {
                     && (self.subscribers.remove(&request).is_some()
                         || self.replies.contains_key(&request))
                 {
-                    node.request(now, api::Cancel { request });
+                    submit(api::Cancel { request }.into());
                 }
             }
             DriverMessage::Spawn(task) => match &mut self.spawner {
@@ -146,7 +159,7 @@ impl Driver {
                 None => self.tasks.push(task),
             },
             DriverMessage::Stop => {
-                node.request(now, api::Stop {});
+                submit(api::Stop {}.into());
             }
         }
     }

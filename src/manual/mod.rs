@@ -1,7 +1,7 @@
 //! The protocol specification, and guides for bot owners, host authors and contributors.
 //!
-//! Start with the [overview]. The normative pages are [protocol], [network], [data], [membership]
-//! and [cddl].
+//! Start with the [tutorial] or the [overview]. The normative pages are [protocol], [network],
+//! [data], [membership] and [cddl].
 
 // The pages link to each other by file name, so that they work in a repository browser. For
 // rustdoc, `links.txt` overrides these links with module paths.
@@ -9,6 +9,10 @@
 #[doc = include_str!("links.txt")]
 #[doc = include_str!("overview.md")]
 pub mod overview {}
+
+#[doc = include_str!("links.txt")]
+#[doc = include_str!("tutorial.md")]
+pub mod tutorial {}
 
 #[doc = include_str!("links.txt")]
 #[doc = include_str!("protocol.md")]

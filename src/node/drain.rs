@@ -340,6 +340,19 @@ impl Node {
         entry.enqueue(now, bytes, &self.limits);
     }
 
+    /// Sends `message` on every open link without looking at it, as a Byzantine member might.
+    #[cfg(feature = "arbitrary")]
+    pub(crate) fn send_unchecked(&mut self, now: Instant, mut message: Bytes) {
+        message.truncate(crate::protocol::link::MAX_MESSAGE_LEN);
+        let open = self
+            .links()
+            .filter(|info| info.open_since.is_some() && !message.is_empty());
+        for link in open.map(|info| info.link).collect::<alloc::vec::Vec<_>>() {
+            self.send(now, link, message.clone());
+        }
+        self.settle(now);
+    }
+
     /// Adds the message that `encode` writes to a link's send queue.
     pub(super) fn send_encoded(
         &mut self,

@@ -46,6 +46,11 @@ impl Network {
         self.now = self.now.max(end);
     }
 
+    /// Returns the time of the next event, or `None` if nothing will ever happen.
+    pub(super) fn next_event_at(&self) -> Option<Instant> {
+        self.queue.peek().map(|Reverse((at, _))| self.now.max(*at))
+    }
+
     pub(super) fn schedule(&mut self, at: Instant, event: SimEvent) {
         self.queue.push(Reverse((at, event)));
     }
@@ -152,7 +157,6 @@ impl Network {
                 Some(Actor::Adversary(adversary)) => adversary.handle_timeout(local_now),
                 None => return,
             }
-            self.wake_app(bot);
             self.drain(bot);
         } else {
             self.arm_timer(bot);
@@ -443,11 +447,8 @@ impl Network {
                     self.update_transcript(bot, &action);
                     self.execute(bot, action);
                 }
-                Output::Idle { .. } if self.notify_app_durable(bot) => {}
                 Output::Idle { wake_at } => {
                     let host = &mut self.hosts[bot];
-                    let app_at = host.app.as_ref().and_then(|app| app.wake_at());
-                    let wake_at = wake_at.into_iter().chain(app_at).min();
                     host.wake_at = wake_at.map(|at| host.clock.true_time(at, self.now));
                     return self.arm_timer(bot);
                 }
@@ -475,7 +476,11 @@ impl Network {
     fn execute(&mut self, bot: usize, action: Action) {
         let now = self.now;
         match action {
-            Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {}
+            Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {
+                if let Some(actions) = &mut self.client_actions {
+                    actions.push((bot, action));
+                }
+            }
             Action::Send { link, bytes } => {
                 let Some((index, side)) = self.hosts[bot].streams.get(link) else {
                     return;
@@ -531,9 +536,6 @@ impl Network {
                     .map_or(now, |(at, ..)| *at);
                 let at = last.max(now + self.sample_disk_latency());
                 self.hosts[bot].cold.pending_writes.push((at, id, item));
-                if let Some(slot) = &mut self.hosts[bot].app {
-                    slot.needs_durable_callback = true;
-                }
                 self.schedule(at, SimEvent::write_done(bot));
                 if self.ack_before_durable {
                     self.ack_write(bot, id);
@@ -559,7 +561,6 @@ impl Network {
             }
             Action::Notify(event) => {
                 self.log_event(bot, &event);
-                self.with_app(bot, |app, node, now| app.handle_event(node, now, &event));
                 if self.store_events {
                     self.hosts[bot].cold.events.push((now, event));
                 }

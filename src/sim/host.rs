@@ -7,14 +7,14 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::adversary::{Actor, Attack};
-use super::app::AppSlot;
 use super::clock::SimClock;
 use crate::identity::Identity;
-use crate::node::{Config, Event, LinkId, PersistId, StorageItem};
+use crate::node::{Config, Event, LinkId, Node, PersistId, StorageItem};
 use crate::time::{Instant, UnixMillis};
 
 /// When an injected crash happens, relative to the simulated node's next disk write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum FaultPoint {
@@ -44,10 +44,8 @@ pub enum RestartOutcome {
 pub(super) struct SimHost {
     /// The running node or adversary, or `None` while the host is down.
     pub(super) actor: Option<Actor>,
-    /// The application logic that runs on top of the simulated node, if any.
-    pub(super) app: Option<Box<AppSlot>>,
     pub(super) clock: SimClock,
-    /// The next deadline of the node or application, in simulation time rather than on the host's
+    /// The next deadline of the node, in simulation time rather than on the host's
     /// clock.
     pub(super) wake_at: Option<Instant>,
     /// The time of the timer event that is queued for this simulated host. It may be earlier than
@@ -109,7 +107,7 @@ impl SimHost {
         now: Instant,
         config: Config,
         attack: Option<Attack>,
-        actor: Actor,
+        actor: Option<Actor>,
     ) -> Self {
         let cold = HostColdState {
             identity,
@@ -133,8 +131,7 @@ impl SimHost {
             storage_epoch_starts: [0].into(),
         };
         Self {
-            actor: Some(actor),
-            app: None,
+            actor,
             clock: SimClock::default(),
             wake_at: None,
             timer_at: None,
@@ -142,6 +139,14 @@ impl SimHost {
             reads_paused_from: BTreeSet::new(),
             paused: false,
             cold: Box::new(cold),
+        }
+    }
+
+    /// Returns the node, or `None` if the host is down or runs an adversary.
+    pub(super) fn node_mut(&mut self) -> Option<&mut Node> {
+        match &mut self.actor {
+            Some(Actor::Node(node)) => Some(node),
+            _ => None,
         }
     }
 

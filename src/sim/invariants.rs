@@ -79,7 +79,7 @@ pub enum Invariant {
     /// A bot that has executed a removal opens no member link with the removed key, and delivers
     /// none of that key's later posts. Requires [`voting`](super::Scenario::voting).
     Revocation,
-    /// No simulated node or application panics or livelocks. This invariant is checked even if the
+    /// No simulated node panics or livelocks. This invariant is checked even if the
     /// scenario does not list it.
     NoPanic,
 }
@@ -270,12 +270,10 @@ fn check_authentic(net: &Network, bot: BotRef, published: &PublishHistory) -> Fi
         };
         let author = net.index_by_id.get(&post.id().author).copied();
         let honest = author.is_some_and(|author| net.attack(BotRef(author)).is_none());
-        // Posts that an application published itself are not in the history.
-        let author_has_app = author.is_some_and(|author| net.hosts[author].app.is_some());
         let known = published
             .posts
             .get(&post.id())
-            .map_or(author_has_app, |bodies| bodies.contains(&post.body()));
+            .is_some_and(|bodies| bodies.contains(&post.body()));
         let is_forged = author.is_none() || (honest && !known);
         is_forged.then(|| {
             (

@@ -5,13 +5,41 @@
 //! every run can be reproduced exactly. This is deterministic simulation testing in the style of
 //! [FoundationDB].
 //!
-//! There are two levels:
+//! | to test | use |
+//! | --- | --- |
+//! | your application, step by step | [`Sim`] |
+//! | your application, with generated faults | [`Sim::play`], and `strategies` (feature `proptest`) |
+//! | your handlers, against a malicious member | `HostileMember` (feature `arbitrary`) |
+//! | your own host | [`check_host`] |
+//! | the protocol, step by step | [`Network`] |
+//! | the protocol, with random faults and [`Invariant`]s | [`Scenario`] |
+//! | a flight recording, from the simulator or from production | [`replay`] |
 //!
-//! - A [`Network`] is driven step by step. Use it to test one specific sequence of events.
-//! - A [`Scenario`] describes a workload and a mix of faults, generates a random [`Schedule`] from
-//!   a seed, and checks [`Invariant`]s at the end. Use it to search for failures.
+//! # Testing your own bot
 //!
-//! The [`replay`] module reruns flight recordings, from the simulator or from production.
+//! [`Sim`] hands out the same [`Bot`](crate::client::Bot) as a real host, so the code under test is
+//! the code that runs in production. The [tutorial](crate::manual::tutorial) finds a bug with it.
+//!
+//! ```
+//! use interbot::prelude::*;
+//! use interbot::sim::Sim;
+//!
+//! async fn thank(bot: &Bot, name: &str) -> Result<i64, Error> {
+//!     bot.counter("karma").add(name, 1).await
+//! }
+//!
+//! Sim::run(1, async |sim| {
+//!     let [ann, bob] = sim.community(["ann", "bob"]).await;
+//!     sim.partition([&ann], [&bob]);
+//!     assert_eq!(thank(&ann, "rust").await, Ok(1));
+//!     assert_eq!(thank(&bob, "rust").await, Ok(1));
+//!     sim.heal_and_settle().await;
+//!     assert_eq!(ann.counter("karma").get("rust").await, Ok(2));
+//! });
+//! ```
+//!
+//! A [failure](SimFailure) prints the location of the panic, a timeline of all requests and faults,
+//! and a command that replays the run.
 //!
 //! # Driving a network by hand
 //!
@@ -41,103 +69,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # Testing your own bot
-//!
-//! Implement [`App`] for the logic of your bot. [`Scenario::test_app`] runs one instance on every
-//! node, injects faults, and checks a property of your choice after each run.
-//!
-//! ```
-//! use interbot::data::Value;
-//! use interbot::sim::{App, ChatWorkload, Network, Scenario};
-//! use interbot::{Instant, Namespace, Node, Quota, UnixMillis};
-//!
-//! const FACTS: Namespace = Namespace::map("facts");
-//!
-//! /// Stores a fact on `learn tea = hot`, and replies with it on `what tea`.
-//! #[derive(Default)]
-//! struct Factoids {
-//!     /// Keys that were written but are not durable yet.
-//!     unconfirmed: Vec<String>,
-//! }
-//!
-//! impl App for Factoids {
-//!     fn handle_text(&mut self, node: &mut Node, now: Instant, text: &str) -> Option<String> {
-//!         if let Some(key) = text.strip_prefix("what ") {
-//!             return lookup(node, key);
-//!         }
-//!         let (key, fact) = text.strip_prefix("learn ")?.split_once(" = ")?;
-//!         if let Err(error) = node.put(now, FACTS, key, fact.to_owned(), None) {
-//!             return Some(error.to_string());
-//!         }
-//!         // Do not confirm yet: a crash could still lose the write.
-//!         self.unconfirmed.push(key.to_owned());
-//!         None
-//!     }
-//!
-//!     fn handle_durable(&mut self, _: &mut Node, _: Instant) -> Option<String> {
-//!         if self.unconfirmed.is_empty() {
-//!             return None;
-//!         }
-//!         let keys = std::mem::take(&mut self.unconfirmed);
-//!         Some(format!("learned {}", keys.join(" ")))
-//!     }
-//! }
-//!
-//! fn lookup(node: &Node, key: &str) -> Option<String> {
-//!     // The time only matters for entries that expire, and these facts do not.
-//!     let entry = node.data()?.get(UnixMillis(0), FACTS, None, key)?;
-//!     let Value::Inline(fact) = entry.value else {
-//!         return None;
-//!     };
-//!     Some(String::from_utf8_lossy(&fact).into_owned())
-//! }
-//!
-//! /// Checks that every bot can recall each fact that any bot confirmed.
-//! fn confirmed_facts_reach_all_bots(net: &mut Network) -> Result<(), String> {
-//!     let confirmed: Vec<String> = net
-//!         .bots()
-//!         .flat_map(|bot| net.replies(bot))
-//!         .filter_map(|(_, reply)| reply.strip_prefix("learned "))
-//!         .flat_map(|keys| keys.split(' ').map(String::from))
-//!         .collect();
-//!     for key in confirmed {
-//!         for bot in net.bots() {
-//!             if net.send_text(bot, &format!("what {key}")).is_none() {
-//!                 return Err(format!("bot {} lacks confirmed fact {key}", bot.index()));
-//!             }
-//!         }
-//!     }
-//!     Ok(())
-//! }
-//!
-//! let messages = (0..20).map(|n| format!("learn key{n} = {n}"));
-//!
-//! let mut scenario = Scenario::new(5);
-//! scenario.data = Some(Quota::default());
-//! scenario.chat = Some(ChatWorkload::new(20, messages));
-//! scenario.faults.crashes = 10;
-//! scenario.faults.partitions = 3;
-//!
-//! let seeds = 1..=3;
-//! scenario.test_app(
-//!     seeds,
-//!     |_| Factoids::default(),
-//!     confirmed_facts_reach_all_bots,
-//! )?;
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
-//!
-//! If `handle_text` confirmed a fact immediately, a crash could lose it afterwards. The test would
-//! then fail with a [`Counterexample`] like this one, shrunk to the steps that matter:
-//!
-//! ```text
-//! seed 11: bot 0 lacks confirmed fact key14
-//! schedule shrunk from 66 to 2 steps:
-//!    50000 ms  Crash { bot: 0, point: BeforePersist }
-//!    50000 ms  SendText { bot: 0, text: "learn key14 = 14" }
-//! ```
-//!
-//! # Investigating a failure
+//! # Investigating a failed scenario
 //!
 //! [`Scenario::run`] reports each violated invariant as a [`Violation`]. Shrink the schedule with
 //! [`Scenario::shrink`], rerun it with logging enabled, and print a sequence diagram. In this
@@ -173,14 +105,14 @@
 //! | Network | ordered streams with [latency, bandwidth and backpressure](PathConfig) | partitions, one-way blocks, resets, address changes |
 //! | Disk | key-value store whose writes complete in order after a delay | lost and torn writes, full disk, restore from backup, total loss |
 //! | Clocks | a monotonic and a wall clock per host | jumps, drift, offsets |
-//! | Process | one node and its [`App`], which take no CPU time | crashes at each [`FaultPoint`], pauses, restarts |
+//! | Process | one node and its application, which take no CPU time | crashes at each [`FaultPoint`], pauses, restarts |
 //! | Members | a static list, or [join/leave voting](VotingConfig) | Byzantine [`Attack`]s, lost keys |
 //!
 //! # Performance
 //!
 //! Nodes use [`InsecureCrypto`] unless a test calls [`Network::set_crypto`] or sets
-//! [`Scenario::real_crypto`]. The factoid test takes a few seconds for 20 seeds in a debug build.
-//! To speed it up, optimise the dependencies in your own `Cargo.toml`:
+//! [`Scenario::real_crypto`]. To speed up a property test, optimise the dependencies in your own
+//! `Cargo.toml`:
 //!
 //! ```toml
 //! [profile.dev.package."*"]
@@ -196,22 +128,27 @@
 mod adversary;
 mod app;
 mod clock;
+mod conformance;
 mod data_model;
 #[cfg(feature = "internals")]
 mod datagrams;
 mod event_loop;
+#[cfg(feature = "arbitrary")]
+mod fuzz;
 mod history;
 mod host;
 mod invariants;
 mod log;
 mod network;
+mod panics;
 mod path;
 mod recordings;
 pub mod replay;
 mod runner;
 mod scenario;
 mod schedule;
-mod search;
+#[cfg(feature = "proptest")]
+pub mod strategies;
 mod stream;
 #[cfg(feature = "internals")]
 pub mod timeline;
@@ -225,20 +162,22 @@ mod voting_model;
 #[cfg(feature = "internals")]
 pub use adversary::Adversary;
 pub use adversary::Attack;
-pub use app::App;
+pub use app::{Backup, Fault, PlayedOperation, Script, ScriptAction, ScriptStep, Sim, SimFailure};
+pub use conformance::{HostDefect, HostDefectKind, HostUnderTest, StorageCopier, check_host};
 pub use data_model::DataKey;
 #[cfg(feature = "internals")]
 pub use datagrams::{Datagram, DatagramConfig, DatagramNetwork};
+#[cfg(all(feature = "arbitrary", feature = "internals"))]
+pub use fuzz::HostileHost;
+#[cfg(feature = "arbitrary")]
+pub use fuzz::HostileMember;
 pub use host::{FaultPoint, RestartOutcome};
 pub use invariants::{Invariant, Violation};
 pub use network::{BotRef, Network};
 pub use path::{Latency, PathConfig};
 pub use runner::{RunReport, RunStats};
-pub use scenario::{
-    AdversarySpec, ChatWorkload, PostWorkload, Scenario, SimTopology, WriteWorkload,
-};
+pub use scenario::{AdversarySpec, PostWorkload, Scenario, SimTopology, WriteWorkload};
 pub use schedule::{ActivityWindows, Faults, Schedule, ScheduleStep, TimedStep};
-pub use search::Counterexample;
 pub use validate::ScenarioError;
 pub use voting_model::VotingConfig;
 

@@ -12,7 +12,6 @@ use core::time::Duration;
 use sha2::{Digest, Sha256};
 
 use super::adversary::{Actor, Adversary, Attack};
-use super::app::{AppFactory, AppSlot};
 use super::host::{FaultPoint, RestartOutcome, SimHost};
 use super::log::{Log, LogEntry};
 use super::path::{Latency, PathConfig};
@@ -21,16 +20,19 @@ use super::stream::Stream;
 use super::timeline::Severity;
 use crate::crypto::{CryptoProvider, InsecureCrypto, Random};
 use crate::identity::{BotId, CommunityId, Identity};
-use crate::node::{Config, Event, LinkId, Node, PublishError, StorageItem};
+use crate::node::{Action, Config, Event, LinkId, Node, PublishError, StorageItem};
 use crate::protocol::broadcast::{Post, PostId};
 use crate::protocol::membership::Bootstrap;
-use crate::time::{Instant, UnixMillis};
+use crate::time::{Instant, Now, UnixMillis};
 
 /// A fixed label that the simulator mixes into the seed of its random generator, and also uses as
 /// the simulated community's name and the bots' software name.
 ///
 /// Changing it changes the outcome of every seed.
 pub(super) const SIM_LABEL: &str = "lab";
+
+/// The virtual time at which every simulation starts.
+const START_INSTANT: Instant = Instant::from_millis(1_000);
 
 /// A handle to a bot in a [`Network`]. Bots are numbered from 0 in the order they were added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -101,8 +103,9 @@ pub struct Network {
     pub(super) now: Instant,
     pub(super) rng: Random,
     pub(super) crypto: Arc<dyn CryptoProvider>,
-    /// The factory that creates the application logic for each honest bot added to the simulation.
-    pub(super) app_factory: Option<AppFactory>,
+    /// The actions that wait to be passed to the applications, each with its bot's index, or `None`
+    /// if there are no applications.
+    pub(super) client_actions: Option<Vec<(usize, Action)>>,
     pub(super) hosts: Vec<SimHost>,
     pub(super) index_by_id: BTreeMap<BotId, usize>,
     /// The open simulated connections. Vacant indices are listed in `free_streams` and reused.
@@ -135,10 +138,10 @@ impl Network {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
-            now: Instant::from_millis(1_000),
+            now: START_INSTANT,
             rng: Random::derive(&seed_bytes(0, seed), SIM_LABEL),
             crypto: Arc::new(InsecureCrypto),
-            app_factory: None,
+            client_actions: None,
             hosts: Vec::new(),
             index_by_id: BTreeMap::new(),
             streams: Vec::new(),
@@ -286,19 +289,44 @@ impl Network {
                 self.now,
             ))),
         };
-        let mut host = SimHost::new(own_identity, seed, self.now, config, attack, actor);
+        let mut host = SimHost::new(own_identity, seed, self.now, config, attack, Some(actor));
         host.cold.recordings.extend(recording);
-        if attack.is_none()
-            && let Some(factory) = &self.app_factory
-        {
-            host.app = Some(Box::new(AppSlot::new(Arc::clone(factory))));
-        }
+        self.push_host(host)
+    }
+
+    /// Adds a host that has a key and an empty disk, but no node until
+    /// [`power_on`](Self::power_on).
+    pub(super) fn add_stopped_host(&mut self) -> BotRef {
+        // Only the wall clock of this configuration is used.
+        let config = Config::new(CommunityId::from_name(SIM_LABEL), [], Self::START_TIME);
+        let identity = identity(self.hosts.len());
+        self.push_host(SimHost::new(
+            identity,
+            [0; 32],
+            START_INSTANT,
+            config,
+            None,
+            None,
+        ))
+    }
+
+    fn push_host(&mut self, host: SimHost) -> BotRef {
+        let index = self.hosts.len();
         self.index_by_id.insert(host.cold.identity.id(), index);
         self.hosts.push(host);
         self.partitions.push(0);
-        self.with_app(index, |app, node, now| app.handle_start(node, now));
         self.drain(index);
         BotRef(index)
+    }
+
+    /// Runs `node` on the host of `bot`, which must be down.
+    pub(super) fn power_on(&mut self, bot: usize, node: Node) {
+        let host = &mut self.hosts[bot];
+        host.actor = Some(Actor::Node(Box::new(node)));
+        host.cold.crash_at = None;
+        host.cold.incarnation_starts.push(host.cold.events.len());
+        self.append_log(LogEntry::Up(bot));
+        self.drain(bot);
     }
 
     /// Returns the deterministic identity key of the simulated bot with the given index, even if
@@ -462,15 +490,28 @@ impl Network {
     /// flight.
     pub(super) fn break_links(&mut self, percent: u32) {
         for stream in 0..self.streams.len() {
-            // A paused host could not be notified of the reset.
-            let is_running =
-                |stream: &Stream| stream.ends.iter().all(|end| !self.hosts[end.bot].paused);
-            if self.streams[stream].as_ref().is_some_and(is_running)
-                && self.rng.below(100) < u64::from(percent)
-            {
+            if self.is_breakable(stream) && self.rng.below(100) < u64::from(percent) {
                 self.break_stream(stream);
             }
         }
+    }
+
+    /// Resets the open connections of `bot`, losing the bytes in flight.
+    pub(super) fn break_links_of(&mut self, bot: BotRef) {
+        for stream in 0..self.streams.len() {
+            let is_own = |stream: &Stream| stream.ends.iter().any(|end| end.bot == bot.0);
+            if self.is_breakable(stream) && self.streams[stream].as_ref().is_some_and(is_own) {
+                self.break_stream(stream);
+            }
+        }
+    }
+
+    /// Returns `true` if `stream` exists, and neither of its hosts is paused. A paused host could
+    /// not be notified of a reset.
+    fn is_breakable(&self, stream: usize) -> bool {
+        let is_running =
+            |stream: &Stream| stream.ends.iter().all(|end| !self.hosts[end.bot].paused);
+        self.streams[stream].as_ref().is_some_and(is_running)
     }
 
     /// Makes the host of `bot` stop or resume reading from `peer`, without notifying either node.
@@ -588,11 +629,7 @@ impl Network {
             }
         };
         host.actor = Some(actor);
-        if let Some(slot) = &mut host.app {
-            slot.restart();
-        }
         self.append_log(LogEntry::Up(bot.0));
-        self.with_app(bot.0, |app, node, now| app.handle_start(node, now));
         self.drain(bot.0);
         outcome
     }
@@ -652,9 +689,6 @@ impl Network {
             host.cold.backup.clone()
         };
         host.cold.disk_full_until = self.now;
-        if let Some(slot) = &mut host.app {
-            slot.lose_disk();
-        }
         host.begin_storage_epoch();
     }
 
@@ -690,7 +724,7 @@ impl Network {
     ///
     /// # Panics
     ///
-    /// Panics if a node or application panics, or keeps producing events without letting time
+    /// Panics if a node panics, or keeps producing events without letting time
     /// advance.
     pub fn run_for(&mut self, duration: Duration) {
         self.run_until(self.now + duration);
@@ -796,6 +830,14 @@ impl Network {
     /// Returns the reading of a host's monotonic clock.
     pub(super) fn local_time(&self, bot: usize) -> Instant {
         self.hosts[bot].clock.local_time(self.now)
+    }
+
+    /// Returns the readings of both clocks of a host.
+    pub(super) fn clocks(&self, bot: usize) -> Now {
+        Now {
+            instant: self.local_time(bot),
+            wall: self.hosts[bot].wall_clock(self.now),
+        }
     }
 
     /// Passes the host's wall-clock time to its node, as a host does after a resume or a clock

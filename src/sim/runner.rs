@@ -4,10 +4,9 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 
@@ -15,10 +14,10 @@ use super::data_model::{DataKey, DataModel};
 use super::host::{FaultPoint, RestartOutcome};
 use super::invariants::{Invariant, PublishHistory, Violation, check_invariants};
 use super::network::{BotRef, Network, SIM_LABEL};
+use super::panics::catch_panic;
 use super::random_index;
 use super::scenario::{InjectedBug, Scenario};
 use super::schedule::{Schedule, ScheduleStep};
-use super::search::MAX_SHRINK_RUNS;
 use super::validate::ScenarioError;
 use super::voting_model::{VotingModel, is_current_member, is_member};
 use crate::crypto::{CryptoProvider, InsecureCrypto, RustCrypto};
@@ -32,6 +31,8 @@ use crate::protocol::overlay::{OverlayConfig, Topology};
 use crate::time::Instant;
 use crate::util::token_bucket::Rate;
 
+/// Maximum number of simulation runs spent on minimising one failing schedule.
+const MAX_SHRINK_RUNS: usize = 300;
 /// When the simulator skips a long idle gap by suspending all hosts, each host wakes at a random
 /// time within this period before the gap ends.
 const RESUME_SPREAD: Duration = Duration::from_secs(120);
@@ -95,8 +96,7 @@ impl Scenario {
 
     /// Runs the scenario with the given schedule, such as one returned by [`shrink`](Self::shrink).
     ///
-    /// `prepare` is called before any bot is added. Use it to install an application or to enable
-    /// logging or recording.
+    /// `prepare` is called before any bot is added. Use it to enable logging or recording.
     ///
     /// # Errors
     ///
@@ -474,12 +474,6 @@ impl<'a> Runner<'a> {
             }
             ScheduleStep::Put { bot, key, bytes } => self.write(*bot, *key, Some(*bytes)),
             ScheduleStep::Delete { bot, key } => self.write(*bot, *key, None),
-            ScheduleStep::SendText { bot, text } => {
-                let host = &self.net.hosts[*bot];
-                if self.net.is_up(BotRef(*bot)) && !host.paused && host.app.is_some() {
-                    self.net.send_text(BotRef(*bot), text);
-                }
-            }
             ScheduleStep::FillDisk { bot, ms } => {
                 self.net.fill_disk(BotRef(*bot), Duration::from_millis(*ms))
             }
@@ -707,15 +701,6 @@ impl<'a> Runner<'a> {
             stats: self.stats,
         }
     }
-}
-
-/// Calls `run` and returns its result, or the panic message if it panics.
-pub(super) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
-        let text = panic.downcast_ref::<&str>().map(ToString::to_string);
-        text.or_else(|| panic.downcast_ref::<String>().cloned())
-            .unwrap_or_else(|| "panic with a non-string payload".into())
-    })
 }
 
 /// Enables the overlay for the bot at `index`, and announces its address.

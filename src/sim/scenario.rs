@@ -107,26 +107,6 @@ impl WriteWorkload {
     }
 }
 
-/// Messages that users send to the [`App`](super::App) of random honest bots at random times.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct ChatWorkload {
-    /// Total number of user messages in one run.
-    pub count: u32,
-    /// The pool of texts from which each simulated user message is chosen at random.
-    pub texts: Vec<String>,
-}
-
-impl ChatWorkload {
-    /// Creates a workload of `count` messages, each chosen at random from `texts`.
-    #[must_use]
-    pub fn new(count: u32, texts: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        let texts = texts.into_iter().map(Into::into).collect();
-        Self { count, texts }
-    }
-}
-
 /// Specifies that one bot of a simulation [`Scenario`] is Byzantine, and which attack it carries
 /// out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -198,17 +178,12 @@ pub struct Scenario {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link_message_rate: Option<u32>,
     /// A workload of random puts and deletes in two built-in namespaces of the replicated store.
-
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes: Option<WriteWorkload>,
-    /// Enables the replicated store with this quota, for use by an [`App`](super::App). With
+    /// Enables the replicated store with this quota. With
     /// `writes`, the store is always enabled, and the quota defaults to [`Quota::default`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data: Option<Quota>,
-    /// The workload of chat messages that simulated users send to random bots. Ignored if the bots
-    /// have no [`App`](super::App).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub chat: Option<ChatWorkload>,
     /// Makes the simulated members vote on admissions and removals, which requires an overlay
     /// topology. If `None`, the member list is fixed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -262,7 +237,6 @@ impl Scenario {
             link_message_rate: None,
             writes: None,
             data: None,
-            chat: None,
             voting: None,
             activity_windows: None,
             faults: Faults::default(),
@@ -408,15 +382,6 @@ impl Scenario {
                     ScheduleStep::Put { bot, key, bytes }
                 };
                 schedule.push(times.sample(rng), step);
-            }
-        }
-        if let Some(chat) = &self.chat
-            && !honest.is_empty()
-        {
-            for _ in 0..chat.count {
-                let bot = honest[random_index(rng, honest.len())];
-                let text = chat.texts[random_index(rng, chat.texts.len())].clone();
-                schedule.push(times.sample(rng), ScheduleStep::SendText { bot, text });
             }
         }
         // An equivocator attacks only when it publishes.

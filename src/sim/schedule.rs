@@ -1,7 +1,6 @@
 //! Timed lists of operations and faults for simulation runs: their random generation, and the
 //! minimisation of a list that makes a run fail.
 
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -137,13 +136,6 @@ pub enum ScheduleStep {
         /// The key to delete from the replicated store.
         key: DataKey,
     },
-    /// Sends a user message to a bot's [`App`](super::App). Skipped if the bot is down or paused.
-    SendText {
-        /// Index of the simulated bot that receives the user's message.
-        bot: usize,
-        /// The text that the user sends to the bot.
-        text: String,
-    },
     /// Simulates a full disk, so that none of a bot's writes becomes durable for a while.
     FillDisk {
         /// Index of the simulated bot whose disk is full.
@@ -199,7 +191,6 @@ impl ScheduleStep {
             | Self::SetClockOffset { bot, .. }
             | Self::Put { bot, .. }
             | Self::Delete { bot, .. }
-            | Self::SendText { bot, .. }
             | Self::FillDisk { bot, .. }
             | Self::BackUpDisk { bot }
             | Self::ReplaceDisk { bot, .. }

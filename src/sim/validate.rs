@@ -89,10 +89,6 @@ impl Scenario {
             check_range("writes.keys", writes.keys, 1..=1_000)?;
             check_range("writes.bytes", writes.bytes, 0..=MAX_VALUE_LEN)?;
         }
-        if let Some(chat) = &self.chat {
-            check_range("chat.count", chat.count, 0..=1_000_000)?;
-            check_range("chat.texts", chat.texts.len(), 1..=1_000_000)?;
-        }
         if let Some(windows) = self.activity_windows {
             check_range("activity_windows.count", windows.count, 1..=10_000)?;
             check_range("activity_windows.seconds", windows.seconds, 1..=24 * 3600)?;

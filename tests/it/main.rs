@@ -8,6 +8,8 @@ mod config;
 mod crypto;
 mod determinism;
 mod diagram;
+mod fuzzing;
+mod host_check;
 mod hostile;
 mod hpke;
 mod manual;
@@ -19,8 +21,10 @@ mod own_bot;
 mod posts;
 mod recording;
 mod sim;
+mod sim_app;
 mod soak;
 mod trace;
+mod tutorial;
 mod voting_fixture;
 
 /// The root of the repository.

@@ -1,84 +1,66 @@
-//! How to test an application in the simulator: a factoid bot under crashes and partitions.
+//! How to test your own bot: a karma bot in a unit test, a property test and a fuzz harness.
 
-use interbot::data::Value;
-use interbot::sim::{App, ChatWorkload, Network, Scenario};
-use interbot::{Instant, Namespace, Node, Quota, UnixMillis};
+use interbot::prelude::*;
+use interbot::sim::{HostileMember, Sim, strategies};
+use proptest::prelude::*;
 
-const FACTS: Namespace = Namespace::map("facts");
-
-/// An example chat bot that stores a fact when it receives `learn tea = hot`, and replies with that
-/// fact to `what tea`.
-#[derive(Default)]
-struct Factoids {
-    /// The keys of the facts that the bot has written but that are not durable yet.
-    unconfirmed: Vec<String>,
-}
-
-impl App for Factoids {
-    fn handle_text(&mut self, node: &mut Node, now: Instant, text: &str) -> Option<String> {
-        if let Some(key) = text.strip_prefix("what ") {
-            return lookup(node, key);
-        }
-        let (key, fact) = text.strip_prefix("learn ")?.split_once(" = ")?;
-        if let Err(error) = node.put(now, FACTS, key, fact.to_owned(), None) {
-            return Some(error.to_string());
-        }
-        // Do not confirm yet: a crash could still lose the write.
-        self.unconfirmed.push(key.to_owned());
-        None
+/// Gives a point to `rust` for the line `rust++`. Nothing in it knows of the simulator.
+async fn on_line(bot: &Bot, line: &str) -> Result<(), Error> {
+    if let Some(word) = line.strip_suffix("++") {
+        bot.counter("karma").add(word, 1).await?;
     }
-
-    fn handle_durable(&mut self, _: &mut Node, _: Instant) -> Option<String> {
-        if self.unconfirmed.is_empty() {
-            return None;
-        }
-        let keys = std::mem::take(&mut self.unconfirmed);
-        Some(format!("learned {}", keys.join(" ")))
-    }
+    Ok(())
 }
 
-fn lookup(node: &Node, key: &str) -> Option<String> {
-    // The time only matters for entries that expire, and these facts do not.
-    let entry = node.data()?.get(UnixMillis(0), FACTS, None, key)?;
-    let Value::Inline(fact) = entry.value else {
-        return None;
-    };
-    Some(String::from_utf8_lossy(&fact).into_owned())
+async fn karma(bot: &Bot, word: &str) -> Result<i64, Error> {
+    bot.counter("karma").get(word).await
 }
 
-/// Checks that every simulated bot can recall each fact that any bot has confirmed as stored.
-fn confirmed_facts_reach_all_bots(net: &mut Network) -> Result<(), String> {
-    let confirmed: Vec<String> = net
-        .bots()
-        .flat_map(|bot| net.replies(bot))
-        .filter_map(|(_, reply)| reply.strip_prefix("learned "))
-        .flat_map(|keys| keys.split(' ').map(String::from))
-        .collect();
-    for key in confirmed {
-        for bot in net.bots() {
-            if net.send_text(bot, &format!("what {key}")).is_none() {
-                return Err(format!("bot {} lacks confirmed fact {key}", bot.index()));
-            }
+/// Lets other members pass on lines from their own channels.
+async fn serve(bot: Bot) -> Result<(), Error> {
+    let mut lines = bot.topic::<String>("lines").subscribe();
+    while let Some(post) = lines.next().await {
+        // Another member may send anything, so neither error must end the loop.
+        if let Ok(post) = post {
+            on_line(&bot, &post.body).await.ok();
         }
     }
     Ok(())
 }
 
 #[test]
-fn confirmed_facts_survive_crashes_and_partitions() -> Result<(), Box<dyn std::error::Error>> {
-    let messages = (0..20).map(|n| format!("learn key{n} = {n}"));
+fn karma_survives_a_partition() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        sim.partition([&ann], [&bob]);
+        on_line(&ann, "rust++").await.unwrap();
+        on_line(&bob, "rust++").await.unwrap();
+        sim.heal_and_settle().await;
+        assert_eq!(karma(&ann, "rust").await, Ok(2));
+    });
+}
 
-    let mut scenario = Scenario::new(5);
-    scenario.data = Some(Quota::default());
-    scenario.chat = Some(ChatWorkload::new(20, messages));
-    scenario.faults.crashes = 10;
-    scenario.faults.partitions = 3;
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
 
-    let seeds = 1..=20;
-    scenario.test_app(
-        seeds,
-        |_| Factoids::default(),
-        confirmed_facts_reach_all_bots,
-    )?;
-    Ok(())
+    #[test]
+    fn no_confirmed_point_is_lost(script in strategies::script(3, "[ab]\\+\\+")) {
+        Sim::try_run(script.seed, async |sim| {
+            sim.community(["ann", "bob", "cat"]).await;
+            let lines = sim.play(&script, async |bot, line| on_line(&bot, &line).await).await;
+
+            let points = lines.iter().filter(|line| line.operation == "a++");
+            let confirmed = points.filter(|line| line.is_confirmed()).count() as i64;
+            let counted = karma(&sim.bot("ann"), "a").await.unwrap();
+            assert!(counted >= confirmed, "{confirmed} confirmed, {counted} counted");
+        })?;
+    }
+
+    /// With `cargo fuzz`, this is `fuzz_target!(|member: HostileMember|
+    /// member.run_against(serve))`.
+    #[test]
+    fn hostile_member_cannot_stop_the_bot(bytes: [u8; 512]) {
+        let member: HostileMember = arbitrary::Unstructured::new(&bytes).arbitrary()?;
+        member.try_run_against(serve)?;
+    }
 }

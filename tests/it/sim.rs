@@ -1146,9 +1146,11 @@ fn panic_in_simulation_is_reported_as_violation_and_shrunk() {
     let [violation] = &run.violations[..] else {
         panic!("{:?}", run.violations)
     };
-    assert_eq!(
-        (violation.invariant, violation.message.as_str()),
-        (Invariant::NoPanic, "injected panic")
+    assert_eq!(violation.invariant, Invariant::NoPanic);
+    let message = &violation.message;
+    assert!(
+        message.contains("runner.rs:") && message.ends_with(": injected panic"),
+        "{message}"
     );
     assert_eq!(
         scenario

@@ -1,0 +1,241 @@
+//! The main loop of a simulation, and waiting in virtual time.
+
+use alloc::format;
+use alloc::rc::Rc;
+use alloc::string::String;
+use core::cell::RefCell;
+use core::future::poll_fn;
+use core::pin::pin;
+use core::task::{Context, Poll};
+use core::time::Duration;
+
+use futures_util::future::{Either, select};
+
+use super::Sim;
+use super::executor::WakeFlag;
+use super::failure::{SimFailure, seed_override};
+use super::world::World;
+use crate::sim::panics::catch_panic;
+use crate::time::Instant;
+
+/// The run fails as a livelock after this many rounds of polling at one instant.
+const MAX_ROUNDS_PER_INSTANT: u32 = 2_000_000;
+/// The interval at which [`Sim::wait_until`] evaluates its condition.
+const CONDITION_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Detects a test that waits for something that never happens. The nodes' periodic timers would
+/// keep such a run going forever.
+pub(super) struct Watchdog {
+    limit: Duration,
+    /// When the test was last polled, or the end of its longest sleep if that is later.
+    idle_since: Instant,
+    is_test_running: bool,
+}
+
+impl Default for Watchdog {
+    fn default() -> Self {
+        Self {
+            limit: Duration::from_secs(3600),
+            idle_since: Instant::ZERO,
+            is_test_running: false,
+        }
+    }
+}
+
+impl Sim {
+    /// Runs `test` in a new simulation that derives all randomness from `seed`, and returns its
+    /// result. The environment variable `INTERBOT_SEED` overrides `seed`.
+    ///
+    /// # Panics
+    ///
+    /// Panics with the text of the [`SimFailure`] if [`try_run`](Self::try_run) would return one.
+    #[track_caller]
+    pub fn run<T>(seed: u64, test: impl AsyncFnOnce(Self) -> T) -> T {
+        match Self::try_run(seed, test) {
+            Ok(output) => output,
+            Err(failure) => panic!("{failure}"),
+        }
+    }
+
+    /// Like [`run`](Self::run), but returns a failure and prints nothing.
+    ///
+    /// The first call installs a panic hook, which records the locations of panics inside
+    /// simulations and passes all others to the previous hook. Set the environment variable
+    /// `INTERBOT_BACKTRACE` to pass on all of them.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the test, a task, a command's handler or a node panics, if an
+    /// [application](Self::on_start) fails, if the test waits for longer than the
+    /// [stall limit](Self::set_stall_limit), or if tasks keep running without letting time pass.
+    pub fn try_run<T>(seed: u64, test: impl AsyncFnOnce(Self) -> T) -> Result<T, SimFailure> {
+        let seed = seed_override().unwrap_or(seed);
+        let sim = Self(Rc::new(RefCell::new(World::new(seed))));
+        let result = catch_panic(|| sim.block_on(test(sim.clone())));
+        // Tasks and applications can hold a `Sim`, so take them out to break the cycle.
+        let world = sim.0.replace(World::new(seed));
+        result
+            .flatten()
+            .map_err(|cause| SimFailure::new(seed, world.net.now(), cause, &world.journal))
+    }
+
+    /// Sets how long the test may wait, outside of [`sleep`](Self::sleep), before the simulation
+    /// fails as stalled. Defaults to one hour of virtual time.
+    pub fn set_stall_limit(&self, limit: Duration) {
+        self.world().watchdog.limit = limit;
+    }
+
+    /// Returns the true virtual time. A bot's own clocks, which
+    /// [`Bot::now`](crate::client::Bot::now) reads, may differ from it.
+    #[must_use]
+    pub fn now(&self) -> Instant {
+        self.world().net.now()
+    }
+
+    /// Waits for `duration` of virtual time, while all bots keep running. A duration of zero waits
+    /// until all tasks are idle.
+    ///
+    /// Keepalives and gossip are simulated throughout, so use [`fast_forward`](Self::fast_forward)
+    /// to skip days.
+    pub async fn sleep(&self, duration: Duration) {
+        let deadline = self.now() + duration;
+        let mut is_registered = false;
+        poll_fn(|cx| {
+            let world = &mut *self.world();
+            if is_registered && world.net.now() >= deadline {
+                return Poll::Ready(());
+            }
+            is_registered = true;
+            world
+                .timers
+                .entry(deadline)
+                .or_default()
+                .push(cx.waker().clone());
+            if world.watchdog.is_test_running {
+                world.watchdog.idle_since = world.watchdog.idle_since.max(deadline);
+            }
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Waits for `future` for at most `duration` of virtual time. Returns `None`, and drops the
+    /// future, if the time runs out.
+    pub async fn timeout<F: IntoFuture>(&self, duration: Duration, future: F) -> Option<F::Output> {
+        match select(pin!(future.into_future()), pin!(self.sleep(duration))).await {
+            Either::Left((output, _)) => Some(output),
+            Either::Right(_) => None,
+        }
+    }
+
+    /// Waits until `condition` returns `true`, and returns `false` if `limit` passes first.
+    pub(super) async fn wait_until(
+        &self,
+        limit: Duration,
+        mut condition: impl FnMut() -> bool,
+    ) -> bool {
+        let deadline = self.now() + limit;
+        while !condition() {
+            if self.now() >= deadline {
+                return false;
+            }
+            self.sleep(CONDITION_INTERVAL).await;
+        }
+        true
+    }
+
+    /// Runs the test, the tasks and the network until the test finishes.
+    fn block_on<T>(&self, test: impl Future<Output = T>) -> Result<T, String> {
+        let (mut test, test_woken) = (pin!(test), WakeFlag::new());
+        let (mut instant, mut rounds) = (self.now(), 0);
+        loop {
+            let mut has_progressed = false;
+            if let Some(waker) = test_woken.take() {
+                self.world().set_test_running(true);
+                if let Poll::Ready(output) = test.as_mut().poll(&mut Context::from_waker(&waker)) {
+                    return Ok(output);
+                }
+                self.world().set_test_running(false);
+                has_progressed = true;
+            }
+            has_progressed |= self.world().submit_requests();
+            has_progressed |= self.dispatch();
+            has_progressed |= self.poll_one_task();
+            if let Some(error) = self.world().error.take() {
+                return Err(error);
+            }
+            if !has_progressed {
+                self.world().advance()?;
+            }
+            if self.now() > instant {
+                (instant, rounds) = (self.now(), 0);
+            }
+            rounds += 1;
+            if rounds > MAX_ROUNDS_PER_INSTANT {
+                return Err("livelock: tasks keep running, and virtual time cannot advance".into());
+            }
+        }
+    }
+
+    /// Delivers what the nodes have emitted, and cancels the tasks of crashed bots. Returns `true`
+    /// if there was anything to do.
+    pub(super) fn dispatch(&self) -> bool {
+        let mut has_progressed = self.world().deliver_responses();
+        loop {
+            let Some(crashed) = self.world().reap_crashed() else {
+                return has_progressed;
+            };
+            self.cancel_tasks(crashed);
+            has_progressed = true;
+        }
+    }
+
+    pub(super) fn cancel_tasks(&self, bot: usize) {
+        let tasks = self.world().tasks.remove_all(bot);
+        // Destructors are application code, so they run after the borrow has ended.
+        drop(tasks);
+    }
+
+    /// Polls the task that has been woken for longest. Returns `false` if there is none.
+    fn poll_one_task(&self) -> bool {
+        let woken = {
+            let World { tasks, net, .. } = &mut *self.world();
+            tasks.pop_woken(|bot| !net.hosts[bot].paused)
+        };
+        let Some((mut task, waker)) = woken else {
+            return false;
+        };
+        if !task.poll(&waker) {
+            let unwanted = self.world().tasks.put_back(task);
+            drop(unwanted);
+        }
+        true
+    }
+}
+
+impl World {
+    fn set_test_running(&mut self, is_running: bool) {
+        self.watchdog.is_test_running = is_running;
+        self.watchdog.idle_since = self.watchdog.idle_since.max(self.net.now());
+    }
+
+    /// Advances the time to the next event of the network or the next timer, and processes it.
+    fn advance(&mut self) -> Result<(), String> {
+        let timer = self.timers.keys().next().copied();
+        let Watchdog {
+            limit, idle_since, ..
+        } = self.watchdog;
+        let next = self.net.next_event_at().into_iter().chain(timer).min();
+        let Some(next) = next.filter(|next| *next <= idle_since + limit) else {
+            return Err(format!(
+                "stalled: the test has waited for {limit:?} of virtual time, which is the limit set \
+                 by `Sim::set_stall_limit`"
+            ));
+        };
+        self.net.run_until(next);
+        for waker in self.timers.remove(&next).unwrap_or_default() {
+            waker.wake();
+        }
+        Ok(())
+    }
+}

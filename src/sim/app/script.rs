@@ -1,0 +1,234 @@
+//! Scripts: an application's own operations, interleaved with faults.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::rc::Rc;
+use alloc::vec::Vec;
+use core::cell::RefCell;
+use core::fmt;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Sim;
+use crate::client::Bot;
+use crate::sim::host::FaultPoint;
+
+/// The time that operations get to complete after the last step of a script has been played and the
+/// faults have been lifted. It exceeds the default timeout of a call.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A sequence of faults and of an application's own operations of type `Op`, for [`Sim::play`].
+///
+/// The feature `proptest` generates and shrinks scripts, and the feature `arbitrary` derives them
+/// from a fuzzer's bytes. To keep a failing script as a regression test, deserialise the JSON text
+/// in the last line of its [`SimFailure`](super::SimFailure).
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+pub struct Script<Op> {
+    /// The seed to pass to [`Sim::try_run`].
+    pub seed: u64,
+    /// The steps, in the order in which they are played.
+    pub steps: Vec<ScriptStep<Op>>,
+}
+
+/// One step of a [`Script`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+pub struct ScriptStep<Op> {
+    /// The time between the previous step and this one, in milliseconds.
+    pub after_ms: u16,
+    /// The bot that the step concerns, as an index into [`Sim::bots`], modulo their number.
+    pub bot: u8,
+    /// The operation or fault.
+    #[serde(rename = "do")]
+    pub action: ScriptAction<Op>,
+}
+
+/// What a [`ScriptStep`] does to its bot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[serde(rename_all = "snake_case")]
+pub enum ScriptAction<Op> {
+    /// Starts an operation of the application, without waiting for its result. If the bot is down,
+    /// it is restarted first.
+    Run(Op),
+    /// Injects a fault.
+    Fault(Fault),
+}
+
+/// A fault that a [`Script`] injects into one bot.
+///
+/// Only [`RestoreBackup`](Self::RestoreBackup) and a crash at [`FaultPoint::TornWrite`] can destroy
+/// a write that was confirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Fault {
+    /// Cuts the bot off from all others, until the next [`Heal`](Self::Heal). Bots that were cut
+    /// off earlier stay so, and can reach this one.
+    Partition,
+    /// Ends the partition, for all bots.
+    Heal,
+    /// Crashes the bot at the given point. It stays down until its next operation or restart.
+    Crash(FaultPoint),
+    /// Restarts the bot, after an orderly shutdown if it is running.
+    Restart,
+    /// Resets all connections of the bot, and loses the bytes in flight.
+    ResetConnections,
+    /// Suspends the bot's host.
+    Pause {
+        /// The length of the suspension in milliseconds.
+        ms: u16,
+    },
+    /// Keeps the bot's writes from becoming durable.
+    FillDisk {
+        /// How long the disk stays full, in milliseconds.
+        ms: u16,
+    },
+    /// Sets the bot's wall clock wrong, until the end of the script.
+    SetClockOffset {
+        /// The offset from the true time in seconds.
+        seconds: i16,
+    },
+    /// Takes a backup of the bot's stored state.
+    BackUp,
+    /// Crashes the bot and restarts it from its latest backup. Every bot has a backup from the
+    /// beginning of the script.
+    RestoreBackup,
+}
+
+/// An operation that [`Sim::play`] has started, and its result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PlayedOperation<Op, R> {
+    /// The index in [`Sim::bots`] of the bot that ran the operation.
+    pub bot: usize,
+    /// The operation.
+    pub operation: Op,
+    /// What the handler returned, or `None` if the bot crashed first or the handler never finished.
+    /// In that case the operation may or may not have taken effect.
+    pub result: Option<R>,
+}
+
+impl<Op, T, E> PlayedOperation<Op, Result<T, E>> {
+    /// Returns `true` if the handler returned `Ok`.
+    #[must_use]
+    pub const fn is_confirmed(&self) -> bool {
+        matches!(self.result, Some(Ok(_)))
+    }
+}
+
+/// Shows one step per line, also in the report of a property test.
+impl<Op: fmt::Debug> fmt::Debug for Script<Op> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "script with seed {}:", self.seed)?;
+        for step in &self.steps {
+            write!(f, "\n  after {:>5} ms, bot {}: ", step.after_ms, step.bot)?;
+            match &step.action {
+                ScriptAction::Run(operation) => write!(f, "run {operation:?}")?,
+                ScriptAction::Fault(fault) => write!(f, "{fault:?}")?,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Sim {
+    /// Plays `script` on the bots of this simulation, and returns its operations with their
+    /// results, in the order in which they started.
+    ///
+    /// `handler` executes one operation. It runs as a task of the bot, concurrently with the later
+    /// steps, and is cancelled if the bot crashes. After the last step all faults are lifted, all
+    /// bots are running, and the simulation has [settled](Self::settle). Handles from before the
+    /// call may be stale, so get the current ones from [`bots`](Self::bots).
+    ///
+    /// # Panics
+    ///
+    /// Panics if the simulation has no bots, or does not settle.
+    pub async fn play<Op, F>(
+        &self,
+        script: &Script<Op>,
+        handler: impl Fn(Bot, Op) -> F,
+    ) -> Vec<PlayedOperation<Op, F::Output>>
+    where
+        Op: Clone + fmt::Debug + Serialize,
+        F: Future<Output: fmt::Debug> + 'static,
+    {
+        self.world().journal.set_script(script);
+        let count = self.bots().len();
+        assert!(count > 0, "create a community before playing a script");
+        let mut backups: Vec<_> = self.bots().iter().map(|bot| self.copy_disk(bot)).collect();
+        let mut cut_off = Vec::new();
+        let mut started = Vec::new();
+        // Each unfinished operation holds a reference.
+        let results = Rc::new(RefCell::new(BTreeMap::new()));
+
+        for step in &script.steps {
+            self.sleep(Duration::from_millis(step.after_ms.into()))
+                .await;
+            let index = usize::from(step.bot) % count;
+            let bot = &self.bots()[index];
+            let millis = |ms: u16| Duration::from_millis(ms.into());
+            match step.action.clone() {
+                ScriptAction::Run(operation) => {
+                    let bot = self.ensure_running(bot);
+                    self.note(&bot, format!("run {operation:?}"));
+                    let future = handler(bot.clone(), operation.clone());
+                    let (sim, results, position) = (self.clone(), results.clone(), started.len());
+                    let label = format!("{operation:?}");
+                    started.push((index, operation));
+                    self.spawn(&bot.clone(), async move {
+                        let result = future.await;
+                        sim.note(&bot, format!("{label} returned {result:?}"));
+                        results.borrow_mut().insert(position, result);
+                    });
+                }
+                ScriptAction::Fault(Fault::Partition) => {
+                    cut_off.retain(|other: &Bot| other.id() != bot.id());
+                    cut_off.push(bot.clone());
+                    self.partition(&cut_off, []);
+                }
+                ScriptAction::Fault(Fault::Heal) => {
+                    cut_off.clear();
+                    self.heal();
+                }
+                ScriptAction::Fault(Fault::Crash(point)) => self.crash_at(bot, point),
+                ScriptAction::Fault(Fault::Restart) => {
+                    self.stop(bot).await;
+                    self.ensure_running(bot);
+                }
+                ScriptAction::Fault(Fault::ResetConnections) => self.reset_connections(bot),
+                ScriptAction::Fault(Fault::Pause { ms }) => self.pause(bot, millis(ms)),
+                ScriptAction::Fault(Fault::FillDisk { ms }) => self.fill_disk(bot, millis(ms)),
+                ScriptAction::Fault(Fault::SetClockOffset { seconds }) => {
+                    self.set_clock_offset(bot, i64::from(seconds) * 1000);
+                }
+                ScriptAction::Fault(Fault::BackUp) => backups[index] = self.back_up(bot),
+                ScriptAction::Fault(Fault::RestoreBackup) => {
+                    self.replace_disk(bot, &backups[index]);
+                    self.ensure_running(bot);
+                }
+            }
+        }
+
+        // Let the last operations meet the faults that are still in effect.
+        self.sleep(Duration::from_secs(1)).await;
+        self.lift_faults();
+        for bot in self.bots() {
+            self.ensure_running(&bot);
+        }
+        self.wait_until(COMPLETION_TIMEOUT, || Rc::strong_count(&results) == 1)
+            .await;
+        self.settle().await;
+
+        let mut results = results.take();
+        let played = |(position, (bot, operation))| PlayedOperation {
+            bot,
+            operation,
+            result: results.remove(&position),
+        };
+        started.into_iter().enumerate().map(played).collect()
+    }
+}

@@ -1,0 +1,241 @@
+//! The state behind a [`Sim`](super::Sim): the network, and one process for each bot.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::rc::Rc;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt;
+use core::pin::Pin;
+use core::task::{Context, Waker};
+use core::time::Duration;
+use std::sync::mpsc;
+
+use super::executor::{TaskQueue, WakeFlag};
+use super::journal::Journal;
+use super::run::Watchdog;
+use crate::api::{Error, Request, Rules};
+use crate::client::{self, Bot, Driver};
+use crate::identity::{BotId, CommunityId};
+use crate::node::{Action, Node, Options, Start};
+use crate::sim::network::{BotRef, Network};
+use crate::sim::path::{Latency, PathConfig};
+use crate::time::Instant;
+
+/// Starts the application code of one run of a bot.
+pub(super) type Application = Rc<dyn Fn(Bot) -> Pin<Box<dyn Future<Output = Result<(), Error>>>>>;
+
+/// What the owner of a simulated bot passes to it at every start.
+#[derive(Clone)]
+pub(super) struct Launch {
+    pub(super) start: Start,
+    /// The community that `start` refers to.
+    pub(super) community: CommunityId,
+    pub(super) peers: Vec<(BotId, String)>,
+}
+
+/// The program of one simulated bot.
+pub(super) struct Process {
+    pub(super) name: String,
+    pub(super) launch: Launch,
+    /// The handle of the latest start. Keeping it also keeps the bot from stopping when the test
+    /// drops its own.
+    pub(super) handle: Bot,
+    /// `None` while the bot is down.
+    driver: Option<Driver>,
+    driver_woken: Arc<WakeFlag>,
+    /// The tasks that the application has passed to [`Bot::spawn`].
+    spawned: mpsc::Receiver<client::Task>,
+}
+
+pub(super) struct World {
+    pub(super) net: Network,
+    /// Has the same indices as the hosts of `net`.
+    pub(super) processes: Vec<Process>,
+    pub(super) tasks: TaskQueue,
+    /// The futures that wait in [`Sim::sleep`](super::Sim::sleep), by deadline.
+    pub(super) timers: BTreeMap<Instant, Vec<Waker>>,
+    pub(super) watchdog: Watchdog,
+    pub(super) applications: Vec<Application>,
+    pub(super) configure: Option<Box<dyn Fn(&mut Options)>>,
+    /// Called with the bot's index for every request of an application.
+    pub(super) observer: Option<Box<dyn FnMut(usize, &Request)>>,
+    pub(super) rules: Rules,
+    pub(super) journal: Journal,
+    /// A failure that a task has detected, which ends the run.
+    pub(super) error: Option<String>,
+}
+
+impl World {
+    pub(super) fn new(seed: u64) -> Self {
+        let mut net = Network::new(seed);
+        net.enable_fast_mode();
+        net.set_default_path(PathConfig::new(Latency::Uniform {
+            min_ms: 5,
+            max_ms: 50,
+        }));
+        net.set_disk_latency(Duration::from_millis(2));
+        net.client_actions = Some(Vec::new());
+        Self {
+            net,
+            processes: Vec::new(),
+            tasks: TaskQueue::default(),
+            timers: BTreeMap::new(),
+            watchdog: Watchdog::default(),
+            applications: Vec::new(),
+            configure: None,
+            observer: None,
+            rules: Rules::default(),
+            journal: Journal::default(),
+            error: None,
+        }
+    }
+
+    pub(super) fn find(&self, name: &str) -> Option<usize> {
+        self.processes
+            .iter()
+            .position(|process| process.name == name)
+    }
+
+    #[track_caller]
+    pub(super) fn index_of(&self, bot: &Bot) -> usize {
+        let index = self.net.index_by_id.get(&bot.id());
+        *index.expect("the bot is not part of this simulation")
+    }
+
+    /// Adds a line to the timeline, about the bot with index `bot` or about the network.
+    pub(super) fn note(&mut self, bot: Option<usize>, text: impl fmt::Display) {
+        let name = bot.map_or("", |bot| &self.processes[bot].name);
+        self.journal.add(self.net.now(), name, text);
+    }
+
+    /// Starts the bot called `name` from its disk, and adds it first if it is new. The bot must be
+    /// down.
+    pub(super) fn start(&mut self, name: &str, launch: Launch) -> Result<Bot, Error> {
+        let index = self
+            .find(name)
+            .unwrap_or_else(|| self.net.add_stopped_host().0);
+        let mut options = Options {
+            start: launch.start.clone(),
+            name: name.into(),
+            addresses: [self.net.address(index)].into(),
+            peers: launch.peers.clone(),
+            crypto: Some(Arc::clone(&self.net.crypto)),
+            ..Options::default()
+        };
+        if let Some(configure) = &self.configure {
+            configure(&mut options);
+        }
+        let (seed, now) = (*self.net.rng.secret(), self.net.clocks(index));
+        let host = &self.net.hosts[index].cold;
+        let node = Node::open(
+            options,
+            &host.identity,
+            seed,
+            now,
+            host.disk.values().cloned(),
+        )?;
+
+        let (handle, mut driver) = client::channel(&node);
+        let (spawner, spawned) = mpsc::channel();
+        driver.set_spawner(move |task| drop(spawner.send(task)));
+        let process = Process {
+            name: name.into(),
+            launch,
+            handle: handle.clone(),
+            driver: Some(driver),
+            driver_woken: WakeFlag::new(),
+            spawned,
+        };
+        match self.processes.get_mut(index) {
+            Some(previous) => *previous = process,
+            None => self.processes.push(process),
+        }
+        self.journal.forget_requests(name);
+        self.note(Some(index), "started");
+        self.net.power_on(index, node);
+        Ok(handle)
+    }
+
+    /// Passes the applications' requests to their nodes. Returns `true` if there were any.
+    pub(super) fn submit_requests(&mut self) -> bool {
+        let mut has_progressed = false;
+        for index in 0..self.processes.len() {
+            let (now, at) = (self.net.clocks(index), self.net.now());
+            let (host, process) = (&mut self.net.hosts[index], &mut self.processes[index]);
+            if !host.paused
+                && let (Some(node), Some(driver)) = (host.node_mut(), &mut process.driver)
+                && let Some(waker) = process.driver_woken.take()
+            {
+                let progress = driver.poll_with(&mut Context::from_waker(&waker), |request| {
+                    if let Some(observer) = &mut self.observer {
+                        observer(index, &request);
+                    }
+                    let description = Journal::describe_request(&request);
+                    let id = node.request(now, request);
+                    self.journal.add_request(at, &process.name, id, description);
+                    id
+                });
+                if progress.is_ready() {
+                    waker.wake();
+                    has_progressed = true;
+                }
+                for task in process.spawned.try_iter() {
+                    self.tasks.spawn(index, task);
+                }
+                self.net.drain(index);
+            }
+        }
+        has_progressed
+    }
+
+    /// Passes the nodes' responses and events to their applications. Returns `true` if there were
+    /// any.
+    pub(super) fn deliver_responses(&mut self) -> bool {
+        let actions = self
+            .net
+            .client_actions
+            .replace(Vec::new())
+            .unwrap_or_default();
+        let (has_progressed, at) = (!actions.is_empty(), self.net.now());
+        for (index, action) in actions {
+            let process = &mut self.processes[index];
+            let Some(driver) = &mut process.driver else {
+                continue;
+            };
+            match action {
+                Action::Respond { id, result } => {
+                    self.journal.add_response(at, &process.name, id, &result);
+                    driver.respond(id, result);
+                }
+                Action::Deliver {
+                    subscription,
+                    event,
+                } => {
+                    self.journal.add_event(at, &process.name, &event);
+                    driver.deliver(subscription, event);
+                }
+                Action::Stopped => {
+                    if let Some(driver) = process.driver.take() {
+                        driver.close(Ok(()));
+                    }
+                    self.net.power_off(index);
+                    self.note(Some(index), "stopped");
+                }
+                _ => {}
+            }
+        }
+        has_progressed
+    }
+
+    /// Ends the process of one bot whose host has crashed, and returns its index.
+    pub(super) fn reap_crashed(&mut self) -> Option<usize> {
+        let index = (0..self.processes.len()).find(|index| {
+            self.processes[*index].driver.is_some() && !self.net.is_up(BotRef(*index))
+        })?;
+        self.processes[index].driver = None;
+        self.note(Some(index), "crashed");
+        Some(index)
+    }
+}

@@ -1,0 +1,172 @@
+//! A harness that calls a node with any sequence of inputs and requests.
+
+use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+use std::sync::{Mutex, PoisonError};
+
+use arbitrary::Arbitrary;
+
+use super::targets::RequestTargets;
+use crate::api::{self, Error, Json, Request, RequestId};
+use crate::client::{Bot, Command};
+use crate::node::{Action, Input, Monitor, Node, Output};
+use crate::sim::{BotRef, Sim, SimFailure};
+use crate::time::{Instant, Now};
+
+/// Further steps of each phase are ignored.
+const MAX_STEPS: usize = 48;
+const NAMES: [&str; 2] = ["ann", "bob"];
+
+/// A host and an application that call a node with arbitrary [`Input`]s and [`Request`]s, derived
+/// from a fuzzer's bytes.
+///
+/// The node is one of two members. It has an open link, data, subscriptions and a command. In a
+/// first phase it stays connected, so that the calls interleave with real traffic. In a second
+/// phase it is called alone, with arbitrary readings of both clocks.
+#[derive(Arbitrary, Clone, Debug)]
+pub struct HostileHost {
+    is_voting: bool,
+    connected: Vec<HostStep>,
+    detached: Vec<(Now, NodeCall)>,
+}
+
+#[derive(Arbitrary, Clone, Debug)]
+enum HostStep {
+    /// Calls the node under test.
+    Call(NodeCall),
+    /// Sends a request to the other member.
+    PeerRequest(u8, Request),
+    Wait {
+        ms: u16,
+    },
+    SetClockOffset {
+        ms: i64,
+    },
+    Restart,
+}
+
+#[derive(Arbitrary, Clone, Debug)]
+enum NodeCall {
+    Input(Input),
+    /// The number selects the target of the request.
+    Request(u8, Request),
+}
+
+impl HostileHost {
+    /// Makes the calls.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a node panics, responds twice to a request, stops without responding to
+    /// one, or cannot restart from its stored state.
+    pub fn run(&self) -> Result<(), SimFailure> {
+        Sim::try_run(0, async |sim| {
+            sim.configure(|options| options.monitors.push(Arc::new(ResponseCounter::default())));
+            let targets = RequestTargets::observe(&sim);
+            sim.on_start(application);
+            let [ann, bob] = if self.is_voting {
+                sim.community(NAMES).await
+            } else {
+                sim.fixed_community(NAMES).await
+            };
+            let call = |node: &mut Node, now, call: &NodeCall| match call {
+                // An input may be rejected.
+                NodeCall::Input(input) => drop(node.handle(now, input.clone())),
+                NodeCall::Request(selector, request) => {
+                    let member = NAMES[usize::from(selector % 3 > 0)];
+                    node.request(now, targets.aim(request, *selector, member));
+                }
+            };
+
+            let mut open = Vec::new();
+            for step in self.connected.iter().take(MAX_STEPS) {
+                let (ann, bob) = (sim.ensure_running(&ann), sim.ensure_running(&bob));
+                match step {
+                    HostStep::Call(next) => {
+                        sim.note(&ann, format_args!("{next:?}"));
+                        sim.with_network(|net| {
+                            let now = net.clocks(0);
+                            net.with_node(BotRef(0), |node, _| call(node, now, next));
+                        });
+                    }
+                    HostStep::PeerRequest(selector, request) => {
+                        open.push(bob.subscribe(targets.aim(request, *selector, NAMES[0])));
+                    }
+                    HostStep::Wait { ms } => sim.sleep(Duration::from_millis((*ms).into())).await,
+                    HostStep::SetClockOffset { ms } => sim.set_clock_offset(&ann, *ms),
+                    HostStep::Restart => drop(sim.restart(&ann).await),
+                }
+                sim.sleep(Duration::ZERO).await;
+            }
+            sim.sleep(Duration::from_secs(1)).await;
+
+            let ann = sim.ensure_running(&ann);
+            sim.with_network(|net| {
+                let node = net.hosts[0].node_mut().expect("the bot is running");
+                for (now, next) in self.detached.iter().take(MAX_STEPS) {
+                    call(node, *now, next);
+                    while let Output::Do(_) = node.poll() {}
+                }
+            });
+            sim.restart(&ann).await;
+        })
+    }
+}
+
+/// Gives a node some state for the calls to act on. Any of it may fail after a hostile call.
+async fn application(bot: Bot) -> Result<(), Error> {
+    let (small, large) = (Json::NULL, Json::encode(&"x".repeat(2_000))?);
+    let _streams = (
+        bot.events(),
+        bot.inbox::<Json>(),
+        bot.topic::<Json>("news*").subscribe(),
+        bot.map::<Json>("map").watch(""),
+        bot.counter("count").watch(""),
+        bot.endorsements::<Json>("each", 1).watch(""),
+        bot.subscribe(api::Claim {
+            group: "tasks".into(),
+            key: "a".into(),
+            lease_ms: 5_000,
+        }),
+    );
+    let _ = bot
+        .register(Command::<Json, Json>::new("echo"), async |_, value| {
+            Ok(value)
+        })
+        .await;
+    let _ = bot.map("map").put("blob", &large).await;
+    let _ = bot.per_author("each").put("key", &small).await;
+    let _ = bot.counter("count").add("key", 1).await;
+    bot.stopped().await
+}
+
+/// Checks that one run of a node responds exactly once to each request.
+#[derive(Debug, Default)]
+struct ResponseCounter(Mutex<(usize, BTreeSet<RequestId>)>);
+
+impl Monitor for ResponseCounter {
+    fn on_input(&self, _: Instant, input: &Input) {
+        if let Input::Request(_) = input {
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).0 += 1;
+        }
+    }
+
+    fn on_output(&self, output: &Output) {
+        let (requests, answered) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match output {
+            Output::Do(Action::Respond { id, .. }) => {
+                assert!(answered.insert(*id), "{id:?} was answered twice");
+            }
+            Output::Do(Action::Stopped) => {
+                assert_eq!(
+                    answered.len(),
+                    *requests,
+                    "stopped with unanswered requests"
+                );
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! [proptest] strategies that interleave faults with an application's own operations.
+//!
+//! When a test fails, proptest shrinks the whole [`Script`]: it drops faults and operations,
+//! simplifies those that remain, and shortens the delays between them.
+//!
+//! Use [`Sim::try_run`](super::Sim::try_run) with `?` in a property test. It prints nothing for the
+//! many failing runs of the shrinking phase, so the report has the timeline of the minimal script
+//! only. The [tutorial](crate::manual::tutorial) has a complete test.
+//!
+//! # Examples
+//!
+//! ```
+//! use interbot::sim::{Sim, strategies};
+//! use proptest::prelude::*;
+//!
+//! proptest!(ProptestConfig::with_cases(4), |(script in strategies::script(2, "[a-c]"))| {
+//!     Sim::try_run(script.seed, async |sim| {
+//!         sim.community(["ann", "bob"]).await;
+//!         let played = sim
+//!             .play(&script, |bot, key: String| async move {
+//!                 bot.map::<bool>("seen").put(&key, &true).await
+//!             })
+//!             .await;
+//!
+//!         let seen = sim.bot("bob").map::<bool>("seen");
+//!         for write in played.iter().filter(|write| write.is_confirmed()) {
+//!             assert_eq!(seen.get(&write.operation).await.unwrap(), Some(true));
+//!         }
+//!     })?;
+//! });
+//! ```
+//!
+//! [proptest]: https://docs.rs/proptest
+
+use core::fmt::Debug;
+
+use proptest::prelude::*;
+use serde::de::DeserializeOwned;
+
+use super::app::{Fault, SCRIPT_VARIABLE, Script, ScriptAction, ScriptStep};
+use super::host::FaultPoint;
+
+/// The maximum number of steps in a generated script.
+const MAX_STEPS: usize = 30;
+
+/// Generates scripts of up to 30 steps for `bots` bots. Three in five steps are drawn from
+/// `operation`, and the others from [`recoverable_fault`].
+///
+/// If the environment variable `INTERBOT_SCRIPT` is set, the strategy yields only the script in it.
+/// The last line of a [`SimFailure`](super::SimFailure) sets that variable.
+///
+/// # Panics
+///
+/// Panics if `bots` is 0, or if `INTERBOT_SCRIPT` is not a script with operations of this type.
+pub fn script<Op>(
+    bots: u8,
+    operation: impl Strategy<Value = Op> + 'static,
+) -> BoxedStrategy<Script<Op>>
+where
+    Op: Clone + Debug + DeserializeOwned + 'static,
+{
+    script_with_faults(bots, operation, recoverable_fault())
+}
+
+/// Generates scripts like [`script`], but draws the faults from `fault`.
+///
+/// # Panics
+///
+/// Panics under the same conditions as [`script`].
+pub fn script_with_faults<Op>(
+    bots: u8,
+    operation: impl Strategy<Value = Op> + 'static,
+    fault: impl Strategy<Value = Fault> + 'static,
+) -> BoxedStrategy<Script<Op>>
+where
+    Op: Clone + Debug + DeserializeOwned + 'static,
+{
+    assert!(bots > 0, "a script needs at least one bot");
+    if let Ok(text) = std::env::var(SCRIPT_VARIABLE) {
+        let script = serde_json::from_str(&text)
+            .unwrap_or_else(|error| panic!("{SCRIPT_VARIABLE} does not fit this test: {error}"));
+        return Just(script).boxed();
+    }
+    // The ranges are within one round trip, beyond it, and beyond the timeout of a link.
+    let after_ms = prop_oneof![4 => 0..50_u16, 4 => 50..2_000_u16, 1 => 2_000..60_000_u16];
+    let action = prop_oneof![
+        3 => operation.prop_map(ScriptAction::Run),
+        2 => fault.prop_map(ScriptAction::Fault),
+    ];
+    let step = (after_ms, 0..bots, action).prop_map(|(after_ms, bot, action)| ScriptStep {
+        after_ms,
+        bot,
+        action,
+    });
+    let steps = proptest::collection::vec(step, 1..=MAX_STEPS);
+    (any::<u32>().no_shrink(), steps)
+        .prop_map(|(seed, steps)| Script {
+            seed: seed.into(),
+            steps,
+        })
+        .boxed()
+}
+
+/// Generates the faults that every confirmed write must survive: partitions, crashes, restarts,
+/// reset connections, suspended hosts and full disks.
+pub fn recoverable_fault() -> impl Strategy<Value = Fault> {
+    let point = prop_oneof![
+        Just(FaultPoint::Now),
+        Just(FaultPoint::BeforePersist),
+        Just(FaultPoint::AfterPersist),
+    ];
+    prop_oneof![
+        3 => Just(Fault::Partition),
+        2 => Just(Fault::Heal),
+        3 => point.prop_map(Fault::Crash),
+        2 => Just(Fault::Restart),
+        1 => Just(Fault::ResetConnections),
+        1 => any::<u16>().prop_map(|ms| Fault::Pause { ms }),
+        1 => any::<u16>().prop_map(|ms| Fault::FillDisk { ms }),
+    ]
+}
+
+/// Generates the faults of [`recoverable_fault`], and also wrong wall clocks and restored backups.
+///
+/// A wrong clock can make an earlier write win over a later one. A restored backup loses the writes
+/// that had not reached another bot.
+pub fn any_fault() -> impl Strategy<Value = Fault> {
+    prop_oneof![
+        9 => recoverable_fault(),
+        1 => any::<i16>().prop_map(|seconds| Fault::SetClockOffset { seconds }),
+        1 => Just(Fault::BackUp),
+        1 => Just(Fault::RestoreBackup),
+    ]
+}

@@ -1,0 +1,353 @@
+//! Tests of `Sim`: its communities, faults, executor and failure reports.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+use interbot::prelude::*;
+use interbot::sim::{
+    Backup, Fault, FaultPoint, Script, ScriptAction, ScriptStep, Sim, SimFailure, strategies,
+};
+use proptest::prelude::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+const ECHO: Command<u32, u32> = Command::new("echo");
+
+async fn put(bot: &Bot, key: &str) -> Result<(), Error> {
+    bot.map::<bool>("keys").put(key, &true).await
+}
+
+async fn keys(bot: &Bot) -> Vec<String> {
+    let entries = bot.map::<bool>("keys").scan("").collect_valid().await;
+    entries
+        .expect("the bot is running")
+        .into_iter()
+        .map(|entry| entry.key)
+        .collect()
+}
+
+fn failure(test: impl AsyncFnOnce(Sim)) -> SimFailure {
+    Sim::try_run(7, test).expect_err("the run fails")
+}
+
+#[test]
+fn run_with_same_seed_has_same_timeline() {
+    let timeline = |seed| {
+        Sim::run(seed, async |sim| {
+            sim.on_start(async |bot| bot.register(ECHO, async |_, number| Ok(number)).await);
+            let [ann, ..] = sim.community(["ann", "bob", "cat"]).await;
+            assert_eq!(ann.call_all(ECHO, 1).await.unwrap().len(), 2);
+            sim.timeline()
+        })
+    };
+    assert_eq!(timeline(1), timeline(1));
+    assert_ne!(timeline(1), timeline(2));
+}
+
+#[test]
+fn third_bot_invited_by_second_is_voted_in_and_gets_data() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        put(&ann, "early").await.unwrap();
+        let bob = sim.admit("bob", &ann).await;
+        let cat = sim.admit("cat", &bob).await;
+        assert_eq!(keys(&cat).await, ["early"]);
+        assert_eq!(ann.members().await.unwrap().len(), 3);
+    });
+}
+
+#[test]
+fn joined_bot_without_votes_stays_applicant() {
+    Sim::run(1, async |sim| {
+        let [ann, _, _] = sim.community(["ann", "bob", "cat"]).await;
+        let dan = sim.join("dan", ann.invite().await.unwrap()).await;
+        assert_eq!(sim.timeout(60 * SECOND, dan.ready()).await, None);
+        assert_eq!(ann.proposals().await.unwrap().len(), 1);
+    });
+}
+
+#[test]
+fn partition_sides_and_other_community_settle_separately() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cat] = sim.fixed_community(["ann", "bob", "cat"]).await;
+        let [dan, _] = sim.community(["dan", "eve"]).await;
+        sim.partition([&ann], []);
+        put(&ann, "left").await.unwrap();
+        put(&bob, "right").await.unwrap();
+        sim.settle().await;
+        assert_eq!(keys(&cat).await, ["right"]);
+        sim.heal_and_settle().await;
+        assert_eq!(keys(&cat).await, ["left", "right"]);
+        assert!(keys(&dan).await.is_empty());
+    });
+}
+
+#[test]
+fn crash_cancels_tasks_and_loses_only_unconfirmed_writes() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        put(&ann, "durable").await.unwrap();
+        let alive = Rc::new(());
+        let guard = Rc::clone(&alive);
+        sim.spawn(&ann, async move {
+            drop((guard, std::future::pending::<()>().await))
+        });
+
+        sim.crash_at(&ann, FaultPoint::BeforePersist);
+        assert_eq!(
+            put(&ann, "lost").await.unwrap_err().kind,
+            ErrorKind::Stopped
+        );
+        assert_eq!((sim.is_running(&ann), Rc::strong_count(&alive)), (false, 1));
+        assert_eq!(keys(&sim.restart(&ann).await).await, ["durable"]);
+    });
+}
+
+#[test]
+fn application_runs_again_after_each_restart() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        let starts = Rc::new(Cell::new(0));
+        sim.on_start(move |bot| {
+            let start = starts.replace(starts.get() + 1);
+            bot.register(ECHO, move |_, _| async move { Ok(start) })
+        });
+        sim.settle().await;
+        assert_eq!(ann.call(ECHO, 0).on("bob").await, Ok(1));
+        sim.stop(&bob).await;
+        assert_eq!(bob.stopped().await, Ok(()));
+        sim.restart(&bob).await;
+        sim.settle().await;
+        assert_eq!(ann.call(ECHO, 0).on("bob").await, Ok(2));
+    });
+}
+
+#[test]
+fn restored_backup_loses_only_unreplicated_writes() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        let backup = sim.back_up(&ann);
+        put(&ann, "replicated").await.unwrap();
+        sim.settle().await;
+        sim.stop(&bob).await;
+        put(&ann, "local").await.unwrap();
+
+        let ann = sim.restore(&ann, &backup).await;
+        assert!(keys(&ann).await.is_empty());
+        sim.restart(&bob).await;
+        sim.settle().await;
+        assert_eq!(keys(&ann).await, ["replicated"]);
+
+        let ann = sim.restore(&ann, &Backup::default()).await;
+        sim.settle().await;
+        assert_eq!(keys(&ann).await, ["replicated"]);
+    });
+}
+
+#[test]
+fn pause_and_full_disk_delay_a_write() {
+    for fault in [Sim::pause, Sim::fill_disk] {
+        Sim::run(1, async |sim| {
+            let ann = sim.create("ann").await;
+            let began = sim.now();
+            fault(&sim, &ann, 20 * SECOND);
+            put(&ann, "late").await.unwrap();
+            assert_eq!(sim.now().since(began).as_secs(), 20);
+        });
+    }
+}
+
+#[test]
+fn fast_forward_and_clock_offset_move_wall_clock() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        let week = 7 * 86_400 * SECOND;
+        ann.map("keys").put("brief", &true).ttl(week).await.unwrap();
+        sim.settle().await;
+        assert_eq!(keys(&bob).await, ["brief"]);
+        sim.fast_forward(week).await;
+        sim.settle().await;
+        assert!(keys(&bob).await.is_empty());
+
+        sim.set_clock_offset(&ann, 5_000);
+        let (ahead, exact) = (ann.now().await.unwrap(), bob.now().await.unwrap());
+        assert_eq!(ahead.wall.0 - exact.wall.0, 5_000);
+    });
+}
+
+#[test]
+fn failure_shows_location_timeline_and_replay_command() {
+    let line = line!() + 5;
+    let failure = failure(async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        sim.partition([&ann], [&bob]);
+        put(&ann, "tea").await.unwrap();
+        assert!(!keys(&bob).await.is_empty(), "no tea");
+    });
+    let text = failure.to_string();
+    assert!(
+        failure
+            .cause
+            .contains(&format!("sim_app.rs:{line}:9: no tea")),
+        "{text}"
+    );
+    let events: Vec<&str> = failure.timeline.lines().map(|line| &line[13..]).collect();
+    assert_eq!(
+        events[2..5],
+        [
+            "     partition: ann | bob",
+            r#"ann  put key="tea" namespace="keys" value=true"#,
+            "ann  put -> ok",
+        ]
+    );
+    assert!(
+        text.trim_end()
+            .lines()
+            .last()
+            .unwrap()
+            .starts_with("replay: INTERBOT_SEED=7 cargo test")
+    );
+}
+
+#[test]
+fn panic_in_handler_fails_run_unless_taken() {
+    let test = async |sim: &Sim| {
+        let ann = sim.create("ann").await;
+        ann.register(ECHO, async |_, _| panic!("broken"))
+            .await
+            .unwrap();
+        assert_eq!(
+            ann.call(ECHO, 0).await.unwrap_err().kind,
+            ErrorKind::CommandFailed
+        );
+    };
+    assert!(
+        failure(async |sim| test(&sim).await)
+            .cause
+            .ends_with(": broken")
+    );
+    Sim::run(1, async |sim| {
+        test(&sim).await;
+        assert_eq!(sim.take_panics().len(), 1);
+    });
+}
+
+#[test]
+fn error_of_application_fails_run() {
+    let failure = failure(async |sim| {
+        sim.on_start(async |bot| put(&bot, "").await);
+        sim.create("ann").await;
+    });
+    assert!(
+        failure.cause.starts_with("the application of ann failed"),
+        "{failure}"
+    );
+}
+
+#[test]
+fn endless_wait_and_busy_loop_fail_run() {
+    let stalled = failure(async |sim| {
+        let ann = sim.create("ann").await;
+        sim.set_stall_limit(10 * SECOND);
+        sim.sleep(60 * SECOND).await;
+        ann.topic::<()>("silence").subscribe().next().await;
+    });
+    assert!(stalled.cause.starts_with("stalled"), "{stalled}");
+    assert!(
+        stalled.timeline.contains("subscribe topic=\"silence\""),
+        "{stalled}"
+    );
+
+    let busy = failure(async |_| {
+        std::future::poll_fn(|cx| {
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await
+    });
+    assert!(busy.cause.starts_with("livelock"), "{busy}");
+}
+
+#[test]
+fn play_reports_interrupted_operation_and_restarts_bot() {
+    let step = |action| ScriptStep {
+        after_ms: 100,
+        bot: 2,
+        action,
+    };
+    let steps = [
+        ScriptAction::Fault(Fault::Crash(FaultPoint::BeforePersist)),
+        ScriptAction::Run("lost"),
+        ScriptAction::Run("kept"),
+        ScriptAction::Fault(Fault::Crash(FaultPoint::Now)),
+    ];
+    let script = Script {
+        seed: 1,
+        steps: steps.map(step).into(),
+    };
+    Sim::run(script.seed, async |sim| {
+        sim.create("ann").await;
+        let played = sim
+            .play(&script, async |bot, key| put(&bot, key).await)
+            .await;
+        let results: Vec<_> = played.into_iter().map(|played| played.result).collect();
+        assert_eq!(results, [None, Some(Ok(()))]);
+        assert_eq!(keys(&sim.bot("ann")).await, ["kept"]);
+    });
+}
+
+/// Runs itself in a child process, through the command that its own failure report ends with.
+#[test]
+fn replay_command_repeats_generated_script() {
+    let seen = RefCell::new(None);
+    let mut runner = proptest::test_runner::TestRunner::new(ProptestConfig {
+        max_shrink_iters: 0,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    });
+    let result = runner.run(&strategies::script(1, "it's [0-9]{9}"), |script| {
+        let failure = Sim::try_run(script.seed, async |sim| {
+            sim.create("ann").await;
+            let played = sim
+                .play(&script, async |bot, key| put(&bot, &key).await)
+                .await;
+            assert!(played.is_empty());
+        });
+        Ok(failure.inspect_err(|failure| *seen.borrow_mut() = Some(failure.clone()))?)
+    });
+    let (Err(_), Some(failure)) = (result, seen.take()) else {
+        panic!("no script failed")
+    };
+    println!("{}", failure.timeline);
+    if cfg!(unix) && std::env::var_os("INTERBOT_SCRIPT").is_none() {
+        let (variables, _) = failure.replay.split_once(" cargo test").unwrap();
+        let child = std::process::Command::new("sh")
+            .arg("-c")
+            .arg(format!(
+                "{variables} \"$0\" replay_command_repeats --nocapture"
+            ))
+            .arg(std::env::current_exe().unwrap())
+            .output()
+            .unwrap();
+        assert!(
+            String::from_utf8_lossy(&child.stdout).contains(&failure.timeline),
+            "{child:?}"
+        );
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
+    #[test]
+    fn bots_converge_after_any_faults(
+        script in strategies::script_with_faults(3, "[a-e]", strategies::any_fault()),
+    ) {
+        Sim::try_run(script.seed, async |sim| {
+            sim.community(["ann", "bob", "cat"]).await;
+            sim.play(&script, async |bot, key| put(&bot, &key).await).await;
+            assert_eq!(keys(&sim.bot("ann")).await, keys(&sim.bot("cat")).await);
+        })?;
+    }
+}
