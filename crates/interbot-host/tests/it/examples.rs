@@ -2,7 +2,7 @@
 
 #[allow(dead_code)]
 #[path = "../../examples/mio_host.rs"]
-mod mio_host;
+pub(crate) mod mio_host;
 #[allow(dead_code)]
 #[path = "../../examples/teabot.rs"]
 mod teabot;

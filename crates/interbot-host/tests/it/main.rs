@@ -4,8 +4,10 @@
 mod addresses;
 mod blocking;
 mod community;
+mod conformance;
 mod examples;
 mod migration;
+mod scale;
 mod start;
 mod stop;
 mod storage;

@@ -210,3 +210,16 @@ async fn blocked_disk_holds_up_writes_and_posts_but_not_reads() {
     soon(post).await.unwrap();
     assert_eq!(soon(posts.next()).await.unwrap().unwrap().body, 7);
 }
+
+#[tokio::test]
+async fn overwriting_one_value_does_not_fill_the_disk() {
+    let dirs = Dirs::new();
+    let ann = dirs.create("ann").await;
+    for number in 0..300 {
+        put(&ann, "hot", &long_value(number)).await;
+    }
+    let len = fs::metadata(dirs.path("ann/state/items.v1.redb"))
+        .unwrap()
+        .len();
+    assert!(len < 7_000_000, "{len} bytes after writing 13 MB");
+}
