@@ -25,6 +25,7 @@ pub(super) static METHODS: LazyLock<Methods> = LazyLock::new(|| {
     methods.add("migrate", |session, Migrate { invitation }| async move {
         session.migrator().begin(&invitation).await
     });
+    super::chat::register(&mut methods);
     methods.add(openrpc::DISCOVER, |_, _: Discover| async {
         Ok(openrpc::document())
     });

@@ -4,6 +4,7 @@
 //! describes the protocol for its users. [`serve`] is the server, and [`Client`] is the client with
 //! which the program's other verbs reach a running bot.
 
+mod chat;
 mod client;
 mod connection;
 mod framing;

@@ -1,11 +1,12 @@
 //! Moving the running bot to another community, on top of [`interbot_host::Migration`].
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use interbot::api::{Error, Event};
 use interbot::client::Bot;
 use interbot_host::Migration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::log::Log;
 use crate::config::{read_text, write_file};
@@ -13,6 +14,8 @@ use crate::error::Result;
 
 /// The file in the data directory that describes the latest migration.
 const REPORT_FILE: &str = "last-migration.txt";
+/// An empty file that exists until a chat session has passed the report to the owners.
+const UNREAD_FILE: &str = "last-migration.unread";
 
 /// An invitation, and the channel for the result of starting to apply with it.
 type Request = (String, oneshot::Sender<Result<()>>);
@@ -22,6 +25,7 @@ type Request = (String, oneshot::Sender<Result<()>>);
 pub(crate) struct Migrator {
     data_dir: PathBuf,
     requests: mpsc::UnboundedSender<Request>,
+    reported: Arc<Notify>,
 }
 
 impl Migrator {
@@ -39,25 +43,43 @@ impl Migrator {
     pub(crate) fn report(&self) -> Option<String> {
         read_text(&self.data_dir.join(REPORT_FILE)).ok()
     }
+
+    /// Waits for a report that no earlier call has returned, even in an earlier process.
+    pub(crate) async fn take_unread_report(&self) -> String {
+        loop {
+            self.reported.notified().await;
+            if std::fs::remove_file(self.data_dir.join(UNREAD_FILE)).is_ok()
+                && let Some(report) = self.report()
+            {
+                return report;
+            }
+        }
+    }
 }
 
 /// The receiving end of a [`Migrator`].
 pub(super) struct Applications {
     data_dir: PathBuf,
     requests: mpsc::UnboundedReceiver<Request>,
+    reported: Arc<Notify>,
 }
 
 pub(super) fn channel(data_dir: &Path) -> (Migrator, Applications) {
     let (sender, requests) = mpsc::unbounded_channel();
+    let reported = Arc::new(Notify::new());
+    // The bot restarts after a migration, so there may already be a report.
+    reported.notify_one();
     let migrator = Migrator {
         data_dir: data_dir.into(),
         requests: sender,
+        reported: reported.clone(),
     };
     (
         migrator,
         Applications {
             data_dir: data_dir.into(),
             requests,
+            reported,
         },
     )
 }
@@ -109,9 +131,12 @@ impl Applications {
 
     fn report(&self, outcome: &str, log: &Log) {
         log.notice(outcome);
-        if let Err(error) = write_file(&self.data_dir, REPORT_FILE, outcome) {
+        if let Err(error) = write_file(&self.data_dir, REPORT_FILE, outcome)
+            .and_then(|()| write_file(&self.data_dir, UNREAD_FILE, ""))
+        {
             log.notice(&format!("Cannot write {REPORT_FILE}: {error}."));
         }
+        self.reported.notify_one();
     }
 }
 

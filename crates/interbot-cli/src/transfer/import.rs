@@ -48,11 +48,14 @@ pub(crate) struct ImportArgs {
 
 /// The outcome of an import.
 #[derive(Default, Serialize)]
-struct Report {
-    written: u64,
-    skipped: u64,
+pub(super) struct Report {
+    pub(super) written: u64,
+    pub(super) skipped: u64,
     rejected: Vec<Rejection>,
     dry_run: bool,
+    /// The options with which skipped keys would be written.
+    #[serde(skip)]
+    overrides: &'static str,
 }
 
 #[derive(Serialize)]
@@ -64,19 +67,24 @@ struct Rejection {
 impl ImportArgs {
     /// Imports the file, which is parsed completely before anything is written.
     pub(crate) async fn execute(self, session: &Session) -> Result<()> {
+        self.check_namespace()?;
         let format = self
             .format
             .or(Format::of_file(&self.file))
             .unwrap_or(Format::Jsonl);
-        let rows = format.read(&read_text(&self.file)?).map_err(|error| {
+        let mut rows = format.read(&read_text(&self.file)?).map_err(|error| {
             error
                 .context(self.file.display())
                 .with_hint("nothing was written; `interbot help import` describes the formats")
         })?;
-        let mut report = Report {
-            dry_run: self.dry_run,
-            ..Report::default()
-        };
+        if self.namespace.strip_prefix(interbot_chat::NAMESPACE_PREFIX) == Some("karma") {
+            for row in &mut rows {
+                if let Ok(key) = row.key.parse::<interbot_chat::Key>() {
+                    row.key = key.folded().into();
+                }
+            }
+        }
+        let mut report = Report::new(self.dry_run, "--overwrite and --restore-deleted");
         let rows = report.screen(rows);
         // The bar is drawn only on a terminal.
         let progress = ProgressBar::new(rows.len() as u64);
@@ -91,16 +99,24 @@ impl ImportArgs {
             }
         };
         progress.finish_and_clear();
-        session.output.print(&report, || report.describe())?;
-        result?;
-        match report.rejected.len() as u64 {
-            0 => Ok(()),
-            rejected => Err(invalid(format_args!(
-                "{} not imported",
-                count(rejected, "entry was", "entries were")
-            ))
-            .with_hint("fix the causes and import the file again; existing keys are skipped")),
-        }
+        report.finish(session, result)
+    }
+
+    /// Refuses the chat layer's namespaces, in which it would ignore arbitrary entries.
+    fn check_namespace(&self) -> Result<()> {
+        let hint = match self.namespace.strip_prefix(interbot_chat::NAMESPACE_PREFIX) {
+            Some("facts") => "use `interbot import-facts`",
+            Some("bans") => {
+                "use the chat command `ban add`, or the JSON-RPC method `chat.share_bans`"
+            }
+            Some("karma") if self.kind != Kind::Counter => "add `--kind counter`",
+            _ => return Ok(()),
+        };
+        Err(invalid(format_args!(
+            "the chat commands would ignore such entries in `{}`",
+            self.namespace
+        ))
+        .with_hint(hint))
     }
 
     async fn write_values(
@@ -203,7 +219,29 @@ impl ImportArgs {
 }
 
 impl Report {
-    fn reject(&mut self, key: String, error: Error) {
+    pub(super) fn new(dry_run: bool, overrides: &'static str) -> Self {
+        Self {
+            dry_run,
+            overrides,
+            ..Self::default()
+        }
+    }
+
+    /// Prints the report. Fails if the import has failed with `result`, or has rejected an entry.
+    pub(super) fn finish(&self, session: &Session, result: Result<()>) -> Result<()> {
+        session.output.print(self, || self.describe())?;
+        result?;
+        match self.rejected.len() as u64 {
+            0 => Ok(()),
+            rejected => Err(invalid(format_args!(
+                "{} not imported",
+                count(rejected, "entry was", "entries were")
+            ))
+            .with_hint("fix the causes and import the file again; existing keys are skipped")),
+        }
+    }
+
+    pub(super) fn reject(&mut self, key: String, error: Error) {
         self.rejected.push(Rejection { key, error });
     }
 
@@ -230,6 +268,7 @@ impl Report {
             skipped,
             rejected,
             dry_run,
+            overrides,
         } = self;
         let prefix = if *dry_run { "Dry run: " } else { "" };
         let mut text = format!(
@@ -237,7 +276,10 @@ impl Report {
             rejected.len()
         );
         if *skipped > 0 {
-            text += "\nSkipped keys exist or were deleted; see --overwrite and --restore-deleted.";
+            let _ = write!(
+                text,
+                "\nSkipped keys exist or were deleted; see {overrides}."
+            );
         }
         for Rejection { key, error } in rejected.iter().take(MAX_LISTED) {
             let _ = write!(

@@ -1,5 +1,6 @@
 //! The subcommands `import` and `export`, which move the values of a namespace to and from files.
 
+mod facts;
 mod format;
 mod import;
 
@@ -10,6 +11,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use interbot::api::{Json, MergeKind};
 
+pub(crate) use self::facts::ImportFactsArgs;
 pub(crate) use self::format::FORMATS_HELP;
 use self::format::{Format, Row};
 pub(crate) use self::import::ImportArgs;

@@ -11,7 +11,7 @@ use super::ValueArg;
 use crate::error::{Result, invalid};
 use crate::output::{escape_lines, millis, value_text, views};
 use crate::session::Session;
-use crate::transfer::{ExportArgs, ImportArgs};
+use crate::transfer::{ExportArgs, ImportArgs, ImportFactsArgs};
 
 #[derive(Subcommand)]
 pub(crate) enum DataVerb {
@@ -69,6 +69,8 @@ pub(crate) enum DataVerb {
     /// Read values from a JSON, JSON Lines or CSV file
     #[command(after_long_help = crate::transfer::FORMATS_HELP)]
     Import(ImportArgs),
+    /// Read factoids for the chat commands from Limnoria, infobot or a file
+    ImportFacts(ImportFactsArgs),
     /// Write the values of a namespace as JSON, JSON Lines or CSV
     #[command(after_long_help = crate::transfer::FORMATS_HELP)]
     Export(ExportArgs),
@@ -265,6 +267,7 @@ impl DataVerb {
                 session.follow(request, count, async |_| Ok(())).await
             }
             Self::Import(args) => args.execute(session).await,
+            Self::ImportFacts(args) => args.execute(session).await,
             Self::Export(args) => args.execute(session).await,
         }
     }

@@ -1,0 +1,460 @@
+//! The `chat.*` methods, which expose [`interbot_chat`].
+
+use std::collections::HashMap;
+use std::future::ready;
+use std::sync::{Arc, Mutex};
+
+use futures_util::stream::{self, Stream};
+use interbot::api::{Error, ErrorKind};
+use interbot_chat::{
+    BanRequest, Channel, Chat, Config, Event, Events, Fact, Facts, ImportOptions, Karma, Key, Mask,
+    Message, Responder, Scope,
+};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::methods::{Methods, Session};
+use super::requests::lock;
+use crate::error::{Result, invalid};
+
+/// Maximum number of sessions on one connection.
+const MAX_SESSIONS: usize = 64;
+/// Maximum number of claims that one connection holds.
+const MAX_CLAIMS: usize = 1_024;
+const DEFAULT_SEARCH_LIMIT: u16 = 20;
+
+pub(super) fn register(methods: &mut Methods) {
+    methods.add_subscription("chat.open", |session, ChatOpen { config }| {
+        ready(open(&session, config))
+    });
+    methods.add(
+        "chat.configure",
+        |session, ChatConfigure { config }| async move {
+            chat(&session, &config.network)?.configure(config)
+        },
+    );
+    methods.add(
+        "chat.message",
+        |session, ChatHandleMessage { network, message }| async move {
+            Ok(chat(&session, &network)?.handle_message(message))
+        },
+    );
+    methods.add(
+        "chat.update_channel",
+        |session, ChatUpdateChannel { network, channel }| {
+            ready(chat(&session, &network).map(|chat| chat.update_channel(channel)))
+        },
+    );
+    methods.add(
+        "chat.leave_channel",
+        |session, ChatLeaveChannel { network, channel }| {
+            ready(chat(&session, &network).map(|chat| chat.leave_channel(&channel)))
+        },
+    );
+    methods.add(
+        "chat.ban_list_full",
+        |session,
+         ChatBanListFull {
+             network,
+             channel,
+             mask,
+         }| {
+            ready(
+                chat(&session, &network)
+                    .map(|chat| chat.handle_ban_list_full(&channel, mask.as_ref())),
+            )
+        },
+    );
+    methods.add("chat.claim", claim);
+    methods.add("chat.reply", |session, ChatReply { claim, text }| {
+        ready(take_claim(&session, claim).map(|responder| responder.reply(&text)))
+    });
+    methods.add("chat.release", |session, ChatRelease { claim }| {
+        ready(take_claim(&session, claim).map(drop))
+    });
+    methods.add(
+        "chat.announce",
+        |session,
+         ChatAnnounce {
+             network,
+             channel,
+             text,
+         }| ready(chat(&session, &network).map(|chat| chat.announce(&channel, &text))),
+    );
+    methods.add(
+        "chat.bans",
+        |session, ChatListBans { network }| async move { chat(&session, &network)?.bans().await },
+    );
+    methods.add("chat.ban", |session, ChatAddBan { network, ban }| async move { chat(&session, &network)?.ban(ban).await });
+    methods.add(
+        "chat.unban",
+        |session,
+         ChatUnban {
+             network,
+             mask,
+             scope,
+         }| async move { chat(&session, &network)?.unban(&mask, scope.as_ref()).await },
+    );
+    methods.add(
+        "chat.share_bans",
+        |session, ChatShareBans { network, bans }| async move {
+            chat(&session, &network)?.share_bans(bans).await
+        },
+    );
+    methods.add("chat.get_fact", |session, ChatGetFact { key }| async move {
+        Facts::new(session.bot()).resolve(&key).await
+    });
+    methods.add(
+        "chat.learn",
+        |session, ChatLearn { key, text, by }| async move {
+            Facts::new(session.bot()).learn(&key, &text, &by).await
+        },
+    );
+    methods.add(
+        "chat.forget",
+        |session, ChatForget { key, by }| async move {
+            Facts::new(session.bot()).forget(&key, &by).await
+        },
+    );
+    methods.add("chat.fact_history", |session, ChatFactHistory { key }| async move { Facts::new(session.bot()).history(&key).await });
+    methods.add(
+        "chat.search_facts",
+        |session, ChatSearchFacts { query, limit }| async move {
+            Facts::new(session.bot())
+                .search(&query, limit.unwrap_or(DEFAULT_SEARCH_LIMIT).into())
+                .await
+        },
+    );
+    methods.add(
+        "chat.import_facts",
+        |session, ChatImportFacts { facts, options }| async move {
+            Facts::new(session.bot()).import(facts, options).await
+        },
+    );
+    methods.add(
+        "chat.karma",
+        |session, ChatKarma { key, amount }| async move {
+            let karma = Karma::new(session.bot());
+            match amount {
+                Some(amount) => karma.add(&key, amount).await,
+                None => karma.get(&key).await,
+            }
+        },
+    );
+}
+
+/// The chat state of one connection.
+#[derive(Default)]
+struct Chats {
+    /// The sessions, by network name in lower case.
+    sessions: HashMap<String, Chat>,
+    /// The claims that the client holds, each with its network.
+    claims: HashMap<u64, (String, Responder)>,
+    last_claim: u64,
+}
+
+fn chats(session: &Session) -> Arc<Mutex<Chats>> {
+    session.state()
+}
+
+fn chat(session: &Session, network: &str) -> Result<Chat> {
+    let found = lock(&chats(session))
+        .sessions
+        .get(&network.to_ascii_lowercase())
+        .cloned();
+    found.ok_or_else(|| {
+        let message =
+            format!("this connection has no chat session for the network `{network:.64}`");
+        Error::new(ErrorKind::NotFound, message).with_hint("subscribe to `chat.open` first")
+    })
+}
+
+/// A session and its events. Dropping it unregisters the session, and releases its claims.
+struct OpenChat {
+    session: Session,
+    network: String,
+    chat: Chat,
+    events: Events,
+}
+
+fn open(session: &Session, config: Config) -> Result<impl Stream<Item = Event> + use<>> {
+    let (state, network) = (chats(session), config.network.to_ascii_lowercase());
+    let sessions = &mut lock(&state).sessions;
+    if sessions.contains_key(&network) {
+        let error = invalid(format_args!(
+            "this connection already has a chat session for `{network:.64}`"
+        ));
+        return Err(error.with_hint("cancel it first, or use `chat.configure`"));
+    }
+    if sessions.len() >= MAX_SESSIONS {
+        return Err(Error::new(
+            ErrorKind::Busy,
+            "this connection has too many chat sessions",
+        ));
+    }
+    let (chat, events) = Chat::open(session.bot(), config)?;
+    sessions.insert(network.clone(), chat.clone());
+    let open = OpenChat {
+        session: session.clone(),
+        network,
+        chat,
+        events,
+    };
+    Ok(stream::unfold(open, |mut open| async move {
+        Some((open.next().await?, open))
+    }))
+}
+
+impl OpenChat {
+    /// Returns the next event for the client. Migrations are carried out and reported here.
+    async fn next(&mut self) -> Option<Event> {
+        let migrator = self.session.migrator();
+        loop {
+            tokio::select! {
+                // A session whose bot has stopped must leave the report to its successor.
+                biased;
+                event = self.events.next() => match event? {
+                    Event::Migrate { invitation, .. } => {
+                        let (started, chat) = (migrator.begin(&invitation), self.chat.clone());
+                        tokio::spawn(async move {
+                            if let Err(error) = started.await {
+                                chat.notify_owners(&format!("This bot stays in its current community: {error}."));
+                            }
+                        });
+                    }
+                    event => return Some(event),
+                },
+                report = migrator.take_unread_report() => self.chat.notify_owners(&report),
+            }
+        }
+    }
+}
+
+impl Drop for OpenChat {
+    fn drop(&mut self) {
+        let state = chats(&self.session);
+        let mut state = lock(&state);
+        state.sessions.remove(&self.network);
+        state
+            .claims
+            .retain(|_, (network, _)| *network != self.network);
+    }
+}
+
+async fn claim(session: Session, ChatClaim { network, message }: ChatClaim) -> Result<Option<u64>> {
+    let Some(responder) = chat(&session, &network)?.claim(message).await? else {
+        return Ok(None);
+    };
+    // The session may have ended meanwhile.
+    chat(&session, &network)?;
+    let state = chats(&session);
+    let mut state = lock(&state);
+    if state.claims.len() >= MAX_CLAIMS {
+        let error = Error::new(ErrorKind::Busy, "this connection holds too many claims");
+        return Err(error.with_hint("end each with `chat.reply` or `chat.release`"));
+    }
+    state.last_claim += 1;
+    let id = state.last_claim;
+    state
+        .claims
+        .insert(id, (network.to_ascii_lowercase(), responder));
+    Ok(Some(id))
+}
+
+fn take_claim(session: &Session, id: u64) -> Result<Responder> {
+    let claim = lock(&chats(session)).claims.remove(&id);
+    let missing = || {
+        Error::new(
+            ErrorKind::NotFound,
+            format!("this connection holds no claim {id}"),
+        )
+    };
+    claim.map(|(_, responder)| responder).ok_or_else(missing)
+}
+
+/// Defines the parameters of methods. Those marked `in session` also get the field `network`.
+macro_rules! parameters {
+    () => {};
+    ($(#[$doc:meta])* $name:ident in session { $($fields:tt)* } $($rest:tt)*) => {
+        parameters! {
+            $(#[$doc])*
+            $name {
+                /// The network of a session that `chat.open` has started on this connection.
+                network: String,
+                $($fields)*
+            }
+            $($rest)*
+        }
+    };
+    ($(#[$doc:meta])* $name:ident { $($fields:tt)* } $($rest:tt)*) => {
+        $(#[$doc])*
+        #[derive(Deserialize, JsonSchema)]
+        #[serde(deny_unknown_fields)]
+        struct $name { $($fields)* }
+        parameters! { $($rest)* }
+    };
+}
+
+parameters! {
+    /// Starts a chat session on one network, and subscribes to what the integration must do there.
+    ///
+    /// The first event is `opened`. The events that cause chat traffic are already paced, and this
+    /// bot is the only one that gets a given answer. Ending the subscription ends the session, and
+    /// passes its unanswered messages to the other bots.
+    ChatOpen {
+        /// The settings.
+        config: Config,
+    }
+
+    /// Replaces the settings of a chat session, for example after a change of nickname, host or
+    /// owners. All bans are validated again.
+    ChatConfigure {
+        /// The complete settings. `network` names the session.
+        config: Config,
+    }
+
+    /// Handles a chat message from another user. Pass in every message, in the order of the chat.
+    ///
+    /// The result is `true` if the message is a command or a karma change. Its answer follows as
+    /// events, unless another bot gives it or the sender is flooding.
+    ChatHandleMessage in session {
+        /// The message.
+        message: Message,
+    }
+
+    /// Reports that the bot is in a channel, or that its privileges or the ban list have changed.
+    /// This is needed only for bans and their announcements.
+    ChatUpdateChannel in session {
+        /// The complete state of the channel.
+        channel: Channel,
+    }
+
+    /// Reports that the bot has left a channel or was disconnected from it.
+    ChatLeaveChannel in session {
+        /// The name of the channel.
+        channel: String,
+    }
+
+    /// Reports that the server has refused a ban because the channel's list is full. The owners are
+    /// notified, and the ban is set when there is room.
+    ChatBanListFull in session {
+        /// The name of the channel.
+        channel: String,
+        /// The refused mask. By default, all bans that are not in the last report count as refused.
+        mask: Option<Mask>,
+    }
+
+    /// Asks for the right to answer a message that the integration handles itself.
+    ///
+    /// One bot gets a number, may take as long as it needs, and must then send `chat.reply` or
+    /// `chat.release`. The others get `null` when it has replied, or take over if it dies.
+    ChatClaim in session {
+        /// The message. All bots must pass the same text, or an id.
+        message: Message,
+    }
+
+    /// Answers a claimed message. The answer is wrapped and paced, and returns as `say` events.
+    ChatReply {
+        /// The result of `chat.claim`.
+        claim: u64,
+        /// The answer. If it is empty, the claim ends without one.
+        text: String,
+    }
+
+    /// Passes a claimed message to another bot.
+    ChatRelease {
+        /// The result of `chat.claim`.
+        claim: u64,
+    }
+
+    /// Queues a text for a channel behind all answers. It returns as at most four `say` events.
+    ChatAnnounce in session {
+        /// The name of the channel.
+        channel: String,
+        /// The text.
+        text: String,
+    }
+
+    /// Lists all bans that a member has endorsed, oldest first.
+    ChatListBans in session {}
+
+    /// Endorses a ban. It fails if the mask is malformed, cannot be checked by any bot, or matches
+    /// nearly all users, an owner or this bot.
+    ChatAddBan in session {
+        /// The ban.
+        ban: BanRequest,
+    }
+
+    /// Withdraws this bot's endorsement of a mask, and returns the bans of it that remain. If other
+    /// voters keep one active, this bot is exempt from it until it ends.
+    ChatUnban in session {
+        /// The mask.
+        mask: Mask,
+        /// The scope of the ban. Defaults to all scopes.
+        scope: Option<Scope>,
+    }
+
+    /// Endorses all bans in the bot's own ban list, and withdraws those of an earlier call that are
+    /// no longer in it. Unchanged bans cause no writes, so this can be called periodically.
+    ChatShareBans in session {
+        /// The whole list, without the bans that were set because of a `ban` event.
+        bans: Vec<BanRequest>,
+    }
+
+    /// Reads a factoid, following aliases. The result is `null` if there is none.
+    ChatGetFact {
+        /// The key, in any case.
+        key: Key,
+    }
+
+    /// Stores a factoid unless it is locked, and returns the one that it replaces.
+    ChatLearn {
+        /// The key, at most 128 bytes.
+        key: Key,
+        /// One line of at most 4,000 bytes.
+        text: String,
+        /// The chat user who wrote the text.
+        #[serde(default)]
+        by: String,
+    }
+
+    /// Forgets a factoid unless it is locked, and returns it.
+    ChatForget {
+        /// The key, in any case.
+        key: Key,
+        /// The chat user who asked for it.
+        #[serde(default)]
+        by: String,
+    }
+
+    /// Lists the versions of a factoid from the last 30 days, starting with the current one.
+    ChatFactHistory {
+        /// The key, in any case.
+        key: Key,
+    }
+
+    /// Lists the factoids whose key or text contains a text in any case, matches in the key first.
+    ChatSearchFacts {
+        /// The text. If it is empty, all factoids match.
+        query: String,
+        /// The maximum number of results. Defaults to 20.
+        limit: Option<u16>,
+    }
+
+    /// Stores many factoids. By default it skips keys that exist or were forgotten.
+    ChatImportFacts {
+        /// The factoids.
+        facts: Vec<Fact>,
+        /// Whether to overwrite, and whether to write at all.
+        #[serde(default)]
+        options: ImportOptions,
+    }
+
+    /// Returns a karma score, after changing it if an amount is given.
+    ChatKarma {
+        /// The name, in any case.
+        key: Key,
+        /// The amount to add, which may be negative.
+        amount: Option<i64>,
+    }
+}

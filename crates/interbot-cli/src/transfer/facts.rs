@@ -1,0 +1,160 @@
+//! Importing factoids through the chat layer, which applies its rule for keys.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueEnum};
+use indicatif::ProgressBar;
+use interbot_chat::import::{self, Rejection};
+use interbot_chat::{Fact, ImportOptions, ImportReport, Key};
+use serde_json::{Value, json};
+
+use super::format::{Format, Row};
+use super::import::Report;
+use crate::error::{Context, Result, invalid};
+use crate::session::Session;
+
+/// Maximum number of factoids in one request.
+const BATCH_LEN: usize = 100;
+/// A larger factoid is rejected before it is sent, so that a request stays below the server's
+/// limit.
+const MAX_FACT_LEN: usize = 10_000;
+
+#[derive(Args)]
+pub(crate) struct ImportFactsArgs {
+    /// The file, such as Limnoria's data/#channel/Factoids.db, or - for standard input
+    file: PathBuf,
+    /// The file's format [default: by its content or extension, or else infobot]
+    #[arg(long, value_enum)]
+    format: Option<FactFormat>,
+    /// Write every factoid, even if its key exists, is locked or was forgotten
+    #[arg(long)]
+    overwrite: bool,
+    /// Report what would happen, and write nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum FactFormat {
+    /// The SQLite database of Limnoria's Factoids plugin
+    Limnoria,
+    /// A factpack, with one `KEY => TEXT` per line
+    Infobot,
+    /// One object of keys and texts, or an export of the namespace chat-facts
+    Json,
+    /// As for `interbot import`
+    Jsonl,
+    /// As for `interbot import`
+    Csv,
+}
+
+impl ImportFactsArgs {
+    /// Imports the file, which is parsed completely before anything is written.
+    pub(crate) async fn execute(self, session: &Session) -> Result<()> {
+        let mut report = Report::new(self.dry_run, "--overwrite");
+        let facts = self.parse(&read(&self.file)?, &mut report);
+        let facts = facts.map_err(|error| {
+            error
+                .context(self.file.display())
+                .with_hint("nothing was written")
+        })?;
+        let facts = screen(facts, &mut report);
+        let progress = ProgressBar::new(facts.len() as u64);
+        let options = ImportOptions {
+            overwrite: self.overwrite,
+            dry_run: self.dry_run,
+        };
+        let write = async {
+            for batch in facts.chunks(BATCH_LEN) {
+                let result = session
+                    .client
+                    .call(
+                        "chat.import_facts",
+                        json!({ "facts": batch, "options": options }),
+                    )
+                    .await?;
+                let result: ImportReport = serde_json::from_value(result).map_err(invalid)?;
+                report.written += result.written;
+                report.skipped += result.skipped;
+                add_rejections(&mut report, result.rejected);
+                progress.inc(batch.len() as u64);
+            }
+            Ok(())
+        };
+        let result = write.await;
+        progress.finish_and_clear();
+        report.finish(session, result)
+    }
+
+    fn parse(&self, file: &[u8], report: &mut Report) -> Result<Vec<Fact>> {
+        let pack = match (self.format, Format::of_file(&self.file)) {
+            (Some(FactFormat::Limnoria), _) => import::limnoria(file).map_err(invalid)?,
+            (None, _) if import::is_sqlite(file) => import::limnoria(file).map_err(invalid)?,
+            (Some(FactFormat::Infobot), _) | (None, None) => import::infobot(file),
+            (Some(FactFormat::Json), _) => return from_rows(Format::Json, file, report),
+            (Some(FactFormat::Jsonl), _) => return from_rows(Format::Jsonl, file, report),
+            (Some(FactFormat::Csv), _) => return from_rows(Format::Csv, file, report),
+            (None, Some(format)) => return from_rows(format, file, report),
+        };
+        add_rejections(report, pack.rejected);
+        Ok(pack.facts)
+    }
+}
+
+fn read(file: &Path) -> Result<Vec<u8>> {
+    if file != Path::new("-") {
+        return std::fs::read(file).context(format_args!("cannot read {}", file.display()));
+    }
+    let mut bytes = Vec::new();
+    std::io::stdin()
+        .read_to_end(&mut bytes)
+        .context("cannot read standard input")?;
+    Ok(bytes)
+}
+
+fn from_rows(format: Format, file: &[u8], report: &mut Report) -> Result<Vec<Fact>> {
+    let text = str::from_utf8(file)
+        .map_err(invalid)?
+        .trim_start_matches('\u{feff}');
+    let mut facts = Vec::new();
+    for Row { key, value, .. } in format.read(text)? {
+        match (value.decode::<Fact>(), value.decode()) {
+            // An export also has the factoids that were forgotten recently.
+            (Ok(fact), _) => facts.extend(Some(fact).filter(|fact| !fact.text.is_empty())),
+            (_, Ok(Value::String(text))) => facts.push(Fact::new(key, text, "")),
+            _ => report.reject(key, invalid("the value is neither a text nor a factoid")),
+        }
+    }
+    Ok(facts)
+}
+
+/// Rejects oversized factoids, and repeated keys, which the bot detects only within one request.
+fn screen(mut facts: Vec<Fact>, report: &mut Report) -> Vec<Fact> {
+    let mut keys = std::collections::BTreeSet::new();
+    facts.retain(|fact| {
+        let len = fact.key.len()
+            + fact.text.len()
+            + fact.by.len()
+            + fact.editor.as_ref().map_or(0, String::len);
+        let problem = match fact.key.parse::<Key>() {
+            Err(error) => error.into(),
+            Ok(_) if len > MAX_FACT_LEN => {
+                invalid(format_args!("the factoid is too long, with {len} bytes"))
+            }
+            Ok(key) if !keys.insert(key.folded().to_owned()) => {
+                invalid("the key occurs earlier in the file")
+            }
+            Ok(_) => return true,
+        };
+        report.reject(fact.key.clone(), problem);
+        false
+    });
+    facts
+}
+
+fn add_rejections(report: &mut Report, rejections: Vec<Rejection>) {
+    for Rejection { item, message } in rejections {
+        report.reject(item, invalid(message));
+    }
+}
