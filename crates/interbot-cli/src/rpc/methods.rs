@@ -25,6 +25,10 @@ pub(super) static METHODS: LazyLock<Methods> = LazyLock::new(|| {
     methods.add("migrate", |session, Migrate { invitation }| async move {
         session.migrator().begin(&invitation).await
     });
+    methods.add(
+        "migration_report",
+        |session, _: MigrationReport| async move { Ok(session.migrator().report()) },
+    );
     super::chat::register(&mut methods);
     methods.add(openrpc::DISCOVER, |_, _: Discover| async {
         Ok(openrpc::document())
@@ -200,6 +204,12 @@ struct Migrate {
     /// An invitation from a member of the other community.
     invitation: String,
 }
+
+/// Returns sentences for the owner about the outcome of the latest migration, or `None` if there
+/// has been none.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct MigrationReport {}
 
 /// Returns the OpenRPC document that describes all methods.
 #[derive(Deserialize, JsonSchema)]

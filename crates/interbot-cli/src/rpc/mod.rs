@@ -16,6 +16,6 @@ mod server;
 mod socket;
 mod stdio;
 
-pub(crate) use client::{Client, Subscription};
+pub(crate) use client::Client;
 pub(crate) use server::{report_start_failure, serve};
 pub(crate) use socket::{ControlSocket, socket_path};

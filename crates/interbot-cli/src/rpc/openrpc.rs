@@ -3,7 +3,7 @@
 //! The committed `openrpc.json` is the source of `RPC.md` and of the Python and TypeScript types.
 
 use schemars::generate::SchemaSettings;
-use schemars::transform::{RecursiveTransform, Transform};
+use schemars::transform::RecursiveTransform;
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
