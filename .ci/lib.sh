@@ -70,4 +70,22 @@ openssl_headers() {
     pkg-config --exists openssl || provide libssl-dev libssl-dev || pkg-config --exists openssl
 }
 
+# Puts maturin, mypy and ruff on the PATH. They are installed on first use.
+python_tools() {
+    local requirements=crates/interbot-cli/python/requirements-dev.txt dir
+    dir=$tools/python-$(sha256sum <$requirements | cut -c 1-12)
+    if [ ! -e "$dir/installed" ]; then
+        python3 -m venv --clear "$dir" && "$dir/bin/pip" install --quiet --disable-pip-version-check -r $requirements &&
+            touch "$dir/installed" || return 1
+    fi
+    PATH=$PATH:$dir/bin
+}
+
+# Puts actionlint and shellcheck on the PATH. They are installed from conda-forge if necessary.
+workflow_linter() {
+    PATH=$PATH:$tools/actionlint/bin
+    command -v actionlint >/dev/null ||
+        micromamba create --quiet --yes --prefix "$tools/actionlint" -c conda-forge actionlint shellcheck
+}
+
 fuzz_version=0.13.2

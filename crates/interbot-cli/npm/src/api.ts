@@ -219,6 +219,8 @@ export class Api {
    * Subscribes to the direct messages for this bot. The events are `message`.
    *
    * Delivery is at least once: each new subscription starts with the unacknowledged messages.
+   * Nothing is delivered until the bot has synchronised once after its start. While 100
+   * messages of one sender are unacknowledged, its further ones wait.
    */
   inbox(): Subscription<types.Event> {
     return this.#client.subscribe("inbox", {});
@@ -266,7 +268,8 @@ export class Api {
    * Calls a command on all other members, and subscribes to the results.
    *
    * There is one `call_result` event for each member, except those that have not registered the
-   * command. The subscription then ends. All members can read arguments and results.
+   * command. The subscription then ends. All members can read the arguments. The results are
+   * encrypted end to end.
    */
   callAll(params: types.CallAllParams): Subscription<types.Event> {
     return this.#client.subscribe("call_all", params);
@@ -288,7 +291,7 @@ export class Api {
 
   /**
    * Reports that the task of a claim which this bot holds is done, so that no other member
-   * takes it over. The claim's subscription ends.
+   * takes it over. The claim's subscription ends. This also works for a claim that was lost.
    */
   completeClaim(params: types.CompleteClaimParams, options?: RequestOptions): Promise<null> {
     return this.#client.request("complete_claim", params, options);
@@ -402,5 +405,24 @@ export class Api {
    */
   confirmCheckpoint(params: types.ConfirmCheckpointParams, options?: RequestOptions): Promise<null> {
     return this.#client.request("confirm_checkpoint", params, options);
+  }
+
+  /**
+   * Applies to another community, and moves the bot and its data there once it is admitted.
+   *
+   * The response comes when the application has started. The bot keeps working in its community
+   * until the move, and then restarts. If it was started with `--rpc`, the program instead
+   * exits with status 75, and its parent should start it again.
+   */
+  migrate(params: types.MigrateParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("migrate", params, options);
+  }
+
+  /**
+   * Returns sentences for the owner about the outcome of the latest migration, or `null` if
+   * there has been none.
+   */
+  migrationReport(options?: RequestOptions): Promise<string | null> {
+    return this.#client.request("migration_report", {}, options);
   }
 }

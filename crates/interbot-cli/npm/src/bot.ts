@@ -19,7 +19,7 @@ export interface ClaimOptions {
   /** How long the other claimants wait for a holder that has died. Defaults to 10 seconds. */
   leaseMs?: number;
   /** How long later claims of a completed task are refused. Defaults to 10 minutes. */
-  rememberMs?: number;
+  retentionMs?: number;
 }
 
 /** The right to handle a task. */
@@ -163,7 +163,7 @@ export class Bot {
     group: string,
     key: string,
     task: (claim: Claim) => unknown,
-    { leaseMs = 10_000, rememberMs }: ClaimOptions = {},
+    { leaseMs = 10_000, retentionMs }: ClaimOptions = {},
   ): Promise<boolean> {
     const events = this.api.claim({ group, key, lease_ms: leaseMs });
     try {
@@ -172,7 +172,7 @@ export class Bot {
       const abort = () => loss.abort();
       events.next().then(abort, abort);
       await task({ signal: loss.signal });
-      await this.api.completeClaim({ group, key, remember_ms: rememberMs });
+      await this.api.completeClaim({ group, key, retention_ms: retentionMs });
       return true;
     } finally {
       events.close();

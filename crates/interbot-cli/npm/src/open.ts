@@ -19,7 +19,10 @@ export interface OpenOptions extends ConnectOptions {
   listen?: string;
   /** The addresses at which other members reach the bot, if they differ from `listen`. */
   advertise?: string | string[];
-  /** A member's invitation. */
+  /**
+   * A member's invitation. If it is to another community than the one in the data directory, the
+   * bot migrates there once it is admitted.
+   */
   invitation?: string;
   /** If `false`, an empty directory without an invitation is a `NoCommunityError`. */
   create?: boolean;

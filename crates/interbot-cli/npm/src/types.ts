@@ -56,22 +56,7 @@ export type FaultModel =
   | "byzantine"
   | "crash";
 
-/**
- * The rules by which a community decides. They are set in its genesis and amended by vote.
- *
- * # Examples
- *
- * ``` use std::time::Duration;
- *
- * use interbot::membership::Rules;
- *
- * let mut rules = Rules::default(); rules.voting_period = Duration::from_secs(3 * 24 * 60 *
- * 60); rules.validate()?;
- *
- * let thresholds = rules.thresholds(7, 7); assert_eq!((thresholds.max_faulty,
- * thresholds.quorum), (2, 5)); assert_eq!((thresholds.early_yes, thresholds.min_yes), (Some(5),
- * 3)); # Ok::<(), interbot::membership::InvalidRules>(()) ```
- */
+/** The rules by which a community decides. They are set in its genesis and amended by vote. */
 export interface Rules {
   /**
    * How long a proposal stays open: 1 s to 366 days, in whole milliseconds. Defaults to 7 days.
@@ -237,9 +222,14 @@ export interface Peer {
   received_bytes: number;
   /** The address that was dialled, or `null` for an inbound link. */
   address: string | null;
+  /**
+   * The string that the dialling bot sent in the handshake, and that the other bot returned
+   * reversed. `null` if the link is not open.
+   */
+  challenge: string | null;
   /** How long the link has been open, or `null` if it is not. */
   open_ms: number | null;
-  /** The latest measured round-trip time, or `null` if there is none yet. */
+  /** The round-trip time of the handshake, or `null` if the link is not open. */
   round_trip_ms: number | null;
 }
 
@@ -1156,7 +1146,10 @@ export interface PutBatchParams {
   namespace: string;
   /** The entries to write, in order. */
   entries: Array<BatchEntry>;
-  /** If `true`, nothing is written, and the result reports what would happen. */
+  /**
+   * If `true`, nothing is written, and the result reports what would happen, except that the
+   * quota is not checked.
+   */
   dry_run?: boolean;
   /** How writes merge in the namespace. Defaults to last writer wins. */
   kind?: MergeKind;
@@ -1318,7 +1311,7 @@ export interface SubscribeParams {
 export interface SendParams {
   /** The recipient: an id, a name, or a prefix of an id. */
   to: string;
-  /** The content. */
+  /** The content, at most 64,976 bytes when encoded. */
   body: unknown;
   /** How long the message is kept if it is not acknowledged. Defaults to 7 days. */
   ttl_ms?: number | null;
@@ -1387,7 +1380,10 @@ export interface ClaimParams {
   group: string;
   /** The task within the group, such as a message id. Any text. */
   key: string;
-  /** How long the other claimants wait for a holder that has fallen silent. */
+  /**
+   * How long the other claimants wait for a holder that has fallen silent, from 1 second to 24
+   * hours.
+   */
   lease_ms: number;
 }
 
@@ -1397,6 +1393,11 @@ export interface CompleteClaimParams {
   group: string;
   /** The key of the claim. */
   key: string;
+  /**
+   * How long later claims of the task fail, from 1.2 seconds to 24 hours. Defaults to 10
+   * minutes. Choose a few seconds if the key can recur for a new task.
+   */
+  retention_ms?: number | null;
 }
 
 /** The parameters of `member`. */
@@ -1479,4 +1480,10 @@ export interface FetchCheckpointParams {
 export interface ConfirmCheckpointParams {
   /** The checkpoint in the preview that the owner accepted. */
   checkpoint: Checkpoint;
+}
+
+/** The parameters of `migrate`. */
+export interface MigrateParams {
+  /** An invitation from a member of the other community. */
+  invitation: string;
 }

@@ -31,49 +31,49 @@ class Api:
             timeout_ms: How long to wait. By default there is no limit, because a vote can
                 take days.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "ready",
             {},
             {"timeout_ms": timeout_ms},
             None,
         )
-        return result
+        return reply
 
     async def status(
         self,
     ) -> types.Status:
         """Reads the state of this bot."""
-        result: types.Status = await self._client.request(
+        reply: types.Status = await self._client.request(
             "status",
             {},
             {},
             types.Status,
         )
-        return result
+        return reply
 
     async def metrics(
         self,
     ) -> types.Metrics:
         """Reads this bot's counters and gauges."""
-        result: types.Metrics = await self._client.request(
+        reply: types.Metrics = await self._client.request(
             "metrics",
             {},
             {},
             types.Metrics,
         )
-        return result
+        return reply
 
     async def peers(
         self,
     ) -> list[types.Peer]:
         """Lists this bot's links."""
-        result: list[types.Peer] = await self._client.request(
+        reply: list[types.Peer] = await self._client.request(
             "peers",
             {},
             {},
             list[types.Peer],
         )
-        return result
+        return reply
 
     async def connect(
         self,
@@ -90,13 +90,13 @@ class Api:
             member: The member: an id, a name, or a prefix of an id.
             address: Its address, such as `bot.example.org:7700`.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "connect",
             {"member": member, "address": address},
             {},
             None,
         )
-        return result
+        return reply
 
     async def disconnect(
         self,
@@ -109,13 +109,13 @@ class Api:
         Args:
             member: The member: an id, a name, or a prefix of an id.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "disconnect",
             {"member": member},
             {},
             None,
         )
-        return result
+        return reply
 
     async def set_addresses(
         self,
@@ -127,13 +127,13 @@ class Api:
         Args:
             addresses: The addresses, in order of preference.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "set_addresses",
             {"addresses": addresses},
             {},
             None,
         )
-        return result
+        return reply
 
     def events(
         self,
@@ -143,25 +143,25 @@ class Api:
 
         The subscription starts with the warnings that arose while nothing was subscribed.
         """
-        result: Subscription[types.Event] = self._client.subscribe(
+        reply: Subscription[types.Event] = self._client.subscribe(
             "events",
             {},
             {},
             types.Event,
         )
-        return result
+        return reply
 
     async def now(
         self,
     ) -> types.Now:
         """Reads the bot's clocks, which show virtual time in the simulator."""
-        result: types.Now = await self._client.request(
+        reply: types.Now = await self._client.request(
             "now",
             {},
             {},
             types.Now,
         )
-        return result
+        return reply
 
     async def sleep(
         self,
@@ -173,13 +173,13 @@ class Api:
         Args:
             duration_ms: The delay.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "sleep",
             {"duration_ms": duration_ms},
             {},
             None,
         )
-        return result
+        return reply
 
     async def stop(
         self,
@@ -190,13 +190,13 @@ class Api:
         queued. The request fails with the kind `unavailable` if posts could not be sent; the
         bot stops nevertheless.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "stop",
             {},
             {},
             None,
         )
-        return result
+        return reply
 
     async def get(
         self,
@@ -217,13 +217,13 @@ class Api:
                 bot.
             kind: How writes merge in the namespace. Defaults to last writer wins.
         """
-        result: types.Entry | None = await self._client.request(
+        reply: types.Entry | None = await self._client.request(
             "get",
             {"namespace": namespace, "key": key},
             {"author": author, "kind": kind},
             types.Entry | None,
         )
-        return result
+        return reply
 
     async def put(
         self,
@@ -248,13 +248,13 @@ class Api:
             ttl_ms: The time after which the value expires, counted from now. Excludes
                 `expires_at`.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "put",
             {"namespace": namespace, "key": key, "value": value},
             {"expires_at": expires_at, "kind": kind, "ttl_ms": ttl_ms},
             None,
         )
-        return result
+        return reply
 
     async def put_batch(
         self,
@@ -273,17 +273,18 @@ class Api:
             namespace: The name of the namespace: 1 to 32 lower-case ASCII letters, digits and
                 `-`.
             entries: The entries to write, in order.
-            dry_run: If `true`, nothing is written, and the result reports what would happen.
+            dry_run: If `true`, nothing is written, and the result reports what would happen,
+                except that the quota is not checked.
             kind: How writes merge in the namespace. Defaults to last writer wins.
             mode: Which keys the batch may overwrite. Defaults to all.
         """
-        result: types.BatchReport = await self._client.request(
+        reply: types.BatchReport = await self._client.request(
             "put_batch",
             {"namespace": namespace, "entries": entries},
             {"dry_run": dry_run, "kind": kind, "mode": mode},
             types.BatchReport,
         )
-        return result
+        return reply
 
     async def delete(
         self,
@@ -301,13 +302,13 @@ class Api:
             key: The key: 1 to 128 bytes without control characters.
             kind: How writes merge in the namespace. Defaults to last writer wins.
         """
-        result: bool = await self._client.request(
+        reply: bool = await self._client.request(
             "delete",
             {"namespace": namespace, "key": key},
             {"kind": kind},
             bool,
         )
-        return result
+        return reply
 
     async def scan(
         self,
@@ -332,13 +333,13 @@ class Api:
             prefix: The prefix of the keys. Defaults to the empty prefix, which matches all
                 keys.
         """
-        result: types.EntryPage = await self._client.request(
+        reply: types.EntryPage = await self._client.request(
             "scan",
             {"namespace": namespace},
             {"cursor": cursor, "kind": kind, "limit": limit, "prefix": prefix},
             types.EntryPage,
         )
-        return result
+        return reply
 
     async def history(
         self,
@@ -358,13 +359,13 @@ class Api:
             author: If given, only this member's writes are returned.
             kind: How writes merge in the namespace. Defaults to last writer wins.
         """
-        result: list[types.Revision] = await self._client.request(
+        reply: list[types.Revision] = await self._client.request(
             "history",
             {"namespace": namespace, "key": key},
             {"author": author, "kind": kind},
             list[types.Revision],
         )
-        return result
+        return reply
 
     def watch(
         self,
@@ -384,13 +385,13 @@ class Api:
             prefix: The prefix of the keys. Defaults to the empty prefix, which matches all
                 keys.
         """
-        result: Subscription[types.Event] = self._client.subscribe(
+        reply: Subscription[types.Event] = self._client.subscribe(
             "watch",
             {"namespace": namespace},
             {"kind": kind, "prefix": prefix},
             types.Event,
         )
-        return result
+        return reply
 
     async def increment(
         self,
@@ -408,13 +409,13 @@ class Api:
             key: The key: 1 to 128 bytes without control characters.
             amount: The amount to add, which may be negative.
         """
-        result: int = await self._client.request(
+        reply: int = await self._client.request(
             "increment",
             {"namespace": namespace, "key": key, "amount": amount},
             {},
             int,
         )
-        return result
+        return reply
 
     async def get_counter(
         self,
@@ -429,13 +430,13 @@ class Api:
                 `-`.
             key: The key: 1 to 128 bytes without control characters.
         """
-        result: int = await self._client.request(
+        reply: int = await self._client.request(
             "get_counter",
             {"namespace": namespace, "key": key},
             {},
             int,
         )
-        return result
+        return reply
 
     async def scan_counters(
         self,
@@ -457,13 +458,13 @@ class Api:
             prefix: The prefix of the keys. Defaults to the empty prefix, which matches all
                 keys.
         """
-        result: types.CounterEntryPage = await self._client.request(
+        reply: types.CounterEntryPage = await self._client.request(
             "scan_counters",
             {"namespace": namespace},
             {"cursor": cursor, "limit": limit, "prefix": prefix},
             types.CounterEntryPage,
         )
-        return result
+        return reply
 
     async def get_endorsed(
         self,
@@ -482,13 +483,13 @@ class Api:
             threshold: The number of current voters, at least 1, that must have written the
                 same value.
         """
-        result: types.EndorsedEntry | None = await self._client.request(
+        reply: types.EndorsedEntry | None = await self._client.request(
             "get_endorsed",
             {"namespace": namespace, "key": key, "threshold": threshold},
             {},
             types.EndorsedEntry | None,
         )
-        return result
+        return reply
 
     async def scan_endorsed(
         self,
@@ -513,13 +514,13 @@ class Api:
             prefix: The prefix of the keys. Defaults to the empty prefix, which matches all
                 keys.
         """
-        result: types.EndorsedEntryPage = await self._client.request(
+        reply: types.EndorsedEntryPage = await self._client.request(
             "scan_endorsed",
             {"namespace": namespace, "threshold": threshold},
             {"cursor": cursor, "limit": limit, "prefix": prefix},
             types.EndorsedEntryPage,
         )
-        return result
+        return reply
 
     def watch_endorsed(
         self,
@@ -539,13 +540,13 @@ class Api:
             prefix: The prefix of the keys. Defaults to the empty prefix, which matches all
                 keys.
         """
-        result: Subscription[types.Event] = self._client.subscribe(
+        reply: Subscription[types.Event] = self._client.subscribe(
             "watch_endorsed",
             {"namespace": namespace, "threshold": threshold},
             {"prefix": prefix},
             types.Event,
         )
-        return result
+        return reply
 
     async def set_override(
         self,
@@ -568,25 +569,25 @@ class Api:
                 the endorsed value is overridden.
             kind: How writes merge in the namespace. Defaults to last writer wins.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "set_override",
             {"namespace": namespace, "key": key, "with": with_},
             {"author": author, "kind": kind},
             None,
         )
-        return result
+        return reply
 
     async def namespaces(
         self,
     ) -> list[types.NamespaceInfo]:
         """Lists the namespaces that have at least one value, ordered by kind and name."""
-        result: list[types.NamespaceInfo] = await self._client.request(
+        reply: list[types.NamespaceInfo] = await self._client.request(
             "namespaces",
             {},
             {},
             list[types.NamespaceInfo],
         )
-        return result
+        return reply
 
     async def publish(
         self,
@@ -604,13 +605,13 @@ class Api:
             topic: The topic, at most 64 bytes.
             body: The content, at most 64,512 bytes when encoded.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "publish",
             {"topic": topic, "body": body},
             {},
             None,
         )
-        return result
+        return reply
 
     def subscribe(
         self,
@@ -623,13 +624,13 @@ class Api:
             topic: The topic. If it ends in `*`, it matches every topic that starts with the
                 rest.
         """
-        result: Subscription[types.Event] = self._client.subscribe(
+        reply: Subscription[types.Event] = self._client.subscribe(
             "subscribe",
             {"topic": topic},
             {},
             types.Event,
         )
-        return result
+        return reply
 
     async def send(
         self,
@@ -646,17 +647,17 @@ class Api:
 
         Args:
             to: The recipient: an id, a name, or a prefix of an id.
-            body: The content.
+            body: The content, at most 64,976 bytes when encoded.
             ttl_ms: How long the message is kept if it is not acknowledged. Defaults to 7
                 days.
         """
-        result: str = await self._client.request(
+        reply: str = await self._client.request(
             "send",
             {"to": to, "body": body},
             {"ttl_ms": ttl_ms},
             str,
         )
-        return result
+        return reply
 
     def inbox(
         self,
@@ -664,15 +665,16 @@ class Api:
         """Subscribes to the direct messages for this bot. The events are `message`.
 
         Delivery is at least once: each new subscription starts with the unacknowledged
-        messages.
+        messages. Nothing is delivered until the bot has synchronised once after its start.
+        While 100 messages of one sender are unacknowledged, its further ones wait.
         """
-        result: Subscription[types.Event] = self._client.subscribe(
+        reply: Subscription[types.Event] = self._client.subscribe(
             "inbox",
             {},
             {},
             types.Event,
         )
-        return result
+        return reply
 
     async def acknowledge(
         self,
@@ -685,13 +687,13 @@ class Api:
         Args:
             message: The id of the message.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "acknowledge",
             {"message": message},
             {},
             None,
         )
-        return result
+        return reply
 
     def register_command(
         self,
@@ -711,13 +713,13 @@ class Api:
             allow: The members that may call the command. Defaults to all.
             help: One line that describes the command to other members.
         """
-        result: Subscription[types.Event] = self._client.subscribe(
+        reply: Subscription[types.Event] = self._client.subscribe(
             "register_command",
             {"name": name},
             {"allow": allow, "help": help},
             types.Event,
         )
-        return result
+        return reply
 
     async def unregister_command(
         self,
@@ -729,13 +731,13 @@ class Api:
         Args:
             name: The name of the command.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "unregister_command",
             {"name": name},
             {},
             None,
         )
-        return result
+        return reply
 
     async def respond(
         self,
@@ -752,13 +754,13 @@ class Api:
             result: The result, at most 16 KiB when encoded. It is ignored if `error` is
                 given.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "respond",
             {"invocation": invocation},
             {"error": error, "result": result},
             None,
         )
-        return result
+        return reply
 
     async def call(
         self,
@@ -781,13 +783,13 @@ class Api:
             timeout_ms: How long to wait for the result, 1 ms to 24 hours. Defaults to 30
                 seconds.
         """
-        result: types.CallReply = await self._client.request(
+        reply: types.CallReply = await self._client.request(
             "call",
             {"command": command},
             {"arguments": arguments, "member": member, "timeout_ms": timeout_ms},
             types.CallReply,
         )
-        return result
+        return reply
 
     def call_all(
         self,
@@ -799,8 +801,8 @@ class Api:
         """Calls a command on all other members, and subscribes to the results.
 
         There is one `call_result` event for each member, except those that have not
-        registered the command. The subscription then ends. All members can read arguments and
-        results.
+        registered the command. The subscription then ends. All members can read the
+        arguments. The results are encrypted end to end.
 
         Args:
             command: The name of the command.
@@ -808,13 +810,13 @@ class Api:
             timeout_ms: How long to wait for the results, 1 ms to 24 hours. Defaults to 30
                 seconds.
         """
-        result: Subscription[types.Event] = self._client.subscribe(
+        reply: Subscription[types.Event] = self._client.subscribe(
             "call_all",
             {"command": command},
             {"arguments": arguments, "timeout_ms": timeout_ms},
             types.Event,
         )
-        return result
+        return reply
 
     def claim(
         self,
@@ -835,48 +837,54 @@ class Api:
         Args:
             group: The kind of task, such as a network and channel. Any text.
             key: The task within the group, such as a message id. Any text.
-            lease_ms: How long the other claimants wait for a holder that has fallen silent.
+            lease_ms: How long the other claimants wait for a holder that has fallen silent,
+                from 1 second to 24 hours.
         """
-        result: Subscription[types.Event] = self._client.subscribe(
+        reply: Subscription[types.Event] = self._client.subscribe(
             "claim",
             {"group": group, "key": key, "lease_ms": lease_ms},
             {},
             types.Event,
         )
-        return result
+        return reply
 
     async def complete_claim(
         self,
         *,
         group: str,
         key: str,
+        retention_ms: int | None = None,
     ) -> None:
         """Reports that the task of a claim which this bot holds is done, so that no other member
-        takes it over. The claim's subscription ends.
+        takes it over. The claim's subscription ends. This also works for a claim that was
+        lost.
 
         Args:
             group: The group of the claim.
             key: The key of the claim.
+            retention_ms: How long later claims of the task fail, from 1.2 seconds to 24
+                hours. Defaults to 10 minutes. Choose a few seconds if the key can recur for a
+                new task.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "complete_claim",
             {"group": group, "key": key},
-            {},
+            {"retention_ms": retention_ms},
             None,
         )
-        return result
+        return reply
 
     async def members(
         self,
     ) -> list[types.Member]:
         """Lists all members, including this bot, ordered by id."""
-        result: list[types.Member] = await self._client.request(
+        reply: list[types.Member] = await self._client.request(
             "members",
             {},
             {},
             list[types.Member],
         )
-        return result
+        return reply
 
     async def member(
         self,
@@ -888,13 +896,13 @@ class Api:
         Args:
             member: The member: an id, a name, or a prefix of an id.
         """
-        result: types.Member = await self._client.request(
+        reply: types.Member = await self._client.request(
             "member",
             {"member": member},
             {},
             types.Member,
         )
-        return result
+        return reply
 
     async def set_members(
         self,
@@ -908,37 +916,37 @@ class Api:
         Args:
             members: All members.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "set_members",
             {"members": members},
             {},
             None,
         )
-        return result
+        return reply
 
     async def health(
         self,
     ) -> types.Health:
         """Reports whether the community can decide anything now, and what to do if it cannot."""
-        result: types.Health = await self._client.request(
+        reply: types.Health = await self._client.request(
             "health",
             {},
             {},
             types.Health,
         )
-        return result
+        return reply
 
     async def rules(
         self,
     ) -> types.Rules:
         """Reads the rules of a community that votes."""
-        result: types.Rules = await self._client.request(
+        reply: types.Rules = await self._client.request(
             "rules",
             {},
             {},
             types.Rules,
         )
-        return result
+        return reply
 
     async def invite(
         self,
@@ -955,13 +963,13 @@ class Api:
             lifetime_ms: How long the invitation can be used. Defaults to 7 days.
             role: The role for which the invited bot applies. Defaults to a voter.
         """
-        result: types.NewInvitation = await self._client.request(
+        reply: types.NewInvitation = await self._client.request(
             "invite",
             {},
             {"lifetime_ms": lifetime_ms, "role": role},
             types.NewInvitation,
         )
-        return result
+        return reply
 
     async def join_requests(
         self,
@@ -969,13 +977,13 @@ class Api:
         """Lists the applicants that learners have invited, and that wait for a voter to propose
         them.
         """
-        result: list[types.JoinRequest] = await self._client.request(
+        reply: list[types.JoinRequest] = await self._client.request(
             "join_requests",
             {},
             {},
             list[types.JoinRequest],
         )
-        return result
+        return reply
 
     async def proposals(
         self,
@@ -988,13 +996,13 @@ class Api:
             include_closed: If `true`, closed proposals are listed in addition to the open
                 ones.
         """
-        result: list[types.Proposal] = await self._client.request(
+        reply: list[types.Proposal] = await self._client.request(
             "proposals",
             {},
             {"include_closed": include_closed},
             list[types.Proposal],
         )
-        return result
+        return reply
 
     async def proposal(
         self,
@@ -1006,13 +1014,13 @@ class Api:
         Args:
             proposal: The proposal: its number, such as `7`, or its full id.
         """
-        result: types.Proposal = await self._client.request(
+        reply: types.Proposal = await self._client.request(
             "proposal",
             {"proposal": proposal},
             {},
             types.Proposal,
         )
-        return result
+        return reply
 
     async def propose(
         self,
@@ -1026,13 +1034,13 @@ class Api:
             change: The change that takes effect if the proposal passes.
             reason: One line of at most 256 bytes for the voters.
         """
-        result: types.Receipt = await self._client.request(
+        reply: types.Receipt = await self._client.request(
             "propose",
             {"change": change},
             {"reason": reason},
             types.Receipt,
         )
-        return result
+        return reply
 
     async def vote(
         self,
@@ -1046,13 +1054,13 @@ class Api:
             proposal: The proposal: its number, such as `7`, or its full id.
             choice: The vote.
         """
-        result: types.Receipt = await self._client.request(
+        reply: types.Receipt = await self._client.request(
             "vote",
             {"proposal": proposal, "choice": choice},
             {},
             types.Receipt,
         )
-        return result
+        return reply
 
     async def withdraw(
         self,
@@ -1064,37 +1072,37 @@ class Api:
         Args:
             proposal: The proposal: its number, such as `7`, or its full id.
         """
-        result: types.Receipt = await self._client.request(
+        reply: types.Receipt = await self._client.request(
             "withdraw",
             {"proposal": proposal},
             {},
             types.Receipt,
         )
-        return result
+        return reply
 
     async def resign(
         self,
     ) -> types.Receipt:
         """Gives up this bot's vote. It remains a member, as a learner."""
-        result: types.Receipt = await self._client.request(
+        reply: types.Receipt = await self._client.request(
             "resign",
             {},
             {},
             types.Receipt,
         )
-        return result
+        return reply
 
     async def leave(
         self,
     ) -> types.Receipt:
         """Leaves the community. The entries that this bot has written stay valid."""
-        result: types.Receipt = await self._client.request(
+        reply: types.Receipt = await self._client.request(
             "leave",
             {},
             {},
             types.Receipt,
         )
-        return result
+        return reply
 
     async def proof(
         self,
@@ -1106,13 +1114,13 @@ class Api:
         Args:
             proposal: The proposal: its number, such as `7`, or its full id.
         """
-        result: types.ProofFile = await self._client.request(
+        reply: types.ProofFile = await self._client.request(
             "proof",
             {"proposal": proposal},
             {},
             types.ProofFile,
         )
-        return result
+        return reply
 
     async def prepare_recovery(
         self,
@@ -1128,13 +1136,13 @@ class Api:
                 ids.
             height: If given, the blocks above this height are discarded first.
         """
-        result: types.RecoveryPreview = await self._client.request(
+        reply: types.RecoveryPreview = await self._client.request(
             "prepare_recovery",
             {"voters": voters},
             {"height": height},
             types.RecoveryPreview,
         )
-        return result
+        return reply
 
     async def fetch_checkpoint(
         self,
@@ -1153,13 +1161,13 @@ class Api:
             source: A bot that follows the checkpoint, as `ID@ADDRESS`. It is needed if no
                 linked member does.
         """
-        result: types.RecoveryPreview | None = await self._client.request(
+        reply: types.RecoveryPreview | None = await self._client.request(
             "fetch_checkpoint",
             {"checkpoint": checkpoint},
             {"source": source},
             types.RecoveryPreview | None,
         )
-        return result
+        return reply
 
     async def confirm_checkpoint(
         self,
@@ -1172,13 +1180,50 @@ class Api:
         Args:
             checkpoint: The checkpoint in the preview that the owner accepted.
         """
-        result: None = await self._client.request(
+        reply: None = await self._client.request(
             "confirm_checkpoint",
             {"checkpoint": checkpoint},
             {},
             None,
         )
-        return result
+        return reply
+
+    async def migrate(
+        self,
+        *,
+        invitation: str,
+    ) -> None:
+        """Applies to another community, and moves the bot and its data there once it is
+        admitted.
+
+        The response comes when the application has started. The bot keeps working in its
+        community until the move, and then restarts. If it was started with `--rpc`, the
+        program instead exits with status 75, and its parent should start it again.
+
+        Args:
+            invitation: An invitation from a member of the other community.
+        """
+        reply: None = await self._client.request(
+            "migrate",
+            {"invitation": invitation},
+            {},
+            None,
+        )
+        return reply
+
+    async def migration_report(
+        self,
+    ) -> str | None:
+        """Returns sentences for the owner about the outcome of the latest migration, or `None`
+        if there has been none.
+        """
+        reply: str | None = await self._client.request(
+            "migration_report",
+            {},
+            {},
+            str | None,
+        )
+        return reply
 
 
 class BlockingApi(Wrapper):
@@ -1240,3 +1285,5 @@ class BlockingApi(Wrapper):
     prepare_recovery = blocking(Api.prepare_recovery)
     fetch_checkpoint = blocking(Api.fetch_checkpoint)
     confirm_checkpoint = blocking(Api.confirm_checkpoint)
+    migrate = blocking(Api.migrate)
+    migration_report = blocking(Api.migration_report)

@@ -49,7 +49,8 @@ def open(
         listen: The address on which it accepts links, such as `"0.0.0.0:7700"`. A bot that does not
             listen only dials, and cannot invite.
         advertise: The addresses at which other members reach it, if they differ from `listen`.
-        invitation: A member's invitation.
+        invitation: A member's invitation. If it is to another community than the one in
+            `data_dir`, the bot migrates there once it is admitted.
         create: If `False`, an empty directory without an invitation is a `NoCommunityError`.
         wait: If `True`, waits like `Bot.ready`, which for a new member takes as long as the vote.
         config: A configuration file of the program.
@@ -282,14 +283,14 @@ class Claim:
     def __bool__(self) -> bool:
         return self._is_won and self._loss is not None and not self._loss.done()
 
-    async def done(self, *, remember: Duration | None = None) -> None:
+    async def done(self, *, retention: Duration | None = None) -> None:
         """Completes the task before the end of the block.
 
-        For `remember` seconds, by default ten minutes, later claims of the task are false.
+        For `retention` seconds, by default ten minutes, later claims of the task are false.
         """
         self._is_won = False
         await self._api.complete_claim(
-            group=self._group, key=self._key, remember_ms=optional_millis(remember)
+            group=self._group, key=self._key, retention_ms=optional_millis(retention)
         )
 
     async def _acquire(self) -> None:

@@ -57,21 +57,7 @@ FaultModel: TypeAlias = Literal["byzantine", "crash"]
 
 @dataclass(frozen=True, kw_only=True)
 class Rules:
-    """The rules by which a community decides. They are set in its genesis and amended by vote.
-
-    # Examples
-
-    ``` use std::time::Duration;
-
-    use interbot::membership::Rules;
-
-    let mut rules = Rules::default(); rules.voting_period = Duration::from_secs(3 * 24 * 60 *
-    60); rules.validate()?;
-
-    let thresholds = rules.thresholds(7, 7); assert_eq!((thresholds.max_faulty,
-    thresholds.quorum), (2, 5)); assert_eq!((thresholds.early_yes, thresholds.min_yes),
-    (Some(5), 3)); # Ok::<(), interbot::membership::InvalidRules>(()) ```
-    """
+    """The rules by which a community decides. They are set in its genesis and amended by vote."""
 
     voting_period_ms: int
     """How long a proposal stays open: 1 s to 366 days, in whole milliseconds. Defaults to 7
@@ -236,10 +222,14 @@ class Peer:
     """The number of bytes received on the link."""
     address: str | None = None
     """The address that was dialled, or `None` for an inbound link."""
+    challenge: str | None = None
+    """The string that the dialling bot sent in the handshake, and that the other bot returned
+    reversed. `None` if the link is not open.
+    """
     open_ms: int | None = None
     """How long the link has been open, or `None` if it is not."""
     round_trip_ms: int | None = None
-    """The latest measured round-trip time, or `None` if there is none yet."""
+    """The round-trip time of the handshake, or `None` if the link is not open."""
 
 
 UnixMillis: TypeAlias = int

@@ -1,0 +1,114 @@
+import assert from "node:assert/strict";
+import { renameSync } from "node:fs";
+import { test } from "node:test";
+import * as interbot from "../dist/index.js";
+import { collect, first, openBot, temporaryDirectory } from "./support.js";
+
+const AN_HOUR_MS = 3_600_000;
+
+test("a map round-trips values and reports changes", async (t) => {
+  const facts = (await openBot(t, "ann")).map("facts");
+  const changes = facts.watch("t");
+  const long = "\u2028\u{1f375}".repeat(9_000);
+  await facts.put("coffee", long);
+  await facts.put("tea", { text: "hot" }, { ttlMs: AN_HOUR_MS });
+  assert.equal(await facts.get("coffee"), long);
+  const { author, entry } = await first(changes);
+  assert.deepEqual([author.name, entry.value], ["ann", { text: "hot" }]);
+  assert.equal(await facts.delete("tea"), true);
+  assert.equal((await first(changes)).entry, null);
+  assert.equal(await facts.get("tea"), undefined);
+});
+
+test("a bulk write and a scan span several requests", async (t) => {
+  const numbers = (await openBot(t, "ann")).map("numbers");
+  const entries = Array.from({ length: 1_001 }, (_, n) => [String(n).padStart(4, "0"), n]);
+  const { written, rejected } = await numbers.putMany([...entries, ["", 0]]);
+  assert.deepEqual([written, rejected.length], [1_001, 1]);
+  const scanned = (await collect(numbers.scan())).map(({ key, value }) => [key, value]);
+  assert.deepEqual(scanned, entries);
+});
+
+test("a failure rejects with the class of its kind", async (t) => {
+  const bot = await openBot(t, "ann");
+  const facts = bot.map("facts");
+  await assert.rejects(facts.put("k", "x".repeat(10_000_000)), interbot.TooLargeError);
+  await assert.rejects(facts.put("k", "cut here \ud83d"), interbot.InvalidArgumentError);
+  await assert.rejects(facts.put("k", NaN), interbot.InvalidArgumentError);
+  await assert.rejects(bot.map("Not Valid").watch().next(), interbot.InvalidArgumentError);
+  await assert.rejects(bot.call("uptime"), {
+    name: "UnknownCommandError",
+    kind: "unknown_command",
+  });
+  await assert.rejects(openBot(t, "bob", { create: false }), interbot.NoCommunityError);
+  await assert.rejects(interbot.connect(temporaryDirectory()), interbot.StoppedError);
+  const signal = AbortSignal.timeout(10);
+  const sleep = bot.api.sleep({ duration_ms: AN_HOUR_MS }, { signal });
+  await assert.rejects(sleep, interbot.CancelledError);
+});
+
+test("two members exchange posts, messages and calls", async (t) => {
+  const ann = await openBot(t, "ann");
+  const bob = await openBot(t, "bob", { invitation: await ann.invite("learner") });
+  const posts = bob.topic("news.*").subscribe();
+  await posts.opened;
+  await ann.topic("news.tea").publish([1, 2]);
+  assert.deepEqual((await first(posts)).body, [1, 2]);
+
+  await bob.send(ann, "secret");
+  const message = await first(ann.inbox());
+  assert.deepEqual([message.from.id, message.body], [bob.id, "secret"]);
+  await ann.acknowledge(message);
+
+  await ann.register("shout", (caller, text) => `${caller.name}: ${text.toUpperCase()}`);
+  await ann.register("private", () => null, { allow: ["ann"] });
+  assert.equal(await bob.call("shout", "hi", { on: "ann" }), "bob: HI");
+  assert.equal((await collect(bob.callAll("shout", "all")))[0].result, "bob: ALL");
+  await assert.rejects(bob.call("shout", 1, { on: "ann" }), interbot.CommandFailedError);
+  await assert.rejects(bob.call("private", null, { on: "ann" }), interbot.PermissionDeniedError);
+});
+
+test("a claim passes on after an exception but not after completion", async (t) => {
+  const bot = await openBot(t, "ann");
+  const claim = (task) => bot.claim("#tea", "1", task);
+  await assert.rejects(claim(assert.fail));
+  assert.equal(await claim(({ signal }) => signal.throwIfAborted()), true);
+  assert.equal(await claim(assert.fail), false);
+});
+
+test("a killed child is restarted with the registrations of all clients", async (t) => {
+  const [dataDir, gaps] = [temporaryDirectory(), []];
+  const bot = await openBot(t, "ann", { dataDir });
+  const other = await interbot.connect(dataDir, { onWarning() {} });
+  const changes = bot.counter("karma").watch("", { onGap: (gap) => gaps.push(gap) });
+  await bot.register("echo", (_, text) => text);
+  await other.register("thank", (_, key) => other.counter("karma").add(key));
+
+  const pending = [bot, other].map(({ api }) => api.sleep({ duration_ms: AN_HOUR_MS }));
+  process.kill(bot.pid, "SIGKILL");
+  await Promise.all(pending.map((request) => assert.rejects(request, interbot.StoppedError)));
+  assert.equal(await other.call("thank", "tea"), 1);
+  await other.close();
+  assert.equal(await bot.call("echo", "again"), "again");
+  assert.equal((await first(changes)).total, 1);
+  assert.deepEqual(gaps, [{ type: "lagged", count: 0 }]);
+});
+
+test("closing ends the attempts to restart a child", async (t) => {
+  const dataDir = temporaryDirectory();
+  const bot = await openBot(t, "ann", { dataDir });
+  const pending = bot.api.sleep({ duration_ms: AN_HOUR_MS });
+  renameSync(dataDir, `${dataDir}-unmounted`);
+  process.kill(bot.pid, "SIGKILL");
+  await assert.rejects(pending, interbot.StoppedError);
+  await Promise.all([assert.rejects(bot.status(), interbot.StoppedError), bot.close()]);
+});
+
+test("a child that was told to stop stays stopped", async (t) => {
+  const bot = await openBot(t, "ann");
+  const changes = bot.map("facts").watch();
+  await bot.api.stop();
+  await bot.waitClosed();
+  assert.deepEqual(await collect(changes), []);
+  await assert.rejects(bot.status(), interbot.StoppedError);
+});

@@ -1,0 +1,46 @@
+"""The interface for threads."""
+
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+from support import DEADLINE, temporary_directory
+
+import interbot
+
+
+class Blocking(unittest.TestCase):
+    def setUp(self) -> None:
+        self.bot = interbot.blocking.open(temporary_directory(self) / "state", name="ann")
+        self.addCleanup(self.bot.close)
+
+    def test_threads_and_handlers_share_one_bot(self) -> None:
+        karma = self.bot.counter("karma")
+        self.bot.register("thank", lambda _, key: karma.add(key))
+        with ThreadPoolExecutor(8) as pool:
+            totals = pool.map(lambda _: self.bot.call("thank", "tea"), range(16))
+        self.assertEqual(sorted(totals), list(range(1, 17)))
+        self.assertEqual([entry.total for entry in karma.scan()], [16])
+
+    def test_subscription_survives_a_timeout_and_ends_when_closed(self) -> None:
+        facts = self.bot.map("facts")
+        with ThreadPoolExecutor(1) as pool, facts.watch() as changes:
+            self.assertRaises(interbot.TimeoutError, changes.get, 0.01)
+            facts.put("tea", "hot")
+            change = changes.get(DEADLINE)
+            self.assertEqual(change and change.key, "tea")
+            rest = pool.submit(lambda: list(changes))
+        self.assertEqual(rest.result(), [])
+
+    def test_claim_is_completed_only_without_an_exception(self) -> None:
+        with self.assertRaises(KeyError), self.bot.claim("#tea", "1"):
+            raise KeyError
+        for expected in (True, False):
+            with self.bot.claim("#tea", "1") as claim:
+                self.assertEqual(bool(claim), expected)
+
+
+class Parity(unittest.TestCase):
+    def test_each_class_has_the_methods_of_its_asyncio_form(self) -> None:
+        for name in set(interbot.blocking.__all__) - {"open", "connect"}:
+            public = {m for m in dir(getattr(interbot, name)) if not m.startswith("_")}
+            self.assertLessEqual(public, set(dir(getattr(interbot.blocking, name))), name)

@@ -1,0 +1,82 @@
+"""Starting, restarting and stopping the program."""
+
+import asyncio
+import os
+import signal
+from typing import Any
+from unittest import mock
+
+from support import DEADLINE, BotTest, first
+
+import interbot
+
+
+def kill(bot: interbot.Bot) -> None:
+    assert bot.pid
+    os.kill(bot.pid, signal.SIGKILL)
+
+
+class Lifecycle(BotTest):
+    async def test_killed_child_is_restarted_with_its_registrations(self) -> None:
+        bot, gaps = await self.open("ann"), list[Any]()
+        facts = bot.map("facts")
+        await facts.put("kept", 1)
+        changes = await facts.watch(on_gap=gaps.append)
+        await bot.register("echo", lambda _, text: text)
+        pending = asyncio.create_task(bot.api.sleep(duration_ms=3_600_000))
+
+        async with bot.claim("#tea", "1") as claim:
+            kill(bot)
+            with self.assertRaises(interbot.StoppedError):
+                await pending
+            self.assertEqual(await facts.get("kept"), 1)
+            self.assertFalse(claim)
+        self.assertEqual(await bot.call("echo", "again"), "again")
+        await facts.put("new", 2)
+        self.assertEqual((await first(changes)).key, "new")
+        self.assertEqual(gaps, [interbot.types.LaggedEvent(count=0)])
+
+    async def test_child_that_cannot_restart_fails_everything_with_the_cause(self) -> None:
+        with mock.patch("interbot._client.RETRY_DELAYS", (0, 0)), self.assertLogs("interbot"):
+            bot = await self.open("ann")
+            changes = bot.map("facts").watch(on_gap=lambda _: None)
+            (self.directory / "ann").rename(self.directory / "unmounted")
+            kill(bot)
+            for waiting in (bot.wait_closed(), bot.status(), first(changes)):
+                with self.assertRaises(interbot.NoCommunityError):
+                    await waiting
+
+    async def test_child_that_was_told_to_stop_stays_stopped(self) -> None:
+        bot = await self.open("ann")
+        changes = await bot.map("facts").watch()
+        await bot.api.stop()
+        await asyncio.wait_for(bot.wait_closed(), DEADLINE)
+        self.assertEqual([change async for change in changes], [])
+        with self.assertRaises(interbot.StoppedError):
+            await bot.status()
+
+    async def test_socket_client_outlasts_a_restart_and_leaves_the_bot_running(self) -> None:
+        with self.assertRaises(interbot.StoppedError):
+            await interbot.connect(self.directory)
+        self.directory /= "long" * 30
+        bot = await self.open("ann")
+        async with interbot.connect(self.directory / "ann") as client:
+            await client.register("echo", lambda _, text: text)
+            await bot.close()
+            bot = await self.open("ann")
+            self.assertEqual(await client.call("echo", 1), 1)
+        self.assertEqual((await bot.status()).bot.id, client.id)
+
+    async def test_migration_restarts_the_child_in_the_new_community(self) -> None:
+        ann, bob = await self.open("ann"), await self.open("bob")
+        await bob.map("facts").put("tea", "hot")
+        changes = bob.map("facts").watch("new", on_gap=lambda _: None)
+        old_process = bob.pid
+        with self.assertLogs("interbot"):
+            await bob.api.migrate(invitation=await ann.invite("learner"))
+            while bob.pid == old_process:
+                await asyncio.sleep(0.1)
+        await bob.ready(DEADLINE)
+        await ann.map("facts").put("new", 1)
+        self.assertEqual((await first(changes)).author.name, "ann")
+        self.assertEqual(await bob.map("facts").get("tea"), "hot")
