@@ -175,6 +175,46 @@ impl Mask {
         }
     }
 
+    /// Returns `true` if the mask matches one user, given as `nick!user@host`, `$a:account` or a
+    /// Matrix user id. A `user` that is malformed or has a wildcard matches no mask.
+    ///
+    /// Unlike [`intersects`](Self::intersects), this never errs towards `true`, so it can be used
+    /// to recognise an owner.
+    ///
+    /// ```
+    /// # use interbot_chat::{CaseMapping, Mask};
+    /// let owner: Mask = "*!*@2001:db8:1:*".parse()?;
+    /// assert!(owner.matches("ann!ann@2001:DB8:1::7", CaseMapping::Ascii));
+    /// assert!(!owner.matches("ann!ann@2001:db8:2::7", CaseMapping::Ascii));
+    /// assert!(!owner.matches("ann!ann@*", CaseMapping::Ascii));
+    /// # Ok::<(), interbot_chat::InvalidMask>(())
+    /// ```
+    #[must_use]
+    pub fn matches(&self, user: &str, mapping: CaseMapping) -> bool {
+        let Some(mut user) = user
+            .parse::<Self>()
+            .ok()
+            .filter(|_| !glob::has_wildcard(user))
+        else {
+            return false;
+        };
+        if let (
+            Target::Hostmask { host, .. },
+            Target::Hostmask {
+                host: user_host, ..
+            },
+        ) = (&self.target, &mut user.target)
+        {
+            // Compare text with text and an address with a range. Mixed comparisons are inexact.
+            if host.range.is_none() {
+                user_host.range = None;
+            } else if user_host.range.is_none() || user_host.pattern.contains('/') {
+                return false;
+            }
+        }
+        self.intersects(&user, mapping) == Some(true)
+    }
+
     /// Returns `true` if the mask matches all users, or nearly all.
     ///
     /// A mask is narrow enough if it has three letters or digits, a part without wildcards, or an
