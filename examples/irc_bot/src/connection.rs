@@ -1,148 +1,172 @@
-//! The way to the IRC server: it comes back by itself, and is never faster than servers bear.
+//! Keeps a connection to the IRC server.
 
-use std::sync::Arc;
+use std::error::Error as _;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use irc::client::prelude::*;
+use irc::client::prelude::{Capability, Client, Command, Config, Message, Response};
 use irc::error::Error;
-use irc::proto::caps::Capability;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
-/// Servers count 2 seconds for every command and one more for every 120 bytes, and cut off who is
-/// more than 10 seconds ahead of the clock. Some room is left for the answers to their pings.
-const AHEAD: Duration = Duration::from_secs(7);
-/// How long it waits before it comes back, at first and at most.
-const WAIT: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(300)];
+const MIN_RECONNECT_DELAY: Duration = Duration::from_secs(5);
+const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(300);
+/// The time between two background commands.
+const BACKGROUND_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the server may take to close the connection after `QUIT`.
+const QUIT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Commands beyond this number in one queue are dropped.
+const QUEUE_LEN: usize = 512;
 
-/// Commands that wait for the server.
-const MAX_WAITING: usize = 16;
-
-/// Writes to the server, no faster than it bears.
-#[derive(Clone)]
-pub struct Writer {
-    to_server: mpsc::Sender<Command>,
-    /// Up to when the server has counted this bot's commands.
-    counted_to: Arc<Mutex<Instant>>,
+/// Sends commands to the server. Those that are queued while it is unreachable are dropped.
+pub struct Connection {
+    immediate: mpsc::Sender<Command>,
+    background: mpsc::Sender<Command>,
+    task: JoinHandle<()>,
 }
 
-impl Writer {
-    /// Writes a command when its turn comes. Whoever stops waiting before has written nothing.
-    pub async fn write(&self, command: Command) {
-        let bytes = u32::try_from(String::from(&command).len()).unwrap_or(u32::MAX);
-        let mut counted_to = self.counted_to.lock().await;
-        sleep_until(*counted_to - AHEAD).await;
-        *counted_to = (*counted_to).max(Instant::now())
-            + Duration::from_secs(2)
-            + Duration::from_secs(1) * bytes / 120;
-        drop(counted_to);
-        let _ = self.to_server.send(command).await;
-    }
-
-    /// Says good-bye, whatever waits.
-    pub fn quit(&self) {
-        let _ = self
-            .to_server
-            .try_send(Command::QUIT(Some("see you later".into())));
-    }
-}
-
-/// Keeps up a connection until it is told to quit. The end of each one is heard as an ERROR.
-pub fn open(config: Config) -> (Writer, mpsc::Receiver<Message>, JoinHandle<()>) {
-    let ((to_server, to_send), (hear, heard)) = (mpsc::channel(MAX_WAITING), mpsc::channel(64));
-    let writer = Writer {
-        to_server,
-        counted_to: Arc::new(Mutex::new(Instant::now() + AHEAD)),
-    };
-    (writer, heard, tokio::spawn(keep(config, to_send, hear)))
-}
-
-async fn keep(config: Config, mut to_send: mpsc::Receiver<Command>, heard: mpsc::Sender<Message>) {
-    let mut wait = WAIT[0];
-    loop {
-        let began = Instant::now();
-        let Some(why) = connect(&config, &mut to_send, &heard).await else {
-            return;
+impl Connection {
+    /// Connects, and reconnects whenever necessary. Returns the handle and the server's messages,
+    /// in which `ERROR` marks the end of each connection.
+    pub fn open(config: Config) -> (Self, mpsc::Receiver<Message>) {
+        let (immediate, immediate_queue) = mpsc::channel(QUEUE_LEN);
+        let (background, background_queue) = mpsc::channel(QUEUE_LEN);
+        let (received, messages) = mpsc::channel(QUEUE_LEN);
+        let worker = Worker {
+            config,
+            immediate: immediate_queue,
+            background: background_queue,
+            received,
         };
-        if began.elapsed() > WAIT[1] {
-            wait = WAIT[0];
-        }
-        eprintln!("{why}; trying again in {} s", wait.as_secs());
-        let _ = heard.send(Command::ERROR(why).into()).await;
-        sleep(wait).await;
-        wait = (2 * wait).min(WAIT[1]);
+        (
+            Self {
+                immediate,
+                background,
+                task: tokio::spawn(worker.run()),
+            },
+            messages,
+        )
+    }
+
+    /// Sends a command at once. The caller must respect the server's flood limit.
+    pub fn send(&self, command: Command) {
+        let _ = self.immediate.try_send(command);
+    }
+
+    /// Queues a command behind the other background commands, which are paced.
+    pub fn send_in_background(&self, command: Command) {
+        let _ = self.background.try_send(command);
+    }
+
+    /// Sends `QUIT`, and waits briefly for the server to close the connection.
+    pub async fn quit(self) {
+        self.send(Command::QUIT(None));
+        let _ = timeout(QUIT_TIMEOUT, self.task).await;
     }
 }
 
-/// Says why the connection ended; nothing when that was wanted.
-async fn connect(
-    config: &Config,
-    to_send: &mut mpsc::Receiver<Command>,
-    heard: &mpsc::Sender<Message>,
-) -> Option<String> {
-    let (server, port) = (config.server().unwrap_or_default(), config.port());
-    let told = |error: Error| {
-        let cause =
-            std::error::Error::source(&error).map_or(String::new(), |cause| format!(": {cause}"));
-        format!("{server}:{port}: {error}{cause}")
-    };
-    let opened = async {
-        let mut client = Client::from_config(config.clone()).await?;
-        // Servers that know no accounts say so, and go on.
-        client.send_cap_req(&[Capability::AccountTag])?;
-        client.identify()?;
-        let stream = client.stream()?;
-        Ok((client, stream))
-    };
-    let (client, mut stream) = match opened.await {
-        Ok(opened) => opened,
-        Err(error) => return Some(told(error)),
-    };
-    let (mut is_ready, mut is_garbled, mut is_leaving) = (false, false, false);
-    let mut why = format!("{server}:{port} ended the connection");
-    loop {
-        tokio::select! {
-            message = stream.next() => match message {
-                Some(Ok(message)) => {
-                    match &message.command {
-                        Command::ERROR(words) => {
-                            why = format!("{server}:{port} says: {words}");
-                            continue;
-                        }
-                        // Now it takes commands, and this client has joined the channels. What
-                        // waited is of before.
-                        Command::Response(Response::RPL_ENDOFMOTD | Response::ERR_NOMOTD, _) => {
-                            is_ready = true;
-                            while to_send.try_recv().is_ok() {}
-                        }
-                        Command::Response(Response::ERR_PASSWDMISMATCH, _) => {
-                            return Some(format!("{server}:{port} wants another password: write it as `password` into the file"));
-                        }
-                        _ => {}
-                    }
-                    heard.send(message).await.ok()?;
-                }
-                // After a line that cannot be read the stream pauses once, and goes on when more
-                // comes: the answer to a ping.
-                Some(Err(Error::InvalidMessage { .. })) => {
-                    is_garbled = true;
-                    let _ = client.send(Command::PING("more".into(), None));
-                }
-                None if std::mem::take(&mut is_garbled) => {}
-                _ if is_leaving => return None,
-                Some(Err(Error::NoUsableNick)) => return Some(format!("{server}:{port}: the nickname is taken: write another one")),
-                Some(Err(error)) => return Some(told(error)),
-                None => return Some(why),
-            },
-            command = to_send.recv(), if is_ready && !is_leaving => {
-                let command = command?;
-                is_leaving = matches!(command, Command::QUIT(_));
-                if let Err(error) = client.send(command) {
-                    return Some(told(error));
-                }
+struct Worker {
+    config: Config,
+    immediate: mpsc::Receiver<Command>,
+    background: mpsc::Receiver<Command>,
+    received: mpsc::Sender<Message>,
+}
+
+impl Worker {
+    async fn run(mut self) {
+        let mut delay = MIN_RECONNECT_DELAY;
+        loop {
+            let started = Instant::now();
+            let Err(cause) = self.serve().await else {
+                return;
+            };
+            if started.elapsed() > MAX_RECONNECT_DELAY {
+                delay = MIN_RECONNECT_DELAY;
             }
+            let (server, port) = (self.config.server().unwrap_or_default(), self.config.port());
+            eprintln!(
+                "{server}:{port}: {cause}; reconnecting in {} s",
+                delay.as_secs()
+            );
+            let _ = self.received.send(Command::ERROR(cause).into()).await;
+            sleep(delay).await;
+            delay = (2 * delay).min(MAX_RECONNECT_DELAY);
         }
+    }
+
+    /// Runs one connection. Returns `Ok` after `QUIT`, and otherwise the cause of its end.
+    async fn serve(&mut self) -> Result<(), String> {
+        let mut client = Client::from_config(self.config.clone())
+            .await
+            .map_err(describe)?;
+        client
+            .send_cap_req(&[Capability::AccountTag])
+            .map_err(describe)?;
+        client.identify().map_err(describe)?;
+        let mut stream = client.stream().map_err(describe)?;
+        let mut pace = interval(BACKGROUND_INTERVAL);
+        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut is_registered, mut is_quitting, mut may_send_background) = (false, false, true);
+        let mut had_parse_error = false;
+        loop {
+            let command = tokio::select! {
+                message = stream.next() => match message {
+                    // After a parse error the stream yields `None` once, and resumes only when
+                    // more data arrives.
+                    Some(Err(Error::InvalidMessage { .. })) => {
+                        had_parse_error = true;
+                        Command::PING("resume".into(), None)
+                    }
+                    None if std::mem::take(&mut had_parse_error) => continue,
+                    Some(Ok(_)) if is_quitting => continue,
+                    _ if is_quitting => return Ok(()),
+                    None => return Err("the server has closed the connection".into()),
+                    Some(Err(error)) => return Err(describe(error)),
+                    Some(Ok(message)) => {
+                        is_registered |= self.receive(message, is_registered).await?;
+                        continue;
+                    }
+                },
+                Some(command) = self.immediate.recv(), if is_registered => command,
+                _ = pace.tick(), if !may_send_background => {
+                    may_send_background = true;
+                    continue;
+                }
+                Some(command) = self.background.recv(), if is_registered && may_send_background => {
+                    may_send_background = false;
+                    pace.reset();
+                    command
+                }
+            };
+            is_quitting |= matches!(command, Command::QUIT(_));
+            client.send(command).map_err(describe)?;
+        }
+    }
+
+    /// Passes a message on, and returns `true` if it completes the registration.
+    async fn receive(&mut self, message: Message, is_registered: bool) -> Result<bool, String> {
+        let completes_registration = match &message.command {
+            Command::ERROR(text) => return Err(text.clone()),
+            Command::Response(Response::ERR_PASSWDMISMATCH, _) => {
+                return Err("the server has rejected `server_password`".into());
+            }
+            Command::Response(Response::RPL_ENDOFMOTD | Response::ERR_NOMOTD, _) => !is_registered,
+            _ => false,
+        };
+        // Discard the commands that were meant for the previous connection.
+        while completes_registration
+            && (self.immediate.try_recv().is_ok() || self.background.try_recv().is_ok())
+        {}
+        let _ = self.received.send(message).await;
+        Ok(completes_registration)
+    }
+}
+
+fn describe(error: Error) -> String {
+    match (&error, error.source()) {
+        (Error::NoUsableNick, _) => "the nickname and its alternatives are taken".into(),
+        (_, Some(cause)) => format!("{error}: {cause}"),
+        (_, None) => error.to_string(),
     }
 }

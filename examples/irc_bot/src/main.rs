@@ -1,53 +1,55 @@
-//! A bot for IRC channels that is in a community with others, and answers for it. `irc_bot.toml`
-//! says where and whose it is.
+//! An IRC bot that shares factoids, karma and bans with an `interbot` community.
+//!
+//! [`interbot_chat`] implements the commands. This program only translates between it and IRC.
 
 mod bot;
 mod connection;
+mod network;
 mod settings;
 
+use std::error::Error;
+use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-use interbot_host::create_private;
 use settings::{Settings, TEMPLATE};
 
-const FILE: &str = "irc_bot.toml";
+const DEFAULT_FILE: &str = "irc_bot.toml";
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let done = match args[..] {
-        [] => start(Path::new(FILE)).await,
-        ["init"] => init(),
-        [file] if !file.starts_with('-') => start(Path::new(file)).await,
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let result = match &arguments[..] {
+        [] => run(Path::new(DEFAULT_FILE)).await,
+        [verb] if verb == "init" => init(),
+        [file] if !file.starts_with('-') => run(Path::new(file)).await,
         _ => Err(format!(
-            "write `irc_bot init` for a new {FILE}, and then `irc_bot`, or `irc_bot FILE` for another one"
-        )),
+            "usage: `irc_bot init` creates {DEFAULT_FILE}, and `irc_bot [FILE]` runs the bot"
+        )
+        .into()),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {error}");
+            eprintln!("error: {error:#}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn init() -> Result<(), String> {
-    // There will be passwords in it.
-    let written =
-        create_private(Path::new(FILE)).and_then(|mut file| file.write_all(TEMPLATE.as_bytes()));
-    written.map_err(|error| {
-        format!("{FILE} cannot be written: {error}; go to an empty folder, or start the bot that is here")
-    })?;
-    println!("{FILE} is written: fill it in, and start the bot with `irc_bot` in this folder");
+fn init() -> Result<(), Box<dyn Error>> {
+    let mut options = OpenOptions::new();
+    // The file will contain passwords.
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let file = options.write(true).create_new(true).open(DEFAULT_FILE);
+    file.and_then(|mut file| file.write_all(TEMPLATE.as_bytes()))
+        .map_err(|error| format!("cannot create {DEFAULT_FILE}: {error}"))?;
+    println!("Created {DEFAULT_FILE}. Edit it, and then run `irc_bot` in this directory.");
     Ok(())
 }
 
-async fn start(file: &Path) -> Result<(), String> {
-    bot::run(Settings::read(file)?)
-        .await
-        .map_err(|error| error.to_string())
+async fn run(file: &Path) -> Result<(), Box<dyn Error>> {
+    Ok(bot::run(&Settings::read(file)?).await?)
 }

@@ -1,21 +1,23 @@
-//! What `irc_bot.toml` says.
+//! The configuration file.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use interbot_host::HostMask;
-use irc::client::prelude::{Config, Message, Prefix};
+use interbot_chat::{CaseMapping, Mask};
+use irc::client::prelude::Config;
 use serde::Deserialize;
 
-/// What `irc_bot init` writes.
+/// The file that `irc_bot init` creates. It documents the fields of [`Settings`].
 pub const TEMPLATE: &str = include_str!("../irc_bot.toml");
+/// The bot's IRC real name.
+pub const REAL_NAME: &str = "interbot";
 
-/// What becomes of the bans that members agree on.
+/// What the bot does with shared bans.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BanMode {
     Apply,
     #[default]
-    Notify,
+    Announce,
     Ignore,
 }
 
@@ -26,125 +28,80 @@ pub struct Settings {
     port: u16,
     tls: bool,
     pub nickname: String,
-    pub channels: Vec<String>,
-    password: Option<String>,
-    nickserv: Option<String>,
-    owners: Vec<Owner>,
+    channels: Vec<String>,
+    server_password: Option<String>,
+    nickserv_password: Option<String>,
+    pub owners: Vec<Mask>,
     pub listen: String,
-    pub address: Option<String>,
+    pub advertise: Option<String>,
     #[serde(default)]
     pub bans: BanMode,
-    #[serde(default = "sign")]
-    pub sign: String,
-    #[serde(default = "folder")]
-    pub folder: String,
+    pub prefix: Option<String>,
+    #[serde(default = "default_data_dir")]
+    pub data_dir: PathBuf,
 }
 
-fn sign() -> String {
-    "!".into()
-}
-
-fn folder() -> String {
+fn default_data_dir() -> PathBuf {
     "state".into()
 }
 
-/// How an owner is known.
-#[derive(Deserialize)]
-#[serde(try_from = "String")]
-enum Owner {
-    Account(String),
-    Mask(HostMask),
-}
-
-impl TryFrom<String> for Owner {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        if let Some(account) = text.strip_prefix("account:") {
-            return Ok(Self::Account(account.into()));
+impl Settings {
+    /// Reads and validates a file. The error is a message for the owner.
+    pub fn read(file: &Path) -> Result<Self, String> {
+        let name = file.display();
+        let text = std::fs::read_to_string(file)
+            .map_err(|error| format!("cannot read {name}: {error}; `irc_bot init` creates it"))?;
+        let mut settings: Self =
+            toml::from_str(&text).map_err(|error| format!("{name}: {error}"))?;
+        if settings.owners.is_empty() {
+            return Err(format!("{name}: add your account or hostmask to `owners`"));
         }
-        let mask: HostMask = text
-            .parse()
-            .map_err(|error| format!("{error}; or an account, such as account:ann"))?;
-        let host = text.rsplit('@').next().unwrap_or_default();
-        if host
-            .chars()
-            .filter(|letter| letter.is_alphanumeric())
-            .count()
-            < 2
-        {
+        if let Some(mask) = settings.owners.iter().find(|mask| !is_specific(mask)) {
             return Err(format!(
-                "anybody could be `{text}`: write the host, too, as /whois shows it, or account:ann"
+                "{name}: any user could match the owner `{mask}`; give a host or an account"
             ));
         }
-        Ok(Self::Mask(mask))
-    }
-}
-
-impl Settings {
-    pub fn read(file: &Path) -> Result<Self, String> {
-        let shown = file.display();
-        let text = std::fs::read_to_string(file).map_err(|error| {
-            format!("{shown} cannot be read: {error}; `irc_bot init` writes one for you to fill in")
-        })?;
-        toml::from_str(&text).map_err(|error| format!("{shown}: {error}"))
+        settings.data_dir = file.with_file_name("").join(&settings.data_dir);
+        Ok(settings)
     }
 
+    /// Returns the preferred nickname, followed by the alternatives.
+    pub fn nicknames(&self) -> [String; 3] {
+        ["", "_", "__"].map(|suffix| format!("{}{suffix}", self.nickname))
+    }
+
+    /// Returns the settings of the IRC client.
     pub fn irc(&self) -> Config {
+        let [nickname, alternatives @ ..] = self.nicknames();
         Config {
             server: Some(self.server.clone()),
             port: Some(self.port),
             use_tls: Some(self.tls),
-            nickname: Some(self.nickname.clone()),
-            alt_nicks: vec![
-                format!("{}_", self.nickname),
-                format!("{}__", self.nickname),
-            ],
-            username: Some(self.nickname.clone()),
-            realname: Some("a bot of an interbot community".into()),
-            password: self.password.clone(),
-            nick_password: self.nickserv.clone(),
-            // One command for all of them: servers count commands.
-            channels: if self.channels.is_empty() {
-                Vec::new()
-            } else {
-                vec![self.channels.join(",")]
-            },
+            nickname: Some(nickname),
+            alt_nicks: alternatives.into(),
+            realname: Some(REAL_NAME.into()),
+            password: self.server_password.clone(),
+            nick_password: self.nickserv_password.clone(),
+            // Flood limits count commands, so each JOIN names several channels.
+            channels: self
+                .channels
+                .chunks(8)
+                .map(|names| names.join(","))
+                .collect(),
             ..Config::default()
         }
     }
 
-    pub fn owner_masks(&self) -> Vec<HostMask> {
-        let masks = self.owners.iter().filter_map(|owner| {
-            if let Owner::Mask(mask) = owner {
-                Some(mask)
-            } else {
-                None
-            }
-        });
-        masks.cloned().collect()
+    /// Returns `true` if the user with this `nick!user@host` and services account is an owner.
+    pub fn is_owner(&self, hostmask: &str, account: Option<&str>, mapping: CaseMapping) -> bool {
+        let account = account.map(|name| format!("$a:{name}"));
+        let mut identities = account.as_deref().into_iter().chain([hostmask]);
+        identities.any(|user| self.owners.iter().any(|owner| owner.matches(user, mapping)))
     }
+}
 
-    pub fn is_owner(&self, who: &str, account: Option<&str>) -> bool {
-        self.owners.iter().any(|owner| match owner {
-            Owner::Account(name) => {
-                account.is_some_and(|account| account.eq_ignore_ascii_case(name))
-            }
-            Owner::Mask(mask) => mask.fits(who),
-        })
-    }
-
-    /// Whether an owner sent this: by the account that the server names, or by nick!user@host.
-    pub fn is_from_owner(&self, message: &Message) -> bool {
-        let Some(prefix @ Prefix::Nickname(..)) = &message.prefix else {
-            return false;
-        };
-        let account = message
-            .tags
-            .iter()
-            .flatten()
-            .find(|tag| tag.0 == "account")
-            .and_then(|tag| tag.1.as_deref());
-        self.is_owner(&prefix.to_string(), account)
-    }
+/// Returns `false` if the mask leaves the host open, because users choose the other parts freely.
+fn is_specific(mask: &Mask) -> bool {
+    let outsider: Mask = "*!*@host.invalid".parse().expect("the mask is valid");
+    !mask.is_too_broad() && mask.intersects(&outsider, CaseMapping::Ascii) != Some(true)
 }

@@ -1,44 +1,74 @@
-//! The bot against a server that says what the test wants: accounts, imitators, floods, and lines
-//! that are broken.
+//! Tests against a scripted server, for input that ngIRCd cannot produce: account tags, cloaks and
+//! malformed lines. The tests with a real server are in `examples/tests`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(60);
+use tempfile::TempDir;
 
-struct Bot(Child, PathBuf);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const OWNERS: &str = r#"owners = ["$a:ann", "*!*@ann.example", "*!*@2001:db8:1:*"]"#;
+
+struct Bot {
+    process: Child,
+    listener: TcpListener,
+    _dir: TempDir,
+}
 
 impl Bot {
-    /// Starts the bot in an empty folder.
-    fn start(name: &str, port: u16, more: &str) -> Self {
-        let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
-        let _ = std::fs::remove_dir_all(&folder);
-        std::fs::create_dir_all(&folder).expect("the folder is writable");
-        let settings = format!(
-            "server = \"127.0.0.1\"\nport = {port}\ntls = false\nnickname = \"teabot\"\nchannels = [\"#tea\", \"#milk\"]\n\
-             owners = [\"account:ann\", \"*!*@ann.example\"]\nlisten = \"127.0.0.1:0\"\n{more}"
+    fn start(more_settings: &str) -> Self {
+        let (dir, listener) = (
+            TempDir::new().unwrap(),
+            TcpListener::bind("127.0.0.1:0").unwrap(),
         );
-        std::fs::write(folder.join("irc_bot.toml"), settings).expect("the folder is writable");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_irc_bot"));
-        Self(
-            command
-                .current_dir(&folder)
-                .stderr(Stdio::piped())
-                .spawn()
-                .expect("it was built"),
-            folder,
-        )
+        let port = listener.local_addr().unwrap().port();
+        let settings = format!(
+            "server = '127.0.0.1'\nport = {port}\ntls = false\nnickname = 'teabot'\n\
+             channels = ['#tea', '#milk']\nlisten = '127.0.0.1:0'\n{more_settings}"
+        );
+        let file = dir.path().join("irc_bot.toml");
+        std::fs::write(&file, settings).unwrap();
+        let process = Command::new(env!("CARGO_BIN_EXE_irc_bot"))
+            .arg(file)
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        Self {
+            process,
+            listener,
+            _dir: dir,
+        }
+    }
+
+    fn accept(&self) -> Server {
+        let (stream, _) = self.listener.accept().unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        Server(BufReader::new(stream))
+    }
+
+    /// Accepts the bot's connection, and lets it join `#tea`.
+    fn welcome(&self) -> Server {
+        let mut server = self.accept();
+        server.expect("USER teabot");
+        server.send(":server 001 teabot :Welcome");
+        server.send(":server 422 teabot :No message of the day");
+        assert_eq!(server.expect("JOIN"), "JOIN #tea,#milk");
+        server.send(":teabot!~teabot@bot.example JOIN #tea");
+        server
+    }
+
+    fn first_log_line(&mut self) -> String {
+        let mut lines = BufReader::new(self.process.stderr.as_mut().unwrap()).lines();
+        lines.next().unwrap().unwrap()
     }
 }
 
 impl Drop for Bot {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-        let _ = std::fs::remove_dir_all(&self.1);
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }
 
@@ -46,89 +76,87 @@ impl Drop for Bot {
 struct Server(BufReader<TcpStream>);
 
 impl Server {
-    fn accept(listener: &TcpListener) -> Self {
-        let (stream, _) = listener.accept().expect("the bot comes");
-        stream.set_read_timeout(Some(SOON)).expect("a socket");
-        Self(BufReader::new(stream))
-    }
-
-    fn say(&mut self, line: &[u8]) {
+    fn send(&mut self, line: impl AsRef<[u8]>) {
         self.0
             .get_mut()
-            .write_all(&[line, b"\r\n"].concat())
-            .expect("the bot is there");
+            .write_all(&[line.as_ref(), b"\r\n"].concat())
+            .unwrap();
     }
 
-    /// The next line with this in it.
-    fn hear(&mut self, wanted: &str) -> String {
+    /// Returns the next line that contains `text`.
+    fn expect(&mut self, text: &str) -> String {
         loop {
             let mut line = String::new();
-            assert!(
-                self.0.read_line(&mut line).expect("the bot says it soon") > 0,
-                "the bot left before {wanted}"
+            assert_ne!(
+                self.0.read_line(&mut line).unwrap(),
+                0,
+                "no line with {text}"
             );
-            if let Some(ping) = line.strip_prefix("PING") {
-                self.say(format!("PONG{}", ping.trim_end()).as_bytes());
+            if let Some(token) = line.strip_prefix("PING") {
+                self.send(format!("PONG{}", token.trim_end()));
             }
-            if line.contains(wanted) {
+            if line.contains(text) {
                 return line.trim_end().to_owned();
             }
         }
     }
 
-    fn welcome(listener: &TcpListener) -> Self {
-        let mut server = Self::accept(listener);
-        server.hear("USER teabot");
-        server.say(b":server 001 teabot :Welcome");
-        server.say(b":server 422 teabot :No message of the day");
-        assert_eq!(server.hear("JOIN"), "JOIN #tea,#milk");
-        server.say(b":teabot!~teabot@bot.example JOIN #tea");
-        server
+    #[track_caller]
+    fn assert_answer(&mut self, line: impl AsRef<[u8]>, expected: &str) {
+        self.send(line);
+        let answer = self.expect("PRIVMSG");
+        assert!(answer.contains(expected), "{answer}");
     }
 }
 
 #[test]
-fn owners_are_known_by_account_or_host_and_nothing_that_people_write_ends_the_bot() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let _bot = Bot::start(
-        "owners",
-        listener.local_addr().expect("it listens").port(),
-        "",
-    );
-    let mut server = Server::welcome(&listener);
-    // Neither a nickname nor the tag of another account makes an owner.
-    for line in [
+fn owner_is_recognised_only_by_account_or_host() {
+    let bot = Bot::start(OWNERS);
+    let mut server = bot.welcome();
+    for impostor in [
         ":ann!~ann@eve.example",
         "@account=eve :ann!~ann@eve.example",
+        "@account=* :ann!~ann@*",
+        ":ann!~ann@2001:db8:2::1",
     ] {
-        server.say(format!("{line} PRIVMSG teabot :!invite").as_bytes());
-        assert_eq!(
-            server.hear("PRIVMSG"),
-            "PRIVMSG ann :`invite` is for this bot's owner: ask them"
+        server.assert_answer(
+            format!("{impostor} PRIVMSG teabot :vote 1 yes"),
+            "only for this bot's owners",
         );
     }
-    for line in [
-        "@time=x;account=Ann :ann_!~x@eve.example",
+    for owner in [
+        "@time=x;account=Ann :ann_!~x@cafe.example",
         ":ann_!~x@ann.example",
     ] {
-        server.say(format!("{line} PRIVMSG #tea :!invite").as_bytes());
-        let invitation = server.hear("PRIVMSG");
-        assert!(invitation.starts_with("PRIVMSG ann_ ibot1"), "{invitation}");
+        server.assert_answer(
+            format!("{owner} PRIVMSG #tea :!invite"),
+            "PRIVMSG ann_ :Send this invitation",
+        );
+        assert!(server.expect("PRIVMSG").starts_with("PRIVMSG ann_ ibot1"));
     }
-    // Whoever is known by an account is spared from bans, too.
-    server.say(b"@account=ann :ann_!~x@eve.example PRIVMSG teabot :!ban add *!*@eve.example spam");
-    assert!(
-        server
-            .hear("PRIVMSG")
-            .contains("could hit this bot's owner, who is ann_!~x@eve.example")
+}
+
+#[test]
+fn ban_of_owners_current_host_or_bots_cloak_is_refused() {
+    let bot = Bot::start(OWNERS);
+    let mut server = bot.welcome();
+    let ban =
+        |mask| format!("@account=ann :ann!~x@cafe.example PRIVMSG teabot :ban add {mask} spam");
+    server.assert_answer(ban("x*!*@cafe.example"), "endorses");
+    server.assert_answer(ban("*!*@cafe.example"), "this bot's owner");
+    server.send(":server 396 teabot bots/tea :is now your visible host");
+    server.assert_answer(ban("*!*@bots/*"), "matches this bot");
+}
+
+#[test]
+fn malformed_lines_do_not_end_the_connection() {
+    let bot = Bot::start(OWNERS);
+    let mut server = bot.welcome();
+    server.assert_answer(
+        b":bob!~b@bob.example PRIVMSG #tea :!what caf\xe9",
+        "not valid UTF-8",
     );
-    server.say(b":bob!~b@bob.example PRIVMSG #tea :!what caf\xe9");
-    assert!(
-        server
-            .hear("PRIVMSG")
-            .starts_with("PRIVMSG #tea :bob: some letters of this line cannot be read")
-    );
-    for broken in [
+    for line in [
         &b"\xff\xfe"[..],
         b"",
         b":",
@@ -138,76 +166,48 @@ fn owners_are_known_by_account_or_host_and_nothing_that_people_write_ends_the_bo
         b":x MODE #tea +zzz",
         b"\x01",
     ] {
-        server.say(broken);
+        server.send(line);
     }
-    server.say(b":bob!~b@bob.example PRIVMSG #tea :\x02!learn\x02 tea = \x0304hot");
-    assert_eq!(
-        server.hear("PRIVMSG"),
-        "PRIVMSG #tea :bob: tea = hot: all bots know it now."
+    server.assert_answer(
+        ":bob!~b@bob.example PRIVMSG #tea :\x02!learn\x02 tea = \x0304hot",
+        "#tea :bob: Learned `tea`",
     );
 }
 
 #[test]
-fn a_flood_of_commands_makes_no_flood_of_answers() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let _bot = Bot::start(
-        "flood",
-        listener.local_addr().expect("it listens").port(),
-        "",
-    );
-    let mut server = Server::welcome(&listener);
-    let began = Instant::now();
-    for n in 0..1_000 {
-        server.say(format!(":eve{}!~e@eve.example PRIVMSG teabot :!help", n % 100).as_bytes());
+fn flood_of_visitors_does_not_lock_out_the_owner() {
+    let bot = Bot::start(OWNERS);
+    let mut server = bot.welcome();
+    for number in 0..1_000 {
+        server.send(format!(
+            ":eve{number}!~e@host{number}.example PRIVMSG teabot :help"
+        ));
     }
-    let mut counted = Duration::ZERO;
-    while began.elapsed() < Duration::from_secs(15) {
-        let line = server.hear("PRIVMSG");
-        // As servers count it.
-        counted += Duration::from_secs(2)
-            + Duration::from_secs(1) * u32::try_from(line.len()).expect("it is short") / 120;
-        assert!(
-            counted < began.elapsed() + Duration::from_secs(14),
-            "{counted:?} after {:?}",
-            began.elapsed()
-        );
-    }
+    server.send(":ann!~ann@ann.example PRIVMSG teabot :status");
+    let is_for_owner = |_: &u32| server.expect("PRIVMSG").starts_with("PRIVMSG ann ");
+    assert!((0..20).find(is_for_owner).is_some());
 }
 
 #[test]
-fn strangers_do_not_lock_the_owner_out() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let _bot = Bot::start(
-        "crowd",
-        listener.local_addr().expect("it listens").port(),
-        "",
-    );
-    let mut server = Server::welcome(&listener);
-    for n in 0..20 {
-        server.say(format!(":eve{n}!~e@eve.example PRIVMSG teabot :!what tea").as_bytes());
-    }
-    server.say(b":ann!~ann@ann.example PRIVMSG teabot :!what tea");
+fn wrong_server_password_is_reported() {
+    let mut bot = Bot::start(&format!("{OWNERS}\nserver_password = 'wrong'"));
+    let mut server = bot.accept();
+    server.expect("PASS wrong");
+    server.send(":server 464 teabot :Password incorrect");
     assert!(
-        server
-            .hear("PRIVMSG ann ")
-            .contains("nobody has said what `tea` is")
+        bot.first_log_line()
+            .ends_with("the server has rejected `server_password`; reconnecting in 5 s")
     );
 }
 
 #[test]
-fn a_wrong_password_is_said_with_the_next_step() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let port = listener.local_addr().expect("it listens").port();
-    let mut bot = Bot::start("password", port, "password = \"wrong\"\n");
-    let mut server = Server::accept(&listener);
-    server.hear("PASS wrong");
-    server.say(b":server 464 teabot :Password incorrect");
-    let mut said = BufReader::new(bot.0.stderr.take().expect("it is piped")).lines();
-    let said = said.next().expect("it says why").expect("a text");
-    assert_eq!(
-        said,
-        format!(
-            "127.0.0.1:{port} wants another password: write it as `password` into the file; trying again in 5 s"
-        )
-    );
+fn owner_without_host_is_rejected() {
+    for (owners, expected) in [
+        ("[]", "add your account"),
+        ("['ann']", "any user could match"),
+        ("['$a:*']", "any user could match"),
+    ] {
+        let message = Bot::start(&format!("owners = {owners}")).first_log_line();
+        assert!(message.contains(expected), "{message}");
+    }
 }

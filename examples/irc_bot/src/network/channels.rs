@@ -1,0 +1,179 @@
+//! Tracks the operators and the ban list of each channel.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use interbot_chat::{Channel, Chat, ListedBan};
+use irc::client::prelude::{ChannelMode, Command, Message, Mode, Response};
+
+use super::Network;
+use crate::settings::BanMode;
+
+#[derive(Default)]
+pub(super) struct ChannelState {
+    name: String,
+    /// Case-folded nicknames.
+    operators: BTreeSet<String>,
+    /// The ban list, by case-folded mask.
+    bans: BTreeMap<String, ListedBan>,
+    has_complete_ban_list: bool,
+}
+
+impl Network<'_> {
+    pub(super) fn is_operator(&self, channel: &str, nick: &str) -> bool {
+        let channel = self.channels.get(&self.fold(channel));
+        channel.is_some_and(|channel| channel.operators.contains(&self.fold(nick)))
+    }
+
+    /// Passes the state of a channel to the chat session.
+    pub(super) fn report(&self, chat: &Chat, state: &ChannelState) {
+        let mut channel = Channel::new(&state.name);
+        channel.announce = self.settings.bans != BanMode::Ignore;
+        channel.apply_bans =
+            state.has_complete_ban_list && self.is_operator(&state.name, &self.config.nick);
+        channel.bans = state.bans.values().cloned().collect();
+        channel.max_bans = self.max_bans;
+        chat.update_channel(channel);
+    }
+
+    pub(super) fn track_channels(&mut self, chat: &Chat, message: &Message) {
+        let nick = message.source_nickname().unwrap_or_default();
+        match &message.command {
+            Command::JOIN(name, ..) if self.is_own(nick) => self.enter(chat, name),
+            Command::PART(name, _) => self.remove_user(chat, name, nick),
+            Command::KICK(name, user, _) => self.remove_user(chat, name, user),
+            Command::QUIT(_) => self.rename_operator(nick, None),
+            Command::NICK(new) => self.rename_operator(nick, Some(new)),
+            Command::ERROR(_) => {
+                for channel in std::mem::take(&mut self.channels).values() {
+                    chat.leave_channel(&channel.name);
+                }
+            }
+            Command::ChannelMODE(name, modes) => self.update(chat, name, |this, channel| {
+                for mode in modes {
+                    this.apply_mode(channel, nick, mode);
+                }
+            }),
+            Command::Response(response, arguments) => {
+                self.track_response(chat, *response, arguments)
+            }
+            _ => {}
+        }
+    }
+
+    fn track_response(&mut self, chat: &Chat, response: Response, arguments: &[String]) {
+        match (response, arguments) {
+            (Response::RPL_NAMREPLY, [_, _, name, users]) => {
+                self.update(chat, name, |this, channel| {
+                    let operators = users
+                        .split(' ')
+                        .filter_map(|user| user.strip_prefix(['~', '&', '@']));
+                    channel
+                        .operators
+                        .extend(operators.map(|nick| this.fold(nick)));
+                })
+            }
+            (Response::RPL_BANLIST, [_, name, mask, rest @ ..]) => {
+                self.update(chat, name, |this, channel| {
+                    this.add_ban(channel, mask, rest.first().map_or("", String::as_str));
+                })
+            }
+            (Response::RPL_ENDOFBANLIST, [_, name, ..]) => {
+                self.update(chat, name, |this, channel| {
+                    channel.has_complete_ban_list = this.settings.bans == BanMode::Apply;
+                })
+            }
+            (Response::ERR_BANLISTFULL, [_, name, rest @ ..]) => {
+                // Some servers name the mode instead of the mask.
+                let mask = rest
+                    .first()
+                    .filter(|mask| mask.len() > 1)
+                    .and_then(|mask| mask.parse().ok());
+                chat.handle_ban_list_full(name, mask.as_ref());
+            }
+            _ => {}
+        }
+    }
+
+    fn enter(&mut self, chat: &Chat, name: &str) {
+        let channel = ChannelState {
+            name: name.to_owned(),
+            ..ChannelState::default()
+        };
+        self.report(chat, &channel);
+        self.channels.insert(self.fold(name), channel);
+        // WHO finds the owners that are already there.
+        self.connection
+            .send_in_background(Command::WHO(Some(name.to_owned()), None));
+        if self.settings.bans == BanMode::Apply {
+            self.connection.send_in_background(Command::Raw(
+                "MODE".into(),
+                vec![name.to_owned(), "+b".into()],
+            ));
+        }
+    }
+
+    fn remove_user(&mut self, chat: &Chat, name: &str, nick: &str) {
+        let (key, folded_nick) = (self.fold(name), self.fold(nick));
+        if self.is_own(nick) {
+            eprintln!("Left {name}. An owner can bring the bot back with /invite {nick} {name}");
+            self.channels.remove(&key);
+            chat.leave_channel(name);
+        } else if let Some(channel) = self.channels.get_mut(&key) {
+            channel.operators.remove(&folded_nick);
+        }
+    }
+
+    /// Moves a user's operator status to the nickname `new`, or removes it.
+    fn rename_operator(&mut self, old: &str, new: Option<&str>) {
+        let (old, new) = (self.fold(old), new.map(|nick| self.fold(nick)));
+        for channel in self.channels.values_mut() {
+            if channel.operators.remove(&old) {
+                channel.operators.extend(new.clone());
+            }
+        }
+    }
+
+    /// Changes the state of a channel that the bot is in, and reports the result.
+    fn update(&mut self, chat: &Chat, name: &str, change: impl FnOnce(&Self, &mut ChannelState)) {
+        let key = self.fold(name);
+        if let Some(mut channel) = self.channels.remove(&key) {
+            change(self, &mut channel);
+            self.channels.insert(key.clone(), channel);
+            self.report(chat, &self.channels[&key]);
+        }
+    }
+
+    fn apply_mode(&self, channel: &mut ChannelState, setter: &str, mode: &Mode<ChannelMode>) {
+        match mode {
+            Mode::Plus(ChannelMode::Oper, Some(nick)) => {
+                channel.operators.insert(self.fold(nick));
+            }
+            Mode::Minus(ChannelMode::Oper, Some(nick)) => {
+                channel.operators.remove(&self.fold(nick));
+            }
+            Mode::Plus(ChannelMode::Ban, Some(mask)) => self.add_ban(channel, mask, setter),
+            Mode::Minus(ChannelMode::Ban, Some(mask)) => {
+                channel.bans.remove(&self.fold(mask));
+            }
+            _ => {}
+        }
+    }
+
+    /// This bot sets no bans but shared ones, so the setter shows which bans it manages.
+    fn add_ban(&self, channel: &mut ChannelState, mask: &str, setter: &str) {
+        let setter = self.fold(setter.split('!').next().unwrap_or_default());
+        let managed = self.is_own(&setter)
+            || self
+                .settings
+                .nicknames()
+                .iter()
+                .any(|nick| self.fold(nick) == setter);
+        channel.bans.insert(
+            self.fold(mask),
+            ListedBan {
+                mask: mask.to_owned(),
+                managed,
+            },
+        );
+    }
+}

@@ -1,0 +1,248 @@
+//! Translates between IRC messages and the chat layer.
+
+mod channels;
+mod owners;
+
+use std::collections::BTreeMap;
+
+use interbot_chat::{self as chat, Chat, Config, Event, Line, Role};
+use irc::client::prelude::{ChannelExt, Command, Message, Prefix, Response};
+use serde::Deserialize;
+use serde::de::value::{Error as ValueError, StrDeserializer};
+
+use crate::connection::Connection;
+use crate::settings::{REAL_NAME, Settings};
+use channels::ChannelState;
+use owners::Owners;
+
+/// The name of a network whose server does not announce one. All integrations use the same.
+const DEFAULT_NETWORK: &str = "irc";
+
+/// The bot's view of one IRC network.
+pub struct Network<'a> {
+    settings: &'a Settings,
+    connection: &'a Connection,
+    /// The settings of the chat session, without the owners.
+    config: Config,
+    /// The capacity of a channel's ban list, if the server has announced it.
+    max_bans: Option<u32>,
+    /// The channels that the bot is in, by case-folded name.
+    channels: BTreeMap<String, ChannelState>,
+    owners: Owners,
+}
+
+impl<'a> Network<'a> {
+    pub fn new(settings: &'a Settings, connection: &'a Connection) -> Self {
+        let mut config = Config::new(DEFAULT_NETWORK, &settings.nickname);
+        config.prefix = settings.prefix.clone().unwrap_or(config.prefix);
+        config.real_name = Some(REAL_NAME.into());
+        // Until the server names the account, protect the most likely one.
+        config.account = Some(settings.nickname.clone());
+        Self {
+            settings,
+            connection,
+            config,
+            max_bans: None,
+            channels: BTreeMap::new(),
+            owners: Owners::default(),
+        }
+    }
+
+    /// Returns the current settings of the chat session.
+    pub fn config(&self) -> Config {
+        let mut config = self.config.clone();
+        config.owners = self
+            .settings
+            .owners
+            .iter()
+            .chain(self.owners.hostmasks())
+            .cloned()
+            .collect();
+        config
+    }
+
+    /// Carries out an event of the chat session.
+    pub fn handle_event(&mut self, chat: &Chat, event: Event) {
+        match event {
+            Event::Opened => self
+                .channels
+                .values()
+                .for_each(|channel| self.report(chat, channel)),
+            Event::Say(line) => self.connection.send(privmsg(line)),
+            Event::NotifyOwners { text } => {
+                eprintln!("{text}");
+                self.owners.notify(self.connection, text);
+            }
+            Event::Ban { channel, bans } => {
+                self.connection
+                    .send(ban_modes(channel, '+', bans.iter().map(|ban| &ban.mask)));
+            }
+            Event::Unban { channel, masks } => {
+                self.connection.send(ban_modes(channel, '-', masks.iter()))
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles a message from the server.
+    pub fn handle_message(&mut self, chat: &Chat, message: &Message) {
+        let nick = message.source_nickname().unwrap_or_default();
+        let hostmask = message
+            .prefix
+            .as_ref()
+            .map(Prefix::to_string)
+            .unwrap_or_default();
+        let is_own = self.is_own(nick);
+        let is_owner = !is_own && self.observe_user(&hostmask, account(message));
+        match &message.command {
+            Command::JOIN(..) if is_own => self.config.hostmask = hostmask.parse().ok(),
+            Command::NICK(new) if is_own => {
+                self.config.nick.clone_from(new);
+                self.config.hostmask = hostmask.replacen(nick, new, 1).parse().ok();
+            }
+            Command::NICK(new) => {
+                self.owners.set_offline(nick);
+                self.observe_user(&hostmask.replacen(nick, new, 1), account(message));
+            }
+            // The bot would not notice if another user took the nickname afterwards.
+            Command::PART(..) | Command::QUIT(_) => self.owners.set_offline(nick),
+            Command::KICK(_, user, _) => self.owners.set_offline(user),
+            Command::INVITE(_, channel) if is_owner => {
+                self.connection
+                    .send(Command::JOIN(channel.clone(), None, None))
+            }
+            Command::ERROR(_) => self.owners.set_all_offline(),
+            Command::Response(response, arguments) => self.handle_response(*response, arguments),
+            _ => {}
+        }
+        if let Err(error) = chat.configure(self.config()) {
+            eprintln!("{error}");
+        }
+        self.track_channels(chat, message);
+        if let (Command::PRIVMSG(target, text), Some(Prefix::Nickname(_, _, host))) =
+            (&message.command, &message.prefix)
+            && !text.starts_with('\x01')
+        {
+            let mut line = chat::Message::private(nick, text);
+            // Operators can address a channel as `@#name`.
+            let name = target.trim_start_matches(['@', '%']);
+            line.channel = name.is_channel_name().then(|| name.to_owned());
+            (line.host, line.account) = (Some(host.clone()), account(message).map(Into::into));
+            line.role = match (is_owner, self.is_operator(name, nick)) {
+                (true, _) => Role::Owner,
+                (false, true) => Role::Trusted,
+                (false, false) => Role::Visitor,
+            };
+            chat.handle_message(line);
+        }
+    }
+
+    fn handle_response(&mut self, response: Response, arguments: &[String]) {
+        match (response, arguments) {
+            (Response::RPL_WELCOME, [nick, ..]) => {
+                (self.config.nick, self.config.hostmask) = (nick.clone(), None);
+                eprintln!("Connected to IRC as {nick}.");
+            }
+            (Response::RPL_ISUPPORT, [_, tokens @ .., _]) => {
+                for (name, value) in tokens.iter().filter_map(|token| token.split_once('=')) {
+                    self.handle_isupport(name, value);
+                }
+            }
+            // The server has applied a cloak. Some servers send `user@host`.
+            (Response::RPL_HOSTHIDDEN, [nick, host, ..]) => {
+                let host = host.rsplit('@').next().unwrap_or(host);
+                self.config.hostmask = format!("{nick}!*@{host}").parse().ok();
+            }
+            (Response::RPL_LOGGEDIN, [_, _, account, ..]) => {
+                self.config.account = Some(account.clone())
+            }
+            (Response::RPL_WHOREPLY, [_, _, user, host, _, nick, ..]) if !self.is_own(nick) => {
+                self.observe_user(&format!("{nick}!{user}@{host}"), None);
+            }
+            (Response::ERR_NOSUCHNICK, [_, nick, ..]) => self.owners.set_offline(nick),
+            (
+                Response::ERR_INVITEONLYCHAN
+                | Response::ERR_BANNEDFROMCHAN
+                | Response::ERR_BADCHANNELKEY
+                | Response::ERR_CHANNELISFULL
+                | Response::ERR_NOSUCHCHANNEL,
+                [_, channel, reason],
+            ) => eprintln!("Cannot join {channel}: {reason}"),
+            _ => {}
+        }
+    }
+
+    fn handle_isupport(&mut self, name: &str, value: &str) {
+        match name {
+            "NETWORK" if !value.is_empty() => self.config.network = value.into(),
+            "CASEMAPPING" => {
+                let mapping = Deserialize::deserialize(StrDeserializer::<ValueError>::new(value));
+                self.config.case_mapping = mapping.unwrap_or_default();
+            }
+            "MODES" => self.config.limits.bans_per_line = value.parse().unwrap_or(3).max(1),
+            "MAXLIST" => {
+                let mut limits = value.split(',').filter_map(|limit| limit.split_once(':'));
+                self.max_bans = limits
+                    .find(|(modes, _)| modes.contains('b'))
+                    .and_then(|(_, max)| max.parse().ok());
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns `true` if the user is an owner, and then notes that the owner is online.
+    fn observe_user(&mut self, hostmask: &str, account: Option<&str>) -> bool {
+        let Some((nick, _)) = hostmask.split_once('!') else {
+            return false;
+        };
+        let is_owner = self
+            .settings
+            .is_owner(hostmask, account, self.config.case_mapping);
+        if is_owner {
+            self.owners.set_online(self.connection, nick, hostmask);
+        }
+        is_owner
+    }
+
+    fn is_own(&self, nick: &str) -> bool {
+        self.fold(nick) == self.fold(&self.config.nick)
+    }
+
+    fn fold(&self, name: &str) -> String {
+        self.config.case_mapping.fold(name)
+    }
+}
+
+/// Returns the sender's services account, from the IRCv3 `account` tag.
+fn account(message: &Message) -> Option<&str> {
+    let tag = message
+        .tags
+        .iter()
+        .flatten()
+        .find(|tag| tag.0 == "account")?;
+    tag.1.as_deref()
+}
+
+fn privmsg(line: Line) -> Command {
+    let text = match line.addressee {
+        _ if line.action => format!("\x01ACTION {}\x01", line.text),
+        Some(nick) => format!("{nick}: {}", line.text),
+        None => line.text,
+    };
+    Command::PRIVMSG(line.target, text)
+}
+
+fn ban_modes<'a>(
+    channel: String,
+    sign: char,
+    masks: impl ExactSizeIterator<Item = &'a chat::Mask>,
+) -> Command {
+    let modes = format!("{sign}{}", "b".repeat(masks.len()));
+    Command::Raw(
+        "MODE".into(),
+        [channel, modes]
+            .into_iter()
+            .chain(masks.map(ToString::to_string))
+            .collect(),
+    )
+}
