@@ -1,80 +1,102 @@
-# Makes this eggdrop a member of a community of bots, which share facts, commands and bans, and vote on who joins.
+# Makes an eggdrop a member of an interbot community, which shares factoids, karma and bans.
 #
-# Copy this file into the folder `scripts`, and write at the end of eggdrop.conf:
+# Copy this file to the directory `scripts`, and add these lines to eggdrop.conf:
+#     set interbot(bans) apply        ;# any settings that differ from the defaults below
 #     source scripts/interbot.tcl
-# Settings that are to differ from those below stand before that line, such as:
-#     set interbot(bans) apply
+#
+# The script runs the `interbot` program, which implements the commands, and talks JSON-RPC with
+# it. It needs eggdrop 1.8 and Tcl 8.6, or newer.
 
 namespace eval interbot {
-    proc setting {name value} {
+    proc default {name value} {
         if {![info exists ::interbot($name)]} { set ::interbot($name) $value }
     }
-    # What stands in front of a command.
-    setting prefix !
-    # Where the program `interbot` is.
-    setting program interbot
-    # The bot's key and records; no two bots share them.
-    setting folder interbot
-    # Where this bot takes links, as IP:PORT; if others have to dial another address, that one as HOST:PORT.
-    setting listen 0.0.0.0:7700
-    setting address ""
-    # Users with this flag may invite, join, vote, remove and ban.
-    setting owners n
-    # What is done with a ban that the community agreed on: apply, notify or ignore.
-    setting bans notify
-    # Whether the community hears of bans that stand in this bot's own list for a day or longer: 1 or 0.
-    setting share-bans 1
-    # Procedures that everybody may call who can talk to one of the bots, as `call eggbot weather Rome` does. Each takes the text, and returns its
-    # answer.
-    setting offers {}
-    # Channels that hear of the community's bans; empty: all.
-    setting channels ""
 
-    # `rehash` reads this file again, and the program goes on meanwhile.
+    # The path of the program.
+    default program interbot
+    # The directory for the bot's key and state. Keep it private.
+    default data-dir interbot
+    # Where other bots connect to this one. Each bot on a computer needs its own port.
+    default listen 0.0.0.0:7700
+    # The public HOST:PORT, if the bot is behind a router.
+    default advertise ""
+    # The text that starts a command.
+    default prefix !
+    # Users with this global flag may invite, vote and ban in this bot's name.
+    default owner-flag n
+    # Masks that no shared ban may match, besides the owners' hosts. For example: {$a:ann}.
+    default protected {}
+    # What to do with shared bans: apply, announce or ignore.
+    default bans announce
+    # If 1, the bot endorses the bans in its global list that last for a day or longer.
+    default share-bans 1
+    # The channels in which shared bans are announced and applied. If empty, all channels.
+    default channels {}
+    # Procedures that all users of all bots may run with `call BOT PROCEDURE [TEXT]`. Each takes
+    # the text, and returns the answer.
+    default commands {}
+
+    # A rehash reads this file again, and must keep the state.
     if {![info exists pipe]} {
-        variable pipe "" command "" began 0 wait 1 last 0 shared {}
-        # Why nothing can be asked now; empty when it can.
-        variable problem "the bot's part in its community is starting: ask again in a few seconds"
-        # Who is called with the answer to a request, by its number.
-        variable waiting
-        array set waiting {}
-        # The channels where this bot has its turn.
-        variable attended {}
-        # Whether somebody was told that it is too much.
-        variable is_flooded 0
+        # The channel to the program, its command line, and the timing of its restarts.
+        variable pipe "" command_line "" started_at 0 restart_delay 1
+        # The id of the last request, and the callbacks of requests and subscriptions by id.
+        variable last_id 0 on_result {} on_event {}
+        # The network's name, which is empty until the bot is on IRC, and the server's ISUPPORT.
+        variable network "" isupport {}
+        # The services account of the bot, if the server has named it.
+        variable account ""
+        # The id of the chat session, and its network. Both are empty if there is none.
+        variable session "" session_network ""
+        # The channels whose ban lists have not arrived yet, as the keys of a dictionary.
+        variable loading {}
     }
 }
 
 # ---- JSON ----
 
-# Text as a JSON string of ASCII letters.
-proc interbot::quoted {text} {
-    set json ""
+# Encodes a string, using only ASCII.
+proc interbot::json_string {text} {
     binary scan [encoding convertto unicode $text] tu* codes
+    set json ""
     foreach code $codes {
-        if {$code < 32 || $code > 126 || $code == 34 || $code == 92} { set code [format {\u%04x} $code] } else { set code [format %c $code] }
-        append json $code
+        set is_plain [expr {$code >= 32 && $code <= 126 && $code != 34 && $code != 92}]
+        append json [format [expr {$is_plain ? "%c" : "\\u%04x"}] $code]
     }
     return "\"$json\""
 }
 
-# What a line of JSON says: objects are dictionaries, arrays are lists.
-proc interbot::unquoted {json} {
-    set at 0
-    return [value [regexp -all -inline {"(?:[^"\\]|\\.)*"|[][{}]|[^][{}:,\s"]+} $json] at]
+proc interbot::json_bool {value} { expr {$value ? "true" : "false"} }
+
+# Encodes a list of encoded values.
+proc interbot::json_array {values} { return "\[[join $values ,]\]" }
+
+# Encodes alternating names and encoded values.
+proc interbot::json_object {args} {
+    return "{[join [lmap {name value} $args { string cat \"$name\": $value }] ,]}"
 }
 
-proc interbot::value {tokens position} {
-    upvar 1 $position at
-    set token [lindex $tokens $at]
-    incr at
+# Decodes objects as dictionaries, arrays as lists, and null as the empty string.
+proc interbot::json_decode {json} {
+    set tokens [regexp -all -inline {"(?:[^"\\]|\\.)*"|[][{}]|[^][{}:,\s"]+} $json]
+    set index 0
+    return [json_value $tokens index]
+}
+
+proc interbot::json_value {tokens index_variable} {
+    upvar 1 $index_variable index
+    set token [lindex $tokens $index]
+    incr index
     switch -- [string index $token 0] {
         "\"" { return [subst -nocommands -novariables [string range $token 1 end-1]] }
+        "n" { return "" }
         "\{" - "\[" {
-            set all {}
-            while {$at < [llength $tokens] && [lindex $tokens $at] ni {"\}" "\]"}} { lappend all [value $tokens at] }
-            incr at
-            return $all
+            set items {}
+            while {$index < [llength $tokens] && [lindex $tokens $index] ni {"\}" "\]"}} {
+                lappend items [json_value $tokens index]
+            }
+            incr index
+            return $items
         }
         default { return $token }
     }
@@ -83,335 +105,408 @@ proc interbot::value {tokens position} {
 # ---- the program ----
 
 proc interbot::start {} {
-    variable pipe; variable command; variable began; variable problem
+    variable pipe; variable command_line; variable started_at
     if {$pipe ne ""} return
-    set began [clock seconds]
-    if {[catch {open "|$command 2>@1" r+} opened]} {
-        set problem "`$::interbot(program)` cannot be started: install it, or set interbot(program) to where it is"
-        putlog "interbot: $problem ($opened)"
-        start_again
+    set started_at [clock seconds]
+    lassign [chan pipe] log log_input
+    fconfigure $log -blocking 0 -encoding utf-8
+    fileevent $log readable [list interbot::read_log $log]
+    set has_failed [catch {open |[list {*}$command_line 2>@$log_input] r+} result]
+    close $log_input
+    if {$has_failed} {
+        putlog "interbot: $result. Install the program, or set interbot(program) to its path."
+        schedule_restart
         return
     }
-    set pipe $opened
+    set pipe $result
     fconfigure $pipe -blocking 0 -buffering line -encoding utf-8 -translation lf
-    fileevent $pipe readable interbot::read_lines
+    fileevent $pipe readable interbot::read_messages
 }
 
-proc interbot::start_again {} {
-    variable wait; variable began
-    set wait [expr {[clock seconds] - $began > 10 ? 1 : min(2 * $wait, 60)}]
-    after [expr {$wait * 1000}] interbot::start
+# Closes the program's input, which stops it.
+proc interbot::stop {} {
+    variable pipe
+    catch {close $pipe}
+    variable pipe "" session "" session_network "" on_result {} on_event {}
 }
 
-proc interbot::read_lines {} {
-    variable pipe; variable problem
+proc interbot::schedule_restart {} {
+    variable restart_delay; variable started_at
+    set has_run_long [expr {[clock seconds] - $started_at > 10}]
+    set restart_delay [expr {$has_run_long ? 1 : min(2 * $restart_delay, 60)}]
+    utimer $restart_delay interbot::start
+}
+
+proc interbot::read_log {log} {
+    while {[gets $log line] >= 0} { putlog "interbot: $line" }
+    if {[eof $log]} { close $log }
+}
+
+proc interbot::read_messages {} {
+    variable pipe
     while {[gets $pipe line] >= 0} {
-        if {![string match "\{*" $line]} {
-            # It cannot run with its options, and says why.
-            putlog "interbot: $line"
-            if {[string match "error: *" $line]} { set problem [string range $line 7 end] }
-        } elseif {[catch {understand [unquoted $line]} error]} {
-            putlog "interbot: $error"
+        if {[catch {dispatch [json_decode $line]} error]} { putlog "interbot: $error" }
+    }
+    # The program also exits after a move to another community.
+    if {[eof $pipe]} {
+        stop
+        schedule_restart
+    }
+}
+
+proc interbot::dispatch {message} {
+    variable on_result; variable on_event
+    if {[dict exists $message id]} {
+        set id [dict get $message id]
+        set callback [expr {[dict exists $on_result $id] ? [dict get $on_result $id] : ""}]
+        dict unset on_result $id
+        if {[dict exists $message error]} { error [dict get $message error message] }
+        if {$callback ne ""} { {*}$callback [dict get $message result] }
+        return
+    }
+    set params [dict get $message params]
+    switch -- [dict get $message method] {
+        started {
+            register_commands
+            synchronise
+        }
+        event {
+            set id [dict get $params subscription]
+            if {[dict exists $on_event $id]} { [dict get $on_event $id] [dict get $params event] }
         }
     }
-    if {[eof $pipe]} {
-        end
-        start_again
-    }
 }
 
-# Lets go of the program, which stops when nothing can come any more.
-proc interbot::end {} {
-    variable pipe; variable problem; variable waiting
-    catch {close $pipe}
-    set pipe ""
-    if {$problem eq ""} { set problem "`interbot` has ended, and starts again: ask again in a few seconds" }
-    set unanswered [array get waiting]
-    array unset waiting
-    foreach {number done} $unanswered { {*}$done "" $problem }
+# Sends a request, and returns its id. `params` alternates names and encoded values. An error is
+# logged, and a result is passed to `callback`.
+proc interbot::request {method params {callback ""}} {
+    variable pipe; variable last_id; variable on_result
+    incr last_id
+    set json [json_object jsonrpc {"2.0"} id $last_id method "\"$method\"" \
+        params [json_object {*}$params]]
+    # If the program has exited, read_messages restarts it.
+    if {![catch {puts $pipe $json}] && $callback ne ""} { dict set on_result $last_id $callback }
+    return $last_id
 }
 
-proc interbot::understand {said} {
-    variable waiting
-    if {[dict exists $said event]} {
-        happened [dict get $said event] $said
-        return
-    }
-    set number [dict get $said id]
-    if {![info exists waiting($number)]} return
-    set done $waiting($number)
-    unset waiting($number)
-    if {[dict exists $said result]} {
-        {*}$done [dict get $said result] ""
+proc interbot::subscribe {method params callback} {
+    variable on_event
+    set id [request $method $params]
+    dict set on_event $id $callback
+    return $id
+}
+
+# Sends a request to the chat session, if there is one.
+proc interbot::chat {method params {callback ""}} {
+    variable session_network
+    if {$session_network eq ""} return
+    request chat.$method [list network [json_string $session_network] {*}$params] $callback
+}
+
+# ---- the chat session ----
+
+# Opens the session, or reports the current settings and channels. Eggdrop has no event for
+# changes of its user list, so this also runs once a minute.
+proc interbot::synchronise {args} {
+    variable pipe; variable network; variable session; variable session_network
+    if {$pipe eq "" || $network eq ""} return
+    if {$session eq ""} {
+        set session_network $network
+        set session [subscribe chat.open [list config [config]] interbot::handle_event]
+    } elseif {$session_network ne $network} {
+        request cancel [list request $session]
+        set session [set session_network ""]
+        synchronise
     } else {
-        set why [dict get $said error message]
-        if {[string match "*unknown variant*" $why]} { set why "this `interbot` is too old for that: install the newest" }
-        {*}$done "" $why
+        request chat.configure [list config [config]]
+        foreach channel [channels] { report_channel $channel }
+        if {$::interbot(share-bans)} share_bans
     }
 }
 
-# Asks the program something; the fields are names and JSON. `done` is called with the result, and why there is none.
-proc interbot::ask {method fields {done interbot::log_refusal}} {
-    variable problem; variable waiting; variable last
-    if {$problem ne ""} {
-        {*}$done "" $problem
-    } elseif {[array size waiting] >= 500} {
-        {*}$done "" "too much is asked at once: ask again in a minute"
-    } else {
-        set waiting([incr last]) $done
-        tell_program $method [list id $last {*}$fields]
+proc interbot::config {} {
+    variable session_network; variable account
+    set owners $::interbot(protected)
+    foreach handle [userlist $::interbot(owner-flag)] {
+        foreach mask [getuser $handle HOSTS] {
+            # Hosts that start with -telnet! are for the party line.
+            if {[regexp {^[^-!@,][^!@,]*![^!@,]+@[^!@,]+$} $mask]} { lappend owners $mask }
+        }
+    }
+    set mapping [isupport CASEMAPPING]
+    if {$mapping ni {ascii strict-rfc1459 rfc7613 rfc8265}} { set mapping rfc1459 }
+    return [json_object \
+        network [json_string $session_network] \
+        nick [json_string $::botnick] \
+        hostmask [expr {[string match ?*!?*@?* $::botname] ? [json_string $::botname] : "null"}] \
+        account [json_string [expr {$account ne "" ? $account : $::nick}]] \
+        real_name [json_string $::realname] \
+        owners [json_array [lmap mask $owners { json_string $mask }]] \
+        case_mapping [json_string $mapping] \
+        prefix [json_string $::interbot(prefix)]]
+}
+
+proc interbot::handle_event {event} {
+    switch -- [dict get $event type] {
+        opened { synchronise }
+        say {
+            set text [dict get $event text]
+            if {[dict get $event action]} {
+                set text "\001ACTION $text\001"
+            } elseif {[dict get $event addressee] ne ""} {
+                set text "[dict get $event addressee]: $text"
+            }
+            send "PRIVMSG [dict get $event target] :$text"
+        }
+        notify_owners {
+            putlog "interbot: [dict get $event text]"
+            foreach handle [userlist $::interbot(owner-flag)] {
+                set nick [hand2nick $handle]
+                if {$nick ne ""} { send "NOTICE $nick :[dict get $event text]" }
+            }
+        }
+        ban {
+            foreach ban [dict get $event bans] { add_ban [dict get $event channel] $ban }
+        }
+        ban_expiry_changed { add_ban [dict get $event channel] [dict get $event ban] }
+        unban {
+            set channel [dict get $event channel]
+            foreach mask [dict get $event masks] {
+                remove_stored_ban $channel $mask
+                pushmode $channel -b $mask
+            }
+        }
     }
 }
 
-# The same where nobody waits for the result.
-proc interbot::tell_program {method fields} {
-    variable pipe
-    set line "\"method\":\"$method\""
-    foreach {name json} $fields { append line ",\"$name\":$json" }
-    # If the program has just ended, `end` answers.
-    catch {puts $pipe "{$line}"}
+proc interbot::send {line} {
+    # Tcl 8 stores an emoji as two surrogates, which eggdrop would send separately.
+    if {$::tcl_version < 9} {
+        set line [encoding convertfrom identity [encoding convertto utf-8 $line]]
+    }
+    putserv $line
 }
 
-proc interbot::log_refusal {result why} {
-    if {$why ne ""} { putlog "interbot: $why" }
-}
-
-# ---- commands ----
-
-proc interbot::in_query {nick uhost handle text} {
-    carry_out $nick $handle $nick [typed $text]
-}
-
-proc interbot::in_channel {nick uhost handle channel text} { carry_out $nick $handle $channel [typed $text] }
-
-proc interbot::typed {text} { string trim [string range "$::lastbind $text" [string length $::interbot(prefix)] end] }
-
-proc interbot::duty {channel} { quoted "answer [string tolower $channel]" }
-
-# Of several bots in a channel one speaks: the program hears what is said there, and knows whose turn it is.
-proc interbot::overhear {nick uhost handle channel text} {
-    tell_program overhear [list channel [quoted $channel] from [quoted $nick] line [quoted $text]]
+# Passes a message to the session. `channel` is empty for a private one.
+proc interbot::handle_message {nick uhost handle channel text} {
+    set role visitor
+    if {[matchattr $handle $::interbot(owner-flag)]} {
+        set role owner
+    } elseif {$channel ne "" && ([isop $nick $channel] || [matchattr $handle o|o $channel])} {
+        set role trusted
+    }
+    chat message [list message [json_object \
+        channel [expr {$channel eq "" ? "null" : [json_string $channel]}] \
+        nick [json_string $nick] \
+        host [json_string [lindex [split $uhost @] end]] \
+        role [json_string $role] \
+        text [json_string $text]]]
     return 0
 }
 
-proc interbot::carry_out {nick handle to line} {
-    variable is_flooded; variable waiting
-    # Lines leave slowly, so that the server does not take them for a flood.
-    set was_flooded $is_flooded
-    set asked [llength [lsearch -all [array get waiting] "interbot::answer *"]]
-    set is_flooded [expr {[queuesize help] + $asked >= 10}]
-    # Strangers must not lock the owner out.
-    if {$is_flooded && ![matchattr $handle $::interbot(owners)]} {
-        set lines [list "that is too much at once: ask again in half a minute"]
-        if {$was_flooded} return
-        if {$to eq $nick} { tell $to $lines true "" } else { tell_once $to $lines }
-        return
+# Private messages without the prefix are for eggdrop, and may contain passwords.
+proc interbot::handle_private_message {nick uhost handle text} {
+    if {[string first $::interbot(prefix) $text] == 0} {
+        handle_message $nick $uhost $handle "" $text
     }
-    set is_owner [expr {[matchattr $handle $::interbot(owners)] ? "true" : "false"}]
-    set where [expr {$to eq $nick ? [list private true] : [list channel [quoted $to]]}]
-    ask chat [list line [quoted $line] from [quoted $nick] owner $is_owner {*}$where] [list interbot::answer $nick $to]
+    return 0
 }
 
-proc interbot::answer {nick to answer why} {
-    # In a channel others can answer.
-    if {$why ne "" && $to ne $nick} return
-    if {$why ne ""} { set answer [list lines [list $why] secret false] }
-    if {[dict get $answer secret]} { set to $nick }
-    foreach line [dict get $answer lines] {
-        if {$to ne $nick} { set line "$nick: $line" }
-        say $to $line
-    }
+# ---- the state of the IRC connection ----
+
+proc interbot::isupport {name} {
+    variable isupport
+    if {[dict exists $isupport $name]} { dict get $isupport $name }
 }
 
-proc interbot::say {to line} {
-    set line "PRIVMSG $to :$line"
-    # Tcl 8 keeps an emoji as two halves, which eggdrop would send as they are.
-    if {$::tcl_version < 9} { set line [encoding convertfrom identity [encoding convertto utf-8 $line]] }
-    puthelp $line
-}
-
-# ---- news: the channels hear of bans and of what came together, and the owners of everything else ----
-
-proc interbot::happened {event said} {
-    variable problem
-    switch -- $event {
-        ready {
-            if {[dict get $said format] != 2} {
-                set problem "`interbot` and interbot.tcl are of different versions: install both anew"
-                return
+proc interbot::handle_numeric {from code text} {
+    variable isupport; variable network; variable account; variable loading
+    lassign [split $text] nick first second
+    switch -- $code {
+        005 {
+            foreach {token name value} [regexp -all -inline { ([A-Z]+)=(\S+)} $text] {
+                dict set isupport $name $value
             }
-            set problem ""
-            variable bot [dict get $said bot]
-            introduce
         }
-        joining {
-            # Only members have a name.
-            if {[dict get $said state] eq "member"} introduce
+        376 - 422 {
+            set network [expr {[isupport NETWORK] ne "" ? [isupport NETWORK] : "irc"}]
         }
-        stopped {
-            if {[dict exists $said error]} { set problem [dict get $said error message] }
+        368 { dict unset loading [string tolower $first] }
+        478 {
+            # Some servers name the mode instead of the mask.
+            set params [list channel [json_string $first]]
+            if {[string length $second] > 1} { lappend params mask [json_string $second] }
+            chat ban_list_full $params
         }
-        called {
-            set text [dict get $said arguments]
-            if {$text eq "null"} { set text "" }
-            set outcome [expr {[catch {uplevel #0 [list [dict get $said command] $text]} answer] ? "error" : "result"}]
-            ask answer [list call [dict get $said call] $outcome [quoted $answer]]
-        }
-        ban - ban_over {
-            if {$::interbot(bans) eq "ignore"} return
-            if {$::interbot(bans) eq "apply"} { $event $said }
-        }
-        missed { ask bans {} interbot::apply }
-        merged { if {$::interbot(bans) eq "ignore" && ![dict get $said facts]} return }
+        900 { set account $second }
     }
-    if {![dict exists $said lines]} return
-    set lines [dict get $said lines]
-    if {$event ni {ban ban_over merged}} {
-        foreach handle [userlist $::interbot(owners)] {
-            set nick [hand2nick $handle]
-            if {$nick ne ""} { foreach line $lines { say $nick $line } }
-        }
-        return
+    schedule_synchronise
+    return 0
+}
+
+# Bindings run before eggdrop has updated its own state, so the report must wait.
+proc interbot::schedule_synchronise {args} {
+    foreach timer [utimers] {
+        if {[lindex $timer 1] eq "interbot::synchronise"} { return 0 }
     }
-    # Several bots may be in the channel: one of them tells it.
-    foreach channel [channels] {
-        if {[botonchan $channel] && ($::interbot(channels) eq "" || $channel in $::interbot(channels))} {
-            tell_once $channel $lines
-        }
+    utimer 1 interbot::synchronise
+    return 0
+}
+
+proc interbot::handle_join {nick uhost handle channel} {
+    variable loading
+    if {[isbotnick $nick]} {
+        dict set loading [string tolower $channel] 1
+        chat leave_channel [list channel [json_string $channel]]
     }
 }
 
-proc interbot::tell_once {channel lines} {
-    ask turn [list channel [quoted $channel] line [quoted [lindex $lines 0]]] [list interbot::tell $channel $lines]
+# Eggdrop's events for PART, KICK and NICK all name the affected user in one of their arguments.
+proc interbot::handle_user_change {args} {
+    if {$::botnick in $args} schedule_synchronise
+    return 0
 }
 
-proc interbot::tell {to lines is_turn why} {
-    if {$is_turn eq "true"} { foreach line $lines { say $to $line } }
-}
-
-# Tells the program what it does not keep.
-proc interbot::introduce {} {
-    variable attended {}
-    ask put [list namespace {"own"} key {"name"} text [quoted $::nick]]
-    foreach name $::interbot(offers) { ask offer [list command [quoted $name]] }
-    attend
-    ask bans {} interbot::catch_up
-}
-
-# Tells the program who owns this bot, and where it is: both change.
-proc interbot::attend {args} {
-    variable attended; variable problem
-    if {$problem ne ""} return
-    set masks {}
-    foreach handle [userlist $::interbot(owners)] {
-        foreach mask [getuser $handle HOSTS] {
-            if {[string match "*!*@*" $mask]} { lappend masks [quoted $mask] }
-        }
-    }
-    ask owners [list masks "\[[join $masks ,]\]"]
-    set present [lmap channel [channels] { if {![botonchan $channel]} continue; set channel }]
-    foreach channel $attended { if {$channel ni $present} { ask off_duty [list duty [duty $channel]] } }
-    foreach channel $present { if {$channel ni $attended} { ask on_duty [list duty [duty $channel]] } }
-    set attended $present
+proc interbot::handle_mode {nick uhost handle channel mode target} {
+    # Otherwise eggdrop would set a shared ban again that an operator has removed.
+    if {$mode eq "-b" && ![isbotnick $nick]} { remove_stored_ban $channel $target }
+    if {$mode in {+b -b} || [isbotnick $target]} schedule_synchronise
+    return 0
 }
 
 # ---- bans ----
 
-proc interbot::ban {ban} {
+proc interbot::report_channel {channel} {
+    variable loading
+    set is_selected [expr {
+        $::interbot(channels) eq "" || [lsearch -exact -nocase $::interbot(channels) $channel] >= 0
+    }]
+    if {!$is_selected || ![botonchan $channel]} {
+        chat leave_channel [list channel [json_string $channel]]
+        return
+    }
+    set stored [stored_masks $channel]
+    set bans [lmap ban [chanbans $channel] {
+        lassign $ban mask setter
+        set is_own_extban [expr {[is_extban $mask] && [isbotnick [lindex [split $setter !] 0]]}]
+        set is_managed [expr {$is_own_extban || [string tolower $mask] in $stored}]
+        json_object mask [json_string $mask] managed [json_bool $is_managed]
+    }]
+    set may_apply [expr {[botisop $channel] && ![dict exists $loading [string tolower $channel]]}]
+    if {![regexp {b[A-Za-z]*:(\d+)} [isupport MAXLIST] -> max_bans]} { set max_bans null }
+    chat update_channel [list channel [json_object \
+        name [json_string $channel] \
+        announce [json_bool [expr {$::interbot(bans) ne "ignore"}]] \
+        apply_bans [json_bool [expr {$::interbot(bans) eq "apply" && $may_apply}]] \
+        bans [json_array $bans] \
+        max_bans $max_bans]]
+}
+
+# Returns 1 for masks such as $a:troll, which eggdrop's ban list would turn into hostmasks.
+proc interbot::is_extban {mask} {
+    expr {[string match *:* $mask] && ![string match *!*@* $mask]}
+}
+
+# Returns the shared bans in eggdrop's list for a channel, in lower case.
+proc interbot::stored_masks {channel} {
+    lmap ban [banlist $channel] {
+        if {[lindex $ban 5] ne "interbot"} continue
+        string tolower [lindex $ban 0]
+    }
+}
+
+proc interbot::add_ban {channel ban} {
     set mask [dict get $ban mask]
-    if {[isban $mask]} return
-    set until [clock scan [dict get $ban until] -format %Y-%m-%dT%H:%M:%SZ -gmt 1]
-    # eggdrop writes the reason into its file of users as it is: a second line there would be a user.
-    set reason [regsub -all {[[:cntrl:]]+} [dict get $ban reason] " "]
-    newban $mask interbot $reason [expr {max(1, ($until - [clock seconds]) / 60)}]
+    if {[is_extban $mask]} {
+        pushmode $channel +b $mask
+        return
+    }
+    # Eggdrop's times have 32 bits. A later expiry needs none, since an event ends every ban.
+    set expires_at [dict get $ban expires_at]
+    set minutes 0
+    if {$expires_at ne "" && $expires_at / 1000 < 2 ** 31 - 600} {
+        set minutes [expr {max(0, $expires_at / 1000 - [clock seconds]) / 60 + 2}]
+    }
+    newchanban $channel $mask interbot [dict get $ban reason] $minutes sticky
 }
 
-proc interbot::ban_over {ban} {
-    foreach known [banlist] {
-        if {[lindex $known 0] eq [dict get $ban mask] && [lindex $known 5] eq "interbot"} { killban [lindex $known 0] }
+proc interbot::remove_stored_ban {channel mask} {
+    if {[string tolower $mask] in [stored_masks $channel]} { killchanban $channel $mask }
+}
+
+# Endorses the bans in eggdrop's global list. Short ones come from its flood protection.
+proc interbot::share_bans {} {
+    set bans [lmap ban [banlist] {
+        lassign $ban mask reason expires_at added_at last_active_at creator
+        if {$expires_at && $expires_at - $added_at < 86400} continue
+        json_object mask [json_string $mask] reason [json_string $reason] \
+            by [json_string $creator] \
+            expires_at [expr {$expires_at ? $expires_at * 1000 : "null"}]
+    }]
+    chat share_bans [list bans [json_array $bans]] interbot::log_share_report
+}
+
+proc interbot::log_share_report {report} {
+    variable rejected
+    if {[info exists rejected] && $rejected eq [dict get $report rejected]} return
+    set rejected [dict get $report rejected]
+    foreach ban $rejected {
+        putlog "interbot: not sharing the ban [dict get $ban item]: [dict get $ban message]"
     }
 }
 
-# Sets what holds, and takes back what is over: the bot may have missed both.
-proc interbot::apply {bans why} {
-    if {$why ne "" || $::interbot(bans) ne "apply"} return
-    set holding {}
-    foreach ban $bans {
-        if {![dict get $ban holds] || [dict get $ban ignored_here]} continue
-        ban $ban
-        lappend holding [dict get $ban mask]
-    }
-    foreach known [banlist] {
-        if {[lindex $known 5] eq "interbot" && [lindex $known 0] ni $holding} { killban [lindex $known 0] }
+# ---- commands for other bots ----
+
+proc interbot::register_commands {} {
+    foreach name $::interbot(commands) {
+        subscribe register_command [list name [json_string $name]] interbot::handle_invocation
     }
 }
 
-# What stands in the bot's own list for a day or longer: masks, each with when it expires, and the fields that tell the community of it.
-proc interbot::own_bans {} {
-    set own {}
-    foreach ban [banlist] {
-        lassign $ban mask reason expires added active creator
-        if {$creator eq "interbot" || ($expires && $expires - $added < 86400)} continue
-        set days [expr {$expires ? ($expires - [clock seconds]) / 86400 + 1 : 90}]
-        dict set own [string tolower $mask] [list $expires [list reason [quoted $reason] days $days]]
-    }
-    return $own
-}
-
-# Applies what holds already, and finds out what this bot has said before.
-proc interbot::catch_up {bans why} {
-    variable bot
-    variable shared {}
-    apply $bans $why
-    set own [own_bans]
-    foreach ban $bans {
-        set mask [dict get $ban mask]
-        foreach voice [dict get $ban said_by] {
-            if {[dict get $voice bot] eq $bot && [dict exists $own $mask]} { dict set shared $mask [lindex [dict get $own $mask] 0] }
-        }
-    }
-    share
-}
-
-# Tells the community what came into the bot's list, and what somebody took out of it.
-proc interbot::share {args} {
-    variable shared; variable problem; variable waiting
-    if {$problem ne "" || !$::interbot(share-bans)} return
-    set own [own_bans]
-    foreach {mask expires} $shared {
-        if {[dict exists $own $mask]} continue
-        dict unset shared $mask
-        # What has expired ends in the community by itself.
-        if {!$expires || $expires > [clock seconds]} { ask unban [list mask [quoted $mask]] }
-    }
-    foreach {mask ban} $own {
-        # The rest of a long list has its turn a minute later.
-        if {[array size waiting] >= 40} break
-        lassign $ban expires fields
-        if {![dict exists $shared $mask]} { ask ban [list mask [quoted $mask] {*}$fields] }
-        dict set shared $mask $expires
-    }
+proc interbot::handle_invocation {event} {
+    if {[dict get $event type] ne "invocation"} return
+    set has_failed [catch {
+        if {[dict get $event command] ni $::interbot(commands)} { error "unknown command" }
+        uplevel #0 [list [dict get $event command] [dict get $event arguments]]
+    } answer]
+    request respond [list invocation [dict get $event id] \
+        [expr {$has_failed ? "error" : "result"}] [json_string $answer]]
 }
 
 # ---- start ----
 
-foreach word {
-    community invite join proposals rules vote propose remove withdraw resign leave recover follow confirm
-    why who learn what forget call ban bans help
-} {
-    bind pub - $interbot(prefix)$word interbot::in_channel
-    bind msg - $interbot(prefix)$word interbot::in_query
-}
-bind pubm - "*" interbot::overhear
-bind time - "*" interbot::attend
-bind time - "*" interbot::share
+bind pubm - * interbot::handle_message
+bind msgm - * interbot::handle_private_message
+bind join - * interbot::handle_join
+bind mode - * interbot::handle_mode
+bind time - * interbot::synchronise
+bind evnt - disconnect-server interbot::schedule_synchronise
 
 namespace eval interbot {
-    set wanted [list $::interbot(program) found --json --folder $::interbot(folder) --listen $::interbot(listen)]
-    if {$::interbot(address) ne ""} { lappend wanted --address $::interbot(address) }
-    if {$wanted ne $command} {
-        if {$pipe ne ""} end
-        set command $wanted
-        start
+    foreach type {part kick nick} { bind $type - * interbot::handle_user_change }
+    foreach code {005 368 376 396 422 478 900} { bind raw - $code interbot::handle_numeric }
+
+    if {$::interbot(bans) ni {apply announce ignore}} {
+        putlog "interbot: interbot(bans) must be apply, announce or ignore. Bans are announced."
+    }
+    # If a rehash loads the script, ask the server to repeat its ISUPPORT and the end of its MOTD.
+    if {$network eq "" && $::server ne ""} {
+        putserv VERSION
+        putserv MOTD
+    }
+
+    variable new_command_line [list $::interbot(program) create --rpc \
+        --data-dir=$::interbot(data-dir) --name=$::nick --listen=$::interbot(listen)]
+    if {$::interbot(advertise) ne ""} {
+        lappend new_command_line --advertise=$::interbot(advertise)
+    }
+    if {$new_command_line ne $command_line} {
+        set command_line $new_command_line
+        stop
+        # The timer runs after eggdrop has forked into the background.
+        utimer 1 interbot::start
+    } else {
+        register_commands
+        schedule_synchronise
     }
 }
