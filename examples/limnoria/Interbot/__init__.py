@@ -1,14 +1,14 @@
-"""Makes this bot a member of a community of bots, which share facts, commands and bans, and vote on who joins."""
+"""Makes the bot a member of an interbot community, which shares factoids, karma and bans."""
 
 from importlib import reload
 
-from . import config, interbot, plugin
+from . import config, plugin, session
 
-# Newer files take effect with `reload Interbot`.
-for module in (config, interbot, plugin):
-    reload(module)
+# `reload Interbot` must pick up changed files.
+reload(session)
+reload(plugin)
 
-__version__ = "0.1"
+__version__ = "0.1.0"
 
 Class = plugin.Class
 configure = config.configure

@@ -1,0 +1,194 @@
+"""Translates between one IRC network and its chat session."""
+
+import json
+import re
+import threading
+import time
+from pathlib import Path
+
+import interbot
+from supybot import conf, ircdb, ircmsgs, ircutils, log, schedule, utils
+
+# The name of a network whose server does not announce one. All integrations use the same.
+DEFAULT_NETWORK = "irc"
+CASE_MAPPINGS = ("ascii", "strict-rfc1459", "rfc7613", "rfc8265")
+
+
+def guarded(function, **arguments):
+    """Calls `function`, and logs a failed request instead of raising it."""
+    try:
+        return function(**arguments)
+    except interbot.Error as error:
+        log.warning("Interbot: %s", error)
+
+
+def is_owner(plugin, hostmask):
+    # By default, Limnoria grants every capability that it does not know.
+    capability = plugin.registryValue("capability")
+    return ircdb.checkCapability(hostmask, capability, ignoreDefaultAllow=True)
+
+
+class Session:
+    """A chat session. Its methods run on Limnoria's main thread, unless they say otherwise."""
+
+    def __init__(self, plugin, irc):
+        self._plugin, self._irc, self._api = plugin, irc, plugin.bot.api
+        self._network = irc.state.supported.get("network") or DEFAULT_NETWORK
+        self._managed = ManagedBans(irc.network)
+        # The channels whose ban lists have not arrived yet.
+        self._loading = ircutils.IrcSet()
+        self._is_closed = False
+        self._events = plugin.requests.submit(self._api.chat_open, config=self._config())
+        threading.Thread(target=guarded, args=[self._read_events], daemon=True).start()
+
+    def close(self):
+        self._is_closed = True
+        self._plugin.requests.submit(lambda: self._events.result().close())
+
+    def synchronise(self):
+        self._submit(self._api.chat_configure, config=self._config())
+        for channel in self._irc.state.channels:
+            self._report(channel)
+
+    def handle_message(self, msg, text, addressed):
+        """Returns a future that is true if `text` is a command. It may run on any thread."""
+        state = self._irc.state.channels.get(msg.channel or "")
+        role = "trusted" if state and state.isOp(msg.nick) else "visitor"
+        message = interbot.types.ChatMessage(
+            channel=msg.channel,
+            nick=msg.nick,
+            host=msg.host,
+            account=msg.server_tags.get("account"),
+            role="owner" if is_owner(self._plugin, msg.prefix) else role,
+            text=text,
+            addressed=addressed,
+        )
+        return self._request(self._api.chat_message, message=message)
+
+    def track(self, msg):
+        """Reports what a message from the server has changed."""
+        is_own = msg.nick == self._irc.nick
+        if msg.command == "JOIN" and is_own:
+            self._loading.add(msg.args[0])
+            self._submit(self._api.chat_configure, config=self._config())
+        elif msg.command in ("PART", "KICK") and msg.args[0] not in self._irc.state.channels:
+            self._request(self._api.chat_leave_channel, channel=msg.args[0])
+        elif msg.command == "MODE" and msg.channel in self._irc.state.channels:
+            for mode, mask in ircutils.separateModes(msg.args[1:]):
+                if mode == "-b" and mask:
+                    self._managed.set(msg.channel, str(mask), False)
+            self._report(msg.channel)
+        elif msg.command == "368" and msg.args[1] in self._irc.state.channels:
+            self._loading.discard(msg.args[1])
+            self._report(msg.args[1])
+        elif msg.command == "478":
+            # Some servers name the mode instead of the mask.
+            mask = msg.args[2] if len(msg.args[2]) > 1 else None
+            self._request(self._api.chat_ban_list_full, channel=msg.args[1], mask=mask)
+        elif msg.command == "NICK" and msg.args[0] == self._irc.nick or msg.command == "396":
+            self.synchronise()
+
+    def _submit(self, method, **params):
+        return self._plugin.requests.submit(guarded, method, **params)
+
+    def _request(self, method, **params):
+        return self._submit(method, network=self._network, **params)
+
+    def _config(self):
+        irc, owners = self._irc, list(self._plugin.registryValue("protected"))
+        capabilities = {"owner", self._plugin.registryValue("capability")}
+        for _, user in ircdb.users.items():
+            if capabilities & set(user.capabilities):
+                owners += [*user.hostmasks, *(hostmask for _, hostmask in user.auth)]
+        mapping = irc.state.supported.get("casemapping")
+        return interbot.types.ChatConfig(
+            network=self._network,
+            nick=irc.nick,
+            hostmask=irc.prefix if "unset.domain" not in irc.prefix else None,
+            account=irc.state.nicksToAccounts.get(irc.nick) or conf.supybot.nick(),
+            real_name=irc.user,
+            owners=owners,
+            case_mapping=mapping if mapping in CASE_MAPPINGS else "rfc1459",
+            # Limnoria decides which messages address the bot.
+            prefix="",
+        )
+
+    def _report(self, name):
+        irc, state = self._irc, self._irc.state.channels[name]
+        mode = self._plugin.registryValue("bans", name, irc.network)
+        channel = interbot.types.ChatChannel(
+            name=name,
+            announce=mode != "ignore",
+            apply_bans=mode == "apply" and state.isOp(irc.nick) and name not in self._loading,
+            bans=[
+                interbot.types.ChatListedBan(mask=mask, managed=self._managed.has(name, mask))
+                for mask in state.bans
+            ],
+            max_bans=irc.state.supported.get("maxlist", {}).get("b"),
+        )
+        self._request(self._api.chat_update_channel, channel=channel)
+
+    def _read_events(self):
+        """Runs on a thread of its own."""
+        for event in self._events.result():
+            schedule.addEvent(self._handle_event, time.time(), args=[event])
+
+    def _handle_event(self, event):
+        irc = self._irc
+        match None if self._is_closed else getattr(event, "type", None):
+            case "opened":
+                self.synchronise()
+            case "say":
+                irc.queueMsg(self._format(event))
+            case "notify_owners":
+                log.info("Interbot: %s", event.text)
+                for nick in {nick for state in irc.state.channels.values() for nick in state.users}:
+                    hostmask = irc.state.nicksToHostmasks.get(nick)
+                    if hostmask and nick != irc.nick and is_owner(self._plugin, hostmask):
+                        irc.queueMsg(ircmsgs.notice(nick, event.text))
+            case "ban":
+                for ban in event.bans:
+                    self._managed.set(event.channel, ban.mask, True)
+                self._set_modes(event.channel, "+", [ban.mask for ban in event.bans])
+            case "unban":
+                self._set_modes(event.channel, "-", event.masks)
+
+    def _set_modes(self, channel, sign, masks):
+        # `ircmsgs.bans` does not accept extbans.
+        self._irc.queueMsg(ircmsgs.mode(channel, [sign + "b" * len(masks), *masks]))
+
+    def _format(self, line):
+        """Builds the message directly, since `irc.reply` could feed a nested command."""
+        if line.action:
+            return ircmsgs.action(line.target, line.text)
+        reply, text = conf.supybot.reply, line.text
+        where = {"network": self._irc.network, "channel": None if line.private else line.target}
+        if line.addressee and conf.get(reply.withNickPrefix, **where):
+            text = f"{line.addressee}: {text}"
+        is_notice = conf.get(reply.withNotice, **where) or (
+            line.private and reply.withNoticeWhenPrivate()
+        )
+        return (ircmsgs.notice if is_notice else ircmsgs.privmsg)(line.target, text)
+
+
+class ManagedBans:
+    """The shared bans that the plugin has set on one network. It removes no others."""
+
+    def __init__(self, network):
+        self._path = Path(conf.supybot.directories.data.dirize(f"Interbot-bans-{network}.json"))
+        self._keys = set(json.loads(self._path.read_text())) if self._path.exists() else set()
+
+    def has(self, channel, mask):
+        return self._key(channel, mask) in self._keys
+
+    def set(self, channel, mask, is_managed):
+        if self.has(channel, mask) != is_managed:
+            self._keys ^= {self._key(channel, mask)}
+            with utils.file.AtomicFile(str(self._path), makeBackupIfSmaller=False) as file:
+                file.write(json.dumps(sorted(self._keys)))
+
+    @staticmethod
+    def _key(channel, mask):
+        # Servers complete a mask such as `troll` to `troll!*@*`.
+        short_mask = re.sub(r"^\*!(\*@)?|(!\*)?@\*$", "", mask)
+        return ircutils.toLower(f"{channel} {short_mask}")
