@@ -1,0 +1,223 @@
+"""A real IRC server, scripted users, and the three kinds of IRC bot."""
+
+import contextlib
+import os
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import threading
+import time
+from typing import NamedTuple
+
+from testbed import EXAMPLES, QUIET_PERIOD, TIMEOUT, is_listening, until
+
+CHANNEL = "#tea"
+OWNER_MASK = "*!~ann@127.0.0.1"
+KINDS = ["eggdrop", "limnoria", "irc_bot"]
+NOBODY = 65534
+# The seconds after which `User.ask` repeats a command.
+RETRY_INTERVAL = 6
+
+
+class Line(NamedTuple):
+    """A message from the server. `text` has all arguments after the first."""
+
+    nick: str
+    command: str
+    target: str
+    text: str
+
+
+class User:
+    """A client that records all messages from the server in `lines`."""
+
+    def __init__(self, port, nick, user=None, channel=CHANNEL):
+        self.nick, self.lines = nick, []
+        self._socket = socket.create_connection(("127.0.0.1", port))
+        threading.Thread(target=self._read, daemon=True).start()
+        self.send(f"NICK {nick}\r\nUSER {user or nick} 0 * :{nick}")
+        self.expect(command="001")
+        if channel:
+            self.send(f"JOIN {channel}")
+            self.expect(command="366")
+
+    def _read(self):
+        with contextlib.suppress(OSError):
+            for raw in self._socket.makefile("rb"):
+                line = raw.decode(errors="backslashreplace").rstrip("\r\n")
+                if line.startswith("PING"):
+                    self.send(line.replace("PING", "PONG", 1))
+                elif match := re.fullmatch(r":([^! ]+)\S* (\S+) :?(\S*) ?:?(.*)", line):
+                    self.lines.append(Line(*match.groups()))
+                    self.on_line(self.lines[-1])
+
+    def on_line(self, line):
+        print(self.nick, "<-", *line) if self.nick == "ann" else None
+
+    def send(self, line):
+        self._socket.sendall((line if isinstance(line, bytes) else line.encode()) + b"\r\n")
+
+    def say(self, target, text):
+        """Sends a message, and returns the index in `lines` from which answers can appear."""
+        since = len(self.lines)
+        self.send(f"PRIVMSG {target} :{text}")
+        return since
+
+    def find(self, since=0, contains="", **fields):
+        return [
+            line
+            for line in self.lines[since:]
+            if contains in line.text and all(getattr(line, k) == v for k, v in fields.items())
+        ]
+
+    def expect(self, since=0, contains="", **fields):
+        return until(lambda: self.find(since, contains, **fields))[0]
+
+    def ask(self, bot, command, expected):
+        """Sends a private command until the answer contains `expected`, and returns that line."""
+        deadline = time.monotonic() + TIMEOUT
+        while time.monotonic() < deadline:
+            since = self.say(bot, command)
+            with contextlib.suppress(AssertionError):
+                lines = until(
+                    lambda since=since: self.find(since, expected, nick=bot, target=self.nick),
+                    RETRY_INTERVAL,
+                )
+                return lines[0].text
+        raise AssertionError(f"{bot} has not answered `{command}` with `{expected}`")
+
+    def answers(self, text):
+        """Sends `text` to the channel, and returns all messages that follow there."""
+        since = self.say(CHANNEL, text)
+        self.expect(since, command="PRIVMSG", target=CHANNEL)
+        time.sleep(QUIET_PERIOD)
+        return [line.text for line in self.find(since, command="PRIVMSG", target=CHANNEL)]
+
+    def bans(self):
+        """Returns the channel's ban list, from the changes that this user has seen."""
+        masks = set()
+        for line in self.find(command="MODE", target=CHANNEL):
+            modes, *arguments = line.text.split()
+            for sign, letters in re.findall(r"([+-])(\w+)", modes):
+                for letter in [letter for letter in letters if letter in "bo"]:
+                    argument = arguments.pop(0)
+                    if letter == "b":
+                        masks = masks | {argument} if sign == "+" else masks - {argument}
+        return masks
+
+
+class IrcServer:
+    """ngIRCd, on which `ann` is the operator of the channel and the owner of all bots."""
+
+    def __init__(self, testbed):
+        self.testbed, self.port = testbed, testbed.port("ngircd")
+        testbed.write(
+            "ngircd",
+            "ngircd.conf",
+            f"""
+            [Global]
+            Name = irc.example.org
+            Network = TeaNet
+            Listen = 127.0.0.1
+            Ports = {self.port}
+            [Limits]
+            MaxConnectionsIP = 0
+            MaxNickLength = 30
+            MaxPenaltyTime = 0
+            [Options]
+            DNS = no
+            Ident = no
+            PAM = no
+            """,
+        )
+        testbed.start("ngircd", "ngircd", "-n", "-f", "ngircd.conf")
+        until(lambda: is_listening(self.port))
+        self.ann = User(self.port, "ann")
+
+    def await_bots(self, *nicks, since=0):
+        """Waits until the bots are in the channel, and their chat sessions are open."""
+        for nick in nicks:
+            self.ann.expect(since, nick=nick, command="JOIN")
+        for nick in nicks:
+            self.ann.ask(nick, "!members", "online")
+
+    def eggdrop(self, name, bans="announce", more="", source="source interbot.tcl"):
+        testbed = self.testbed
+        testbed.write(name, "interbot.tcl", (EXAMPLES / "eggdrop/interbot.tcl").read_text())
+        testbed.write(
+            name,
+            "eggdrop.conf",
+            f"""
+            set nick {name}; set altnick {name}_; set realname {name}; set username {name}
+            set mod-path /usr/lib/eggdrop/modules/; set help-path /usr/share/eggdrop/help/
+            set userfile users; set chanfile channels; set pidfile pid
+            set vhost4 127.0.0.1; set servers {{ 127.0.0.1:{self.port} }}
+            foreach module {{blowfish dns channels server ctcp irc}} {{ loadmodule $module }}
+            set flood-msg 0:0
+            channel add {CHANNEL} {{ flood-chan 0:0 }}
+            if {{![file exists users]}} {{ adduser ann {OWNER_MASK}; chattr ann +n; utimer 1 save }}
+            set interbot(program) {os.environ["INTERBOT_PROGRAM"]}
+            set interbot(data-dir) {testbed.data_dir(name)}
+            set interbot(listen) {testbed.address(name)}
+            set interbot(bans) {bans}
+            {more}
+            {source}
+            """,
+        )
+        directory = testbed.root / name
+        testbed.data_dir(name).parent.mkdir(exist_ok=True)
+        (directory / "pid").unlink(missing_ok=True)
+        user = {"user": NOBODY, "group": NOBODY} if os.geteuid() == 0 else {}
+        if user:
+            subprocess.run(["chown", "-R", f"{NOBODY}:{NOBODY}", directory], check=True)
+        flags = "-n" if (directory / "users").exists() else "-mn"
+        testbed.start(name, "eggdrop", flags, "eggdrop.conf", **user)
+
+    def limnoria(self, name, bans="announce", more=None, plugins=()):
+        testbed = self.testbed
+        plugin = testbed.root / name / "plugins/Interbot"
+        shutil.copytree(EXAMPLES / "limnoria/Interbot", plugin, dirs_exist_ok=True)
+        plugins = ["Admin", "Channel", "Config", "Interbot", "Misc", "Owner", "User", *plugins]
+        settings = {
+            "nick": name,
+            "nick.alternates": "%s_",
+            "ident": name,
+            "networks": "test",
+            "networks.test.servers": f"127.0.0.1:{self.port}",
+            "networks.test.ssl": False,
+            "networks.test.channels": CHANNEL,
+            "directories.plugins": "plugins",
+            "reply.whenAddressedBy.chars": "!",
+            "plugins": " ".join(plugins),
+            **{f"plugins.{plugin}": True for plugin in plugins},
+            "plugins.Interbot.listen": testbed.address(name),
+            "plugins.Interbot.bans": bans,
+            **(more or {}),
+        }
+        lines = [f"supybot.{key}: {value}\n" for key, value in settings.items()]
+        testbed.write(name, "limnoria.conf", "".join(lines))
+        owner = ["name ann", "hashed True", "password x|y", "capability owner"]
+        owner.append(f"hostmask {OWNER_MASK}")
+        testbed.write(name, "conf/users.conf", "\n  ".join(["user 1", *owner]) + "\n\n")
+        supybot = os.path.join(os.path.dirname(sys.executable), "supybot")
+        testbed.start(name, supybot, "--allow-root", "limnoria.conf")
+
+    def irc_bot(self, name, bans="announce"):
+        self.testbed.write(
+            name,
+            "irc_bot.toml",
+            f"""
+            server = "127.0.0.1"
+            port = {self.port}
+            tls = false
+            nickname = "{name}"
+            channels = ["{CHANNEL}"]
+            owners = ["{OWNER_MASK}"]
+            listen = "{self.testbed.address(name)}"
+            bans = "{bans}"
+            data_dir = "{self.testbed.data_dir(name)}"
+            """,
+        )
+        self.testbed.start(name, os.environ["IRC_BOT_PROGRAM"])

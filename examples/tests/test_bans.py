@@ -1,0 +1,86 @@
+"""Shared bans in a real channel."""
+
+import signal
+import time
+
+import pytest
+from interbot.types import ChatBanRequest, ChatConfig
+from irc import CHANNEL, KINDS
+from testbed import QUIET_PERIOD, until
+
+DAY_MS = 86_400_000
+# The capacity of a ban list in ngIRCd.
+MAX_BANS = 50
+
+
+class Voters:
+    """Two voters that know no owners, and so endorse bans that the bot under test must refuse."""
+
+    def __init__(self, testbed):
+        *self._bots, subject = testbed.community("bob", "cleo", "bot")
+        subject.close()
+        config = ChatConfig(network="other", nick="voter")
+        self._sessions = [bot.api.chat_open(config=config) for bot in self._bots]
+
+    def ban(self, mask, days=None):
+        expires_at = days and int(time.time() * 1000) + days * DAY_MS
+        for bot in self._bots:
+            ban = ChatBanRequest(mask=mask, reason="spam", expires_at=expires_at)
+            bot.api.chat_ban(network="other", ban=ban)
+
+    def unban(self, mask):
+        self._bots[0].api.chat_unban(network="other", mask=mask)
+
+
+def start_as_operator(server, kind):
+    since = len(server.ann.lines)
+    getattr(server, kind)("bot", bans="apply")
+    server.await_bots("bot", since=since)
+    server.ann.send(f"MODE {CHANNEL} +o bot")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_channel_follows_the_safe_shared_bans(testbed, server, kind):
+    ann, voters = server.ann, Voters(testbed)
+    forever, decades, month, manual = [f"*!*@{host}.example" for host in ("a", "B", "c", "d")]
+    voters.ban(forever, days=999_999_999)
+    voters.ban(decades, days=80 * 365)
+    voters.ban(month, days=30)
+    voters.ban("*!*ann@*")
+    voters.ban("bot!~bot@127.0.0.0/24")
+    voters.ban(manual)
+    ann.send(f"MODE {CHANNEL} +b {manual}")
+    start_as_operator(server, kind)
+    until(lambda: ann.bans() == {forever, decades, month, manual})
+
+    # An operator overrules the community, and the operator's own ban outlasts the shared one.
+    time.sleep(3)
+    ann.send(f"MODE {CHANNEL} -b {decades}")
+    voters.unban(manual)
+    voters.unban(forever)
+    until(lambda: ann.bans() == {month, manual})
+    ann.expect(contains="ended", nick="bot", target=CHANNEL)
+    time.sleep(QUIET_PERIOD)
+    assert ann.bans() == {month, manual}
+
+    # The bot removes a ban that has ended while it was down.
+    testbed.processes["bot"].send_signal(signal.SIGTERM)
+    testbed.processes["bot"].wait()
+    voters.unban(month)
+    voters.unban(decades)
+    start_as_operator(server, kind)
+    until(lambda: ann.bans() == {manual})
+    assert not ann.find(command="KICK")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_full_ban_list_is_reported_and_filled_when_there_is_room(testbed, server, kind):
+    ann, voters = server.ann, Voters(testbed)
+    for number in range(MAX_BANS):
+        ann.send(f"MODE {CHANNEL} +b *!*@{number}.example")
+    until(lambda: len(ann.bans()) == MAX_BANS)
+    start_as_operator(server, kind)
+    voters.ban("*!*@spam.example")
+    ann.expect(contains=f"The ban list of {CHANNEL} is full", nick="bot", target="ann")
+    ann.send(f"MODE {CHANNEL} -b *!*@0.example")
+    until(lambda: "*!*@spam.example" in ann.bans())

@@ -1,0 +1,104 @@
+"""Bots of all kinds in one channel."""
+
+import signal
+import sys
+import time
+
+from irc import CHANNEL, User
+from testbed import EXAMPLES, QUIET_PERIOD, count_voters, until
+
+
+def test_new_bots_of_all_kinds_form_one_community(testbed, server):
+    ann, bots = server.ann, ["egg", "lim", "tea"]
+    weather = 'set interbot(commands) weather; proc weather {place} { return "rain in $place" }'
+    server.eggdrop("egg", more=weather)
+    server.limnoria("lim")
+    server.irc_bot("tea")
+    server.await_bots(*bots)
+    for bot in bots:
+        ann.ask(bot, f'!learn {bot} = süß 🍵 [x] $y \\ "', "Learned")
+
+    invitation = ann.ask("lim", "!interbot invite", "ibot1")
+    since = ann.say("egg", f"!join \x02{invitation}\x02")
+    ann.expect(since, "has moved", nick="egg", command="NOTICE")
+    until(lambda: count_voters(testbed.connect("lim")) == 2)
+
+    since = ann.say("tea", "!join " + ann.ask("egg", "!invite", "ibot1"))
+    ann.expect(since, "vote 2 yes", nick="lim", command="NOTICE")
+    assert "tea" in ann.ask("lim", "!vote 2 yes", "yes")
+    ann.expect(since, "has moved", nick="tea", command="NOTICE")
+    for bot, key in zip(bots, bots[1:] + bots, strict=False):
+        ann.ask(bot, f"!what {key}", f'{key} = süß 🍵 [x] $y \\ "')
+    for bot in ["lim", "tea"]:
+        ann.ask(bot, "!call egg weather Köln", "rain in Köln")
+
+    impostor = User(server.port, "ann_", user="eve")
+    for bot in bots:
+        impostor.ask(bot, "!vote 1 yes", "only for this bot's owners")
+    assert impostor.answers("rust++") == ["ann_: `rust` now has karma 1."]
+    ann.ask("egg", "!learn wave = <action>waves at $who", "Learned")
+    assert impostor.answers("!what wave") == ["\x01ACTION waves at ann_\x01"]
+
+    testbed.kill_program("egg")
+    testbed.kill_program("lim")
+    ann.ask("tea", "!learn milk = cold", "Learned")
+    for bot in bots:
+        ann.ask(bot, "!what milk", "milk = cold")
+
+
+def test_one_bot_answers_with_any_nickname_and_reply_format(testbed, server):
+    names = ["egg", "lim", "tea"]
+    bots = testbed.community(*names)
+    bots[0].api.chat_learn(key="tea", text="hot")
+    for name, bot in zip(names, bots, strict=True):
+        until(lambda bot=bot: bot.api.chat_get_fact(key="tea"))
+        User(server.port, name, channel=None)
+    for bot in bots:
+        bot.close()
+    server.eggdrop("egg")
+    server.limnoria("lim", more={"reply.withNickPrefix": False})
+    server.irc_bot("tea")
+    server.await_bots("egg_", "lim_", "tea_")
+    await_links(testbed, names)
+
+    # The same question twice is two questions.
+    for _ in range(2):
+        assert server.ann.answers("!what tea") in (["ann: tea = hot"], ["tea = hot"])
+    # Each kind of bot answers if it is the one that is left.
+    testbed.processes["tea"].send_signal(signal.SIGTERM)
+    server.ann.expect(nick="tea_", command="QUIT")
+    assert testbed.processes["tea"].wait() == 0
+    testbed.kill("egg")
+    assert server.ann.answers("!what tea") == ["tea = hot"]
+
+
+def test_slow_bots_answer_each_question_once_although_one_is_killed(testbed, server):
+    ann, names = server.ann, ["b1", "b2", "b3"]
+    for bot in testbed.community(*names):
+        bot.close()
+    script = EXAMPLES / "tests/slow_bot.py"
+    for name in names:
+        arguments = [name, str(server.port), testbed.data_dir(name), testbed.address(name)]
+        testbed.start(name, sys.executable, script, *arguments)
+        ann.expect(nick=name, command="JOIN")
+    await_links(testbed, names)
+
+    questions = [f"question {number}" for number in range(50)]
+    for question in questions:
+        ann.say(CHANNEL, question)
+    until(lambda: sum(testbed.log(name).count("claimed") for name in names) == len(questions))
+    busiest = max(names, key=lambda name: testbed.log(name).count("claimed"))
+    testbed.kill_program(busiest)
+    testbed.kill(busiest)
+
+    until(lambda: len(ann.find(contains="answer to")) >= len(questions))
+    # A second answer would take as long as the first.
+    time.sleep(20 + QUIET_PERIOD)
+    answers = ann.find(contains="answer to")
+    assert sorted(line.text for line in answers) == sorted(f"answer to {q}" for q in questions)
+    assert busiest not in {line.nick for line in answers}
+
+
+def await_links(testbed, names):
+    for bot in map(testbed.connect, names):
+        until(lambda bot=bot: bot.status().links >= len(names) - 1)

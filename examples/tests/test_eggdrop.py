@@ -1,0 +1,49 @@
+"""Behaviour that only the eggdrop script has."""
+
+import signal
+
+from interbot.types import ChatConfig
+from testbed import until
+
+
+def test_long_bans_in_own_list_are_shared_with_their_expiry(testbed, server):
+    bans = """
+        utimer 1 {
+            newban *!*@forever.example ann spam 0
+            newban *!*@week.example ann spam 10080
+            newban *!*@flood.example egg flood 60
+        }
+        bind msg n pardon pardon
+        proc pardon {args} { killban *!*@week.example }
+    """
+    server.eggdrop("egg", more=bans)
+    server.await_bots("egg")
+    bot = testbed.connect("egg")
+
+    def is_permanent_by_mask():
+        return {ban.mask: ban.expires_at is None for ban in bot.api.chat_bans(network="other")}
+
+    with bot.api.chat_open(config=ChatConfig(network="other", nick="test")):
+        expected = {"*!*@forever.example": True, "*!*@week.example": False}
+        until(lambda: is_permanent_by_mask() == expected)
+        server.ann.say("egg", "pardon")
+        until(lambda: is_permanent_by_mask() == {"*!*@forever.example": True})
+
+
+def test_rehash_loads_the_script_and_then_keeps_the_program(testbed, server):
+    ann = server.ann
+    load_on_rehash = "if {[info exists is_rehash]} { source interbot.tcl }; set is_rehash 1"
+    server.eggdrop("egg", source=load_on_rehash)
+    ann.expect(nick="egg", command="JOIN")
+    until((testbed.root / "egg/users").exists)
+    testbed.processes["egg"].send_signal(signal.SIGHUP)
+    server.await_bots("egg")
+    assert "on TeaNet" in ann.answers("!ban add *!*@spam.example here spam")[0]
+
+    pid = testbed.program_pid("egg")
+    testbed.processes["egg"].send_signal(signal.SIGHUP)
+    until(lambda: testbed.log("egg").count("Rehashing") == 2)
+    # Eggdrop reads Latin-1 from old clients.
+    ann.send(b"PRIVMSG egg :!learn k\xe4se = gut")
+    ann.ask("egg", "!what KÄSE", "käse = gut")
+    assert testbed.program_pid("egg") == pid

@@ -1,0 +1,120 @@
+"""The Matrix bot with a real Synapse."""
+
+import json
+import sys
+import time
+import urllib.request
+import uuid
+
+from testbed import EXAMPLES, QUIET_PERIOD, count_voters, is_listening, until
+
+PASSWORD = "secret"
+
+
+def start_synapse(testbed):
+    """Returns the URL of a homeserver that contacts no other."""
+    port, unlimited = testbed.port("synapse"), {"per_second": 1000, "burst_count": 1000}
+    resources = [{"names": ["client"]}]
+    config = {
+        "server_name": "localhost",
+        "listeners": [
+            {"port": port, "bind_addresses": ["127.0.0.1"], "type": "http", "resources": resources}
+        ],
+        "database": {"name": "sqlite3", "args": {"database": ":memory:"}},
+        "signing_key": "ed25519 a_test " + "A" * 43,
+        "macaroon_secret_key": "test",
+        "report_stats": False,
+        "trusted_key_servers": [],
+        "federation_domain_whitelist": [],
+        "enable_registration": True,
+        "enable_registration_without_verification": True,
+        "bcrypt_rounds": 4,
+        "rc_message": unlimited,
+        "rc_registration": unlimited,
+        "rc_login": {"address": unlimited, "account": unlimited},
+    }
+    testbed.write("synapse", "config.yaml", json.dumps(config))
+    testbed.start("synapse", sys.executable, "-m", "synapse.app.homeserver", "-c", "config.yaml")
+    until(lambda: is_listening(port), timeout=300)
+    return f"http://127.0.0.1:{port}"
+
+
+class MatrixUser:
+    """A new account."""
+
+    def __init__(self, url, name):
+        self._url, self._token = url, ""
+        account = {"username": name, "password": PASSWORD, "auth": {"type": "m.login.dummy"}}
+        self._token = self.request("POST", "register", account)["access_token"]
+
+    def request(self, method, path, body=None):
+        request = urllib.request.Request(
+            f"{self._url}/_matrix/client/v3/{path}",
+            data=None if body is None else json.dumps(body).encode(),
+            headers={"Authorization": f"Bearer {self._token}"} if self._token else {},
+            method=method,
+        )
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+            return json.load(response)
+
+    def say(self, room, text):
+        content = {"msgtype": "m.text", "body": text}
+        self.request("PUT", f"rooms/{room}/send/m.room.message/{uuid.uuid4()}", content)
+
+    def notices(self, room, contains=""):
+        events = self.request("GET", f"rooms/{room}/messages?dir=f&limit=200")["chunk"]
+        texts = [e["content"]["body"] for e in events if e["content"].get("msgtype") == "m.notice"]
+        return [text for text in texts if contains in text]
+
+    def accept_invitation(self, sender):
+        """Joins the room to which `sender` has invited this user, and returns its id."""
+
+        def find():
+            invitations = self.request("GET", "sync").get("rooms", {}).get("invite", {})
+            return [room for room, state in invitations.items() if sender in json.dumps(state)]
+
+        [room] = until(find)
+        self.request("POST", f"join/{room}", {})
+        return room
+
+
+def test_fact_from_matrix_is_answered_once_on_each_network(testbed, server):
+    url, irc_bots = start_synapse(testbed), testbed.community("egg", "tea", "mat")
+    for bot in irc_bots:
+        bot.close()
+    ann = MatrixUser(url, "ann")
+    room = ann.request("POST", "createRoom", {"preset": "public_chat"})["room_id"]
+    ann.say(room, "!learn old = from before the start")
+    server.eggdrop("egg")
+    server.irc_bot("tea")
+    # `mat` is a member already, and `new` starts alone.
+    for name in ["mat", "new"]:
+        MatrixUser(url, name)
+        testbed.data_dir(name).parent.mkdir(parents=True, exist_ok=True)
+        testbed.start(
+            name,
+            *[sys.executable, EXAMPLES / "matrix/matrix_bot.py", "--homeserver", url],
+            *["--user", f"@{name}:localhost", "--owner", "@ann:localhost", "--room", room],
+            *["--listen", testbed.address(name), "--data-dir", testbed.data_dir(name)],
+            env={"MATRIX_PASSWORD": PASSWORD},
+        )
+    with_mat, with_new = (ann.accept_invitation(f"@{name}:localhost") for name in ["mat", "new"])
+    server.await_bots("egg", "tea")
+
+    # An invitation that is requested in public is sent in private.
+    ann.say(room, "mat: invite")
+    [invitation] = until(lambda: ann.notices(with_mat, "ibot1"))
+    ann.say(with_new, f"join {invitation}")
+    server.ann.ask("tea", "!vote 3 yes", "votes yes")
+    until(lambda: ann.notices(with_new, "has moved"))
+    new = testbed.connect("new")
+    until(lambda: count_voters(new) == 4)
+
+    ann.say(room, "!learn tea = hot 🍵")
+    until(lambda: ann.notices(room))
+    server.ann.ask("egg", "!what tea", "hot")
+    assert server.ann.answers("!what tea") == ["ann: tea = hot 🍵"]
+    ann.say(room, "!what tea")
+    until(lambda: ann.notices(room, "hot"))
+    time.sleep(QUIET_PERIOD)
+    assert ann.notices(room) == ["Learned `tea`.", "tea = hot 🍵"]

@@ -1,0 +1,71 @@
+"""The MCP server with the MCP client library, over standard I/O."""
+
+import asyncio
+import os
+import subprocess
+import sys
+
+from mcp import Client, StdioServerParameters
+from testbed import EXAMPLES, TIMEOUT
+
+SCRIPT = str(EXAMPLES / "mcp/mcp_server.py")
+
+
+def client(data_dir):
+    arguments, environment = [SCRIPT, str(data_dir)], dict(os.environ)
+    return Client(StdioServerParameters(command=sys.executable, args=arguments, env=environment))
+
+
+async def use(client, tool, **arguments):
+    result = await client.call_tool(tool, arguments)
+    assert not result.is_error, result.content
+    return result.structured_content
+
+
+async def eventually(client, tool, **arguments):
+    while not (result := await use(client, tool, **arguments)):
+        await asyncio.sleep(0.1)
+    return result
+
+
+def test_two_models_share_data_messages_commands_and_claims(testbed):
+    _, bob_bot = testbed.community("ann", "bob")
+    bob_bot.register("weather", lambda caller, place: f"rain in {place}", help="the forecast")
+    bob_bot.api.chat_learn(key="tea", text="hot")
+
+    async def scenario():
+        async with client(testbed.data_dir("ann")) as ann, client(testbed.data_dir("bob")) as bob:
+            await use(ann, "write_note", key="plan", text="boil water")
+            assert await eventually(bob, "read_notes") == {"plan": "boil water"}
+            assert await eventually(ann, "search_facts", query="HOT") == {"tea": "hot"}
+
+            for text in ["first", "second"]:
+                await use(ann, "send_message", to="bob", text=text)
+            for text in ["first", "second"]:
+                assert await eventually(bob, "receive_message") == {"from": "ann", "text": text}
+            assert await use(bob, "receive_message", wait_seconds=0.5) == {}
+
+            result = await use(ann, "call_command", member="bob", command="weather", text="Rome")
+            assert result == {"result": "rain in Rome"}
+            assert "the forecast" in str(await use(bob, "members"))
+            failure = await ann.call_tool("send_message", {"to": "eve", "text": "hello"})
+            assert failure.is_error and "eve" in failure.content[0].text
+
+            assert await use(ann, "claim_task", task="report") == {"result": True}
+            rival = asyncio.create_task(use(bob, "claim_task", task="report"))
+            await asyncio.sleep(2)
+            assert not rival.done()
+            await use(ann, "finish_task", task="report")
+            assert await rival == {"result": False}
+
+            # A claim passes on when its holder's model disconnects.
+            async with client(testbed.data_dir("ann")) as short_lived:
+                assert await use(short_lived, "claim_task", task="review") == {"result": True}
+            assert await use(bob, "claim_task", task="review") == {"result": True}
+
+    asyncio.run(asyncio.wait_for(scenario(), 2 * TIMEOUT))
+
+
+def test_server_without_running_bot_says_how_to_start_one(testbed):
+    result = subprocess.run([sys.executable, SCRIPT, testbed.root], capture_output=True, text=True)
+    assert result.returncode == 1 and "interbot run" in result.stderr
