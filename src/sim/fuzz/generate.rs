@@ -76,8 +76,9 @@ generators! {
     Input => |u| input(u)?;
 }
 
+/// Returns one of the stable inputs. Those of the feature `internals` are reached through requests.
 fn input(u: &mut Unstructured<'_>) -> Result<Input> {
-    Ok(match u.int_in_range(0..=11)? {
+    Ok(match u.int_in_range(0..=12)? {
         0 => Input::Timeout,
         1 => Input::Accepted(u.arbitrary()?),
         2 => Input::Dialled(u.arbitrary()?, u.arbitrary()?),
@@ -100,6 +101,7 @@ fn input(u: &mut Unstructured<'_>) -> Result<Input> {
             message: u.arbitrary()?,
         }),
         10 => Input::Request(u.arbitrary()?),
+        11 => Input::SetWallClock(u.arbitrary()?),
         _ => Input::ShutDown,
     })
 }
