@@ -55,9 +55,12 @@ proptest! {
             assert!(counted >= confirmed, "{confirmed} confirmed, {counted} counted");
         })?;
     }
+}
 
-    /// With `cargo fuzz`, this is `fuzz_target!(|member: HostileMember|
-    /// member.run_against(serve))`.
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    /// Random bytes stand in for a coverage-guided fuzzer here.
     #[test]
     fn hostile_member_cannot_stop_the_bot(bytes: [u8; 512]) {
         let member: HostileMember = arbitrary::Unstructured::new(&bytes).arbitrary()?;

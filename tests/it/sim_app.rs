@@ -146,6 +146,25 @@ fn restored_backup_loses_only_unreplicated_writes() {
 }
 
 #[test]
+fn torn_write_of_any_kind_does_not_prevent_restart() {
+    Sim::run(1, async |sim| {
+        let [ann, _] = sim.community(["ann", "bob"]).await;
+        put(&ann, "replicated").await.unwrap();
+        sim.settle().await;
+        for request in [
+            api::Request::from(api::Invite::default()),
+            api::Publish::default().into(),
+        ] {
+            sim.crash_at(&ann, FaultPoint::TornWrite);
+            assert!(sim.bot("ann").send_request(request).await.is_err());
+            sim.restart(&ann).await;
+            sim.settle().await;
+            assert_eq!(keys(&sim.bot("ann")).await, ["replicated"]);
+        }
+    });
+}
+
+#[test]
 fn pause_and_full_disk_delay_a_write() {
     for fault in [Sim::pause, Sim::fill_disk] {
         Sim::run(1, async |sim| {

@@ -78,7 +78,6 @@ fn property_test_finds_lost_update_and_shrinks_it_to_two_lines() {
     let (Err(TestError::Fail(_, script)), Some(failure)) = (result, last_failure.take()) else {
         panic!("the lost update was not found");
     };
-    println!("{failure}{script:?}");
     let is_line = |action: &_| matches!(action, ScriptAction::Run(_));
     assert_eq!(
         script
@@ -99,9 +98,13 @@ fn property_test_finds_lost_update_and_shrinks_it_to_two_lines() {
 #[test]
 fn tutorial_quotes_only_tested_code() {
     let read = |path| fs::read_to_string(format!("{}/{path}", crate::ROOT)).unwrap();
-    let sources = ["tests/it/tutorial.rs", "tests/it/own_bot.rs"]
-        .map(read)
-        .concat();
+    let sources = [
+        "tests/it/tutorial.rs",
+        "tests/it/own_bot.rs",
+        "crates/interbot-host/examples/karma.rs",
+    ]
+    .map(read)
+    .concat();
     let blocks = code_blocks("rust,ignore");
     assert!(blocks.len() >= 6);
     for item in blocks.iter().flat_map(|block| block.split("\n\n")) {

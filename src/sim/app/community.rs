@@ -7,9 +7,9 @@ use alloc::vec::Vec;
 use core::fmt::Display;
 use core::time::Duration;
 
-use super::Sim;
 use super::world::Launch;
-use crate::api::{Choice, Error, NamedBot, Rules};
+use super::{Backup, Sim};
+use crate::api::{Choice, Error, ErrorKind, NamedBot, Rules};
 use crate::client::Bot;
 use crate::identity::{CommunityId, Identity};
 use crate::node::Start;
@@ -155,7 +155,14 @@ impl Sim {
             // After an orderly shutdown, tasks keep running and see errors.
             self.cancel_tasks(index);
         }
-        let started = self.world().start(name, launch);
+        let mut started = self.world().start(name, launch.clone());
+        if started
+            .as_ref()
+            .is_err_and(|error| error.kind == ErrorKind::StorageCorrupted)
+        {
+            self.replace_disk(&self.bot(name), &Backup::default());
+            started = self.world().start(name, launch);
+        }
         let bot = started.unwrap_or_else(|error| panic!("{name} cannot start: {error:?}"));
         let applications = self.world().applications.clone();
         for application in &applications {

@@ -103,7 +103,8 @@ impl Sim {
     /// Starts `bot` again from its disk, and returns its new handle. If it is running, it
     /// [crashes](Self::crash) first.
     ///
-    /// The bot has not reconnected yet when this returns.
+    /// The bot has not reconnected yet when this returns. If a [torn write](FaultPoint::TornWrite)
+    /// has destroyed an essential item, the bot starts with an empty disk.
     ///
     /// # Panics
     ///

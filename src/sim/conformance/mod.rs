@@ -129,7 +129,7 @@ pub enum HostDefectKind {
 /// reveal; dialling untrusted addresses; and a TLS exporter with the wrong label on both ends. To
 /// find the last, run one of the slots on a host that is known to be correct.
 ///
-/// `tests/it/host_check/` has a complete adapter.
+/// `tests/it/conformance.rs` in the package `interbot-host` has a complete adapter.
 ///
 /// # Errors
 ///

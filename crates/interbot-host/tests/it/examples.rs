@@ -1,6 +1,9 @@
 //! Runs the examples of this package against a community on the tokio host.
 
 #[allow(dead_code)]
+#[path = "../../examples/karma.rs"]
+mod karma;
+#[allow(dead_code)]
 #[path = "../../examples/mio_host.rs"]
 pub(crate) mod mio_host;
 #[allow(dead_code)]
@@ -80,6 +83,35 @@ async fn mio_host_creates_a_community_and_admits_a_tokio_bot() {
         Some(long)
     );
     ann.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn tutorial_bots_vote_in_a_third_and_share_karma() {
+    let dirs = Dirs::new();
+    let reply = async |bot: &Bot, line: &str| karma::reply(bot, line).await.unwrap();
+    let ann = dirs.create("ann").await;
+    let bob = join(dirs.bot("bob"), &ann).await;
+    assert_eq!(reply(&ann, "rust++").await, "ok");
+    let cat = dirs
+        .bot("cat")
+        .join(reply(&bob, "invite").await)
+        .start()
+        .await
+        .unwrap();
+    soon(async {
+        let mut open = String::new();
+        while !open.contains("cat") {
+            ann.sleep(std::time::Duration::from_millis(50))
+                .await
+                .unwrap();
+            open = reply(&ann, "proposals").await;
+        }
+        reply(&ann, &format!("yes {}", open.split_once(':').unwrap().0)).await;
+        cat.ready().await.unwrap();
+    })
+    .await;
+    assert_karma(&cat, 1).await;
+    assert_eq!(reply(&cat, "karma rust").await, "1");
 }
 
 #[tokio::test]
