@@ -90,7 +90,8 @@ impl RequestTargets {
                 ("member" | "to", ..) => *value = member.into(),
                 // The first proposals of a community.
                 ("proposal", ..) => *value = alloc::format!("{}", selector % 4).into(),
-                // These are rarely valid by chance, and keep a request from reaching anybody.
+                // These are rarely valid by chance, and keep a request from reaching the other
+                // member.
                 ("ttl_ms" | "expires_at" | "timeout_ms" | "cursor", ..) if selector < 128 => {
                     *value = Value::Null;
                 }
