@@ -206,6 +206,7 @@ async fn merkle_sync(cluster: &Cluster, text: &str) -> Result<[String; 2]> {
 }
 
 async fn keepalive(cluster: &mut Cluster) -> Result<[String; 2]> {
+    until(async || Ok(cluster.bot("dave")?.status().await?.links > 0)).await?;
     let dave = cluster.bot("dave")?.id();
     let survivors = cluster.bots().filter(|bot| bot.id() != dave);
     let detections: Vec<_> = survivors

@@ -8,6 +8,7 @@
 #[cfg(feature = "dashboard")]
 mod dashboard;
 mod operations;
+mod readme;
 mod rpc;
 mod start;
 mod support;

@@ -129,12 +129,16 @@ fn mistakes_are_explained_with_their_exit_status() {
     for (line, status, expected) in [
         ("send ann hello", 2, "ann"),
         ("send bot1 hello", 4, "bot1"),
-        ("send '' hello", 2, "error: "),
+        ("send '' hello", 4, "no member has"),
         ("send nobody hello", 4, "nobody"),
         ("put Facts tea hot", 2, "namespace"),
         ("put facts tea --parse hot", 2, "omit --parse"),
         ("put --kind counter karma rust 1", 2, "`interbot increment`"),
-        (&format!("put facts tea {}", "x".repeat(70_000)), 2, "65024"),
+        (
+            &format!("put facts tea {}", "x".repeat(70_000)),
+            2,
+            "65,024",
+        ),
         ("vote 12 maybe", 2, "possible values: yes, no"),
         ("vote 12 yes", 4, "12"),
         ("explain 12", 4, "12"),
