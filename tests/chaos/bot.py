@@ -23,6 +23,7 @@ PORT = 7700
 NAMESPACE = TOPIC = COMMAND = "chaos"
 # The kinds of error after which a request has certainly had no effect.
 DEFINITE_ERRORS = {"busy", "not_a_member", "not_found", "permission_denied", "unknown_command"}
+FAILED_JOIN_PHASES = {"invalid_invitation", "ledger_mismatch", "rejected"}
 
 
 @dataclass
@@ -49,6 +50,8 @@ class Bot:
         self.disk.set_sync_delay(self.usual_sync_delay)
         # Whether a fault is in progress that may end the process.
         self.may_exit = False
+        # `interbot join` exits in that case.
+        self.has_failed_to_join = False
         self._environment, self._history = environment, environment.history
         self._connection: Connection | None = None
         self._voted_on: set[str] = set()
@@ -142,7 +145,8 @@ class Bot:
     def _on_exit(self, connection: Connection, process: asyncio.subprocess.Process) -> None:
         if not connection.closed.cancelled():
             error = str(connection.closed.result())
-            self._record("down", is_expected=self.may_exit, status=process.returncode, error=error)
+            is_expected = self.may_exit or self.has_failed_to_join
+            self._record("down", is_expected=is_expected, status=process.returncode, error=error)
 
     def _on_event(self, connection: Connection, event: dict[str, Any]) -> None:
         match event:
@@ -159,5 +163,8 @@ class Bot:
                 self._record("changed", key=key)
             case {"type": "decided", "proposal": {"number": number, "outcome": outcome}}:
                 self._record("decided", number=number, outcome=outcome)
+            case {"type": "join_progress", "phase": phase} if phase in FAILED_JOIN_PHASES:
+                self._record("application_failed", phase=phase)
+                self.has_failed_to_join = True
             case {"type": "warning", "kind": kind, "message": message}:
                 self._record("warning", warning=kind, message=message)

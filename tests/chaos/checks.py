@@ -19,7 +19,7 @@ CLOCK_TOLERANCE = 0.005
 
 def violations(history: History) -> dict[str, list[Any]]:
     found = collections.defaultdict(list)
-    for check in (processes, final_values, reads, counter, posts, calls, ledger, warnings):
+    for check in (processes, final_values, reads, counter, posts, calls, ledger, joins, warnings):
         for name, evidence in check(history):
             found[name].append(evidence)
     return found
@@ -177,6 +177,17 @@ def ledger(history: History) -> Violations:
         seen |= members[height].keys()
     if not any(probe["outcome"] == "passed" for probe in history["probe"]):
         yield "decides_after_healing", history["probe"]
+
+
+def joins(history: History) -> Violations:
+    """Checks that an invitation works, unless its sponsor has forgotten it or was expelled."""
+    expelled = {record["bot"] for record in history["expel"]}
+    for join in history["join"]:
+        sponsor = join["sponsor"]
+        if sponsor not in expelled and not has_lost_state(history, sponsor, join["time"]):
+            for failure in history["application_failed"]:
+                if failure["bot"] == join["bot"]:
+                    yield "invitation_survives_faults", [join, failure]
 
 
 def warnings(history: History) -> Violations:

@@ -32,7 +32,7 @@ class Community:
         self._observers: list[asyncio.Task[None]] = []
 
     def running_members(self) -> list[Bot]:
-        return [bot for bot in self.members if bot.is_up]
+        return [bot for bot in self.members if bot.is_up and not bot.has_failed_to_join]
 
     def ledger_members(self) -> list[Bot]:
         """Returns the bots that are members in the longest known ledger."""
@@ -115,8 +115,9 @@ class Community:
 
     async def _admit(self, sponsor: Bot) -> None:
         if len(self.bots) < MAX_BOTS:
-            bot = await self._start_bot("join", (await sponsor.request("invite"))["invitation"])
-            self.history.add("join", bot=bot.name)
+            invitation, invited_at = await sponsor.request("invite"), self.history.now()
+            bot = await self._start_bot("join", invitation["invitation"])
+            self.history.add("join", time=invited_at, bot=bot.name, sponsor=sponsor.name)
             await wait_until(lambda: bot in self.views, DECISION_TIMEOUT)
 
     async def _expel(self, proposer: Bot, subject: Bot, action: str) -> None:

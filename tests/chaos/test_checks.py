@@ -32,6 +32,7 @@ VALID = {
     "delivered": record("delivered", 6, "b", tag="2", author="A"),
     "call": record("call", 7, tag="3", callee="b", result={"result": ["b", "3"]}),
     "ran": record("ran", 7, "b", tag="3"),
+    "join": record("join", 8, "c", sponsor="a"),
     "probe": record("probe", 90, outcome="passed"),
     "final_a": final("a", {"k": B}),
     "final_b": final("b", {"k": B}),
@@ -72,6 +73,7 @@ PLANTED = {
     "same_decisions": added("decided", number=1, outcome="rejected"),
     "no_removal_without_request": added("view", height=2, members={"A": "voter"}, decisions=[]),
     "decides_after_healing": changed("probe", outcome=None),
+    "invitation_survives_faults": added("application_failed", "c"),
     "no_misbehaviour_warning": added("warning", warning="misbehaviour"),
     "no_rollback_warning": added("warning", warning="rollback"),
 }

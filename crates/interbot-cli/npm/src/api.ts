@@ -425,4 +425,143 @@ export class Api {
   migrationReport(options?: RequestOptions): Promise<string | null> {
     return this.#client.request("migration_report", {}, options);
   }
+
+  /**
+   * Starts a chat session on one network, and subscribes to what the integration must do there.
+   *
+   * The first event is `opened`. The events that cause chat traffic are already paced, and this
+   * bot is the only one that gets a given answer. Ending the subscription ends the session, and
+   * passes its unanswered messages to the other bots.
+   */
+  chatOpen(params: types.ChatOpenParams): Subscription<types.ChatEvent> {
+    return this.#client.subscribe("chat.open", params);
+  }
+
+  /**
+   * Replaces the settings of a chat session, for example after a change of nickname, host or
+   * owners. All bans are validated again.
+   */
+  chatConfigure(params: types.ChatConfigureParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.configure", params, options);
+  }
+
+  /**
+   * Handles a chat message from another user. Pass in every message, in the order of the chat.
+   *
+   * The result is `true` if the message is a command or a karma change. Its answer follows as
+   * events, unless another bot gives it or the sender is flooding.
+   */
+  chatMessage(params: types.ChatMessageParams, options?: RequestOptions): Promise<boolean> {
+    return this.#client.request("chat.message", params, options);
+  }
+
+  /**
+   * Reports that the bot is in a channel, or that its privileges or the ban list have changed.
+   * This is needed only for bans and their announcements.
+   */
+  chatUpdateChannel(params: types.ChatUpdateChannelParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.update_channel", params, options);
+  }
+
+  /** Reports that the bot has left a channel or was disconnected from it. */
+  chatLeaveChannel(params: types.ChatLeaveChannelParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.leave_channel", params, options);
+  }
+
+  /**
+   * Reports that the server has refused a ban because the channel's list is full. The owners
+   * are notified, and the ban is set when there is room.
+   */
+  chatBanListFull(params: types.ChatBanListFullParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.ban_list_full", params, options);
+  }
+
+  /**
+   * Asks for the right to answer a message that the integration handles itself.
+   *
+   * One bot gets a number, may take as long as it needs, and must then send `chat.reply` or
+   * `chat.release`. The others get `null` when it has replied, or take over if it dies.
+   */
+  chatClaim(params: types.ChatClaimParams, options?: RequestOptions): Promise<number | null> {
+    return this.#client.request("chat.claim", params, options);
+  }
+
+  /** Answers a claimed message. The answer is wrapped and paced, and returns as `say` events. */
+  chatReply(params: types.ChatReplyParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.reply", params, options);
+  }
+
+  /** Passes a claimed message to another bot. */
+  chatRelease(params: types.ChatReleaseParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.release", params, options);
+  }
+
+  /** Queues a text for a channel behind all answers. It returns as at most four `say` events. */
+  chatAnnounce(params: types.ChatAnnounceParams, options?: RequestOptions): Promise<null> {
+    return this.#client.request("chat.announce", params, options);
+  }
+
+  /** Lists all bans that a member has endorsed, oldest first. */
+  chatBans(params: types.ChatBansParams, options?: RequestOptions): Promise<Array<types.ChatBan>> {
+    return this.#client.request("chat.bans", params, options);
+  }
+
+  /**
+   * Endorses a ban. It fails if the mask is malformed, cannot be checked by any bot, or matches
+   * nearly all users, an owner or this bot.
+   */
+  chatBan(params: types.ChatBanParams, options?: RequestOptions): Promise<types.ChatBan> {
+    return this.#client.request("chat.ban", params, options);
+  }
+
+  /**
+   * Withdraws this bot's endorsement of a mask, and returns the bans of it that remain. If
+   * other voters keep one active, this bot is exempt from it until it ends.
+   */
+  chatUnban(params: types.ChatUnbanParams, options?: RequestOptions): Promise<Array<types.ChatBan>> {
+    return this.#client.request("chat.unban", params, options);
+  }
+
+  /**
+   * Endorses all bans in the bot's own ban list, and withdraws those of an earlier call that
+   * are no longer in it. Unchanged bans cause no writes, so this can be called periodically.
+   */
+  chatShareBans(params: types.ChatShareBansParams, options?: RequestOptions): Promise<types.ChatShareReport> {
+    return this.#client.request("chat.share_bans", params, options);
+  }
+
+  /** Reads a factoid, following aliases. The result is `null` if there is none. */
+  chatGetFact(params: types.ChatGetFactParams, options?: RequestOptions): Promise<types.ChatFact | null> {
+    return this.#client.request("chat.get_fact", params, options);
+  }
+
+  /** Stores a factoid unless it is locked, and returns the one that it replaces. */
+  chatLearn(params: types.ChatLearnParams, options?: RequestOptions): Promise<types.ChatFact | null> {
+    return this.#client.request("chat.learn", params, options);
+  }
+
+  /** Forgets a factoid unless it is locked, and returns it. */
+  chatForget(params: types.ChatForgetParams, options?: RequestOptions): Promise<types.ChatFact> {
+    return this.#client.request("chat.forget", params, options);
+  }
+
+  /** Lists the versions of a factoid from the last 30 days, starting with the current one. */
+  chatFactHistory(params: types.ChatFactHistoryParams, options?: RequestOptions): Promise<Array<types.ChatFactVersion>> {
+    return this.#client.request("chat.fact_history", params, options);
+  }
+
+  /** Lists the factoids whose key or text contains a text in any case, matches in the key first. */
+  chatSearchFacts(params: types.ChatSearchFactsParams, options?: RequestOptions): Promise<Array<types.ChatFact>> {
+    return this.#client.request("chat.search_facts", params, options);
+  }
+
+  /** Stores many factoids. By default it skips keys that exist or were forgotten. */
+  chatImportFacts(params: types.ChatImportFactsParams, options?: RequestOptions): Promise<types.ChatImportReport> {
+    return this.#client.request("chat.import_facts", params, options);
+  }
+
+  /** Returns a karma score, after changing it if an amount is given. */
+  chatKarma(params: types.ChatKarmaParams, options?: RequestOptions): Promise<number> {
+    return this.#client.request("chat.karma", params, options);
+  }
 }

@@ -1080,6 +1080,391 @@ export interface ProofFile {
   checkpoint: Checkpoint;
 }
 
+/**
+ * The characters that a server treats as equal in nicknames, channel names and masks.
+ *
+ * An IRC server announces it as `CASEMAPPING` in `RPL_ISUPPORT`.
+ */
+export type ChatCaseMapping =
+  | "ascii"
+  | "rfc1459"
+  | "strict-rfc1459"
+  | "rfc8265";
+
+/**
+ * Thresholds and rate limits.
+ *
+ * The daily limits apply to each visitor, identified by account or else by host. All visitors
+ * together get ten times as much. They are kept in memory, and reset when the session ends.
+ */
+export interface ChatLimits {
+  /**
+   * The number of voters that must endorse a ban before it is active, at least 1. Defaults to
+   * 2.
+   */
+  ban_threshold?: number;
+  /**
+   * The maximum number of masks in one `ban` or `unban` event, at least 1: the server's
+   * `MODES`. Defaults to 3.
+   */
+  bans_per_line?: number;
+  /** The number of changes to factoids that a visitor may make per day. Defaults to 30. */
+  edits_per_day?: number;
+  /** The number of karma changes that a visitor may make per day. Defaults to 30. */
+  karma_per_day?: number;
+  /** The number of lines that the bot may send at once, at least 1. Defaults to 4. */
+  line_burst?: number;
+  /** The time between lines after a burst. Defaults to 2 seconds. */
+  line_interval_ms?: number;
+  /** How many of those may overwrite or forget another user's text. Defaults to 10. */
+  removals_per_day?: number;
+}
+
+/** A chat protocol. */
+export type ChatProtocol =
+  | "irc"
+  | "matrix"
+  | "other";
+
+/** The settings of one bot on one chat network. */
+export interface ChatConfig {
+  /**
+   * The name of the network, such as `libera` or `matrix`. Case is ignored. All bots on a
+   * network must use the same name, or each of them answers.
+   */
+  network: string;
+  /** The bot's current nickname. A message that starts with it and `:` or `,` is a command. */
+  nick: string;
+  /** The bot's services account if it is logged in, or its Matrix user id. */
+  account?: string | null;
+  /** The server's `CASEMAPPING`. Defaults to `rfc1459`. */
+  case_mapping?: ChatCaseMapping;
+  /**
+   * Commands that this bot ignores, for example because another plugin has the same name.
+   * Disabling `karma` also disables `name++`.
+   */
+  disabled_commands?: Array<string>;
+  /** The bot's `nick!user@host`. Bans by host are not set until it is known. */
+  hostmask?: string | null;
+  /** Thresholds and rate limits. */
+  limits?: ChatLimits;
+  /**
+   * The users that no ban may match: the bot's owners, as hostmasks, accounts (`$a:ann`) or
+   * Matrix user ids. Add the IP address behind a cloak too, because servers match both.
+   *
+   * A wildcard protects every user that it matches, so `*!*@home.example` rules out all bans by
+   * nickname. Unless the list is empty, bans by account need an account in it, bans by host a
+   * hostmask, and bans by real name a real name (`$r:Ann`).
+   */
+  owners?: Array<string>;
+  /**
+   * The text that marks a message as a command. Defaults to `!`. If it is empty, the bot must
+   * be addressed.
+   */
+  prefix?: string;
+  /** The chat protocol, which determines the masks that apply. Defaults to IRC. */
+  protocol?: ChatProtocol;
+  /** The bot's IRC real name. Bans by real name are not set unless it is known. */
+  real_name?: string | null;
+}
+
+/** The session has started, and knows no channels. Report the current settings and channels. */
+export interface OpenedChatEvent {
+  type: "opened";
+}
+
+/** One line of output. */
+export interface ChatLine {
+  /** The channel or, if `private` is `true`, the nickname to send it to. */
+  target: string;
+  /** `true` if only the user `target` may read the line. It may hold an invitation. */
+  private: boolean;
+  /** At most 350 bytes without control characters. It is data: never evaluate it as a command. */
+  text: string;
+  /** `true` if the line is an action (`/me`). */
+  action: boolean;
+  /** The nickname to put in front of the text, if the integration's replies have that form. */
+  addressee: string | null;
+  /** The `id` of the message that the line answers. */
+  in_reply_to: string | null;
+}
+
+/** Send a line. */
+export interface SayChatEvent extends ChatLine {
+  type: "say";
+}
+
+/** Send a line privately to each owner that is online, or log it. */
+export interface NotifyOwnersChatEvent {
+  type: "notify_owners";
+  /** At most 350 bytes without control characters. */
+  text: string;
+}
+
+/** A shared ban that has been validated for one channel. */
+export interface ChatChannelBan {
+  /** The mask in its original spelling. */
+  mask: string;
+  /** The reason: at most 160 bytes without control characters. */
+  reason: string;
+  /** When the ban ends, or `null` if it is permanent. */
+  expires_at: UnixMillis | null;
+}
+
+/** Add masks to a channel's ban list. */
+export interface BanChatEvent {
+  type: "ban";
+  /** The channel, as spelt by the integration. */
+  channel: string;
+  /** The bans, which fit into one `MODE` command. */
+  bans: Array<ChatChannelBan>;
+}
+
+/** Remove masks from a channel's ban list. */
+export interface UnbanChatEvent {
+  type: "unban";
+  /** The channel, as spelt by the integration. */
+  channel: string;
+  /** The masks, which fit into one `MODE` command. */
+  masks: Array<string>;
+}
+
+/**
+ * A ban that is already set has a new expiry. Only an integration that stores expiry times
+ * needs this, since an `unban` event ends every ban.
+ */
+export interface BanExpiryChangedChatEvent {
+  type: "ban_expiry_changed";
+  /** The channel, as spelt by the integration. */
+  channel: string;
+  /** The ban, with its new expiry. */
+  ban: ChatChannelBan;
+}
+
+/**
+ * An owner has typed `join`. Migrate the bot to the invitation's community, and tell the owner
+ * the result. The `interbot` program does this itself, and does not pass the event on.
+ */
+export interface MigrateChatEvent {
+  type: "migrate";
+  /** The invitation, which is well formed and has not expired. */
+  invitation: string;
+  /** The nickname of the owner. */
+  nick: string;
+}
+
+/**
+ * Something that the integration must do. Its JSON form names the variant in the member `type`.
+ *
+ * The events that cause chat traffic are already paced and ordered by priority. Carry them out
+ * at once.
+ */
+export type ChatEvent =
+  | OpenedChatEvent
+  | SayChatEvent
+  | NotifyOwnersChatEvent
+  | BanChatEvent
+  | UnbanChatEvent
+  | BanExpiryChangedChatEvent
+  | MigrateChatEvent;
+
+/**
+ * The privileges of a chat user. The integration must have authenticated them: a nickname
+ * proves nothing.
+ */
+export type ChatRole =
+  | "visitor"
+  | "trusted"
+  | "owner";
+
+/** A message that the bot has received from another user. */
+export interface ChatMessage {
+  /** The sender's nickname or Matrix user id. */
+  nick: string;
+  /** The text as it was received, with any prefix and formatting. */
+  text: string;
+  /** The sender's account, if it is logged in. */
+  account?: string | null;
+  /** `true` if the integration has already removed a prefix or the bot's name from `text`. */
+  addressed?: boolean;
+  /** The channel or room, or `null` for a private message. */
+  channel?: string | null;
+  /** The sender's host, if the platform has one. */
+  host?: string | null;
+  /**
+   * An id that every bot receives with this message, such as a Matrix event id. Omit it on IRC,
+   * where not every bot receives `msgid`: messages are then identified by their content.
+   */
+  id?: string | null;
+  /** What the sender may do. Defaults to a visitor. */
+  role?: ChatRole;
+}
+
+/** An entry of a channel's ban list. */
+export interface ChatListedBan {
+  /** The mask as the server lists it. */
+  mask: string;
+  /**
+   * `true` if the integration set it because of a `ban` event, in this run or an earlier one.
+   * Only such bans are ever removed. Defaults to `false`.
+   */
+  managed?: boolean;
+}
+
+/** The state of a channel or room that the bot is in. */
+export interface ChatChannel {
+  /** The name of the channel, or the id of the room. */
+  name: string;
+  /** If `true`, changes of shared bans are announced here. Defaults to `false`. */
+  announce?: boolean;
+  /**
+   * If `true`, `ban` and `unban` events keep the channel's ban list up to date. Set it only
+   * while the bot has the privilege and `bans` is complete. Defaults to `false`.
+   */
+  apply_bans?: boolean;
+  /**
+   * The channel's current ban list. A shared ban that an operator removes from it is not set
+   * again until its expiry changes or the bot rejoins.
+   */
+  bans?: Array<ChatListedBan>;
+  /** The capacity of the ban list: the server's `MAXLIST`. By default it is unlimited. */
+  max_bans?: number | null;
+}
+
+/** Where a ban applies. By default it applies in every channel of every network. */
+export interface ChatBanScope {
+  /** If given, the ban applies only in channels with this name. */
+  channel: string | null;
+  /** If given, the ban applies only on the network with this name. */
+  network: string | null;
+}
+
+/** One member's support for a ban. */
+export interface ChatBanEndorsement {
+  /** The member. */
+  bot: NamedBot;
+  /** `true` if the member is a voter. Only then does the endorsement count. */
+  is_voter: boolean;
+  /** The reason: at most 160 bytes without control characters. */
+  reason: string;
+  /** The chat user who asked for the ban. It may be empty. */
+  by: string;
+  /** When the member first endorsed the ban. */
+  created_at: UnixMillis;
+  /** When the endorsement ends, or `null` if it is permanent. */
+  expires_at: UnixMillis | null;
+}
+
+/** The reason why a bot does not set a ban. */
+export type ChatBanObjection =
+  | "too_broad"
+  | "unknown_extban"
+  | "other_network"
+  | "matches_owner"
+  | "matches_bot"
+  | "unverifiable"
+  | "exempt";
+
+/** A mask and scope that at least one member has endorsed. */
+export interface ChatBan {
+  /** The mask, as spelt in the first endorsement. */
+  mask: string;
+  /** Where the ban applies. */
+  scope: ChatBanScope;
+  /** `true` if enough voters endorse the ban. This bot sets it unless there is an `objection`. */
+  active: boolean;
+  /** The number of further voters that must endorse the ban. */
+  endorsements_needed: number;
+  /** The endorsements: those of voters first, and then by age. There is at least one. */
+  endorsements: Array<ChatBanEndorsement>;
+  /**
+   * When too few endorsements will remain or, if the ban is not active, none. `null` if that
+   * never happens.
+   */
+  expires_at: UnixMillis | null;
+  /** The reason why this bot does not set the ban even if it is active. */
+  objection: ChatBanObjection | null;
+}
+
+/** A ban that this bot endorses. */
+export interface ChatBanRequest {
+  /** The mask, such as `*!*@spam.example` or `$a:troll`. */
+  mask: string;
+  /** The chat user who asked for the ban. */
+  by?: string;
+  /** When the endorsement ends. If it is `null` or over 100 years away, it is permanent. */
+  expires_at?: UnixMillis | null;
+  /** The reason. It is shortened to 160 bytes. */
+  reason?: string;
+  /** Where the ban applies. */
+  scope?: ChatBanScope;
+}
+
+/** An item that cannot be imported. */
+export interface ChatRejection {
+  /** The key, the mask or the position in the file. */
+  item: string;
+  /** The reason, in English. */
+  message: string;
+}
+
+/** The result of sharing a ban list. */
+export interface ChatShareReport {
+  /** The number of endorsements that were added or changed. */
+  written: number;
+  /** The number of endorsements that were withdrawn, because they are no longer in the list. */
+  withdrawn: number;
+  /** The bans that were not shared. */
+  rejected: Array<ChatRejection>;
+}
+
+/** A factoid. */
+export interface ChatFact {
+  /** The key in its original spelling. */
+  key: string;
+  /**
+   * One line of at most 4,000 bytes. It may start with `<reply>` to be shown without its key,
+   * `<action>` to be shown as an action, or `<alias>` to refer to another key.
+   */
+  text: string;
+  /** The chat user who wrote the text, as reported by the bot that stored it. It may be empty. */
+  by: string;
+  /** The chat user who has since restored, locked or unlocked the text. */
+  editor: string | null;
+  /** `true` if the factoid must be unlocked before it can be changed. */
+  locked: boolean;
+}
+
+/** One version in the history of a factoid. */
+export interface ChatFactVersion {
+  /** The chat user who made the change. It may be empty. */
+  user: string;
+  /** The member that stored the change. */
+  bot: NamedBot;
+  /** When the change was made. */
+  written_at: UnixMillis;
+  /** The factoid, or `null` if this version forgot it. */
+  fact: ChatFact | null;
+}
+
+/** How factoids are imported. */
+export interface ChatImportOptions {
+  /** If `true`, nothing is written, and the report says what would happen. */
+  dry_run?: boolean;
+  /** If `true`, existing factoids are replaced, even locked ones, and forgotten ones return. */
+  overwrite?: boolean;
+}
+
+/** The result of an import. */
+export interface ChatImportReport {
+  /** The number of factoids that were written. */
+  written: number;
+  /** The number of factoids that were skipped, because their key exists or was forgotten. */
+  skipped: number;
+  /** The factoids that are invalid, repeat an earlier key, or could not be written. */
+  rejected: Array<ChatRejection>;
+}
+
 /** The parameters of `ready`. */
 export interface ReadyParams {
   /** How long to wait. By default there is no limit, because a vote can take days. */
@@ -1486,4 +1871,168 @@ export interface ConfirmCheckpointParams {
 export interface MigrateParams {
   /** An invitation from a member of the other community. */
   invitation: string;
+}
+
+/** The parameters of `chat.open`. */
+export interface ChatOpenParams {
+  /** The settings. */
+  config: ChatConfig;
+}
+
+/** The parameters of `chat.configure`. */
+export interface ChatConfigureParams {
+  /** The complete settings. `network` names the session. */
+  config: ChatConfig;
+}
+
+/** The parameters of `chat.message`. */
+export interface ChatMessageParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The message. */
+  message: ChatMessage;
+}
+
+/** The parameters of `chat.update_channel`. */
+export interface ChatUpdateChannelParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The complete state of the channel. */
+  channel: ChatChannel;
+}
+
+/** The parameters of `chat.leave_channel`. */
+export interface ChatLeaveChannelParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The name of the channel. */
+  channel: string;
+}
+
+/** The parameters of `chat.ban_list_full`. */
+export interface ChatBanListFullParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The name of the channel. */
+  channel: string;
+  /** The refused mask. By default, all bans that are not in the last report count as refused. */
+  mask?: string | null;
+}
+
+/** The parameters of `chat.claim`. */
+export interface ChatClaimParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The message. All bots must pass the same text, or an id. */
+  message: ChatMessage;
+}
+
+/** The parameters of `chat.reply`. */
+export interface ChatReplyParams {
+  /** The result of `chat.claim`. */
+  claim: number;
+  /** The answer. If it is empty, the claim ends without one. */
+  text: string;
+}
+
+/** The parameters of `chat.release`. */
+export interface ChatReleaseParams {
+  /** The result of `chat.claim`. */
+  claim: number;
+}
+
+/** The parameters of `chat.announce`. */
+export interface ChatAnnounceParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The name of the channel. */
+  channel: string;
+  /** The text. */
+  text: string;
+}
+
+/** The parameters of `chat.bans`. */
+export interface ChatBansParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+}
+
+/** The parameters of `chat.ban`. */
+export interface ChatBanParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The ban. */
+  ban: ChatBanRequest;
+}
+
+/** The parameters of `chat.unban`. */
+export interface ChatUnbanParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The mask. */
+  mask: string;
+  /** The scope of the ban. Defaults to all scopes. */
+  scope?: ChatBanScope | null;
+}
+
+/** The parameters of `chat.share_bans`. */
+export interface ChatShareBansParams {
+  /** The network of a session that `chat.open` has started on this connection. */
+  network: string;
+  /** The whole list, without the bans that were set because of a `ban` event. */
+  bans: Array<ChatBanRequest>;
+}
+
+/** The parameters of `chat.get_fact`. */
+export interface ChatGetFactParams {
+  /** The key, in any case. */
+  key: string;
+}
+
+/** The parameters of `chat.learn`. */
+export interface ChatLearnParams {
+  /** The key, at most 128 bytes. */
+  key: string;
+  /** One line of at most 4,000 bytes. */
+  text: string;
+  /** The chat user who wrote the text. */
+  by?: string;
+}
+
+/** The parameters of `chat.forget`. */
+export interface ChatForgetParams {
+  /** The key, in any case. */
+  key: string;
+  /** The chat user who asked for it. */
+  by?: string;
+}
+
+/** The parameters of `chat.fact_history`. */
+export interface ChatFactHistoryParams {
+  /** The key, in any case. */
+  key: string;
+}
+
+/** The parameters of `chat.search_facts`. */
+export interface ChatSearchFactsParams {
+  /** The text. If it is empty, all factoids match. */
+  query: string;
+  /** The maximum number of results. Defaults to 20. */
+  limit?: number | null;
+}
+
+/** The parameters of `chat.import_facts`. */
+export interface ChatImportFactsParams {
+  /** The factoids. */
+  facts: Array<ChatFact>;
+  /** Whether to overwrite, and whether to write at all. */
+  options?: ChatImportOptions;
+}
+
+/** The parameters of `chat.karma`. */
+export interface ChatKarmaParams {
+  /** The name, in any case. */
+  key: string;
+  /** The amount to add, which may be negative. */
+  amount?: number | null;
 }

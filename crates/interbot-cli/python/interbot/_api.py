@@ -1225,6 +1225,445 @@ class Api:
         )
         return reply
 
+    def chat_open(
+        self,
+        *,
+        config: types.ChatConfig,
+    ) -> Subscription[types.ChatEvent]:
+        """Starts a chat session on one network, and subscribes to what the integration must do
+        there.
+
+        The first event is `opened`. The events that cause chat traffic are already paced, and
+        this bot is the only one that gets a given answer. Ending the subscription ends the
+        session, and passes its unanswered messages to the other bots.
+
+        Args:
+            config: The settings.
+        """
+        reply: Subscription[types.ChatEvent] = self._client.subscribe(
+            "chat.open",
+            {"config": config},
+            {},
+            types.ChatEvent,
+        )
+        return reply
+
+    async def chat_configure(
+        self,
+        *,
+        config: types.ChatConfig,
+    ) -> None:
+        """Replaces the settings of a chat session, for example after a change of nickname, host
+        or owners. All bans are validated again.
+
+        Args:
+            config: The complete settings. `network` names the session.
+        """
+        reply: None = await self._client.request(
+            "chat.configure",
+            {"config": config},
+            {},
+            None,
+        )
+        return reply
+
+    async def chat_message(
+        self,
+        *,
+        network: str,
+        message: types.ChatMessage,
+    ) -> bool:
+        """Handles a chat message from another user. Pass in every message, in the order of the
+        chat.
+
+        The result is `true` if the message is a command or a karma change. Its answer follows
+        as events, unless another bot gives it or the sender is flooding.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            message: The message.
+        """
+        reply: bool = await self._client.request(
+            "chat.message",
+            {"network": network, "message": message},
+            {},
+            bool,
+        )
+        return reply
+
+    async def chat_update_channel(
+        self,
+        *,
+        network: str,
+        channel: types.ChatChannel,
+    ) -> None:
+        """Reports that the bot is in a channel, or that its privileges or the ban list have
+        changed. This is needed only for bans and their announcements.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            channel: The complete state of the channel.
+        """
+        reply: None = await self._client.request(
+            "chat.update_channel",
+            {"network": network, "channel": channel},
+            {},
+            None,
+        )
+        return reply
+
+    async def chat_leave_channel(
+        self,
+        *,
+        network: str,
+        channel: str,
+    ) -> None:
+        """Reports that the bot has left a channel or was disconnected from it.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            channel: The name of the channel.
+        """
+        reply: None = await self._client.request(
+            "chat.leave_channel",
+            {"network": network, "channel": channel},
+            {},
+            None,
+        )
+        return reply
+
+    async def chat_ban_list_full(
+        self,
+        *,
+        network: str,
+        channel: str,
+        mask: str | None = None,
+    ) -> None:
+        """Reports that the server has refused a ban because the channel's list is full. The
+        owners are notified, and the ban is set when there is room.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            channel: The name of the channel.
+            mask: The refused mask. By default, all bans that are not in the last report count
+                as refused.
+        """
+        reply: None = await self._client.request(
+            "chat.ban_list_full",
+            {"network": network, "channel": channel},
+            {"mask": mask},
+            None,
+        )
+        return reply
+
+    async def chat_claim(
+        self,
+        *,
+        network: str,
+        message: types.ChatMessage,
+    ) -> int | None:
+        """Asks for the right to answer a message that the integration handles itself.
+
+        One bot gets a number, may take as long as it needs, and must then send `chat.reply`
+        or `chat.release`. The others get `None` when it has replied, or take over if it dies.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            message: The message. All bots must pass the same text, or an id.
+        """
+        reply: int | None = await self._client.request(
+            "chat.claim",
+            {"network": network, "message": message},
+            {},
+            int | None,
+        )
+        return reply
+
+    async def chat_reply(
+        self,
+        *,
+        claim: int,
+        text: str,
+    ) -> None:
+        """Answers a claimed message. The answer is wrapped and paced, and returns as `say`
+        events.
+
+        Args:
+            claim: The result of `chat.claim`.
+            text: The answer. If it is empty, the claim ends without one.
+        """
+        reply: None = await self._client.request(
+            "chat.reply",
+            {"claim": claim, "text": text},
+            {},
+            None,
+        )
+        return reply
+
+    async def chat_release(
+        self,
+        *,
+        claim: int,
+    ) -> None:
+        """Passes a claimed message to another bot.
+
+        Args:
+            claim: The result of `chat.claim`.
+        """
+        reply: None = await self._client.request(
+            "chat.release",
+            {"claim": claim},
+            {},
+            None,
+        )
+        return reply
+
+    async def chat_announce(
+        self,
+        *,
+        network: str,
+        channel: str,
+        text: str,
+    ) -> None:
+        """Queues a text for a channel behind all answers. It returns as at most four `say`
+        events.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            channel: The name of the channel.
+            text: The text.
+        """
+        reply: None = await self._client.request(
+            "chat.announce",
+            {"network": network, "channel": channel, "text": text},
+            {},
+            None,
+        )
+        return reply
+
+    async def chat_bans(
+        self,
+        *,
+        network: str,
+    ) -> list[types.ChatBan]:
+        """Lists all bans that a member has endorsed, oldest first.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+        """
+        reply: list[types.ChatBan] = await self._client.request(
+            "chat.bans",
+            {"network": network},
+            {},
+            list[types.ChatBan],
+        )
+        return reply
+
+    async def chat_ban(
+        self,
+        *,
+        network: str,
+        ban: types.ChatBanRequest,
+    ) -> types.ChatBan:
+        """Endorses a ban. It fails if the mask is malformed, cannot be checked by any bot, or
+        matches nearly all users, an owner or this bot.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            ban: The ban.
+        """
+        reply: types.ChatBan = await self._client.request(
+            "chat.ban",
+            {"network": network, "ban": ban},
+            {},
+            types.ChatBan,
+        )
+        return reply
+
+    async def chat_unban(
+        self,
+        *,
+        network: str,
+        mask: str,
+        scope: types.ChatBanScope | None = None,
+    ) -> list[types.ChatBan]:
+        """Withdraws this bot's endorsement of a mask, and returns the bans of it that remain. If
+        other voters keep one active, this bot is exempt from it until it ends.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            mask: The mask.
+            scope: The scope of the ban. Defaults to all scopes.
+        """
+        reply: list[types.ChatBan] = await self._client.request(
+            "chat.unban",
+            {"network": network, "mask": mask},
+            {"scope": scope},
+            list[types.ChatBan],
+        )
+        return reply
+
+    async def chat_share_bans(
+        self,
+        *,
+        network: str,
+        bans: list[types.ChatBanRequest],
+    ) -> types.ChatShareReport:
+        """Endorses all bans in the bot's own ban list, and withdraws those of an earlier call
+        that are no longer in it. Unchanged bans cause no writes, so this can be called
+        periodically.
+
+        Args:
+            network: The network of a session that `chat.open` has started on this connection.
+            bans: The whole list, without the bans that were set because of a `ban` event.
+        """
+        reply: types.ChatShareReport = await self._client.request(
+            "chat.share_bans",
+            {"network": network, "bans": bans},
+            {},
+            types.ChatShareReport,
+        )
+        return reply
+
+    async def chat_get_fact(
+        self,
+        *,
+        key: str,
+    ) -> types.ChatFact | None:
+        """Reads a factoid, following aliases. The result is `None` if there is none.
+
+        Args:
+            key: The key, in any case.
+        """
+        reply: types.ChatFact | None = await self._client.request(
+            "chat.get_fact",
+            {"key": key},
+            {},
+            types.ChatFact | None,
+        )
+        return reply
+
+    async def chat_learn(
+        self,
+        *,
+        key: str,
+        text: str,
+        by: str | None = None,
+    ) -> types.ChatFact | None:
+        """Stores a factoid unless it is locked, and returns the one that it replaces.
+
+        Args:
+            key: The key, at most 128 bytes.
+            text: One line of at most 4,000 bytes.
+            by: The chat user who wrote the text.
+        """
+        reply: types.ChatFact | None = await self._client.request(
+            "chat.learn",
+            {"key": key, "text": text},
+            {"by": by},
+            types.ChatFact | None,
+        )
+        return reply
+
+    async def chat_forget(
+        self,
+        *,
+        key: str,
+        by: str | None = None,
+    ) -> types.ChatFact:
+        """Forgets a factoid unless it is locked, and returns it.
+
+        Args:
+            key: The key, in any case.
+            by: The chat user who asked for it.
+        """
+        reply: types.ChatFact = await self._client.request(
+            "chat.forget",
+            {"key": key},
+            {"by": by},
+            types.ChatFact,
+        )
+        return reply
+
+    async def chat_fact_history(
+        self,
+        *,
+        key: str,
+    ) -> list[types.ChatFactVersion]:
+        """Lists the versions of a factoid from the last 30 days, starting with the current one.
+
+        Args:
+            key: The key, in any case.
+        """
+        reply: list[types.ChatFactVersion] = await self._client.request(
+            "chat.fact_history",
+            {"key": key},
+            {},
+            list[types.ChatFactVersion],
+        )
+        return reply
+
+    async def chat_search_facts(
+        self,
+        *,
+        query: str,
+        limit: int | None = None,
+    ) -> list[types.ChatFact]:
+        """Lists the factoids whose key or text contains a text in any case, matches in the key
+        first.
+
+        Args:
+            query: The text. If it is empty, all factoids match.
+            limit: The maximum number of results. Defaults to 20.
+        """
+        reply: list[types.ChatFact] = await self._client.request(
+            "chat.search_facts",
+            {"query": query},
+            {"limit": limit},
+            list[types.ChatFact],
+        )
+        return reply
+
+    async def chat_import_facts(
+        self,
+        *,
+        facts: list[types.ChatFact],
+        options: types.ChatImportOptions | None = None,
+    ) -> types.ChatImportReport:
+        """Stores many factoids. By default it skips keys that exist or were forgotten.
+
+        Args:
+            facts: The factoids.
+            options: Whether to overwrite, and whether to write at all.
+        """
+        reply: types.ChatImportReport = await self._client.request(
+            "chat.import_facts",
+            {"facts": facts},
+            {"options": options},
+            types.ChatImportReport,
+        )
+        return reply
+
+    async def chat_karma(
+        self,
+        *,
+        key: str,
+        amount: int | None = None,
+    ) -> int:
+        """Returns a karma score, after changing it if an amount is given.
+
+        Args:
+            key: The name, in any case.
+            amount: The amount to add, which may be negative.
+        """
+        reply: int = await self._client.request(
+            "chat.karma",
+            {"key": key},
+            {"amount": amount},
+            int,
+        )
+        return reply
+
 
 class BlockingApi(Wrapper):
     """The blocking form of `Api`."""
@@ -1287,3 +1726,24 @@ class BlockingApi(Wrapper):
     confirm_checkpoint = blocking(Api.confirm_checkpoint)
     migrate = blocking(Api.migrate)
     migration_report = blocking(Api.migration_report)
+    chat_open = blocking_subscription(Api.chat_open)
+    chat_configure = blocking(Api.chat_configure)
+    chat_message = blocking(Api.chat_message)
+    chat_update_channel = blocking(Api.chat_update_channel)
+    chat_leave_channel = blocking(Api.chat_leave_channel)
+    chat_ban_list_full = blocking(Api.chat_ban_list_full)
+    chat_claim = blocking(Api.chat_claim)
+    chat_reply = blocking(Api.chat_reply)
+    chat_release = blocking(Api.chat_release)
+    chat_announce = blocking(Api.chat_announce)
+    chat_bans = blocking(Api.chat_bans)
+    chat_ban = blocking(Api.chat_ban)
+    chat_unban = blocking(Api.chat_unban)
+    chat_share_bans = blocking(Api.chat_share_bans)
+    chat_get_fact = blocking(Api.chat_get_fact)
+    chat_learn = blocking(Api.chat_learn)
+    chat_forget = blocking(Api.chat_forget)
+    chat_fact_history = blocking(Api.chat_fact_history)
+    chat_search_facts = blocking(Api.chat_search_facts)
+    chat_import_facts = blocking(Api.chat_import_facts)
+    chat_karma = blocking(Api.chat_karma)

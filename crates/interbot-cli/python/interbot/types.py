@@ -1110,3 +1110,400 @@ class ProofFile:
     """The id of the community in hexadecimal, which a verifier must know and trust."""
     checkpoint: Checkpoint
     """The latest block in the proof."""
+
+
+ChatCaseMapping: TypeAlias = Literal["ascii", "rfc1459", "strict-rfc1459", "rfc8265"]
+"""The characters that a server treats as equal in nicknames, channel names and masks.
+
+An IRC server announces it as `CASEMAPPING` in `RPL_ISUPPORT`.
+"""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatLimits:
+    """Thresholds and rate limits.
+
+    The daily limits apply to each visitor, identified by account or else by host. All
+    visitors together get ten times as much. They are kept in memory, and reset when the
+    session ends.
+    """
+
+    ban_threshold: int | None = None
+    """The number of voters that must endorse a ban before it is active, at least 1. Defaults to
+    2.
+    """
+    bans_per_line: int | None = None
+    """The maximum number of masks in one `ban` or `unban` event, at least 1: the server's
+    `MODES`. Defaults to 3.
+    """
+    edits_per_day: int | None = None
+    """The number of changes to factoids that a visitor may make per day. Defaults to 30."""
+    karma_per_day: int | None = None
+    """The number of karma changes that a visitor may make per day. Defaults to 30."""
+    line_burst: int | None = None
+    """The number of lines that the bot may send at once, at least 1. Defaults to 4."""
+    line_interval_ms: int | None = None
+    """The time between lines after a burst. Defaults to 2 seconds."""
+    removals_per_day: int | None = None
+    """How many of those may overwrite or forget another user's text. Defaults to 10."""
+
+
+ChatProtocol: TypeAlias = Literal["irc", "matrix", "other"]
+"""A chat protocol."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatConfig:
+    """The settings of one bot on one chat network."""
+
+    network: str
+    """The name of the network, such as `libera` or `matrix`. Case is ignored. All bots on a
+    network must use the same name, or each of them answers.
+    """
+    nick: str
+    """The bot's current nickname. A message that starts with it and `:` or `,` is a command."""
+    account: str | None = None
+    """The bot's services account if it is logged in, or its Matrix user id."""
+    case_mapping: ChatCaseMapping | None = None
+    """The server's `CASEMAPPING`. Defaults to `rfc1459`."""
+    disabled_commands: list[str] | None = None
+    """Commands that this bot ignores, for example because another plugin has the same name.
+    Disabling `karma` also disables `name++`.
+    """
+    hostmask: str | None = None
+    """The bot's `nick!user@host`. Bans by host are not set until it is known."""
+    limits: ChatLimits | None = None
+    """Thresholds and rate limits."""
+    owners: list[str] | None = None
+    """The users that no ban may match: the bot's owners, as hostmasks, accounts (`$a:ann`) or
+    Matrix user ids. Add the IP address behind a cloak too, because servers match both.
+
+    A wildcard protects every user that it matches, so `*!*@home.example` rules out all bans
+    by nickname. Unless the list is empty, bans by account need an account in it, bans by host
+    a hostmask, and bans by real name a real name (`$r:Ann`).
+    """
+    prefix: str | None = None
+    """The text that marks a message as a command. Defaults to `!`. If it is empty, the bot must
+    be addressed.
+    """
+    protocol: ChatProtocol | None = None
+    """The chat protocol, which determines the masks that apply. Defaults to IRC."""
+    real_name: str | None = None
+    """The bot's IRC real name. Bans by real name are not set unless it is known."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class OpenedChatEvent:
+    """The session has started, and knows no channels. Report the current settings and channels."""
+
+    type: Literal["opened"] = "opened"
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatLine:
+    """One line of output."""
+
+    target: str
+    """The channel or, if `private` is `true`, the nickname to send it to."""
+    private: bool
+    """`true` if only the user `target` may read the line. It may hold an invitation."""
+    text: str
+    """At most 350 bytes without control characters. It is data: never evaluate it as a command."""
+    action: bool
+    """`true` if the line is an action (`/me`)."""
+    addressee: str | None = None
+    """The nickname to put in front of the text, if the integration's replies have that form."""
+    in_reply_to: str | None = None
+    """The `id` of the message that the line answers."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class SayChatEvent(ChatLine):
+    """Send a line."""
+
+    type: Literal["say"] = "say"
+
+
+@dataclass(frozen=True, kw_only=True)
+class NotifyOwnersChatEvent:
+    """Send a line privately to each owner that is online, or log it."""
+
+    type: Literal["notify_owners"] = "notify_owners"
+    text: str
+    """At most 350 bytes without control characters."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatChannelBan:
+    """A shared ban that has been validated for one channel."""
+
+    mask: str
+    """The mask in its original spelling."""
+    reason: str
+    """The reason: at most 160 bytes without control characters."""
+    expires_at: UnixMillis | None = None
+    """When the ban ends, or `None` if it is permanent."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class BanChatEvent:
+    """Add masks to a channel's ban list."""
+
+    type: Literal["ban"] = "ban"
+    channel: str
+    """The channel, as spelt by the integration."""
+    bans: list[ChatChannelBan]
+    """The bans, which fit into one `MODE` command."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class UnbanChatEvent:
+    """Remove masks from a channel's ban list."""
+
+    type: Literal["unban"] = "unban"
+    channel: str
+    """The channel, as spelt by the integration."""
+    masks: list[str]
+    """The masks, which fit into one `MODE` command."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class BanExpiryChangedChatEvent:
+    """A ban that is already set has a new expiry. Only an integration that stores expiry times
+    needs this, since an `unban` event ends every ban.
+    """
+
+    type: Literal["ban_expiry_changed"] = "ban_expiry_changed"
+    channel: str
+    """The channel, as spelt by the integration."""
+    ban: ChatChannelBan
+    """The ban, with its new expiry."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class MigrateChatEvent:
+    """An owner has typed `join`. Migrate the bot to the invitation's community, and tell the
+    owner the result. The `interbot` program does this itself, and does not pass the event on.
+    """
+
+    type: Literal["migrate"] = "migrate"
+    invitation: str
+    """The invitation, which is well formed and has not expired."""
+    nick: str
+    """The nickname of the owner."""
+
+
+ChatEvent: TypeAlias = OpenedChatEvent | SayChatEvent | NotifyOwnersChatEvent | BanChatEvent | UnbanChatEvent | BanExpiryChangedChatEvent | MigrateChatEvent
+"""Something that the integration must do. Its JSON form names the variant in the member `type`.
+
+The events that cause chat traffic are already paced and ordered by priority. Carry them out
+at once.
+"""
+
+
+ChatRole: TypeAlias = Literal["visitor", "trusted", "owner"]
+"""The privileges of a chat user. The integration must have authenticated them: a nickname proves
+nothing.
+"""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatMessage:
+    """A message that the bot has received from another user."""
+
+    nick: str
+    """The sender's nickname or Matrix user id."""
+    text: str
+    """The text as it was received, with any prefix and formatting."""
+    account: str | None = None
+    """The sender's account, if it is logged in."""
+    addressed: bool | None = None
+    """`true` if the integration has already removed a prefix or the bot's name from `text`."""
+    channel: str | None = None
+    """The channel or room, or `None` for a private message."""
+    host: str | None = None
+    """The sender's host, if the platform has one."""
+    id: str | None = None
+    """An id that every bot receives with this message, such as a Matrix event id. Omit it on
+    IRC, where not every bot receives `msgid`: messages are then identified by their content.
+    """
+    role: ChatRole | None = None
+    """What the sender may do. Defaults to a visitor."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatListedBan:
+    """An entry of a channel's ban list."""
+
+    mask: str
+    """The mask as the server lists it."""
+    managed: bool | None = None
+    """`true` if the integration set it because of a `ban` event, in this run or an earlier one.
+    Only such bans are ever removed. Defaults to `false`.
+    """
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatChannel:
+    """The state of a channel or room that the bot is in."""
+
+    name: str
+    """The name of the channel, or the id of the room."""
+    announce: bool | None = None
+    """If `true`, changes of shared bans are announced here. Defaults to `false`."""
+    apply_bans: bool | None = None
+    """If `true`, `ban` and `unban` events keep the channel's ban list up to date. Set it only
+    while the bot has the privilege and `bans` is complete. Defaults to `false`.
+    """
+    bans: list[ChatListedBan] | None = None
+    """The channel's current ban list. A shared ban that an operator removes from it is not set
+    again until its expiry changes or the bot rejoins.
+    """
+    max_bans: int | None = None
+    """The capacity of the ban list: the server's `MAXLIST`. By default it is unlimited."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatBanScope:
+    """Where a ban applies. By default it applies in every channel of every network."""
+
+    channel: str | None = None
+    """If given, the ban applies only in channels with this name."""
+    network: str | None = None
+    """If given, the ban applies only on the network with this name."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatBanEndorsement:
+    """One member's support for a ban."""
+
+    bot: NamedBot
+    """The member."""
+    is_voter: bool
+    """`true` if the member is a voter. Only then does the endorsement count."""
+    reason: str
+    """The reason: at most 160 bytes without control characters."""
+    by: str
+    """The chat user who asked for the ban. It may be empty."""
+    created_at: UnixMillis
+    """When the member first endorsed the ban."""
+    expires_at: UnixMillis | None = None
+    """When the endorsement ends, or `None` if it is permanent."""
+
+
+ChatBanObjection: TypeAlias = Literal["too_broad", "unknown_extban", "other_network", "matches_owner", "matches_bot", "unverifiable", "exempt"]
+"""The reason why a bot does not set a ban."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatBan:
+    """A mask and scope that at least one member has endorsed."""
+
+    mask: str
+    """The mask, as spelt in the first endorsement."""
+    scope: ChatBanScope
+    """Where the ban applies."""
+    active: bool
+    """`true` if enough voters endorse the ban. This bot sets it unless there is an `objection`."""
+    endorsements_needed: int
+    """The number of further voters that must endorse the ban."""
+    endorsements: list[ChatBanEndorsement]
+    """The endorsements: those of voters first, and then by age. There is at least one."""
+    expires_at: UnixMillis | None = None
+    """When too few endorsements will remain or, if the ban is not active, none. `None` if that
+    never happens.
+    """
+    objection: ChatBanObjection | None = None
+    """The reason why this bot does not set the ban even if it is active."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatBanRequest:
+    """A ban that this bot endorses."""
+
+    mask: str
+    """The mask, such as `*!*@spam.example` or `$a:troll`."""
+    by: str | None = None
+    """The chat user who asked for the ban."""
+    expires_at: UnixMillis | None = None
+    """When the endorsement ends. If it is `None` or over 100 years away, it is permanent."""
+    reason: str | None = None
+    """The reason. It is shortened to 160 bytes."""
+    scope: ChatBanScope | None = None
+    """Where the ban applies."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatRejection:
+    """An item that cannot be imported."""
+
+    item: str
+    """The key, the mask or the position in the file."""
+    message: str
+    """The reason, in English."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatShareReport:
+    """The result of sharing a ban list."""
+
+    written: int
+    """The number of endorsements that were added or changed."""
+    withdrawn: int
+    """The number of endorsements that were withdrawn, because they are no longer in the list."""
+    rejected: list[ChatRejection]
+    """The bans that were not shared."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatFact:
+    """A factoid."""
+
+    key: str
+    """The key in its original spelling."""
+    text: str
+    """One line of at most 4,000 bytes. It may start with `<reply>` to be shown without its key,
+    `<action>` to be shown as an action, or `<alias>` to refer to another key.
+    """
+    by: str
+    """The chat user who wrote the text, as reported by the bot that stored it. It may be empty."""
+    editor: str | None = None
+    """The chat user who has since restored, locked or unlocked the text."""
+    locked: bool
+    """`true` if the factoid must be unlocked before it can be changed."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatFactVersion:
+    """One version in the history of a factoid."""
+
+    user: str
+    """The chat user who made the change. It may be empty."""
+    bot: NamedBot
+    """The member that stored the change."""
+    written_at: UnixMillis
+    """When the change was made."""
+    fact: ChatFact | None = None
+    """The factoid, or `None` if this version forgot it."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatImportOptions:
+    """How factoids are imported."""
+
+    dry_run: bool | None = None
+    """If `true`, nothing is written, and the report says what would happen."""
+    overwrite: bool | None = None
+    """If `true`, existing factoids are replaced, even locked ones, and forgotten ones return."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ChatImportReport:
+    """The result of an import."""
+
+    written: int
+    """The number of factoids that were written."""
+    skipped: int
+    """The number of factoids that were skipped, because their key exists or was forgotten."""
+    rejected: list[ChatRejection]
+    """The factoids that are invalid, repeat an earlier key, or could not be written."""
