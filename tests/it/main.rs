@@ -15,6 +15,7 @@ mod hpke;
 mod manual;
 mod membership;
 mod memory;
+mod messaging;
 mod modules;
 mod network;
 mod own_bot;

@@ -122,6 +122,40 @@ fn routed_messages_count_towards_per_author_rate_limit() {
     );
 }
 
+/// Checks that CLAIMS are flooded once on the other links, are exempt from the limit on calls to
+/// all members, and need their author's signature (C-2).
+#[test]
+fn replayed_or_forged_claims_are_not_accepted() {
+    let mut node = node();
+    let [mut relay, mut other] = [2, 4].map(|seed| connect(&mut node, seed));
+    let claims = |count, signer| {
+        let seq = EnvelopeSeq {
+            incarnation: 1,
+            head_seq: 1,
+            count,
+        };
+        let body = [&[0x85, 0x18, 74, 0x50][..], &[7; 16], &[0, 0, 0]].concat();
+        let (community, signer) = (
+            CommunityId::from_name("test"),
+            identity(signer).signer(&RustCrypto),
+        );
+        Envelope::new(id(3), seq, None, &body, &community, &*signer)
+    };
+    let mut forwarded = 0;
+    for count in (1..=150).chain([1, 150]) {
+        assert!(relay.link.send(T0, claims(count, 3).message()));
+        node.handle_bytes(T0, relay.id, &relay.link.take_output())
+            .expect("the queue has room");
+        let steps = exchange(&mut node, &mut other, T0).1;
+        let is_envelope = |step: &&LinkStep| matches!(step, LinkStep::Message(message) if Envelope::decode(message).is_ok());
+        forwarded += steps.iter().filter(is_envelope).count();
+    }
+    assert_eq!((forwarded, node.stats().broadcast.rate_limited), (150, 0));
+    assert!(relay.link.send(T0, claims(151, 2).message()));
+    let reasons = exchange(&mut node, &mut relay, T0).0.reasons();
+    assert_eq!(reasons, [PeerError::BadSignature.into()]);
+}
+
 /// Checks that a peer which relays a forged signature is banned for twice as long after each
 /// offence (L-61).
 #[test]

@@ -1,0 +1,218 @@
+//! Tests of claims between whole bots (rules C-1 to C-9).
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use interbot::client::ClaimGuard;
+use interbot::prelude::*;
+use interbot::sim::Sim;
+use interbot::{Action, Monitor, Output};
+
+use super::{MINUTE, SECOND};
+
+const LEASE: Duration = Duration::from_secs(5);
+const NAMES: [&str; 5] = ["ann", "bob", "cat", "dan", "eve"];
+
+async fn claim(bot: &Bot, key: &str) -> Option<ClaimGuard> {
+    bot.claim("#rust", key, LEASE)
+        .await
+        .expect("the claim is valid")
+}
+
+async fn win(bot: &Bot, key: &str) -> ClaimGuard {
+    claim(bot, key).await.expect("the task is not done")
+}
+
+/// Claims a task, and finishes it at once if this bot gets it. Returns `true` if it did.
+async fn try_handle(bot: &Bot, group: &str, key: &str) -> bool {
+    match bot
+        .claim(group, key, LEASE)
+        .await
+        .expect("the claim is valid")
+    {
+        Some(claim) => claim.done().await.is_ok(),
+        None => false,
+    }
+}
+
+/// Returns how many of `bots` handle a task that all of them claim at the same time.
+async fn winners(bots: &[Bot], group: &str, key: &str) -> usize {
+    let results = join_all(bots.iter().map(|bot| try_handle(bot, group, key))).await;
+    results.into_iter().filter(|won| *won).count()
+}
+
+/// Counts storage writes, except the periodic ones of HEAD gossip and the overlay.
+#[derive(Debug, Default)]
+struct WriteCounter(AtomicUsize);
+
+impl Monitor for WriteCounter {
+    fn on_output(&self, output: &Output) {
+        if let Output::Do(Action::Persist { item, .. }) = output
+            && !item.key.starts_with(b"heads/")
+            && !item.key.starts_with(b"overlay/")
+        {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+#[test]
+fn exactly_one_claimant_wins_within_a_second_despite_wrong_clocks() {
+    for seed in 1..=3 {
+        Sim::run(seed, async |sim| {
+            sim.with_network(|net| net.set_latency(Duration::from_millis(60)));
+            let bots = sim.fixed_community(NAMES).await;
+            sim.set_clock_offset(&bots[1], -90_000);
+            sim.set_clock_offset(&bots[2], 40_000);
+            for round in 0..30_u64 {
+                let (key, start) = (round.to_string(), sim.now());
+                let results = join_all(bots.iter().zip(0..).map(async |(bot, index)| {
+                    sim.sleep(Duration::from_millis(round * index * 37 % 200))
+                        .await;
+                    try_handle(bot, "#rust", &key).await
+                }));
+                let results = results.await;
+                assert_eq!(
+                    results.iter().filter(|won| **won).count(),
+                    1,
+                    "round {round}"
+                );
+                assert!(sim.now().since(start) < SECOND, "round {round}");
+            }
+        });
+    }
+}
+
+#[test]
+fn one_claimant_wins_right_after_any_other_member_has_fallen_silent() {
+    for silent in 0..NAMES.len() {
+        Sim::run(1, async |sim| {
+            let mut bots = sim.fixed_community(NAMES).await.to_vec();
+            sim.sleep(MINUTE).await;
+            sim.pause(&bots.remove(silent), MINUTE);
+            let count = sim.timeout(SECOND, winners(&bots, "#rust", "1")).await;
+            assert_eq!(count, Some(1), "member {silent} is silent");
+        });
+    }
+}
+
+#[test]
+fn slow_holder_keeps_task_for_many_leases() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        let mut held = win(&ann, "1").await;
+        let mut waiting = Box::pin(claim(&bob, "1"));
+        assert!(sim.timeout(20 * LEASE, &mut waiting).await.is_none());
+        assert!(held.is_held());
+        held.done().await.expect("the bot is running");
+        assert!(matches!(sim.timeout(SECOND, waiting).await, Some(None)));
+    });
+}
+
+#[test]
+fn one_claimant_takes_over_after_lease_of_crashed_holder() {
+    Sim::run(1, async |sim| {
+        let [ann, others @ ..] = sim.fixed_community(NAMES).await;
+        let held = win(&ann, "1").await;
+        let start = sim.now();
+        sim.sleep(SECOND).await;
+        sim.crash(&ann);
+        assert_eq!(winners(&others, "#rust", "1").await, 1);
+        assert!((LEASE..LEASE + SECOND).contains(&sim.now().since(start)));
+        drop(held);
+    });
+}
+
+#[test]
+fn task_passes_on_within_a_second_if_holder_drops_it_or_stops() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cat] = sim.community(["ann", "bob", "cat"]).await;
+        drop(win(&ann, "1").await);
+        let mut held = sim
+            .timeout(SECOND, win(&bob, "1"))
+            .await
+            .expect("ann has released it");
+        sim.stop(&bob).await;
+        assert!(!held.is_held());
+        assert!(sim.timeout(SECOND, win(&cat, "1")).await.is_some());
+    });
+}
+
+#[test]
+fn late_claimant_loses_even_after_its_restart_until_retention_ends() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        win(&ann, "1")
+            .await
+            .done_for(2 * MINUTE)
+            .await
+            .expect("the retention is valid");
+        sim.sleep(SECOND).await;
+        assert!(claim(&bob, "1").await.is_none());
+        assert!(claim(&ann, "1").await.is_none());
+        let bob = sim.restart(&bob).await;
+        sim.settle().await;
+        assert!(claim(&bob, "1").await.is_none());
+        sim.sleep(2 * MINUTE).await;
+        assert!(claim(&bob, "1").await.is_some());
+    });
+}
+
+#[test]
+fn each_side_of_partition_has_a_holder_and_later_one_gives_way_on_healing() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        sim.partition([&ann], [&bob]);
+        let (mut first, mut second) = (win(&ann, "1").await, win(&bob, "1").await);
+        assert!(first.is_held() && second.is_held());
+        sim.heal_and_settle().await;
+        assert!(sim.timeout(LEASE, second.lost()).await.is_some());
+        assert!(first.is_held());
+    });
+}
+
+#[test]
+fn thousands_of_groups_with_any_names_get_one_winner_each_and_cause_no_write() {
+    let writes = Arc::new(WriteCounter::default());
+    Sim::run(1, async |sim| {
+        let monitor = writes.clone();
+        sim.configure(move |options| options.monitors.push(monitor.clone()));
+        let bots = sim.fixed_community(["ann", "bob", "cat"]).await;
+        let mut groups: Vec<String> = (0..2_000).map(|number| format!("#{number}")).collect();
+        groups.extend(["", "\0", "#Küche 🍵\r\n", &"x".repeat(100_000)].map(String::from));
+        sim.sleep(10 * SECOND).await;
+
+        let writes_before = writes.0.load(Ordering::Relaxed);
+        let counts = Rc::new(RefCell::new(vec![0; groups.len()]));
+        for bot in &bots {
+            for (index, group) in groups.iter().cloned().enumerate() {
+                let (handle, counts) = (bot.clone(), counts.clone());
+                sim.spawn(bot, async move {
+                    let has_won = try_handle(&handle, &group, "1").await;
+                    counts.borrow_mut()[index] += usize::from(has_won);
+                });
+            }
+        }
+        sim.sleep(2 * LEASE).await;
+        assert_eq!(*counts.borrow(), vec![1; groups.len()]);
+        assert_eq!(writes.0.load(Ordering::Relaxed), writes_before);
+    });
+}
+
+#[test]
+fn claim_with_lease_out_of_range_is_rejected() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        for lease in [Duration::ZERO, Duration::MAX] {
+            let error = ann
+                .claim("#rust", "1", lease)
+                .await
+                .expect_err("the lease is invalid");
+            assert_eq!(error.kind, ErrorKind::InvalidArgument);
+        }
+    });
+}

@@ -1,0 +1,252 @@
+//! Tests of direct messages between whole bots (rules ).
+
+use interbot::api::Message;
+use interbot::client::Subscription;
+use interbot::prelude::*;
+use interbot::protocol::data::Namespace;
+use interbot::protocol::data::mailbox::{MAX_ACKNOWLEDGEMENTS, MAX_UNACKNOWLEDGED, MailId};
+use interbot::sim::{BotRef, Sim};
+
+use super::{MINUTE, SECOND};
+
+async fn send(from: &Bot, to: &str, body: &str) -> String {
+    from.send(to, body).await.expect("the message is valid")
+}
+
+/// Returns the messages that arrive until there is none for five seconds.
+async fn receive(sim: &Sim, inbox: &mut Subscription<Message<String>>) -> Vec<Message<String>> {
+    let mut messages = Vec::new();
+    while let Some(Some(message)) = sim.timeout(5 * SECOND, inbox.next()).await {
+        messages.push(message.expect("the message is a string"));
+    }
+    messages
+}
+
+/// Returns the bodies of the messages that a new subscription of `bot` receives.
+async fn bodies(sim: &Sim, bot: &Bot) -> Vec<String> {
+    let messages = receive(sim, &mut bot.inbox()).await;
+    messages.into_iter().map(|message| message.body).collect()
+}
+
+async fn acknowledge_all(bot: &Bot, messages: &[Message<String>]) {
+    let pending: Vec<_> = messages
+        .iter()
+        .map(|message| bot.acknowledge(message))
+        .collect();
+    for result in futures_util::future::join_all(pending).await {
+        result.expect("the bot can write");
+    }
+}
+
+/// Returns the numbers of messages and of acknowledgements in the replica of the bot `index`.
+fn stored(sim: &Sim, index: usize) -> [usize; 2] {
+    sim.with_network(|net| {
+        let store = net
+            .node(BotRef::from_index(index))
+            .data()
+            .expect("data is enabled");
+        [Namespace::MAIL, Namespace::ACK]
+            .map(|namespace| store.scan(UnixMillis(0), namespace, "", None).count())
+    })
+}
+
+#[test]
+fn message_reaches_only_recipient_and_is_deleted_once_acknowledged() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cat] = sim.community(["ann", "bob", "cat"]).await;
+        let mut inbox = bob.inbox();
+        let id = send(&ann, "bob", "hello").await;
+        let messages = receive(&sim, &mut inbox).await;
+        let seen: Vec<_> = messages
+            .iter()
+            .map(|m| (&m.id, m.from.id, &m.body[..]))
+            .collect();
+        assert_eq!(seen, [(&id, ann.id(), "hello")]);
+        assert_eq!(bodies(&sim, &bob).await, ["hello"]);
+        assert!(bodies(&sim, &cat).await.is_empty());
+
+        // Only the recipient's acknowledgement counts.
+        acknowledge_all(&cat, &messages).await;
+        sim.settle().await;
+        assert_eq!(stored(&sim, 2), [1, 0]);
+        acknowledge_all(&bob, &messages).await;
+        acknowledge_all(&bob, &messages).await;
+        assert!(bodies(&sim, &bob).await.is_empty());
+        assert_eq!(stored(&sim, 2), [0, 0]);
+    });
+}
+
+#[test]
+fn messages_wait_in_order_although_sender_and_recipient_are_never_online_together() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, _] = sim.fixed_community(["ann", "bob", "cat"]).await;
+        sim.stop(&bob).await;
+        // The middle one is a blob of the maximum size.
+        let sent = ["first".into(), "x".repeat(64_974), "last".into()];
+        for body in &sent {
+            send(&ann, "bob", body).await;
+        }
+        sim.stop(&ann).await;
+        let bob = sim.restart(&bob).await;
+        let mut inbox = bob.inbox();
+        sim.settle().await;
+        let messages = receive(&sim, &mut inbox).await;
+        assert!(messages.iter().map(|message| &message.body).eq(&sent));
+        acknowledge_all(&bob, &messages).await;
+        sim.stop(&bob).await;
+        sim.sleep(SECOND).await;
+        assert_eq!(stored(&sim, 2), [3, 3]);
+
+        for (bot, remaining) in [(&ann, [0, 3]), (&bob, [0, 0])] {
+            sim.restart(bot).await;
+            sim.settle().await;
+            assert_eq!(stored(&sim, 2), remaining);
+        }
+    });
+}
+
+#[test]
+fn restored_recipient_gets_exactly_its_unacknowledged_messages() {
+    for has_backup in [true, false] {
+        Sim::run(1, async |sim| {
+            sim.with_network(|net| net.set_crypto(interbot::crypto::RustCrypto));
+            let [ann, bob, _] = sim.fixed_community(["ann", "bob", "cat"]).await;
+            send(&ann, "bob", "handled").await;
+            let handled = receive(&sim, &mut bob.inbox()).await;
+            let backup = if has_backup {
+                sim.back_up(&bob)
+            } else {
+                Default::default()
+            };
+            send(&ann, "bob", "pending").await;
+            // The sender cannot delete the first message any more.
+            sim.stop(&ann).await;
+            acknowledge_all(&bob, &handled).await;
+            sim.settle().await;
+
+            let bob = sim.restore(&bob, &backup).await;
+            let mut inbox = bob.inbox();
+            sim.settle().await;
+            let messages = receive(&sim, &mut inbox).await;
+            assert!(
+                messages.iter().map(|message| &message.body).eq(["pending"]),
+                "{messages:?}"
+            );
+        });
+    }
+}
+
+#[test]
+fn expired_message_is_not_delivered() {
+    Sim::run(1, async |sim| {
+        let [ann, bob] = sim.community(["ann", "bob"]).await;
+        ann.send("bob", "brief")
+            .ttl(MINUTE)
+            .await
+            .expect("the message is valid");
+        send(&ann, "bob", "lasting").await;
+        assert_eq!(bodies(&sim, &bob).await, ["brief", "lasting"]);
+        sim.sleep(MINUTE).await;
+        assert_eq!(bodies(&sim, &bob).await, ["lasting"]);
+    });
+}
+
+#[test]
+fn flood_of_messages_is_paced_and_holds_up_no_other_sender() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, cat] = sim.fixed_community(["ann", "bob", "cat"]).await;
+        let flood = (0..MAX_ACKNOWLEDGEMENTS + 50).map(|_| send(&ann, "bob", "spam"));
+        futures_util::future::join_all(flood).await;
+        sim.settle().await;
+        // Like a hostile sender, ann deletes none of her messages.
+        sim.stop(&ann).await;
+
+        let mut inbox = bob.inbox();
+        for _ in 0..MAX_ACKNOWLEDGEMENTS / MAX_UNACKNOWLEDGED {
+            let messages = receive(&sim, &mut inbox).await;
+            assert_eq!(messages.len(), MAX_UNACKNOWLEDGED);
+            acknowledge_all(&bob, &messages).await;
+        }
+        send(&cat, "bob", "hello").await;
+        assert_eq!(receive(&sim, &mut inbox).await.len(), 1);
+        assert_eq!(stored(&sim, 1)[1], MAX_ACKNOWLEDGEMENTS);
+
+        sim.restart(&ann).await;
+        sim.settle().await;
+        assert_eq!(receive(&sim, &mut inbox).await.len(), 50);
+    });
+}
+
+#[test]
+fn copied_ciphertext_and_malformed_entries_are_not_delivered() {
+    Sim::run(1, async |sim| {
+        let [ann, bob, _] = sim.community(["ann", "bob", "cat"]).await;
+        let id = MailId::parse(&send(&ann, "bob", "hello").await).expect("the id is valid");
+        sim.settle().await;
+        let key = id.reversed(bob.id()).key();
+        sim.with_network(|net| {
+            net.with_node(BotRef::from_index(2), |cat, now| {
+                let store = cat.data().expect("data is enabled");
+                let entry = store.get(UnixMillis(0), Namespace::MAIL, Some(&ann.id()), &key);
+                let interbot::protocol::data::Value::Inline(sealed) =
+                    entry.expect("it is replicated").value
+                else {
+                    panic!("a short message is inline");
+                };
+                for key in [key.clone(), format!("{key}0"), format!("{}/", bob.id())] {
+                    for namespace in [Namespace::MAIL, Namespace::ACK] {
+                        cat.put(now, namespace, &key, sealed.clone(), None)
+                            .expect("cat can write");
+                    }
+                }
+            });
+        });
+        sim.settle().await;
+        let messages = receive(&sim, &mut bob.inbox()).await;
+        assert!(
+            messages
+                .iter()
+                .map(|message| message.from.id)
+                .eq([ann.id()])
+        );
+    });
+}
+
+#[test]
+fn message_to_self_is_delivered_and_deleted() {
+    Sim::run(1, async |sim| {
+        let ann = sim.create("ann").await;
+        send(&ann, "ann", "note").await;
+        let messages = receive(&sim, &mut ann.inbox()).await;
+        assert_eq!((messages.len(), stored(&sim, 0)), (1, [1, 0]));
+        acknowledge_all(&ann, &messages).await;
+        assert_eq!(stored(&sim, 0), [0, 0]);
+    });
+}
+
+#[test]
+fn invalid_message_requests_are_rejected() {
+    Sim::run(1, async |sim| {
+        let [ann, _] = sim.community(["ann", "bob"]).await;
+        let kind = |result: Result<String, Error>| result.map_err(|error| error.kind);
+        assert_eq!(
+            kind(ann.send("nobody", "hi").await),
+            Err(ErrorKind::NotFound)
+        );
+        assert_eq!(
+            kind(ann.send("bob", &"x".repeat(64_975)).await),
+            Err(ErrorKind::TooLarge)
+        );
+        let expired = ann.send("bob", "hi").ttl(std::time::Duration::ZERO).await;
+        assert_eq!(kind(expired), Err(ErrorKind::InvalidArgument));
+        let unknown = ann
+            .request(api::Acknowledge {
+                message: "1".into(),
+            })
+            .await;
+        assert_eq!(
+            unknown.map_err(|error| error.kind),
+            Err(ErrorKind::InvalidArgument)
+        );
+    });
+}

@@ -1,0 +1,10 @@
+//! Tests of claims, direct messages and encrypted calls, through the client API in the simulator.
+
+mod claims;
+mod direct;
+mod privacy;
+
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
