@@ -37,7 +37,10 @@ impl HandshakeLimiter {
 }
 
 /// Accepts connections from `transport`, and sends those that complete its handshake to `accepted`.
-pub(crate) async fn serve(transport: Arc<dyn Transport>, accepted: mpsc::Sender<Connection>) {
+///
+/// It applies the limits in the [module documentation](super), and never returns. Call it only if
+/// you use a transport without a [`Builder`](crate::Builder).
+pub async fn serve(transport: Arc<dyn Transport>, accepted: mpsc::Sender<Connection>) {
     let (limiter, mut tasks) = (HandshakeLimiter::new(), JoinSet::new());
     let mut pending: Vec<(Option<IpAddr>, AbortHandle)> = Vec::new();
     loop {
@@ -57,13 +60,18 @@ pub(crate) async fn serve(transport: Arc<dyn Transport>, accepted: mpsc::Sender<
             transport.connect_timeout(),
             (incoming.handshake)(limiter.clone()),
         );
-        let accepted = accepted.clone();
+        let (accepted, source) = (accepted.clone(), incoming.source);
         let task = tasks.spawn(async move {
             if let Ok(Ok(connection)) = handshake.await {
-                let _ = accepted.send(connection).await;
+                let _ = accepted
+                    .send(Connection {
+                        source,
+                        ..connection
+                    })
+                    .await;
             }
         });
-        pending.push((incoming.source.map(source_prefix), task));
+        pending.push((source.map(source_prefix), task));
     }
 }
 

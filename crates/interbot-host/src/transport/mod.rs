@@ -24,7 +24,8 @@ use interbot::{BotId, ChannelBinding};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 
-pub use self::listener::HandshakeLimiter;
+pub use self::listener::{HandshakeLimiter, serve};
+pub use self::tcp::TcpTransport;
 use crate::AddressFilter;
 
 /// How long a connection attempt runs alone before the next one starts (RFC 8305, section 5).
@@ -81,6 +82,16 @@ pub struct DialTarget {
 }
 
 impl DialTarget {
+    /// Creates a target, for using a transport without a [`Builder`](crate::Builder).
+    #[must_use]
+    pub fn new(peer: BotId, address: String, filter: AddressFilter) -> Self {
+        Self {
+            peer,
+            address,
+            filter,
+        }
+    }
+
     /// Resolves `host_and_port`, and returns the permitted results in the order in which to try
     /// them.
     ///
@@ -100,6 +111,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 pub struct Connection {
     pub(crate) stream: Box<dyn ByteStream>,
     pub(crate) binding: ChannelBinding,
+    source: Option<IpAddr>,
 }
 
 impl Connection {
@@ -112,7 +124,20 @@ impl Connection {
         Self {
             stream: Box::new(stream),
             binding,
+            source: None,
         }
+    }
+
+    /// Returns the IP address from which an inbound connection came, if it is known.
+    #[must_use]
+    pub fn source(&self) -> Option<IpAddr> {
+        self.source
+    }
+
+    /// Returns the stream and its channel binding.
+    #[must_use]
+    pub fn into_parts(self) -> (impl AsyncRead + AsyncWrite + Send + Unpin, ChannelBinding) {
+        (self.stream, self.binding)
     }
 }
 

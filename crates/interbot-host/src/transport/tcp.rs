@@ -1,7 +1,7 @@
 //! The built-in transport: TCP with TLS 1.3.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use interbot::api::{Error, ErrorKind};
 use socket2::SockRef;
@@ -26,11 +26,15 @@ pub(crate) enum Listen {
     Socket(std::net::TcpListener),
 }
 
-pub(crate) struct TcpTransport {
+/// The built-in transport: TCP with TLS 1.3.
+#[derive(Debug)]
+pub struct TcpTransport {
     tls: TlsConfig,
     listener: Option<TcpListener>,
     /// The addresses that the owner chose. If there is none, that of the listener is advertised.
     advertised: Vec<String>,
+    /// The source address of outbound connections. By default the system chooses it.
+    source: Option<IpAddr>,
 }
 
 impl TcpTransport {
@@ -47,10 +51,31 @@ impl TcpTransport {
             tls,
             listener,
             advertised,
+            source: None,
         })
     }
 
-    pub(crate) fn local_address(&self) -> Option<SocketAddr> {
+    /// Listens on `address`, which is `IP:PORT`. Unless the IP address is unspecified, it is also
+    /// the source address of outbound connections.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ErrorKind::InvalidArgument`] if `address` is malformed, with
+    /// [`ErrorKind::InUse`] if the port is taken, and otherwise with [`ErrorKind::Io`].
+    ///
+    /// # Panics
+    ///
+    /// Panics outside a tokio runtime.
+    pub fn bind(address: &str) -> Result<Self, Error> {
+        let mut transport = Self::new(Some(Listen::Address(address.into())), Vec::new())?;
+        let ip = transport.local_address().map(|address| address.ip());
+        transport.source = ip.filter(|ip| !ip.is_unspecified());
+        Ok(transport)
+    }
+
+    /// Returns the address of the listener, if there is one.
+    #[must_use]
+    pub fn local_address(&self) -> Option<SocketAddr> {
         self.listener.as_ref()?.local_addr().ok()
     }
 }
@@ -62,7 +87,7 @@ impl Transport for TcpTransport {
 
     fn dial(&self, target: DialTarget) -> BoxFuture<'_, io::Result<Connection>> {
         Box::pin(async move {
-            let attempt = |ip| connect(self.tls.clone(), target.address.clone(), ip);
+            let attempt = |ip| connect(self.tls.clone(), target.address.clone(), self.source, ip);
             let attempts = target
                 .resolve(&target.address)
                 .await?
@@ -149,8 +174,17 @@ fn limit_unsent_bytes(socket: &SockRef<'_>) -> io::Result<()> {
 }
 
 /// Connects to `ip`, which `address` resolved to, and completes the TLS handshake.
-async fn connect(tls: TlsConfig, address: String, ip: SocketAddr) -> io::Result<Connection> {
-    let stream = socket(ip)?.connect(ip).await?;
+async fn connect(
+    tls: TlsConfig,
+    address: String,
+    source: Option<IpAddr>,
+    ip: SocketAddr,
+) -> io::Result<Connection> {
+    let socket = socket(ip)?;
+    if let Some(source) = source.filter(|source| source.is_ipv4() == ip.is_ipv4()) {
+        socket.bind((source, 0).into())?;
+    }
+    let stream = socket.connect(ip).await?;
     stream.set_nodelay(true)?;
     let handshake =
         TlsConnector::from(tls.client()).connect(TlsConfig::server_name(&address), stream);
