@@ -154,7 +154,8 @@ pub enum ClusterEvent {
         /// `ann#70tm60gc`.
         handle: String,
         /// The public key that was found, as confirmed by a majority of the members of its owner's
-        /// cluster. `None` if there was no majority, or if two clusters confirmed different keys.
+        /// cluster. `None` if there was no majority of at least
+        /// [`MIN_BALLOTS`](super::MIN_BALLOTS) voters, or if two clusters confirmed different keys.
         key: Option<BotId>,
         /// The tally of the public key lookup: the number of votes for the leading key, and the
         /// size of the cluster that voted.

@@ -12,7 +12,6 @@ use core::time::Duration;
 
 use interbot::macros::debug;
 use interbot::protocol::link::CloseCode;
-use interbot::util::address::source_prefix;
 use interbot::{BotId, LinkId, Now};
 
 use super::directory::{ClusterId, ClusterMember};
@@ -27,12 +26,16 @@ use super::{Cluster, Timer};
 const LOOKUP_DURATION: Duration = Duration::from_secs(10);
 /// Maximum number of ballots that the requester collects in one public key lookup.
 pub(super) const MAX_BALLOTS: usize = 256;
+/// Minimum number of ballots that confirm a key, whatever size the voters claim for their cluster
+/// (G-26).
+pub const MIN_BALLOTS: usize = 3;
 /// Maximum number of public key lookups in which a member votes at the same time.
 const MAX_POLLS: usize = 16;
 
 /// One member's vote in a key lookup, confirming the public key of the bot that is being looked up.
 struct Ballot {
     voter: BotId,
+    source: IpAddr,
     cluster: ClusterId,
     members: u8,
     key: BotId,
@@ -42,9 +45,9 @@ struct Ballot {
 pub(super) struct PendingLookup {
     pub(super) password: [u8; 16],
     handle: String,
-    /// The votes received in this public key lookup, by source IP prefix. Each prefix gets one vote
-    /// to limit Sybil attacks, even if several honest members share a NAT.
-    ballots: BTreeMap<IpAddr, Ballot>,
+    /// Each source prefix gets one ballot to limit Sybil attacks, even if several honest members
+    /// share a NAT.
+    ballots: Vec<Ballot>,
 }
 
 /// A public key lookup that another bot requested, and in which this bot has not sent its vote yet.
@@ -91,7 +94,7 @@ impl ClusterTally {
     }
 
     fn has_majority(&self) -> bool {
-        2 * self.votes > self.size
+        self.votes >= MIN_BALLOTS && 2 * self.votes > self.size
     }
 }
 
@@ -101,7 +104,7 @@ impl PendingLookup {
     /// if two clusters confirmed different keys.
     fn tally(&self) -> (Option<BotId>, (usize, usize)) {
         let mut clusters: BTreeMap<ClusterId, Vec<&Ballot>> = BTreeMap::new();
-        for ballot in self.ballots.values() {
+        for ballot in &self.ballots {
             clusters.entry(ballot.cluster).or_default().push(ballot);
         }
         let tallies: Vec<_> = clusters
@@ -111,7 +114,7 @@ impl PendingLookup {
 
         let mut majorities = tallies.iter().filter(|tally| tally.has_majority());
         let Some(winner) = majorities.next() else {
-            let counts = tallies.first().map(|tally| (tally.votes, tally.size));
+            let counts = tallies.iter().map(|tally| (tally.votes, tally.size)).max();
             return (None, counts.unwrap_or_default());
         };
         // G-26: the lookup fails if two clusters confirm different keys.
@@ -148,7 +151,7 @@ impl Cluster {
         self.lookup = Some(PendingLookup {
             password,
             handle: handle.into(),
-            ballots: BTreeMap::new(),
+            ballots: Vec::new(),
         });
         self.timers
             .set(Timer::Lookup, Some(self.now.instant + LOOKUP_DURATION));
@@ -180,28 +183,32 @@ impl Cluster {
         let Some(link_state) = self.links.get(&link) else {
             return;
         };
-        let (voter, prefix) = (link_state.peer, source_prefix(link_state.address.ip()));
-        if let Some(PendingLookup {
-            handle, ballots, ..
-        }) = &mut self.lookup
-        {
-            let matches_handle = key
-                .short()
-                .strip_prefix("bot1")
-                .is_some_and(|digits| handle.ends_with(digits));
-            let is_new =
-                ballots.len() < MAX_BALLOTS && ballots.values().all(|ballot| ballot.voter != voter);
-            if matches_handle && is_new {
+        let (voter, source) = (link_state.peer, link_state.address.ip());
+        let counts = self.lookup.as_ref().is_some_and(
+            |PendingLookup {
+                 handle, ballots, ..
+             }| {
+                let matches_handle = key
+                    .short()
+                    .strip_prefix("bot1")
+                    .is_some_and(|digits| handle.ends_with(digits));
                 // G-26: only the first ballot from a source prefix counts.
-                ballots.entry(prefix).or_insert(Ballot {
-                    voter,
-                    cluster,
-                    members,
-                    key,
-                });
-            } else {
-                debug!(%voter, "dropping BALLOT that is repeated, surplus or for another handle");
-            }
+                let is_repeated = |ballot: &Ballot| {
+                    ballot.voter == voter || self.shares_prefix(ballot.source, source)
+                };
+                matches_handle && ballots.len() < MAX_BALLOTS && !ballots.iter().any(is_repeated)
+            },
+        );
+        if counts && let Some(lookup) = &mut self.lookup {
+            lookup.ballots.push(Ballot {
+                voter,
+                source,
+                cluster,
+                members,
+                key,
+            });
+        } else {
+            debug!(%voter, "dropping BALLOT that is repeated, surplus or for another handle");
         }
         self.close(link, CloseCode::GoingAway);
     }

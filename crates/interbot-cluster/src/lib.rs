@@ -89,6 +89,7 @@ pub use directory::{
 };
 pub use election::{Election, Lease, Term, VoteRefusal};
 pub use events::{ClusterAction, ClusterConfig, ClusterError, ClusterEvent, Incoming, MAX_FRIENDS};
+pub use key_lookup::MIN_BALLOTS;
 pub use message::MAX_TEXT_LEN;
 
 /// The storage key for the election term, this bot's vote and the cluster's signed member list.

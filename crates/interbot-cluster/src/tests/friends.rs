@@ -788,3 +788,69 @@ fn broadcast_connection_request_reaches_each_cluster_controller_once() {
     let copies = net.traffic[&SEALED].0 as f64 / 20.0;
     assert!(copies <= 1.1, "{copies}");
 }
+
+/// Looks up `subject`, while `forgers` outsiders at different addresses each claim a cluster of
+/// their own size and vote for a key with the same handle.
+fn look_up_with_forgers(
+    net: &mut ClusterNetwork,
+    requester: usize,
+    subject: usize,
+    forgers: u8,
+) -> Option<BotId> {
+    let entry = net
+        .directory(subject)
+        .and_then(|directory| directory.get(&net.id(subject)));
+    let handle = entry.expect("the directory lists the bot").handle();
+    let mut forged = *net.id(subject).as_bytes();
+    forged[20] ^= 1;
+    let ballot = ClusterMessage::Ballot {
+        cluster: crate::ClusterId([7; 16]),
+        members: forgers,
+        key: BotId::from_bytes_unchecked(forged),
+    };
+    net.with(requester, |cluster, now| cluster.look_up_key(now, &handle))
+        .expect("no other lookup is in progress");
+    let password = net
+        .cluster(requester)
+        .lookup
+        .as_ref()
+        .expect("the lookup has started")
+        .password;
+    for number in 0..forgers {
+        let (key, ip) = (
+            Identity::from_seed([200 + number; 32]).id(),
+            [198, 51, 100, number],
+        );
+        let link = net.connect_as(requester, key, ip.into(), &password);
+        let link = link.expect("the password is valid");
+        net.with(requester, |cluster, now| {
+            cluster.handle_message(now, link, &ballot.encode())
+        })
+        .expect("the ballot is well formed");
+    }
+    net.run_for(11 * SECOND);
+    match net.bots[requester].events.last() {
+        Some(ClusterEvent::KeyLookupFinished { key, .. }) => *key,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn ballots_that_claim_a_tiny_cluster_neither_confirm_nor_dispute_a_key() {
+    let (mut net, ann, bob) = new_network();
+    for forgers in [1, 2] {
+        assert_eq!(
+            look_up_with_forgers(&mut net, ann, bob, forgers),
+            Some(net.id(bob))
+        );
+    }
+    assert_eq!(look_up_with_forgers(&mut net, ann, bob, 3), None);
+    // The forged ballots are now the only ones.
+    net.partition(
+        &[bob],
+        &(0..13).filter(|bot| *bot != bob).collect::<Vec<_>>(),
+    );
+    for forgers in [1, 2] {
+        assert_eq!(look_up_with_forgers(&mut net, ann, bob, forgers), None);
+    }
+}
