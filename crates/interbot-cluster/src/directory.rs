@@ -70,15 +70,10 @@ pub struct ClusterMember {
 }
 
 impl ClusterMember {
-    /// Returns the member's handle, such as `ann#70tm60gc`: its name and the first eight characters
-    /// of its id.
+    /// Returns the member's [`handle`].
     #[must_use]
     pub fn handle(&self) -> String {
-        format!(
-            "{}#{}",
-            self.name,
-            self.key.short().trim_start_matches("bot1")
-        )
+        handle(&self.name, &self.key)
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
@@ -119,6 +114,13 @@ impl ClusterMember {
             Err(DecodeError)
         }
     }
+}
+
+/// Returns a bot's handle, such as `ann#70tm60gc`: its name and the first eight characters of its
+/// id.
+#[must_use]
+pub fn handle(name: &str, id: &BotId) -> String {
+    format!("{name}#{}", id.short().trim_start_matches("bot1"))
 }
 
 /// Keeps the first [`MAX_NAME_LEN`] ASCII letters and digits of `text`.

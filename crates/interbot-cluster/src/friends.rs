@@ -5,6 +5,7 @@
 //! encrypted to the callee. The callee dials that address and presents the password. If the dial
 //! fails, the callee calls back. If that fails too, the controllers route the encrypted texts.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -17,7 +18,7 @@ use interbot::util::replay_window::ReplayWindow;
 use interbot::wire::{DecodeError, FixedReader};
 use interbot::{BotId, LinkId, Now};
 
-use super::directory::{address_bytes, read_address};
+use super::directory::{address_bytes, read_address, sanitize_name};
 use super::events::{ClusterError, ClusterEvent, MAX_FRIENDS};
 use super::links::LinkPurpose;
 use super::message::{ClusterMessage, MAX_TEXT_LEN, SEALED_INFO};
@@ -185,11 +186,28 @@ impl Cluster {
     ///
     /// Returns [`ClusterError::InvalidFriend`] if the list is full or `key` is this bot's own.
     pub fn add_friend(&mut self, now: Now, key: BotId) -> Result<(), ClusterError> {
+        self.add_named_friend(now, key, "")
+    }
+
+    /// Like [`add_friend`](Self::add_friend), but also stores a name for the friend, or replaces
+    /// it. Only its first [`MAX_NAME_LEN`](crate::MAX_NAME_LEN) ASCII letters and digits are kept.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError::InvalidFriend`] if the list is full or `key` is this bot's own.
+    pub fn add_named_friend(
+        &mut self,
+        now: Now,
+        key: BotId,
+        name: &str,
+    ) -> Result<(), ClusterError> {
         self.advance_clock(now);
-        if self.friends.len() >= MAX_FRIENDS || key == self.own_id {
+        let is_full = self.friends.len() >= MAX_FRIENDS && !self.friends.contains_key(&key);
+        if is_full || key == self.own_id {
             return Err(ClusterError::InvalidFriend);
         }
         self.friends.entry(key).or_default();
+        self.friend_names.insert(key, sanitize_name(name));
         self.persist_friend(&key);
         Ok(())
     }
@@ -198,6 +216,7 @@ impl Cluster {
     pub fn remove_friend(&mut self, now: Now, key: &BotId) {
         self.advance_clock(now);
         if self.friends.remove(key).is_some() {
+            self.friend_names.remove(key);
             self.end_session(key);
             self.persist_friend(key);
         }
@@ -268,6 +287,12 @@ impl Cluster {
         self.friends.keys()
     }
 
+    /// Returns the name under which `friend` was added, or `None` if it is not a friend.
+    #[must_use]
+    pub fn friend_name(&self, friend: &BotId) -> Option<&str> {
+        self.friend_names.get(friend).map(String::as_str)
+    }
+
     /// Generates a random one-time password, which lets a friend or the voters in a public key
     /// lookup connect to this bot.
     pub(super) fn new_password(&mut self) -> Password {
@@ -290,6 +315,7 @@ impl Cluster {
                     &friend.as_bytes()[..],
                     &sent.to_be_bytes(),
                     &accepted.to_be_bytes(),
+                    self.friend_name(friend).unwrap_or_default().as_bytes(),
                 ]
                 .concat();
                 storage::encode_item(&self.own_id, &key, &body)
@@ -303,6 +329,8 @@ impl Cluster {
         let mut r = FixedReader::new(body);
         let (friend, sent, accepted) =
             (BotId::from_bytes_unchecked(*r.array()?), r.u64()?, r.u64()?);
+        self.friend_names
+            .insert(friend, sanitize_name(&String::from_utf8_lossy(r.rest())));
         self.friends.insert(
             friend,
             CallNumbers {

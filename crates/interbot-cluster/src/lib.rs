@@ -12,7 +12,7 @@
 //! cluster posts, shared data and commands, run a `Node` with the same member list.
 //!
 //! The [specification](crate::spec) defines rules G-1 to G-30, and explains when a single community
-//! is the better choice. `examples/clusters/host.rs` is a complete host.
+//! is the better choice. With the feature `tokio`, `Host` runs a bot with TLS and storage.
 //!
 //! # Examples
 //!
@@ -37,6 +37,8 @@
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
+#[cfg(feature = "tokio")]
+extern crate std;
 
 // The first definition of a link wins, so these replace the file paths in SPEC.md.
 #[doc = "[protocol]: interbot::manual::protocol"]
@@ -50,6 +52,8 @@ mod directory;
 mod election;
 mod events;
 mod friends;
+#[cfg(feature = "tokio")]
+mod host;
 mod joining;
 mod key_lookup;
 mod leadership;
@@ -85,10 +89,12 @@ use links::{ClusterLink, LinkPurpose};
 use message::ClusterMessage;
 
 pub use directory::{
-    ClusterId, ClusterMember, Directory, DirectoryVersion, MAX_CLUSTER_SIZE, MAX_NAME_LEN,
+    ClusterId, ClusterMember, Directory, DirectoryVersion, MAX_CLUSTER_SIZE, MAX_NAME_LEN, handle,
 };
 pub use election::{Election, Lease, Term, VoteRefusal};
 pub use events::{ClusterAction, ClusterConfig, ClusterError, ClusterEvent, Incoming, MAX_FRIENDS};
+#[cfg(feature = "tokio")]
+pub use host::{Host, HostEvent};
 pub use key_lookup::MIN_BALLOTS;
 pub use message::MAX_TEXT_LEN;
 
@@ -175,6 +181,7 @@ pub struct Cluster {
     known_controllers: BTreeMap<BotId, ClusterMember>,
     plumtree: Plumtree,
     friends: BTreeMap<BotId, friends::CallNumbers>,
+    friend_names: BTreeMap<BotId, String>,
     sessions: BTreeMap<BotId, friends::FriendSession>,
     unknown_sender_limit: TokenBucket,
     /// Rate limiter for the messages that this bot sends via its cluster's controller, which would
@@ -226,6 +233,7 @@ impl Cluster {
             known_controllers: BTreeMap::new(),
             plumtree: Plumtree::default(),
             friends: BTreeMap::new(),
+            friend_names: BTreeMap::new(),
             sessions: BTreeMap::new(),
             unknown_sender_limit: TokenBucket::new(UNKNOWN_SENDER_RATE, now.instant),
             send_limit: TokenBucket::new(broadcast::MEMBER_SEND_RATE, now.instant),
@@ -366,6 +374,12 @@ impl Cluster {
         self.membership
             .as_ref()
             .is_some_and(|membership| membership.election.can_act(self.now.instant))
+    }
+
+    /// Returns the address of the relay, or `None` if this bot is the relay.
+    #[must_use]
+    pub fn relay_address(&self) -> Option<SocketAddr> {
+        self.config.relay.map(|(_, address)| address)
     }
 
     const fn is_relay(&self) -> bool {

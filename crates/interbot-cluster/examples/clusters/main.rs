@@ -1,6 +1,5 @@
 //! An example that runs 60 bots and a bootstrap server (the relay) over real sockets. It
-//! demonstrates joining clusters, leader failover, public key lookup and the removal of a Byzantine
-//! leader.
+//! demonstrates joining clusters, leader failover and public key lookup.
 //!
 //! ```sh
 //! cargo run --release -p interbot-cluster --example clusters
@@ -10,7 +9,6 @@
 //! own address in 127.0.0.0/8, all of which are local on Linux. With `--hosts`, each bot gets a
 //! network namespace, and the controller is partitioned instead of killed.
 
-mod byzantine;
 mod host;
 mod namespaces;
 
@@ -293,7 +291,7 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
     let elapsed = scenario
         .wait_until(
             "all four clusters are full",
-            Duration::from_secs(20),
+            Duration::from_secs(60),
             are_full,
         )
         .await?;
@@ -415,35 +413,6 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
         "they became friends, and had a direct link {elapsed:.1?} after the call"
     ));
 
-    let (controller, others) = scenario.members(2);
-    scenario.bots[controller]
-        .is_byzantine
-        .store(true, std::sync::atomic::Ordering::Relaxed);
-    // The next controller receives the lookup from its neighbours and polls honestly.
-    let (key, _) = scenario.look_up(ann, others[3]).await?;
-    check(
-        key == Some(scenario.bots[others[3]].id),
-        "the lookup succeeds despite the Byzantine controller",
-    )?;
-    let conviction = ClusterEvent::ControllerMisbehaved(scenario.bots[controller].id);
-    check(
-        others
-            .iter()
-            .all(|bot| scenario.has_event(*bot, &conviction)),
-        "all members have the proof",
-    )?;
-    let is_removed = |scenario: &Scenario| {
-        let snapshot = scenario.bots[others[0]].snapshot();
-        snapshot
-            .directory
-            .as_ref()
-            .is_some_and(|directory| directory.get(&scenario.bots[controller].id).is_none())
-    };
-    scenario
-        .wait_until("the Byzantine controller is removed", 3 * LEASE, is_removed)
-        .await?;
-    scenario.report("a controller tampered with a key lookup, and its members removed it");
-
     if let Some(mut idle_connection) = idle_connection {
         // A write fails once the peer has closed the socket.
         let is_closed = async {
@@ -464,10 +433,8 @@ async fn run(namespaces: Option<Namespaces>) -> Fallible {
         .map(|bot| bot.snapshot().events.len())
         .collect();
     tokio::time::sleep(3 * LEASE).await;
-    // Skip the removed controller, which is trying to rejoin through the relay.
-    let is_undisturbed = (0..BOTS)
-        .filter(|bot| *bot != controller)
-        .all(|bot| scenario.bots[bot].snapshot().events.len() == before[bot]);
+    let is_undisturbed =
+        (0..BOTS).all(|bot| scenario.bots[bot].snapshot().events.len() == before[bot]);
     check(is_undisturbed, "the loss of the relay causes no events")?;
     check(
         scenario

@@ -1,0 +1,281 @@
+//! A node's main loop, and its reactions to events.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use interbot::BotId;
+use interbot::api::{Error, ErrorKind};
+use interbot_cluster::{Cluster, ClusterEvent, Directory, Host, HostEvent, MIN_BALLOTS};
+use interbot_host::random_seed;
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
+
+use crate::output::{Output, printable};
+
+pub(crate) struct Node {
+    pub(crate) host: Host,
+    pub(crate) id: BotId,
+    pub(crate) output: Output,
+    /// Messages that wait for a connection to their recipient.
+    pub(crate) unsent: BTreeMap<BotId, Vec<String>>,
+    pub(crate) connected: BTreeSet<BotId>,
+    pub(crate) is_quitting: bool,
+    /// The directory that was reported last.
+    reported: Option<Directory>,
+    /// The reason that was reported last for not reaching the relay.
+    relay_problem: Option<String>,
+    /// Whether the relay has already answered once that no cluster has room.
+    was_refused: bool,
+    rejoin_at: Option<Instant>,
+}
+
+impl Node {
+    pub(crate) fn new(host: Host, id: BotId, output: Output) -> Self {
+        Self {
+            host,
+            id,
+            output,
+            unsent: BTreeMap::new(),
+            connected: BTreeSet::new(),
+            is_quitting: false,
+            reported: None,
+            relay_problem: None,
+            was_refused: false,
+            rejoin_at: Some(Instant::now()),
+        }
+    }
+
+    /// Runs until the user quits. The end of standard input does not stop the node.
+    pub(crate) async fn run(mut self, mut lines: mpsc::Receiver<String>) -> Result<(), Error> {
+        self.report_directory()?;
+        while !self.is_quitting {
+            let rejoin = sleep_until(self.rejoin_at.unwrap_or_else(Instant::now));
+            tokio::select! {
+                event = self.host.next_event() => self.handle_host_event(event?)?,
+                Some(line) = lines.recv() => self.handle_line(&line).await?,
+                () = rejoin, if self.rejoin_at.is_some() => {
+                    self.rejoin_at = None;
+                    self.host.update(Cluster::join)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn handle_host_event(&mut self, event: HostEvent) -> Result<(), Error> {
+        match event {
+            HostEvent::Cluster(event) => self.handle_event(event),
+            HostEvent::RelayUnreachable(reason) if self.relay_problem.as_ref() != Some(&reason) => {
+                let error = Error::new(ErrorKind::Io, format!("cannot reach the relay: {reason}"));
+                self.relay_problem = Some(reason);
+                self.output.error(&error.with_hint(
+                    "check --relay and --network; this node keeps trying, and only new nodes need the relay",
+                ))
+            }
+            HostEvent::StorageRepaired(report) => self.output.emit(
+                "warning",
+                json!({"message": report}),
+                &format!("warning: {report}"),
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    fn handle_event(&mut self, event: ClusterEvent) -> Result<(), Error> {
+        match event {
+            ClusterEvent::NoCapacity => self.handle_no_capacity(),
+            ClusterEvent::MembersChanged(_) | ClusterEvent::ControllerChanged(_) => {
+                self.report_directory()
+            }
+            ClusterEvent::ControllerMisbehaved(id) => self.output.emit(
+                "controller_misbehaved",
+                json!({"id": id.to_string()}),
+                &format!(
+                    "the controller {} signed false messages and will be replaced",
+                    id.short()
+                ),
+            ),
+            ClusterEvent::LeftCluster => {
+                self.reported = None;
+                self.output.emit(
+                    "left",
+                    json!({}),
+                    "no longer in a cluster; asking the relay for one",
+                )
+            }
+            ClusterEvent::KeyLookupFinished { handle, key, votes } => {
+                self.finish_lookup(&handle, key, votes)
+            }
+            ClusterEvent::UnknownSender(id) => self.output.emit(
+                "friend_request",
+                json!({"id": id.to_string()}),
+                &format!(
+                    "{} wants to talk; to accept, type /add {id} NAME",
+                    id.short()
+                ),
+            ),
+            ClusterEvent::FriendConnected { friend, is_direct } => {
+                self.handle_connected(friend, is_direct)
+            }
+            ClusterEvent::FriendUnreachable(friend) => self.handle_unreachable(friend),
+            ClusterEvent::Text { friend, text } => {
+                let (name, text) = (self.friend_handle(&friend), String::from_utf8_lossy(&text));
+                self.output.emit(
+                    "message",
+                    json!({"id": friend.to_string(), "handle": name, "text": text}),
+                    &format!("<{name}> {}", printable(&text)),
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Creates a cluster, after asking a second time. The random delay lets nodes that start
+    /// together join the first one's cluster.
+    fn handle_no_capacity(&mut self) -> Result<(), Error> {
+        self.was_refused = !self.was_refused;
+        if self.was_refused {
+            let delay = Duration::from_millis(500 + 10 * u64::from(random_seed()[0]));
+            self.rejoin_at = Some(Instant::now() + delay);
+        } else if self.host.update(Cluster::create)?.is_err() {
+            self.rejoin_at = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    /// Prints how the directory differs from the one that was reported last.
+    fn report_directory(&mut self) -> Result<(), Error> {
+        let Some(new) = self.host.cluster().directory().cloned() else {
+            return Ok(());
+        };
+        let Some(old) = self.reported.replace(new.clone()) else {
+            (self.was_refused, self.relay_problem) = (false, None);
+            let (handle, count) = (member_handle(&new, &self.id), new.members.len());
+            self.output.emit(
+                "joined",
+                json!({"handle": handle, "cluster": cluster_name(&new), "members": count}),
+                &format!(
+                    "in cluster {} as {handle} (members: {count})",
+                    cluster_name(&new)
+                ),
+            )?;
+            return self.report_controller(&new);
+        };
+        for (event, verb, from, to) in [
+            ("member_joined", "joined", &new, &old),
+            ("member_left", "left", &old, &new),
+        ] {
+            for member in from
+                .members
+                .iter()
+                .filter(|member| to.get(&member.key).is_none())
+            {
+                let (handle, count) = (member.handle(), new.members.len());
+                self.output.emit(
+                    event,
+                    json!({"id": member.key.to_string(), "handle": handle, "members": count}),
+                    &format!("{handle} {verb} (members: {count})"),
+                )?;
+            }
+        }
+        if old.controller != new.controller {
+            self.report_controller(&new)?;
+        }
+        Ok(())
+    }
+
+    fn report_controller(&self, directory: &Directory) -> Result<(), Error> {
+        let (id, term) = (directory.controller, directory.version.term.0);
+        let handle = member_handle(directory, &id);
+        self.output.emit(
+            "controller",
+            json!({"id": id.to_string(), "handle": handle, "term": term}),
+            &format!("{handle} is the controller in term {term}"),
+        )
+    }
+
+    fn finish_lookup(
+        &mut self,
+        handle: &str,
+        key: Option<BotId>,
+        (votes, size): (usize, usize),
+    ) -> Result<(), Error> {
+        let Some(key) = key else {
+            let error = match votes {
+                0 => Error::new(ErrorKind::NotFound, format!("no cluster knows {handle}"))
+                    .with_hint("check the handle, and that both nodes can be reached"),
+                _ => Error::new(
+                    ErrorKind::NotFound,
+                    format!("the key of {handle} was not confirmed ({votes} of {size} members voted for it)"),
+                )
+                .with_hint(format!(
+                    "that takes an undisputed majority of at least {MIN_BALLOTS}; ask its owner for the id, and type /add ID NAME"
+                )),
+            };
+            return self.output.error(&error);
+        };
+        self.output.emit(
+            "key_confirmed",
+            json!({"handle": handle, "id": key.to_string(), "votes": votes, "members": size}),
+            &format!("{votes} of {size} members confirmed the key of {handle}"),
+        )?;
+        let name = handle.split_once('#').map_or(handle, |(name, _)| name);
+        let result = self.add_friend(key, name);
+        self.report(result)
+    }
+
+    fn handle_connected(&mut self, friend: BotId, is_direct: bool) -> Result<(), Error> {
+        if self.connected.insert(friend) {
+            let name = self.friend_handle(&friend);
+            let route = if is_direct {
+                "directly"
+            } else {
+                "through the controllers"
+            };
+            self.output.emit(
+                "connected",
+                json!({"id": friend.to_string(), "handle": name, "direct": is_direct}),
+                &format!("connected to {name} {route}"),
+            )?;
+        }
+        for text in self.unsent.remove(&friend).unwrap_or_default() {
+            let result = self.send(friend, &text);
+            self.report(result)?;
+        }
+        Ok(())
+    }
+
+    fn handle_unreachable(&mut self, friend: BotId) -> Result<(), Error> {
+        let name = self.friend_handle(&friend);
+        if self.connected.remove(&friend) {
+            let fields = json!({"id": friend.to_string(), "handle": name});
+            self.output
+                .emit("disconnected", fields, &format!("disconnected from {name}"))?;
+        }
+        for text in self.unsent.remove(&friend).unwrap_or_default() {
+            let error = Error::new(
+                ErrorKind::Timeout,
+                format!("not delivered to {name}: {text}"),
+            );
+            self.output
+                .error(&error.with_hint("that node is offline, or has not added this one"))?;
+        }
+        Ok(())
+    }
+
+    /// Returns a friend's name and id prefix, in the form of a handle.
+    pub(crate) fn friend_handle(&self, friend: &BotId) -> String {
+        let name = self.host.cluster().friend_name(friend).unwrap_or_default();
+        interbot_cluster::handle(name, friend)
+    }
+}
+
+pub(crate) fn cluster_name(directory: &Directory) -> String {
+    let [a, b, c, d, ..] = directory.cluster.0;
+    format!("{:08x}", u32::from_be_bytes([a, b, c, d]))
+}
+
+fn member_handle(directory: &Directory, id: &BotId) -> String {
+    interbot_cluster::handle(directory.get(id).map_or("", |member| &member.name), id)
+}

@@ -1,0 +1,35 @@
+//! Standard output, as text or as JSON lines.
+
+use std::io::{self, Write};
+
+use interbot::api::{Error, ErrorKind};
+use serde_json::{Value, json};
+
+#[derive(Clone, Copy)]
+pub(crate) struct Output {
+    pub(crate) json: bool,
+}
+
+impl Output {
+    /// Prints an event: either the object `fields` with the key `event` added, or `text`.
+    pub(crate) fn emit(self, event: &str, mut fields: Value, text: &str) -> Result<(), Error> {
+        fields["event"] = event.into();
+        let result = if self.json {
+            writeln!(io::stdout(), "{fields}")
+        } else {
+            writeln!(io::stdout(), "{text}")
+        };
+        result.map_err(|error| Error::new(ErrorKind::Io, error).context("cannot print"))
+    }
+
+    /// Prints an error after which the program continues.
+    pub(crate) fn error(self, error: &Error) -> Result<(), Error> {
+        let fields = json!({"message": error.message, "hint": error.hint});
+        self.emit("error", fields, &format!("{error:#}"))
+    }
+}
+
+/// Replaces control characters, with which a peer could forge lines or control the terminal.
+pub(crate) fn printable(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
