@@ -9,154 +9,118 @@
 //! This crate contains only deterministic state machines: events go in and actions come out. It
 //! opens no sockets, reads no clock and starts no threads. The program that drives it, the *host*,
 //! provides connections, timers, storage and randomness. The same inputs always produce the same
-//! outputs, so a whole community can be simulated, replayed and fuzzed. If you only want to run a
-//! bot on tokio, use the `interbot-host` crate.
+//! outputs, so a whole community can be simulated, replayed and fuzzed.
 //!
 //! # Where to start
 //!
-//! - [`Node`] is one bot, and the entry point of this crate. [`Config`] describes its community.
-//! - [`Action`] lists what a host must do, and [`Event`] what the application learns.
-//! - [`data`], [`commands`], [`membership`], [`heads`] and [`overlay`] contain the types of the
-//!   respective `Node` methods.
-//! - Three parts are useful without a node: the [`link`], the [`merkle`] tree with its sync
-//!   session, and the verification of a [`membership::Proof`].
-//! - The [`manual`] has the [protocol overview](manual::overview), the specification, the
-//!   [host guide](manual::host) and a [map of the code](manual::architecture).
+//! | to | use |
+//! | --- | --- |
+//! | write a bot | `client::Bot` (feature `client`), which the `interbot-host` crate runs on tokio |
+//! | test or fuzz it | `sim::Sim` (feature `sim`), which runs the same code in virtual time |
+//! | run it on another runtime, or without `std` | [`Node`] and the [host guide](manual::host) |
+//! | see everything that a bot can do | the requests of the [`api`] module |
+//! | use one part without a node | the [`link`], the [`merkle`] tree, or a [`membership::Proof`] |
+//! | understand the protocol | the [overview](manual::overview) and the rest of the [`manual`] |
 //!
-//! # The sans-IO contract
+//! There is one API. An application makes [requests](api::Request), the node answers each exactly
+//! once, and everything else only transports them:
 //!
-//! - Methods named `handle_*` report that something happened. Methods named with a plain verb are
-//!   requests. Both take the current time as their first argument.
-//! - After each call, the host calls [`Node::poll`] and performs the actions in order, until it
-//!   returns [`Output::Idle`] with the next deadline. Polling is required for progress, but never
-//!   for correctness.
-//! - A message that must not be contradicted is sent only after the host has confirmed with
-//!   [`Node::handle_persisted`] that it is durable.
-//! - All state that a peer can create is bounded in size and lifetime (see [`Limits`]).
-//! - A host's mistake returns an error and changes nothing. A peer's protocol violation closes its
-//!   link and emits [`Event::LinkDown`]. Neither causes a panic.
+//! ```text
+//! your bot ── client::Bot ──► interbot-host, the simulator, or your own host
+//!                                   │  Request, Input          ▲  Action
+//!                                   ▼                          │
+//!                                               Node
+//! ```
 //!
-//! # Examples
+//! # Writing a bot
 //!
-//! Two nodes in one loop, without sockets. The bytes that one node sends are passed to the other.
+//! A `Bot` is an async handle that depends on no runtime.
 //!
 //! ```
+//! use interbot::prelude::*;
+//!
+//! async fn learn(bot: &Bot, topic: &str, fact: String) -> Result<i64, Error> {
+//!     bot.ready().await?;
+//!     bot.map::<String>("facts").put(topic, &fact).await?;
+//!     bot.counter("statistics").add("facts learnt", 1).await
+//! }
+//!
+//! // In production, `interbot_host::Builder` provides the handle.
+//! interbot::sim::Sim::run(1, async |sim| {
+//!     let [ann, bob] = sim.community(["ann", "bob"]).await;
+//!     assert_eq!(learn(&ann, "tea", "hot".into()).await, Ok(1));
+//!     sim.settle().await;
+//!     assert_eq!(bob.map::<String>("facts").get("tea").await, Ok(Some("hot".into())));
+//! });
+//! ```
+//!
+//! # Writing a host
+//!
+//! The sans-IO contract:
+//!
+//! - The host passes [`Input`]s and requests to a [`Node`], together with the current time.
+//! - It then calls [`Node::poll`] and executes the [`Action`]s in order, until the node returns
+//!   [`Output::Idle`] with the next deadline. Polling is required for progress, but never for
+//!   correctness.
+//! - A message that must not be contradicted is sent, and a write is confirmed to the application,
+//!   only after the host has reported with [`Input::Persisted`] that it is durable.
+//! - All state that a peer can create is bounded in size and lifetime (see [`Limits`]).
+//! - No input or request causes a panic. A peer's protocol violation closes its link.
+//!
+//! This host runs two nodes without sockets: the bytes that one sends are passed to the other.
+//! `examples/mio_host.rs` is a complete host with TLS and storage.
+//!
+//! ```
+//! use interbot::api::{self, Json};
 //! use interbot::{
-//!     Action, ChannelBinding, CommunityId, Config, Event, Identity, Instant, Node, Output,
-//!     UnixMillis,
+//!     Action, ChannelBinding, Identity, Input, Instant, Node, Now, Options, Output, Start, UnixMillis,
 //! };
 //!
-//! // A real host takes all four seeds from the operating system's random number generator.
-//! let alice = Identity::from_seed([1; 32]);
-//! let bob = Identity::from_seed([2; 32]);
-//! let config = Config::new(
-//!     CommunityId::from_name("example"),
-//!     [alice.id(), bob.id()],
-//!     UnixMillis(1_700_000_000_000),
-//! );
-//! let now = Instant::ZERO;
-//! let mut nodes = [
-//!     Node::new(config.clone(), &alice, [3; 32], now),
-//!     Node::new(config, &bob, [4; 32], now),
-//! ];
-//! let mut links = [None, None];
-//! let mut received = Vec::new();
+//! // A real host reads the system's clocks, and takes all seeds from its random generator.
+//! let at = |ms| Now { instant: Instant::from_millis(ms), wall: UnixMillis(1_700_000_000_000 + ms) };
+//! let now = at(0);
+//! let (ann, bob) = (Identity::from_seed([1; 32]), Identity::from_seed([2; 32]));
+//! let open = |identity, seed| {
+//!     let mut options = Options::default();
+//!     let members = vec![ann.id().into(), bob.id().into()];
+//!     options.start = Start::Fixed { community: "example".into(), members };
+//!     Node::open(options, identity, seed, now, [])
+//! };
+//! let mut nodes = [open(&ann, [3; 32])?, open(&bob, [4; 32])?];
 //!
-//! nodes[0].dial(now, bob.id(), "bob.example:7700")?;
-//! let mut busy = true;
-//! while busy {
-//!     busy = false;
-//!     for (local, remote) in [(0, 1), (1, 0)] {
-//!         while let Output::Do(action) = nodes[local].poll() {
-//!             busy = true;
-//!             match action {
-//!                 Action::Dial { link, .. } => {
-//!                     let accepted = nodes[remote].handle_accepted(now, ChannelBinding::None)?;
-//!                     nodes[local].handle_dialled(now, link, ChannelBinding::None);
-//!                     links[local] = Some(link);
-//!                     links[remote] = Some(accepted);
-//!                 }
-//!                 Action::Send { link, bytes } => {
-//!                     if let Some(remote_link) = links[remote] {
-//!                         nodes[remote].handle_bytes(now, remote_link, &bytes)?;
-//!                     }
-//!                     nodes[local].handle_written(now, link, bytes.len());
-//!                 }
-//!                 // A real host writes the item to disk first.
-//!                 Action::Persist { id, .. } => nodes[local].handle_persisted(now, id),
-//!                 Action::Notify(Event::LinkUp { peer, .. }) if peer == alice.id() => {
-//!                     nodes[local].publish(now, b"hello")?;
-//!                 }
-//!                 Action::Notify(Event::Post { post, .. }) => received.push((local, post.body())),
-//!                 // The other actions do not occur here. A real host must perform all of them.
-//!                 _ => {}
+//! // The post waits until Ann's link is open.
+//! nodes[1].request(now, api::Subscribe { topic: "news".into() });
+//! nodes[0].request(now, api::Connect { member: bob.id().to_string(), address: "bob:7700".into() });
+//! nodes[0].request(now, api::Publish { topic: "news".into(), body: Json::from_raw("42") });
+//!
+//! let (mut links, mut received) = (Vec::new(), Vec::new());
+//! for tick in 1..=30 {
+//!     let now = at(10 * tick);
+//!     let (local, remote) = if tick % 2 == 1 { (0, 1) } else { (1, 0) };
+//!     nodes[local].handle(now, Input::Timeout)?;
+//!     while let Output::Do(action) = nodes[local].poll() {
+//!         match action {
+//!             Action::Dial { link, .. } => {
+//!                 links = vec![link, nodes[remote].accept(now, ChannelBinding::None)?];
+//!                 nodes[local].handle(now, Input::Dialled(link, ChannelBinding::None))?;
 //!             }
+//!             Action::Send { link, bytes } => {
+//!                 nodes[local].handle(now, Input::Written(link, bytes.len()))?;
+//!                 nodes[remote].handle(now, Input::Bytes(links[remote], bytes))?;
+//!             }
+//!             // A real host writes the item to disk first.
+//!             Action::Persist { id, .. } => nodes[local].handle(now, Input::Persisted(id))?,
+//!             Action::Respond { result, .. } => _ = result?,
+//!             Action::Deliver { event: api::Event::Post(post), .. } => {
+//!                 received.push((post.from.id, post.body.to_string()));
+//!             }
+//!             // A real host executes every action.
+//!             _ => {}
 //!         }
 //!     }
 //! }
-//! assert_eq!(received, [(0, "hello".into())]);
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
-//!
-//! A blocking host has one thread that owns the node and waits for I/O or the next deadline.
-//! `examples/two_bots_std.rs` is a complete version with sockets.
-//!
-//! ```
-//! use std::sync::mpsc::{Receiver, RecvTimeoutError};
-//! use std::time::Duration;
-//!
-//! use interbot::{Action, Instant, LinkId, Node, Output};
-//!
-//! enum IoEvent {
-//!     Received(LinkId, Vec<u8>),
-//!     Disconnected(LinkId),
-//! }
-//!
-//! fn run(mut node: Node, io: Receiver<IoEvent>, mut perform: impl FnMut(&mut Node, Action)) {
-//!     let start = std::time::Instant::now();
-//!     let now = || Instant::from_nanos(start.elapsed().as_nanos() as u64);
-//!     loop {
-//!         let wake_at = loop {
-//!             match node.poll() {
-//!                 Output::Do(action) => perform(&mut node, action),
-//!                 Output::Idle { wake_at } => break wake_at,
-//!             }
-//!         };
-//!         let timeout = wake_at.map_or(Duration::MAX, |deadline| deadline.since(now()));
-//!         match io.recv_timeout(timeout) {
-//!             Ok(IoEvent::Received(link, bytes)) => node
-//!                 .handle_bytes(now(), link, &bytes)
-//!                 .expect("the output queue was drained above"),
-//!             Ok(IoEvent::Disconnected(link)) => node.handle_disconnected(now(), link),
-//!             Err(RecvTimeoutError::Timeout) => node.handle_timeout(now()),
-//!             Err(RecvTimeoutError::Disconnected) => return,
-//!         }
-//!     }
-//! }
-//! # let (_, io) = std::sync::mpsc::channel();
-//! # let identity = interbot::Identity::from_seed([1; 32]);
-//! # let community = interbot::CommunityId::from_name("example");
-//! # let config = interbot::Config::new(community, [], interbot::UnixMillis(1_700_000_000_000));
-//! # run(Node::new(config, &identity, [2; 32], Instant::ZERO), io, |_, _| {});
-//! ```
-//!
-//! A game, firmware or plugin that must not block can instead drive the node from a fixed tick, as
-//! in `examples/own_event_loop.rs`.
-//!
-//! ```
-//! use interbot::{Action, Instant, Node, Output};
-//!
-//! fn tick(node: &mut Node, now: Instant, mut perform: impl FnMut(Action)) {
-//!     node.handle_timeout(now);
-//!     while let Output::Do(action) = node.poll() {
-//!         perform(action);
-//!     }
-//! }
-//! # let identity = interbot::Identity::from_seed([1; 32]);
-//! # let community = interbot::CommunityId::from_name("example");
-//! # let config = interbot::Config::new(community, [], interbot::UnixMillis(1_700_000_000_000));
-//! # let mut node = Node::new(config, &identity, [2; 32], Instant::ZERO);
-//! # tick(&mut node, Instant::from_millis(16), |_| {});
+//! assert_eq!(received, [(ann.id(), "42".into())]);
+//! # Ok::<(), api::Error>(())
 //! ```
 //!
 //! # Features
@@ -165,10 +129,14 @@
 //! | --- | --- |
 //! | `std` (default) | Adds conversions from `std` types. Without it the crate needs only `alloc`. |
 //! | `serde` | Implements `Serialize` and `Deserialize` for configuration, inputs, outputs and storage items. |
+//! | `schemars` | Implements `JsonSchema` for the types of the `api` module. |
+//! | `client` | Adds the modules `client` and `prelude`: an async handle to a node that depends on no runtime. |
 //! | `tracing` | Logs dropped messages and closed links through the `tracing` crate. |
 //! | `trace` | Adds the modules `trace` (structured events for tools) and `recording` (a flight recorder). |
 //! | `sim` | Adds the module `sim`, a deterministic network simulator with fault injection. Implies `trace`. |
-//! | `internals` | Exposes the individual state machines and their wire formats. These are exempt from semantic versioning. |
+//! | `proptest` | Adds strategies that generate and shrink fault schedules. Implies `sim`. |
+//! | `arbitrary` | Adds `Arbitrary` for inputs and requests, and a harness for fuzzing a bot's handlers. Implies `sim`. |
+//! | `internals` | Exposes the individual state machines, their wire formats, and the synchronous methods of `Node`. These are exempt from semantic versioning. |
 #![cfg_attr(not(feature = "std"), no_std)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // Every type in a stable signature must have a stable path.
@@ -236,16 +204,38 @@ pub use bytes;
 pub use identity::{BotId, CommunityId, IdError, Identity};
 pub use ids::LinkId;
 pub use node::{
-    AcceptError, Action, Config, DialError, Direction, Event, Input, Limits, LinkInfo, Monitor,
-    Node, Options, Output, OutputQueueFull, PersistId, PublishError, RestoreError, Start, Stats,
+    Action, Config, Direction, Input, Limits, Monitor, Node, Options, Output, PersistId, Start,
     StorageItem,
 };
-pub use protocol::broadcast::{BroadcastStats, MAX_POST_BODY, MAX_TOPIC_LEN, Post, PostId};
+pub use protocol::broadcast::{MAX_POST_BODY, MAX_TOPIC_LEN};
 pub use time::{Instant, Now, UnixMillis};
 pub use util::token_bucket::Rate;
 pub use wire::DecodeError;
 
-// The types of the topic modules that most hosts need.
+// The types of the topic modules that every host needs.
+#[doc(no_inline)]
+pub use {
+    link::ChannelBinding,
+    membership::{Genesis, Invitation},
+};
+
+// The hidden variants of `Input`, `Action::Notify` and the conversions into `api::Error` mention
+// protocol types. Here and in the topic modules, those types are therefore hidden instead of
+// private.
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
+pub use {
+    node::{AcceptError, DialError, Event, OutputQueueFull, PublishError, RestoreError, Settings},
+    protocol::broadcast::{Post, PostId},
+    protocol::claims::ClaimError,
+};
+
+#[cfg(feature = "internals")]
+pub use {
+    node::{LinkInfo, Stats},
+    protocol::broadcast::BroadcastStats,
+};
+
+#[cfg(feature = "internals")]
 #[doc(no_inline)]
 pub use {
     commands::{
@@ -254,8 +244,8 @@ pub use {
     },
     data::{DataEvent, MergeKind, Namespace, Quota, StoreEvent, SyncState},
     heads::{BotInfo, HeadEvent},
-    link::{ChannelBinding, CloseCode, CloseReason},
-    membership::{Change, Choice, Genesis, Invitation, JoinState, MembershipEvent},
+    link::{CloseCode, CloseReason},
+    membership::{Change, Choice, JoinState, MembershipEvent},
     overlay::OverlayConfig,
 };
 
@@ -270,49 +260,48 @@ pub mod prelude {
     };
 }
 
-/// Commands: at-most-once remote procedure calls between members.
+/// Settings for commands, which are at-most-once remote procedure calls between members.
 ///
-/// A bot announces a command with [`Node::register_command`], permits callers with
-/// [`Node::grant`], and responds to each [`Invocation`](commands::Invocation) with
-/// [`Node::respond`]. Other members invoke it with [`Node::call`]. Rules K-n of the
-/// [specification](manual::network) define the protocol.
+/// A bot offers a command with [`api::RegisterCommand`], and other members invoke it with
+/// [`api::Call`]. Rules K-n of the [specification](manual::network) define the protocol.
 pub mod commands {
+    pub use crate::protocol::commands::CommandLimits;
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     pub use crate::protocol::commands::{
-        CallError, CallId, CallRequest, CallStatus, CallTarget, CommandEvent, CommandLimits,
-        CommandName, CommandScope, HandlerResult, InvalidCommandName, Invocation, InvocationId,
-        Principal, RespondError, ShortText,
+        CallError, CallId, CallRequest, CallStatus, CallTarget, CommandEvent, CommandName,
+        CommandScope, HandlerResult, InvalidCommandName, Invocation, InvocationId, Principal,
+        RespondError, ShortText,
     };
 }
 
-/// Shared data: a signed key-value store that is replicated to all members.
+/// Limits of the shared data, a signed key-value store that is replicated to all members.
 ///
-/// Enable it with [`Config::with_data`], write with [`Node::put`], [`Node::delete`] and
-/// [`Node::increment`], and read through [`Node::data`]. Each key belongs to a [`Namespace`], whose
-/// [`MergeKind`] resolves concurrent writes. The [specification](manual::data) defines the
-/// protocol.
+/// Applications use it through requests such as [`api::Put`], [`api::Scan`] and [`api::Watch`]. The
+/// [specification](manual::data) defines the protocol.
 pub mod data {
-    pub use crate::protocol::data::replica::{
-        DataEvent, DataStatus, MergeReport, ReplicaDivergence, SyncState,
-    };
-    pub use crate::protocol::data::store::{
-        ChangeCause, CounterChange, EntryStore, Provenance, ResolvedValue, ScanCursor, ScanItem,
-        StoreEvent, ValueChange, ValueSource, WriteError,
-    };
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     pub use crate::protocol::data::{
-        InvalidNamespace, MAX_KEY_LEN, MAX_VALUE_LEN, MergeKind, Namespace, Quota, SignedEntry,
-        Value, ValueHash,
+        InvalidNamespace, MergeKind, Namespace, SignedEntry, Value, ValueHash,
+        replica::{DataEvent, DataStatus, MergeReport, ReplicaDivergence, SyncState},
+        store::{
+            ChangeCause, CounterChange, EntryStore, Provenance, ResolvedValue, ScanCursor,
+            ScanItem, StoreEvent, ValueChange, ValueSource, WriteError,
+        },
     };
+    pub use crate::protocol::data::{MAX_KEY_LEN, MAX_VALUE_LEN, Quota};
 }
 
-/// HEAD gossip: the signed status reports through which members learn who is online.
+/// The metadata that a bot advertises through HEAD gossip, the signed status reports from which
+/// members learn who is online.
 ///
-/// Every bot takes part. [`Config::with_info`] sets the [`BotInfo`] that it advertises, and
-/// [`Node::heads`] returns the latest HEAD of each member. Rules H-n of the
+/// [`api::ListMembers`] returns what each member has reported. Rules H-n of the
 /// [specification](manual::network) define the protocol.
 pub mod heads {
+    pub use crate::protocol::heads::{BotInfo, CommandInfo};
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     pub use crate::protocol::heads::{
-        BotInfo, BotInfoError, BotInfoHash, CommandInfo, Epoch, Freshness, Head, HeadEntry,
-        HeadEvent, HeadState, HeadVersion, Heads,
+        BotInfoError, BotInfoHash, Epoch, Freshness, Head, HeadEntry, HeadEvent, HeadState,
+        HeadVersion, Heads,
     };
 }
 
@@ -388,24 +377,29 @@ pub mod link {
     };
 }
 
-/// Join/leave voting: invitations, proposals, votes, recovery and proofs of decisions.
+/// The artefacts of join/leave voting that exist outside a node: a genesis, invitations, and proofs
+/// of decisions.
 ///
 /// The member list is the result of a [`Ledger`](membership::Ledger) that starts with a [`Genesis`]
-/// and is extended by Tendermint consensus. Use [`Node::invite`], [`Node::propose`] and
-/// [`Node::vote`] to take part, and [`Node::prepare_recovery`] if the quorum is lost. A
-/// [`Proof`](membership::Proof) of a decision can be verified offline, without a node.
+/// and is extended by Tendermint consensus. A bot takes part through requests such as
+/// [`api::Invite`], [`api::Propose`] and [`api::Vote`]. A [`Proof`](membership::Proof) of a
+/// decision can be verified offline.
 ///
 /// The [owners' guide](manual::owners) explains the rules, and the
 /// [specification](manual::membership) defines the protocol.
 pub mod membership {
     pub use crate::protocol::membership::{
-        BlockId, Bootstrap, Change, Checkpoint, CheckpointPreview, Choice, Decision, Evidence,
-        FaultModel, FormerMember, Genesis, GenesisDraft, Health, InvalidBlock, InvalidGenesis,
-        InvalidProof, InvalidRules, InvalidTransaction, Invitation, InvitationOptions, InviteError,
-        JoinRequest, JoinState, Ledger, MAX_NAME_LEN, MAX_REASON_LEN, Member, MemberRole,
-        MemberStatus, MembershipError, MembershipEvent, MembershipState, NextStep, ParseCodeError,
-        ParseProposalIdError, Proof, Proposal, ProposalHash, ProposalId, ProposalOutcome,
-        RecordedVote, Rules, StatusCause, SubmissionId, Tally, Thresholds,
+        BlockId, Change, Checkpoint, Choice, Decision, FaultModel, FormerMember, Genesis,
+        GenesisDraft, InvalidBlock, InvalidGenesis, InvalidProof, InvalidRules, InvalidTransaction,
+        Invitation, Ledger, MAX_NAME_LEN, MAX_REASON_LEN, Member, MemberRole, MemberStatus,
+        MembershipState, ParseCodeError, ParseProposalIdError, Proof, Proposal, ProposalHash,
+        ProposalId, ProposalOutcome, RecordedVote, Rules, Tally, Thresholds,
+    };
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    pub use crate::protocol::membership::{
+        Bootstrap, CheckpointPreview, Evidence, Health, InvitationOptions, InviteError,
+        JoinRequest, JoinState, MembershipError, MembershipEvent, NextStep, StatusCause,
+        SubmissionId,
     };
 }
 
@@ -556,10 +550,12 @@ pub mod merkle {
     pub use crate::protocol::data::{EntryHash, EntryVersion, TreeKey};
 }
 
-/// Overlay maintenance: the automatic choice of neighbours, in hub mode or p2p mode.
+/// Settings for the overlay, which chooses a bot's neighbours in hub mode or p2p mode.
 ///
-/// Enable it with [`Config::with_overlay`], and inspect it through [`Node::overlay`]. Rules N-1 to
-/// N-8 of the [specification](manual::network) define the protocol.
+/// They are part of [`Config`], and [`api::ListPeers`] shows the resulting links. Rules N-1 to N-8
+/// of the [specification](manual::network) define the protocol.
 pub mod overlay {
-    pub use crate::protocol::overlay::{Neighbour, Overlay, OverlayConfig, Role, Topology};
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    pub use crate::protocol::overlay::{Neighbour, Overlay, Role};
+    pub use crate::protocol::overlay::{OverlayConfig, Topology};
 }

@@ -37,7 +37,7 @@ pub(crate) enum ItemError {
     WrongIdentity(BotId),
 }
 
-/// The reason why [`Node::restore`](crate::Node::restore) cannot start from the stored state.
+/// The reason why a node cannot start from the stored state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreError {

@@ -17,19 +17,11 @@ use crate::protocol::membership::{Bootstrap, Genesis, Invitation};
 use crate::protocol::overlay::OverlayConfig;
 use crate::time::UnixMillis;
 
-/// The configuration of a [`Node`](super::Node).
+/// The detailed settings of a [`Node`](super::Node), such as its limits.
 ///
-/// Choose the constructor by how the community decides on its members:
-///
-/// | membership | first start | restart |
-/// | --- | --- | --- |
-/// | Fixed list | [`Config::new`] | [`Config::new`] |
-/// | Voted, as a founder | [`Config::from_genesis`] | [`Config::from_storage`] |
-/// | Voted, as an applicant | [`Config::from_invitation`] | [`Config::from_storage`] |
-///
-/// Links, broadcast, HEAD gossip and commands are always enabled. Shared data and the overlay are
-/// enabled by [`with_data`](Self::with_data) and [`with_overlay`](Self::with_overlay).
-/// All other settings are public fields.
+/// [`Node::open`](super::Node::open) derives them from its [`Options`](super::Options) and the
+/// stored state. The defaults suit most bots, and [`Options::configure`](super::Options::configure)
+/// can change them.
 ///
 /// # Serialisation
 ///
@@ -42,15 +34,11 @@ use crate::time::UnixMillis;
 /// # Examples
 ///
 /// ```
-/// use interbot::{CommunityId, Config, Identity, OverlayConfig, Quota, UnixMillis};
-///
-/// let members = [1, 2, 3].map(|seed| Identity::from_seed([seed; 32]).id());
-/// let wall_clock = UnixMillis(1_700_000_000_000);
-///
-/// let mut config = Config::new(CommunityId::from_name("example"), members, wall_clock)
-///     .with_data(Quota::default())
-///     .with_overlay(OverlayConfig::default());
-/// config.limits.max_inbound_links = 64;
+/// let mut options = interbot::Options::default();
+/// options.configure = Some(Box::new(|mut config| {
+///     config.limits.max_inbound_links = 64;
+///     config
+/// }));
 /// ```
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -60,26 +48,24 @@ pub struct Config {
     /// The id of the community. The handshake succeeds only between bots with the same id.
     pub community: CommunityId,
     /// The ids of the community's members if membership is fixed, possibly including this bot.
-    /// Empty if [`membership`](Self::membership) is decided by vote.
+    /// Empty if membership is decided by vote.
     ///
     /// The list is behind an `Arc` so that many nodes in one process can share it.
     pub members: Arc<BTreeSet<BotId>>,
     /// The wall-clock time at the moment the node starts, in Unix milliseconds.
-    ///
-    /// Keep it current with [`Node::set_wall_clock`](super::Node::set_wall_clock).
     pub wall_clock: UnixMillis,
     /// How the membership ledger is bootstrapped, or `None` if the member list is fixed.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     pub membership: Option<Bootstrap>,
     /// The per-member quota of the replicated key-value store, or `None` if this bot does not
-    /// replicate the store. See [`with_data`](Self::with_data).
+    /// replicate the store. With voted membership, the community's rules set the quota instead.
     pub data: Option<Quota>,
     /// The software version, addresses and features that this bot advertises to all members.
     ///
-    /// Info that exceeds the size limits is silently not advertised. [`Config::with_info`] checks
-    /// the limits.
+    /// Info that exceeds the size limits is silently not advertised.
     pub info: BotInfo,
     /// The settings of the overlay, which selects and dials neighbours automatically. If `None`,
-    /// the node dials only the peers that are passed to [`Node::dial`](super::Node::dial).
+    /// the node dials only the peers that are named in [`Connect`](crate::api::Connect) requests.
     pub overlay: Option<OverlayConfig>,
     /// The cryptographic primitives. Defaults to [`RustCrypto`](crate::crypto::RustCrypto), with a
     /// cache of public keys if the feature `std` is enabled.
@@ -116,7 +102,8 @@ impl Config {
     /// `wall_clock` is the current time. The node derives its incarnation number from it and from
     /// random bits, which keeps post ids unique even if the stored state is lost or rolled back.
     #[must_use]
-    pub fn new(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn new(
         community: CommunityId,
         members: impl IntoIterator<Item = BotId>,
         wall_clock: UnixMillis,
@@ -145,7 +132,8 @@ impl Config {
     /// if it is a founder. The invitation's checkpoint protects it from a history that former
     /// validators have forged. It finds itself among the members, so no vote is needed.
     #[must_use]
-    pub fn from_genesis(genesis: Genesis, wall_clock: UnixMillis) -> Self {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn from_genesis(genesis: Genesis, wall_clock: UnixMillis) -> Self {
         Self::with_ledger(Bootstrap::Genesis(Box::new(genesis)), wall_clock)
     }
 
@@ -160,7 +148,8 @@ impl Config {
     /// the bot may have been removed while it was offline. The invitation with which the bot
     /// originally joined is ignored.
     #[must_use]
-    pub fn from_invitation(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn from_invitation(
         invitation: Invitation,
         name: &str,
         reason: &str,
@@ -183,7 +172,8 @@ impl Config {
     /// Pass the result to [`Node::restore`](super::Node::restore). To restart a bot with a fixed
     /// member list, use [`Config::new`] instead.
     #[must_use]
-    pub fn from_storage(community: CommunityId, wall_clock: UnixMillis) -> Self {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn from_storage(community: CommunityId, wall_clock: UnixMillis) -> Self {
         Self::with_ledger(Bootstrap::Storage(community), wall_clock)
     }
 
@@ -194,7 +184,8 @@ impl Config {
     /// that does not. With voted membership, the community's rules set the quota, and `quota` is
     /// ignored.
     #[must_use]
-    pub fn with_data(mut self, quota: Quota) -> Self {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn with_data(mut self, quota: Quota) -> Self {
         self.data = Some(quota);
         self
     }
@@ -205,7 +196,8 @@ impl Config {
     ///
     /// Returns an error if a text or list in `info`, or its total size, exceeds the protocol's
     /// limits.
-    pub fn with_info(mut self, info: &BotInfo) -> Result<Self, BotInfoError> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn with_info(mut self, info: &BotInfo) -> Result<Self, BotInfoError> {
         info.to_bytes()?;
         self.info = info.clone();
         Ok(self)
@@ -217,7 +209,8 @@ impl Config {
     /// [`Node::add_peer_address`](super::Node::add_peer_address). Links requested with
     /// [`Node::dial`](super::Node::dial) are kept in addition.
     #[must_use]
-    pub fn with_overlay(mut self, overlay: OverlayConfig) -> Self {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn with_overlay(mut self, overlay: OverlayConfig) -> Self {
         self.overlay = Some(overlay);
         self
     }

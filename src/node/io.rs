@@ -26,115 +26,157 @@ use crate::protocol::membership::{
 use crate::storage::StorageItem;
 use crate::time::{Instant, Now, UnixMillis};
 
-/// A call of a [`Node`] method that changes the node, represented as data.
+/// Something that has happened to a node. The host passes it to [`Node::handle`].
 ///
-/// Each variant holds the method's arguments in their order, without `now`. Hosts normally call the
-/// methods directly. `Input` serves code that stores or generates calls, such as the flight
-/// recorder and fuzzers: a [`Monitor`](super::Monitor) receives one for every call, and
-/// [`Node::handle`] executes one.
+/// A [`Monitor`](super::Monitor) receives an `Input` for everything that changes the node,
+/// including the calls of [`Node::accept`] and [`Node::request`]. The feature `internals` adds a
+/// variant for each method that it exposes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum Input {
-    /// A call of [`Node::handle_accepted`]: a peer has opened a stream.
-    Accepted(ChannelBinding),
-    /// A call of [`Node::handle_dialled`]: an outbound stream is open.
+    /// The stream that an [`Action::Dial`] asked for is open. The node starts the handshake.
+    ///
+    /// The binding ties the handshake to the stream's TLS session. Pass [`ChannelBinding::None`]
+    /// for a stream without TLS.
     Dialled(LinkId, ChannelBinding),
-    /// A call of [`Node::handle_bytes`]: bytes were read from a stream.
+    /// These bytes were read from a link's stream.
+    ///
+    /// Bytes must be passed in stream order, and may be split anywhere. Pass at most 256 KiB at a
+    /// time, so that the node's responses fit the link's send queue.
     Bytes(LinkId, Bytes),
-    /// A call of [`Node::handle_written`]: this many bytes were written to a stream.
+    /// This many more bytes from [`Action::Send`] were written to a link's stream.
+    ///
+    /// Report partial writes too. The node stops sending on a link while
+    /// [`Limits::send_window_bytes`](super::Limits::send_window_bytes) are unreported, and
+    /// eventually closes the link as stalled.
     Written(LinkId, usize),
-    /// A call of [`Node::handle_disconnected`]: a stream has ended, or a dial has failed.
+    /// A link's stream has ended, or its dial has failed. No [`Action::CloseLink`] follows, so the
+    /// host releases the stream itself.
     Disconnected(LinkId),
     /// Like [`Disconnected`](Self::Disconnected), with an explanation for the bot's owner, such as
     /// `connection refused by bot.example.org:7700`.
     Failed(LinkId, String),
+    /// The [`Action::Persist`] with this id and all earlier ones are durable.
+    Persisted(PersistId),
+    /// The result of an [`Action::Load`]: its key, and the value or `None` if there is no such
+    /// item.
+    Loaded(Bytes, Option<Bytes>),
+    /// The deadline from [`Output::Idle`] has passed. An early or repeated timeout has no effect,
+    /// so a host with a fixed tick can pass one on every tick.
+    Timeout,
     /// The host has a problem that the bot's owner should know about. The node passes it to the
     /// subscriptions to [`api::Events`].
     Warning(api::Warning),
-    /// A call of [`Node::request`].
-    Request(Box<api::Request>),
-    /// The last step of [`Node::open`].
-    Opened(Box<Settings>),
-    /// A call of [`Node::handle_loaded`] with the key and value of a storage item.
-    Loaded(Bytes, Option<Bytes>),
-    /// A call of [`Node::handle_timeout`].
-    Timeout,
-    /// A call of [`Node::handle_persisted`]: all storage writes up to and including the given id
-    /// are durable.
-    Persisted(PersistId),
-    /// A call of [`Node::set_wall_clock`].
-    SetWallClock(UnixMillis),
-    /// A call of [`Node::dial`] with the peer and its address.
-    Dial(BotId, String),
-    /// A call of [`Node::add_peer_address`], which adds a member's address to the address book.
-    AddPeerAddress(BotId, String),
-    /// A call of [`Node::disconnect`], which closes all links with a peer and stops redialling it.
-    Disconnect(BotId),
-    /// A call of [`Node::close`], which closes one link and sends the given reason code to the
-    /// peer.
-    Close(LinkId, CloseCode),
-    /// A call of [`Node::shut_down`].
+    /// The host must end now. This works like an [`api::Stop`] request, without the five seconds
+    /// for running commands and queued messages.
     ShutDown,
-    /// A call of [`Node::publish`] or [`Node::publish_on`] with the topic and body of the post.
+    /// For monitors: a call of [`Node::accept`].
+    Accepted(ChannelBinding),
+    /// For monitors: a call of [`Node::request`].
+    Request(Box<api::Request>),
+    /// For monitors: the node has noticed that the host's wall clock was set to this time.
+    SetWallClock(UnixMillis),
+    /// The last step of [`Node::open`].
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    Opened(Box<Settings>),
+    /// A call of `Node::dial` with the peer and its address.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    Dial(BotId, String),
+    /// A call of `Node::add_peer_address`, which adds a member's address to the address book.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    AddPeerAddress(BotId, String),
+    /// A call of `Node::disconnect`, which closes all links with a peer and stops redialling it.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    Disconnect(BotId),
+    /// A call of `Node::close`, which closes one link and sends the given reason code to the
+    /// peer.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
+    Close(LinkId, CloseCode),
+    /// A call of `Node::publish` or `Node::publish_on` with the topic and body of the post.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     Publish(String, Bytes),
-    /// A call of [`Node::invite`], which creates an invitation to the community.
+    /// A call of `Node::invite`, which creates an invitation to the community.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     Invite(InvitationOptions),
-    /// A call of [`Node::propose`], which puts a change of the members or rules to a vote, with a
+    /// A call of `Node::propose`, which puts a change of the members or rules to a vote, with a
     /// reason.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     Propose(Change, String),
-    /// A call of [`Node::withdraw_proposal`], which withdraws one of this bot's open proposals.
+    /// A call of `Node::withdraw_proposal`, which withdraws one of this bot's open proposals.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     WithdrawProposal(ProposalId),
-    /// A call of [`Node::vote`] with the proposal's id and the vote.
+    /// A call of `Node::vote` with the proposal's id and the vote.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     Vote(ProposalId, Choice),
-    /// A call of [`Node::resign`], which gives up this bot's vote.
+    /// A call of `Node::resign`, which gives up this bot's vote.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     Resign,
-    /// A call of [`Node::leave`], which ends this bot's membership.
+    /// A call of `Node::leave`, which ends this bot's membership.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     Leave,
-    /// A call of [`Node::prepare_recovery`] with the new voters and the height to recover from.
+    /// A call of `Node::prepare_recovery` with the new voters and the height to recover from.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     PrepareRecovery(BTreeSet<BotId>, Option<u64>),
-    /// A call of [`Node::fetch_checkpoint`] with the checkpoint, and the key and address of a bot
+    /// A call of `Node::fetch_checkpoint` with the checkpoint, and the key and address of a bot
     /// that has it.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     FetchCheckpoint(Checkpoint, Option<(BotId, String)>),
-    /// A call of [`Node::confirm_checkpoint`], which replaces the membership ledger.
+    /// A call of `Node::confirm_checkpoint`, which replaces the membership ledger.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     ConfirmCheckpoint(Checkpoint),
-    /// A call of [`Node::set_members`], which replaces the fixed member list.
+    /// A call of `Node::set_members`, which replaces the fixed member list.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     SetMembers(BTreeSet<BotId>),
-    /// A call of [`Node::put`], which writes to the replicated store. The arguments are namespace,
+    /// A call of `Node::put`, which writes to the replicated store. The arguments are namespace,
     /// key, value and expiry time.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     Put(Namespace, String, Bytes, Option<UnixMillis>),
-    /// A call of [`Node::delete`], which deletes a key from the replicated store. The arguments are
+    /// A call of `Node::delete`, which deletes a key from the replicated store. The arguments are
     /// namespace and key.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     Delete(Namespace, String),
-    /// A call of [`Node::increment`], which adds to a replicated counter. The arguments are
+    /// A call of `Node::increment`, which adds to a replicated counter. The arguments are
     /// namespace, key and amount.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     Increment(Namespace, String, i64),
-    /// A call of [`Node::set_override`], which overrides a replicated value on this bot only. The
+    /// A call of `Node::set_override`, which overrides a replicated value on this bot only. The
     /// arguments are namespace, author, key and value.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     SetOverride(Namespace, Option<BotId>, String, Option<Bytes>),
-    /// A call of [`Node::clear_override`], which removes a local override of a replicated value.
+    /// A call of `Node::clear_override`, which removes a local override of a replicated value.
     /// The arguments are namespace, author and key.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     ClearOverride(Namespace, Option<BotId>, String),
-    /// A call of [`Node::synchronise`], which checks whether the replica is missing any shared
+    /// A call of `Node::synchronise`, which checks whether the replica is missing any shared
     /// data.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     Synchronise,
-    /// A call of [`Node::load_blob`] with the hash of the large value to fetch.
+    /// A call of `Node::load_blob` with the hash of the large value to fetch.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     LoadBlob(ValueHash),
-    /// A call of [`Node::set_info`] with the metadata that this bot is to advertise.
+    /// A call of `Node::set_info` with the metadata that this bot is to advertise.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     SetInfo(BotInfo),
-    /// A call of [`Node::register_command`], which offers a command that other members can invoke.
+    /// A call of `Node::register_command`, which offers a command that other members can invoke.
     /// The arguments are its name and help text.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     RegisterCommand(CommandName, String),
-    /// A call of [`Node::unregister_command`], which stops offering the named command to other
+    /// A call of `Node::unregister_command`, which stops offering the named command to other
     /// members.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     UnregisterCommand(String),
-    /// A call of [`Node::grant`], which permits a caller to run commands on this bot.
+    /// A call of `Node::grant`, which permits a caller to run commands on this bot.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     Grant(Principal, CommandScope),
-    /// A call of [`Node::revoke`], which withdraws a permission to run commands on this bot.
+    /// A call of `Node::revoke`, which withdraws a permission to run commands on this bot.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     Revoke(Principal, CommandScope),
-    /// A call of [`Node::call`], which invokes a command on other members.
+    /// A call of `Node::call`, which invokes a command on other members.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     Call(CallRequest),
-    /// A call of [`Node::respond`] with the result of a command that another member invoked.
+    /// A call of `Node::respond` with the result of a command that another member invoked.
+    #[cfg_attr(not(feature = "internals"), doc(hidden))]
     Respond(InvocationId, HandlerResult),
 }
 
@@ -262,7 +304,7 @@ impl Node {
 
 /// The id of one storage write that the node has requested with [`Action::Persist`].
 ///
-/// Ids increase with each write and start again when the node restarts. [`Node::handle_persisted`]
+/// Ids increase with each write and start again when the node restarts. [`Input::Persisted`]
 /// confirms all writes up to and including the given id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -275,12 +317,16 @@ pub struct PersistId(pub u64);
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[must_use = "the host must execute every action"]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a host matches on it at once, and does not store it"
+)]
 pub enum Output {
     /// The host must execute this action and then poll again.
     Do(Action),
     /// The output queue is empty. The host can wait for the next input.
     Idle {
-        /// The time at which the host must call [`Node::handle_timeout`], or `None` if no timer is
+        /// The time at which the host must pass [`Input::Timeout`], or `None` if no timer is
         /// pending. It replaces any earlier deadline.
         wake_at: Option<Instant>,
     },
@@ -293,56 +339,66 @@ pub enum Output {
 ///
 /// # Examples
 ///
-/// A dispatcher for a host whose I/O is synchronous:
+/// A dispatcher for a host whose I/O is synchronous. It returns the input that results from an
+/// action.
 ///
 /// ```
-/// use interbot::{Action, ChannelBinding, Event, Instant, LinkId, Node, StorageItem};
+/// use interbot::client::Driver;
+/// use interbot::{Action, ChannelBinding, Input, LinkId, StorageItem};
 ///
 /// trait Io {
-///     fn connect(&mut self, link: LinkId, address: &str, untrusted: bool) -> bool;
-///     fn write_all(&mut self, link: LinkId, bytes: &[u8]) -> bool;
+///     fn connect(&mut self, link: LinkId, address: &str, untrusted: bool) -> std::io::Result<()>;
+///     fn write_all(&mut self, link: LinkId, bytes: &[u8]) -> std::io::Result<()>;
 ///     fn close(&mut self, link: LinkId);
 ///     fn set_reading(&mut self, link: LinkId, enabled: bool);
 ///     fn store_and_sync(&mut self, item: StorageItem);
 ///     fn load(&mut self, key: &[u8]) -> Option<Vec<u8>>;
-///     fn deliver(&mut self, event: Event);
+///     fn exit(&mut self);
 /// }
 ///
-/// fn execute(node: &mut Node, io: &mut impl Io, now: Instant, action: Action) {
+/// fn execute(io: &mut impl Io, driver: &mut Driver, action: Action) -> Option<Input> {
 ///     match action {
 ///         Action::Dial { link, address, untrusted_address, .. } => {
-///             if io.connect(link, &address, untrusted_address) {
-///                 node.handle_dialled(now, link, ChannelBinding::None);
-///             } else {
-///                 node.handle_disconnected(now, link);
-///             }
+///             return Some(match io.connect(link, &address, untrusted_address) {
+///                 Ok(()) => Input::Dialled(link, ChannelBinding::None),
+///                 Err(error) => Input::Failed(link, error.to_string()),
+///             });
 ///         }
 ///         Action::Send { link, bytes } => {
-///             if io.write_all(link, &bytes) {
-///                 node.handle_written(now, link, bytes.len());
-///             } else {
-///                 node.handle_disconnected(now, link);
-///             }
+///             return Some(match io.write_all(link, &bytes) {
+///                 Ok(()) => Input::Written(link, bytes.len()),
+///                 Err(error) => Input::Failed(link, error.to_string()),
+///             });
+///         }
+///         Action::Persist { id, item } => {
+///             io.store_and_sync(item);
+///             return Some(Input::Persisted(id));
+///         }
+///         Action::Load { key } => {
+///             let value = io.load(&key).map(Into::into);
+///             return Some(Input::Loaded(key, value));
 ///         }
 ///         Action::CloseLink { link } => io.close(link),
 ///         Action::PauseReading { link } => io.set_reading(link, false),
 ///         Action::ResumeReading { link } => io.set_reading(link, true),
-///         Action::Persist { id, item } => {
-///             io.store_and_sync(item);
-///             node.handle_persisted(now, id);
-///         }
-///         Action::Load { key } => node.handle_loaded(now, &key, io.load(&key).map(Into::into)),
-///         Action::Notify(event) => io.deliver(event),
-///         Action::Respond { .. } | Action::Deliver { .. } | Action::Stopped => {}
+///         Action::Respond { id, result } => driver.respond(id, result),
+///         Action::Deliver { subscription, event } => driver.deliver(subscription, event),
+///         Action::Stopped => io.exit(),
+///         Action::Notify(_) => {}
 ///     }
+///     None
 /// }
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[must_use = "the host must execute every action"]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a host matches on it at once, and does not store it"
+)]
 pub enum Action {
     /// The host must write these bytes to a link's stream, after all bytes from earlier actions,
-    /// and report its progress with [`Node::handle_written`].
+    /// and report its progress with [`Input::Written`].
     Send {
         /// The link whose stream is to be written.
         link: LinkId,
@@ -358,14 +414,14 @@ pub enum Action {
         /// The link whose stream is to be closed.
         link: LinkId,
     },
-    /// Open a stream to a peer. Call [`Node::handle_dialled`] on success and
-    /// [`Node::handle_disconnected`] on failure.
+    /// Open a stream to a peer. Report [`Input::Dialled`] on success and
+    /// [`Input::Failed`] on failure.
     Dial {
         /// The id of the link that the new stream will carry.
         link: LinkId,
         /// The bot that is expected at the address. The handshake verifies its identity.
         peer: BotId,
-        /// The address to connect to. It is opaque to the node, and comes from [`Node::dial`], an
+        /// The address to connect to. It is opaque to the node, and comes from the owner, an
         /// invitation or the overlay's address book.
         address: String,
         /// `true` if the address to dial may have been supplied by another member.
@@ -386,7 +442,7 @@ pub enum Action {
         /// The link whose stream is to be read again.
         link: LinkId,
     },
-    /// Write a storage item, and call [`Node::handle_persisted`] once the write is durable.
+    /// Write a storage item, and report [`Input::Persisted`] once the write is durable.
     ///
     /// The item replaces any stored item with the same key. An empty value deletes the key. The
     /// node holds back the messages and events that depend on a write until the write is confirmed.
@@ -394,16 +450,16 @@ pub enum Action {
     /// Writes must become durable in order: a crash may lose the latest ones, but must not keep a
     /// write and lose an earlier one.
     Persist {
-        /// The id of this storage write, which the host passes to [`Node::handle_persisted`] once
+        /// The id of this storage write, which the host reports in [`Input::Persisted`] once
         /// the write is durable.
         id: PersistId,
         /// The key and value to store.
         item: StorageItem,
     },
-    /// Read a storage item and pass it to [`Node::handle_loaded`].
+    /// Read a storage item and report it with [`Input::Loaded`].
     ///
     /// The result must reflect every earlier [`Action::Persist`], even one that is not durable yet.
-    /// Only a node with shared data emits this action, to read blobs.
+    /// The node reads only the large values of the shared data this way.
     Load {
         /// The key of the storage item to read.
         key: Bytes,
@@ -425,14 +481,15 @@ pub enum Action {
     /// The node has stopped after an [`api::Stop`] request, and its state is durable. Finish
     /// closing the streams, and drop the node.
     Stopped,
-    /// A protocol event, for diagnostics. The host may ignore it.
+    /// A protocol event, for diagnostics. The host may ignore it. Its type is documented with the
+    /// feature `internals`, and is exempt from semantic versioning.
     Notify(Event),
 }
 
-/// A notification for the application, delivered in [`Action::Notify`].
+/// An event of the protocol state machines, delivered in [`Action::Notify`].
 ///
-/// The protocol keeps running if the application ignores events. Only command invocations
-/// expect a response.
+/// The node derives the application's [`api::Event`]s from these. A host may ignore them, unless it
+/// has registered a command with `Node::register_command`.
 ///
 /// # Examples
 ///
@@ -511,7 +568,7 @@ pub enum Event {
     ///
     /// The event takes the place of those posts in their author's order, whatever their topics. It
     /// covers posts that did not arrive in time, and posts that were signed before this bot's start
-    /// unless it had just been [shut down](Node::shut_down) gracefully. So a new member gets a gap
+    /// unless it had just been shut down gracefully. So a new member gets a gap
     /// for each author's earlier posts, and after a restore from a backup a gap can include posts
     /// that the bot had delivered.
     ///
@@ -523,15 +580,15 @@ pub enum Event {
         /// Number of posts, at least 1.
         count: u64,
     },
-    /// A post that was passed to [`Node::publish`] has been persisted and queued for sending on the
+    /// A post that was passed to `Node::publish` has been persisted and queued for sending on the
     /// open links.
     ///
-    /// This does not imply that any link is open; see [`Node::pending_posts`].
+    /// This does not imply that any link is open; see `Node::pending_posts`.
     Published {
-        /// The id of the published post, as returned by [`Node::publish`].
+        /// The id of the published post, as returned by `Node::publish`.
         id: PostId,
     },
-    /// [`Node::publish`] failed with [`PublishError::Busy`](super::PublishError::Busy) and can now
+    /// `Node::publish` failed with `PublishError::Busy` and can now
     /// be retried.
     PublishReady,
     /// Something has happened in join/leave voting, such as a new proposal, a decision, or progress
@@ -544,7 +601,7 @@ pub enum Event {
     /// bot invoked remotely.
     Command(Box<CommandEvent>),
     /// The gossip of signed status reports (HEADs) has brought news about a member; see
-    /// [`Node::heads`].
+    /// `Node::heads`.
     Head(Box<HeadEvent>),
     /// Some storage items were corrupted, and the node has started without them.
     ///

@@ -66,7 +66,8 @@ impl Node {
     /// Returns an error if this bot is client-only, if
     /// [`Limits::max_pending_handshakes`](super::Limits::max_pending_handshakes) is 0, or if the
     /// output queue is full. The host must then close the stream.
-    pub fn handle_accepted(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_accepted(
         &mut self,
         now: Instant,
         binding: ChannelBinding,
@@ -76,12 +77,13 @@ impl Node {
         self.finish_input(now, link)
     }
 
-    /// Reports that the stream requested by an [`Action::Dial`](super::Action::Dial) is open, and
+    /// Reports that the stream requested by an [`Action::Dial`] is open, and
     /// starts the handshake.
     ///
     /// `binding` ties the handshake to the stream's TLS session. Pass [`ChannelBinding::None`] for
     /// a stream without TLS. The call is ignored if the link has been closed in the meantime.
-    pub fn handle_dialled(&mut self, now: Instant, id: LinkId, binding: ChannelBinding) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_dialled(&mut self, now: Instant, id: LinkId, binding: ChannelBinding) {
         let now = self.begin_input(now, |_| Input::Dialled(id, binding));
         let Some(entry) = self.links.touch(id) else {
             return;
@@ -130,7 +132,8 @@ impl Node {
     ///
     /// Returns [`OutputQueueFull`] without consuming anything if too many outputs are queued. Poll
     /// until the node is idle, then pass the same bytes again.
-    pub fn handle_bytes(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_bytes(
         &mut self,
         now: Instant,
         id: LinkId,
@@ -157,13 +160,14 @@ impl Node {
         self.finish_input(now, result)
     }
 
-    /// Reports that `bytes` more bytes from [`Action::Send`](super::Action::Send) were written to a
+    /// Reports that `bytes` more bytes from [`Action::Send`] were written to a
     /// link's stream.
     ///
     /// Report partial writes too. The node stops sending on a link while
     /// [`Limits::send_window_bytes`](super::Limits::send_window_bytes) are unreported, and
     /// eventually closes the link as stalled.
-    pub fn handle_written(&mut self, now: Instant, id: LinkId, bytes: usize) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_written(&mut self, now: Instant, id: LinkId, bytes: usize) {
         let now = self.begin_input(now, |_| Input::Written(id, bytes));
         let Some(entry) = self.links.get_mut(id) else {
             return;
@@ -183,9 +187,10 @@ impl Node {
 
     /// Reports that a link's stream has ended or failed, or that its dial has failed.
     ///
-    /// The node emits [`Event::LinkDown`] but no [`Action::CloseLink`](super::Action::CloseLink),
+    /// The node emits [`Event::LinkDown`] but no [`Action::CloseLink`],
     /// so the host releases the stream itself. The call is ignored if the link is already closed.
-    pub fn handle_disconnected(&mut self, now: Instant, id: LinkId) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_disconnected(&mut self, now: Instant, id: LinkId) {
         let now = self.begin_input(now, |_| Input::Disconnected(id));
         self.handle_stream_end(now, id);
     }
@@ -208,7 +213,7 @@ impl Node {
     /// link is lost.
     ///
     /// `address` is opaque to the node, which passes it back in
-    /// [`Action::Dial`](super::Action::Dial). Calling this method again for the same peer replaces
+    /// [`Action::Dial`]. Calling this method again for the same peer replaces
     /// the address and skips the current backoff. Dial targets are not persisted;
     /// [`Node::disconnect`] removes one.
     ///
@@ -217,7 +222,8 @@ impl Node {
     /// Returns an error if `peer` is this bot or not a member, if there are already
     /// [`Limits::max_dial_targets`](super::Limits::max_dial_targets) targets, or if the output
     /// queue is full.
-    pub fn dial(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn dial(
         &mut self,
         now: Instant,
         peer: BotId,
@@ -246,7 +252,8 @@ impl Node {
 
     /// Stops redialling `peer` and closes all links with it, inbound or outbound. The peer may
     /// still connect again.
-    pub fn disconnect(&mut self, now: Instant, peer: BotId) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn disconnect(&mut self, now: Instant, peer: BotId) {
         let now = self.begin_input(now, |_| Input::Disconnect(peer));
         self.close_links_with(now, peer);
         self.settle(now);
@@ -284,7 +291,8 @@ impl Node {
 
     /// Closes a link and sends `code` to the peer. A peer that was passed to [`Node::dial`] is
     /// redialled after a backoff.
-    pub fn close(&mut self, now: Instant, id: LinkId, code: CloseCode) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn close(&mut self, now: Instant, id: LinkId, code: CloseCode) {
         let now = self.begin_input(now, |_| Input::Close(id, code));
         self.close_link(now, id, code);
         self.settle(now);
@@ -292,7 +300,8 @@ impl Node {
 
     /// Returns all links in order of creation, including those that are still dialling or in their
     /// handshake.
-    pub fn links(&self) -> impl Iterator<Item = LinkInfo> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn links(&self) -> impl Iterator<Item = LinkInfo> {
         self.links.iter().map(|(id, entry)| LinkInfo {
             link: id,
             peer: entry.peer(),

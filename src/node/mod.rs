@@ -1,13 +1,14 @@
 //! [`Node`], the sans-IO state machine of one bot, with its configuration, inputs and outputs.
 //!
-//! A host creates a [`Node`] from a [`Config`], reports what happens through the node's methods,
-//! and executes the [`Action`]s that [`Node::poll`] returns. The documentation of [`Node`] has a
-//! complete example, and the [host guide](crate::manual::host) lists the host's obligations.
+//! A host opens a [`Node`], passes it inputs and requests, and executes the [`Action`]s that
+//! [`Node::poll`] returns. The [host guide](crate::manual::host) lists the host's obligations.
 //!
 //! # Source layout
 //!
 //! | file | content |
 //! | --- | --- |
+//! | `options.rs`, `open.rs` | [`Options`], and the decision whether to create, join or resume |
+//! | `requests/` | The requests of the [`api`](crate::api) |
 //! | `config.rs`, `start.rs` | [`Config`], and the construction of a node from it and from stored state |
 //! | `io.rs` | [`Input`], [`Output`], [`Action`] and [`Event`] |
 //! | `links.rs` | Accepting, dialling, admitting peers, and reading from links |
@@ -17,7 +18,7 @@
 //! | `router.rs` | Passes messages to the state machines and executes their actions |
 //! | `propagate.rs` | Passes state, such as the member list, from one state machine to another |
 //! | `drain.rs` | The loop that runs the router, the output queue, writes and deadlines |
-//! | `machines/` | The host API of each state machine, and a guide to adding one |
+//! | `machines/` | The synchronous methods of each state machine, and a guide to adding one |
 //!
 //! # Life of an inbound post
 //!
@@ -34,8 +35,9 @@
 //! From storage to the application:
 //!
 //! 1. [`Node::handle_persisted`] notifies the broadcast state machine, which releases the post.
-//! 2. `on_broadcast_action` in `router.rs` queues an [`Event::Post`], and [`Node::poll`] returns
-//!    it.
+//! 2. `on_broadcast_action` in `router.rs` queues an [`Event::Post`].
+//! 3. `handle_event` in `requests/events.rs` queues an [`Action::Deliver`] for each subscription to
+//!    the post's topic, and [`Node::poll`] returns it.
 //!
 //! Because the cursor is durable before the post is delivered, no post is delivered twice, even
 //! after a crash (rule P-7 of the [wire protocol](crate::manual::protocol)).
@@ -96,99 +98,88 @@ use crate::util::token_bucket::TokenBucket;
 /// which the node adopts the former. That runs all timers, so jitter must not trigger it.
 const MAX_WALL_CLOCK_ERROR_MS: u64 = 100;
 
-/// The protocol state of one bot: its links, broadcast, HEAD gossip, overlay, membership, shared
-/// data and commands.
+/// The state of one bot: its links, broadcast, HEAD gossip, overlay, membership, shared data,
+/// commands and claims.
 ///
-/// A node performs no I/O and reads no clock. The host, which is your code, drives it in a loop:
+/// A node performs no I/O and reads no clock. A *host* [opens](Self::open) it, and drives it in a
+/// loop:
 ///
-/// 1. Report what happened with a `handle_*` method, or make a request such as
-///    [`publish`](Self::publish). The node processes each input immediately.
+/// 1. Pass in what has happened: [`accept`](Self::accept) for a new inbound stream,
+///    [`handle`](Self::handle) for any other [`Input`], and [`request`](Self::request) for a
+///    request of the application. The node processes each call at once.
 /// 2. Call [`poll`](Self::poll) and execute each [`Action`], in order, until the node returns
 ///    [`Output::Idle`].
-/// 3. Wait for the next input. If the deadline in [`Output::Idle`] passes, call
-///    [`handle_timeout`](Self::handle_timeout).
+/// 3. Wait for I/O or a request. If the deadline in [`Output::Idle`] passes first, pass
+///    [`Input::Timeout`].
+///
+/// The loop ends with [`Action::Stopped`]. The [host guide](crate::manual::host) lists all
+/// obligations of a host.
 ///
 /// Polling is needed for progress, not for correctness, so several inputs may be passed between two
-/// polls. A node is deterministic: the same configuration, seed and inputs produce the same
-/// outputs, byte for byte.
+/// polls. A node is deterministic: the same options, seed and inputs produce the same outputs, byte
+/// for byte. If the monotonic time in [`Now`] is earlier than in a previous call, the node uses the
+/// previous value. The wall clock may jump in either direction.
 ///
-/// Every input takes `now`, the host's monotonic clock. If `now` is earlier than in a previous
-/// input, the node uses the previous value.
+/// An invalid request is answered with an error. A protocol violation by a peer closes that peer's
+/// link. No input or request causes a panic.
 ///
-/// An invalid request returns an error and changes nothing. A protocol violation by a peer closes
-/// that peer's link and emits [`Event::LinkDown`]. Neither causes a panic.
-///
-/// # Methods by topic
-///
-/// | topic | inputs | accessors |
-/// | --- | --- | --- |
-/// | Lifecycle | [`new`](Self::new), [`restore`](Self::restore), [`shut_down`](Self::shut_down) | [`id`](Self::id), [`stats`](Self::stats) |
-/// | Time | [`handle_timeout`](Self::handle_timeout), [`set_wall_clock`](Self::set_wall_clock) | |
-/// | Streams | [`handle_accepted`](Self::handle_accepted), [`handle_dialled`](Self::handle_dialled), [`handle_bytes`](Self::handle_bytes), [`handle_written`](Self::handle_written), [`handle_disconnected`](Self::handle_disconnected) | |
-/// | Storage | [`handle_persisted`](Self::handle_persisted), [`handle_loaded`](Self::handle_loaded) | |
-/// | Links | [`dial`](Self::dial), [`disconnect`](Self::disconnect), [`close`](Self::close), [`add_peer_address`](Self::add_peer_address) | [`links`](Self::links), [`overlay`](Self::overlay) |
-/// | Broadcast | [`publish`](Self::publish), [`publish_on`](Self::publish_on) | [`pending_posts`](Self::pending_posts) |
-/// | HEAD gossip | [`set_info`](Self::set_info) | [`heads`](Self::heads) |
-/// | Shared data | [`put`](Self::put), [`delete`](Self::delete), [`increment`](Self::increment), [`load_blob`](Self::load_blob), [`synchronise`](Self::synchronise), [`set_override`](Self::set_override) | [`data`](Self::data), [`data_status`](Self::data_status) |
-/// | Commands | [`register_command`](Self::register_command), [`grant`](Self::grant), [`call`](Self::call), [`respond`](Self::respond) | |
-/// | Membership | [`invite`](Self::invite), [`propose`](Self::propose), [`vote`](Self::vote), [`leave`](Self::leave), [`set_members`](Self::set_members) | [`ledger`](Self::ledger), [`find_proposal`](Self::find_proposal), [`health`](Self::health), [`join_state`](Self::join_state) |
-/// | Recovery | [`prepare_recovery`](Self::prepare_recovery), [`fetch_checkpoint`](Self::fetch_checkpoint), [`confirm_checkpoint`](Self::confirm_checkpoint) | [`evidence`](Self::evidence) |
+/// The feature `internals` exposes the synchronous methods on which requests are built, such as
+/// `put` and `propose`. They are exempt from semantic versioning.
 ///
 /// # Examples
 ///
-/// Ann dials Bob and sends him a post. In place of a socket, the bytes that one node sends are
-/// passed straight to the other.
+/// A blocking host has one thread that owns the node, and waits for other threads or the next
+/// deadline.
 ///
 /// ```
-/// use interbot::{
-///     Action, ChannelBinding, CommunityId, Config, Event, Identity, Instant, Node, Output,
-///     UnixMillis,
-/// };
+/// use std::sync::mpsc::{Receiver, RecvTimeoutError};
+/// use std::time::Duration;
 ///
-/// // Outside of an example, all four seeds must come from the system's random generator.
-/// let ann = Identity::from_seed([1; 32]);
-/// let bob = Identity::from_seed([2; 32]);
-/// let community = CommunityId::from_name("example");
-/// let config = Config::new(community, [ann.id(), bob.id()], UnixMillis(1_700_000_000_000));
-/// let now = Instant::ZERO;
-/// let mut nodes = [
-///     Node::new(config.clone(), &ann, [3; 32], now),
-///     Node::new(config, &bob, [4; 32], now),
-/// ];
+/// use interbot::{Action, Input, Node, Now, Output, api};
 ///
-/// nodes[0].dial(now, bob.id(), "bob.example:7700")?;
+/// enum Message {
+///     Io(Input),
+///     Request(api::Request),
+/// }
 ///
-/// // The id of the link at each end.
-/// let mut links = Vec::new();
-/// let mut received = Vec::new();
-/// for (local, remote) in [(0, 1), (1, 0)].repeat(5) {
-///     while let Output::Do(action) = nodes[local].poll() {
-///         match action {
-///             Action::Dial { link, .. } => {
-///                 let accepted = nodes[remote].handle_accepted(now, ChannelBinding::None)?;
-///                 nodes[local].handle_dialled(now, link, ChannelBinding::None);
-///                 links = vec![link, accepted];
+/// fn run(
+///     mut node: Node,
+///     now: impl Fn() -> Now,
+///     messages: Receiver<Message>,
+///     mut execute: impl FnMut(Action),
+/// ) -> Result<(), api::Error> {
+///     loop {
+///         let wake_at = loop {
+///             match node.poll() {
+///                 Output::Do(Action::Stopped) => return Ok(()),
+///                 Output::Do(action) => execute(action),
+///                 Output::Idle { wake_at } => break wake_at,
 ///             }
-///             Action::Send { link, bytes } => {
-///                 nodes[remote].handle_bytes(now, links[remote], &bytes)?;
-///                 nodes[local].handle_written(now, link, bytes.len());
-///             }
-///             // A real host makes the item durable first.
-///             Action::Persist { id, .. } => nodes[local].handle_persisted(now, id),
-///             Action::Notify(Event::LinkUp { peer, .. }) if peer == bob.id() => {
-///                 nodes[local].publish(now, b"hello")?;
-///             }
-///             Action::Notify(Event::Post { post, .. }) => {
-///                 received.push((post.id().author, post.body()));
-///             }
-///             // A real host handles every action.
-///             _ => {}
+///         };
+///         let timeout = wake_at.map_or(Duration::MAX, |deadline| deadline.since(now().instant));
+///         match messages.recv_timeout(timeout) {
+///             Ok(Message::Io(input)) => node.handle(now(), input)?,
+///             Ok(Message::Request(request)) => _ = node.request(now(), request),
+///             Err(RecvTimeoutError::Timeout) => node.handle(now(), Input::Timeout)?,
+///             Err(RecvTimeoutError::Disconnected) => return Err(api::Error::stopped()),
 ///         }
 ///     }
 /// }
-/// assert_eq!(received, [(ann.id(), "hello".into())]);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # let now = || Now { instant: interbot::Instant::ZERO, wall: interbot::UnixMillis(1 << 40) };
+/// # let mut options = interbot::Options::default();
+/// # options.start = interbot::Start::Fixed { community: "example".into(), members: Vec::new() };
+/// # let node = Node::open(options, &interbot::Identity::from_seed([1; 32]), [2; 32], now(), [])?;
+/// # let (sender, messages) = std::sync::mpsc::channel();
+/// # sender.send(Message::Request(api::Stop {}.into())).unwrap();
+/// # run(node, now, messages, |action| {
+/// #     if let Action::Persist { id, .. } = action {
+/// #         sender.send(Message::Io(Input::Persisted(id))).unwrap();
+/// #     }
+/// # })?;
+/// # Ok::<(), api::Error>(())
 /// ```
+///
+/// The [crate documentation](crate) connects two nodes.
 pub struct Node {
     /// The identity key and the parameters that this bot presents in handshakes.
     handshake_config: Arc<HandshakeConfig>,
@@ -260,7 +251,8 @@ impl Node {
     /// To avoid losing recent posts and blobs, first wait a few seconds for
     /// [`pending_posts`](Self::pending_posts) and [`pending_blobs`](Self::pending_blobs) to reach
     /// 0.
-    pub fn shut_down(&mut self, now: Instant) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn shut_down(&mut self, now: Instant) {
         let now = self.begin_input(now, |_| Input::ShutDown);
         self.close_down(now);
         self.settle(now);
@@ -305,7 +297,8 @@ impl Node {
     /// Between two calls, the node advances the wall clock by the elapsed monotonic time. Call this
     /// method about once a minute, and immediately after the system clock was set or the computer
     /// was suspended.
-    pub fn set_wall_clock(&mut self, now: Instant, wall: UnixMillis) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn set_wall_clock(&mut self, now: Instant, wall: UnixMillis) {
         let now = self.begin_input(now, |_| Input::SetWallClock(wall));
         let previous = self.wall_clock.at(now);
         self.wall_clock = WallClock {
@@ -337,7 +330,8 @@ impl Node {
 
     /// Returns the node's traffic counters since its start.
     #[must_use]
-    pub fn stats(&self) -> Stats {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn stats(&self) -> Stats {
         Stats {
             broadcast: self.machines.broadcast.stats(),
             sent_bytes: self.links.sent_bytes,

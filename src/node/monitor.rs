@@ -15,9 +15,9 @@ use crate::time::Instant;
 
 /// An observer of all inputs, outputs and messages of a [`Node`], in the order in which they occur.
 ///
-/// Add monitors to [`Config::monitors`], one instance per node. The hooks are called synchronously
-/// from the node's methods, so a slow monitor slows the node down. Every hook does nothing by
-/// default.
+/// Add monitors to [`Options::monitors`](super::Options::monitors), one instance per node. The
+/// hooks are called synchronously from the node's methods, so a slow monitor slows the node down.
+/// Every hook does nothing by default.
 ///
 /// # Examples
 ///
@@ -25,23 +25,28 @@ use crate::time::Instant;
 /// use std::sync::Arc;
 /// use std::sync::atomic::{AtomicUsize, Ordering};
 ///
-/// use interbot::{CommunityId, Config, Identity, Input, Instant, Monitor, Node, UnixMillis};
+/// use interbot::{Identity, Input, Instant, Monitor, Node, Now, Options, Start, UnixMillis, api};
 ///
 /// #[derive(Debug, Default)]
-/// struct InputCounter(AtomicUsize);
+/// struct RequestCounter(AtomicUsize);
 ///
-/// impl Monitor for InputCounter {
-///     fn on_input(&self, _now: Instant, _input: &Input) {
-///         self.0.fetch_add(1, Ordering::Relaxed);
+/// impl Monitor for RequestCounter {
+///     fn on_input(&self, _now: Instant, input: &Input) {
+///         if let Input::Request(_) = input {
+///             self.0.fetch_add(1, Ordering::Relaxed);
+///         }
 ///     }
 /// }
 ///
-/// let counter = Arc::new(InputCounter::default());
-/// let mut config = Config::new(CommunityId::from_name("example"), [], UnixMillis(1 << 40));
-/// config.monitors.push(counter.clone());
-/// let mut node = Node::new(config, &Identity::from_seed([1; 32]), [2; 32], Instant::ZERO);
-/// node.handle_timeout(Instant::from_millis(10));
+/// let counter = Arc::new(RequestCounter::default());
+/// let mut options = Options::default();
+/// options.start = Start::Fixed { community: "example".into(), members: Vec::new() };
+/// options.monitors.push(counter.clone());
+/// let now = Now { instant: Instant::ZERO, wall: UnixMillis(1 << 40) };
+/// let mut node = Node::open(options, &Identity::from_seed([1; 32]), [2; 32], now, [])?;
+/// node.request(now, api::GetStatus {});
 /// assert_eq!(counter.0.load(Ordering::Relaxed), 1);
+/// # Ok::<(), api::Error>(())
 /// ```
 pub trait Monitor: fmt::Debug + Send + Sync {
     /// Called when a node starts, with its stored state if it is being restored.

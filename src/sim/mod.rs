@@ -43,8 +43,8 @@
 //!
 //! # Driving a network by hand
 //!
-//! Time advances only in [`Network::run_for`]. Between calls, a test can use a node, inject faults
-//! and inspect events.
+//! Time advances only in [`Network::run_for`]. Between calls, a test can inject faults. With the
+//! feature `internals`, it can also use a node and inspect its protocol events.
 //!
 //! ```
 //! use std::time::Duration;
@@ -139,6 +139,10 @@ mod history;
 mod host;
 mod invariants;
 mod log;
+#[cfg_attr(
+    not(feature = "internals"),
+    allow(dead_code, reason = "exported with `internals`")
+)]
 mod network;
 mod panics;
 mod path;

@@ -255,12 +255,14 @@ impl Network {
 
     /// Adds an honest bot to the simulation. Its identity key is derived from its index by
     /// [`Network::identity_of`].
-    pub fn add_bot(&mut self, config: Config) -> BotRef {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn add_bot(&mut self, config: Config) -> BotRef {
         self.add_host(config, None)
     }
 
     /// Adds a Byzantine bot that carries out `attack`.
-    pub fn add_adversary(&mut self, config: Config, attack: Attack) -> BotRef {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn add_adversary(&mut self, config: Config, attack: Attack) -> BotRef {
         self.add_host(config, Some(attack))
     }
 
@@ -369,7 +371,8 @@ impl Network {
     ///
     /// Panics if `bot` is down or an adversary.
     #[must_use]
-    pub fn node(&self, bot: BotRef) -> &Node {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn node(&self, bot: BotRef) -> &Node {
         match &self.hosts[bot.0].actor {
             Some(Actor::Node(node)) => node,
             _ => panic!("bot {} is down or an adversary", bot.0),
@@ -377,7 +380,7 @@ impl Network {
     }
 
     /// Makes the simulated bot `from` connect to the bot `to` and redial whenever the link is lost,
-    /// as [`Node::dial`] does.
+    /// as a [`Connect`](crate::api::Connect) request does.
     ///
     /// # Panics
     ///
@@ -403,7 +406,8 @@ impl Network {
     /// # Panics
     ///
     /// Panics if `bot` is down.
-    pub fn publish(&mut self, bot: BotRef, body: &[u8]) -> Result<PostId, PublishError> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn publish(&mut self, bot: BotRef, body: &[u8]) -> Result<PostId, PublishError> {
         let now = self.local_time(bot.0);
         let published = match &mut self.hosts[bot.0].actor {
             Some(Actor::Node(node)) => node.publish(now, body),
@@ -420,7 +424,12 @@ impl Network {
     /// # Panics
     ///
     /// Panics if `bot` is down or an adversary.
-    pub fn with_node<T>(&mut self, bot: BotRef, f: impl FnOnce(&mut Node, Instant) -> T) -> T {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn with_node<T>(
+        &mut self,
+        bot: BotRef,
+        f: impl FnOnce(&mut Node, Instant) -> T,
+    ) -> T {
         let now = self.local_time(bot.0);
         let Some(Actor::Node(node)) = &mut self.hosts[bot.0].actor else {
             panic!("bot {} is down or an adversary", bot.0)
@@ -638,7 +647,8 @@ impl Network {
     /// example to make it rejoin with a new invitation.
     ///
     /// The address to put in an invitation is the inviter's [index](BotRef::index) in decimal.
-    pub fn set_bootstrap(&mut self, bot: BotRef, bootstrap: Bootstrap) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn set_bootstrap(&mut self, bot: BotRef, bootstrap: Bootstrap) {
         self.hosts[bot.0].cold.config.membership = Some(bootstrap);
     }
 
@@ -739,7 +749,8 @@ impl Network {
 
     /// Returns the events that `bot` emitted across all its restarts, with their simulation times.
     #[must_use]
-    pub fn events(&self, bot: BotRef) -> &[(Instant, Event)] {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn events(&self, bot: BotRef) -> &[(Instant, Event)] {
         &self.hosts[bot.0].cold.events
     }
 
@@ -772,7 +783,8 @@ impl Network {
     /// Returns the posts delivered to the simulated `bot` across all its restarts, in delivery
     /// order.
     #[must_use]
-    pub fn posts(&self, bot: BotRef) -> Vec<Post> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn posts(&self, bot: BotRef) -> Vec<Post> {
         let posts = self.hosts[bot.0]
             .cold
             .events

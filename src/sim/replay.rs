@@ -301,6 +301,7 @@ impl Replay {
 
     /// Returns the replayed node, or `None` if it has not started.
     #[must_use]
+    #[cfg(feature = "internals")]
     pub const fn node(&self) -> Option<&Node> {
         self.node.as_ref()
     }

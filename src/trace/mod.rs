@@ -39,7 +39,7 @@
 //! | `schema` | number | The schema version, [`SCHEMA`]. |
 //! | `node` | string | The id of the traced bot. |
 //! | `t_mono` | number | The host's monotonic clock, in nanoseconds. |
-//! | `t_wall` | number | The [wall clock](crate::Node::set_wall_clock), in milliseconds since the Unix epoch. |
+//! | `t_wall` | number | The wall clock, in milliseconds since the Unix epoch. |
 //! | `kind` | string | The kind of event; see the next table. |
 //! | `peer` | string or null | The id of the remote bot. Before a dialled link is open, this is the expected peer. |
 //! | `link` | number or null | The id of the link that the event concerns. |
@@ -65,10 +65,10 @@
 //! | `pause`, `resume` | The host is asked to stop or resume reading a link. | |
 //! | `publish_ready` | A `publish` that failed with `Busy` can be retried. | |
 //! | `shut_down` | The host shuts the node down. | |
-//! | `ledger` | The ledger or an application for membership has changed. | `event` (the [membership event](crate::MembershipEvent::name), which may concern the `peer`), `height` (of a committed block), `state` (the [join state](crate::JoinState::name), a proposal's outcome or a member's status) |
-//! | `data` | The shared data has changed. | `event` (the [data event](crate::DataEvent::name), or `storage_corrupted`), `state` (the [sync state](crate::SyncState::name)) |
-//! | `head` | HEAD gossip has news about the `peer`. | `event` (the [HEAD event](crate::HeadEvent::name)) |
-//! | `command` | The `peer` has called a command or responded to a call. | `event` (the [command event](crate::CommandEvent::name)) |
+//! | `ledger` | The ledger or an application for membership has changed. | `event` (the membership event, which may concern the `peer`), `height` (of a committed block), `state` (the join state, a proposal's outcome or a member's status) |
+//! | `data` | The shared data has changed. | `event` (the data event, or `storage_corrupted`), `state` (the sync state) |
+//! | `head` | HEAD gossip has news about the `peer`. | `event` (the HEAD event) |
+//! | `command` | The `peer` has called a command or responded to a call. | `event` (the command event) |
 
 mod tracer;
 

@@ -61,7 +61,8 @@ impl Node {
     /// # on_event(&mut node, now, Event::PublishReady);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    pub fn register_command(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn register_command(
         &mut self,
         now: Instant,
         name: CommandName,
@@ -95,7 +96,8 @@ impl Node {
 
     /// Removes a registered command and stops advertising it. Does nothing if no command has this
     /// name.
-    pub fn unregister_command(&mut self, now: Instant, name: &str) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn unregister_command(&mut self, now: Instant, name: &str) {
         let now = self.begin_input(now, |_| Input::UnregisterCommand(name.into()));
         self.machines.commands.unregister_command(name);
         self.publish_info(now);
@@ -104,7 +106,8 @@ impl Node {
 
     /// Permits the caller `principal` to invoke the commands in `scope` on this bot. Permissions
     /// are not persisted, so they must be granted again after a restart.
-    pub fn grant(&mut self, now: Instant, principal: Principal, scope: CommandScope) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn grant(&mut self, now: Instant, principal: Principal, scope: CommandScope) {
         self.begin_input(now, |_| Input::Grant(principal, scope.clone()));
         self.machines.commands.grant(principal, scope);
     }
@@ -114,7 +117,8 @@ impl Node {
     ///
     /// This does not deny access: a member that is covered by another grant can still call the
     /// command.
-    pub fn revoke(&mut self, now: Instant, principal: Principal, scope: CommandScope) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn revoke(&mut self, now: Instant, principal: Principal, scope: CommandScope) {
         self.begin_input(now, |_| Input::Revoke(principal, scope.clone()));
         self.machines.commands.revoke(principal, scope);
     }
@@ -129,7 +133,8 @@ impl Node {
     ///
     /// Returns an error if the arguments exceed 16 KiB, the timeout is out of range, no member
     /// matches the target, or too many calls are pending.
-    pub fn call(&mut self, now: Instant, request: CallRequest) -> Result<CallId, CallError> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn call(&mut self, now: Instant, request: CallRequest) -> Result<CallId, CallError> {
         let now = self.begin_input(now, |_| Input::Call(request.clone()));
         let clocks = self.clocks(now);
         let result = self.machines.commands.call(clocks, request);
@@ -145,7 +150,8 @@ impl Node {
     ///
     /// Returns an error if the invocation is unknown, already completed or past its deadline, or if
     /// the result exceeds 16 KiB.
-    pub fn respond(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn respond(
         &mut self,
         now: Instant,
         invocation: &InvocationId,

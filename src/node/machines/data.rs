@@ -59,7 +59,8 @@ impl Node {
     /// assert!(data.get(wall_clock, FACTS, None, "motd").is_some());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    pub fn put(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn put(
         &mut self,
         now: Instant,
         namespace: Namespace,
@@ -86,7 +87,8 @@ impl Node {
     ///
     /// Returns an error if the namespace holds counters, there is no value under the key, or this
     /// bot may not write. [`WriteError`] lists all cases.
-    pub fn delete(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn delete(
         &mut self,
         now: Instant,
         namespace: Namespace,
@@ -121,7 +123,8 @@ impl Node {
     /// assert_eq!(node.data().map(|data| data.counter(KARMA, "alice")), Some(2));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    pub fn increment(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn increment(
         &mut self,
         now: Instant,
         namespace: Namespace,
@@ -142,7 +145,8 @@ impl Node {
     /// before calling [`Node::shut_down`]; otherwise those writes reach no other member until this
     /// bot is back.
     #[must_use]
-    pub fn pending_blobs(&self) -> usize {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn pending_blobs(&self) -> usize {
         self.machines
             .data
             .as_ref()
@@ -151,7 +155,8 @@ impl Node {
 
     /// Checks immediately whether the local replica of the key-value store is missing any entries,
     /// instead of waiting for the periodic check.
-    pub fn synchronise(&mut self, now: Instant) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn synchronise(&mut self, now: Instant) {
         let now = self.begin_input(now, |_| Input::Synchronise);
         self.with_replica(now, |replica, now| replica.sync(now));
         self.settle(now);
@@ -162,7 +167,8 @@ impl Node {
     ///
     /// The blob is read from storage, or fetched from a neighbour if the stored copy is lost or
     /// corrupted. It arrives as [`DataEvent::Blob`](crate::DataEvent::Blob).
-    pub fn load_blob(&mut self, now: Instant, value: ValueHash) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn load_blob(&mut self, now: Instant, value: ValueHash) {
         let now = self.begin_input(now, |_| Input::LoadBlob(value));
         self.with_replica(now, |replica, now| replica.load_blob(now, value));
         self.settle(now);
@@ -170,7 +176,8 @@ impl Node {
 
     /// Passes the result of an [`Action::Load`](crate::Action::Load) to the node. `value` is `None`
     /// if no item is stored under `key`.
-    pub fn handle_loaded(&mut self, now: Instant, key: &Bytes, value: Option<Bytes>) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn handle_loaded(&mut self, now: Instant, key: &Bytes, value: Option<Bytes>) {
         let now = self.begin_input(now, |_| Input::Loaded(key.clone(), value.clone()));
         self.with_replica(now, |replica, now| {
             replica.handle_blob_loaded(now, key, value)
@@ -187,7 +194,8 @@ impl Node {
     /// # Errors
     ///
     /// Returns an error if the namespace holds counters, or if the key or value is invalid.
-    pub fn set_override(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn set_override(
         &mut self,
         now: Instant,
         namespace: Namespace,
@@ -206,7 +214,8 @@ impl Node {
 
     /// Removes the override that [`Node::set_override`] set, so that the replicated value applies
     /// again.
-    pub fn clear_override(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn clear_override(
         &mut self,
         now: Instant,
         namespace: Namespace,
@@ -223,14 +232,16 @@ impl Node {
     /// Returns read access to the local replica of the shared data, or `None` if shared data is
     /// disabled.
     #[must_use]
-    pub fn data(&self) -> Option<&EntryStore> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn data(&self) -> Option<&EntryStore> {
         Some(self.machines.data.as_ref()?.store())
     }
 
     /// Returns the synchronisation state, size and Merkle root of the local replica of the
     /// key-value store, or `None` if the store is disabled.
     #[must_use]
-    pub fn data_status(&mut self) -> Option<DataStatus> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn data_status(&mut self) -> Option<DataStatus> {
         Some(self.machines.data.as_mut()?.status())
     }
 

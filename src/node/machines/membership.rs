@@ -44,14 +44,16 @@ impl Node {
     /// Returns `None` if the member list is fixed, or if this bot is an applicant that has not
     /// downloaded the ledger yet.
     #[must_use]
-    pub fn ledger(&self) -> Option<&Ledger> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn ledger(&self) -> Option<&Ledger> {
         self.machines.membership.as_ref()?.ledger()
     }
 
     /// Reports whether the community can decide anything as of the node's latest input, and what to
     /// do if it cannot. Returns `None` if there is no membership ledger.
     #[must_use]
-    pub fn health(&self) -> Option<Health> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn health(&self) -> Option<Health> {
         self.machines
             .membership
             .as_ref()?
@@ -94,7 +96,8 @@ impl Node {
     /// assert_eq!(ledger.decision(1).map(|d| d.outcome), Some(ProposalOutcome::Passed));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    pub fn propose(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn propose(
         &mut self,
         now: Instant,
         change: Change,
@@ -114,7 +117,8 @@ impl Node {
     ///
     /// Returns an error if no such proposal is open. After a recovery that discarded blocks, it
     /// also fails if this bot has announced a different proposal under the same number.
-    pub fn find_proposal(&self, number: u64) -> Result<ProposalId, MembershipError> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn find_proposal(&self, number: u64) -> Result<ProposalId, MembershipError> {
         self.machines
             .membership
             .as_ref()
@@ -128,7 +132,8 @@ impl Node {
     /// The period runs only while a quorum is reachable. Each bot measures it from when it learnt
     /// of the proposal, so a bot that was offline overestimates the remaining time.
     #[must_use]
-    pub fn voting_time_left(&self, number: u64) -> Option<Duration> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn voting_time_left(&self, number: u64) -> Option<Duration> {
         self.machines
             .membership
             .as_ref()?
@@ -143,7 +148,8 @@ impl Node {
     ///
     /// Returns an error if this bot is not a voter, the proposal is not open, or the vote repeats
     /// the previous one or can no longer be changed.
-    pub fn vote(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn vote(
         &mut self,
         now: Instant,
         proposal: ProposalId,
@@ -163,7 +169,8 @@ impl Node {
     /// # Errors
     ///
     /// Returns an error if the proposal is not open, or another member made it.
-    pub fn withdraw_proposal(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn withdraw_proposal(
         &mut self,
         now: Instant,
         proposal: ProposalId,
@@ -180,7 +187,8 @@ impl Node {
     /// # Errors
     ///
     /// Returns an error if this bot has no vote, or if too few validators would remain.
-    pub fn resign(&mut self, now: Instant) -> Result<SubmissionId, MembershipError> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn resign(&mut self, now: Instant) -> Result<SubmissionId, MembershipError> {
         let now = self.begin_input(now, |_| Input::Resign);
         self.run_owner_call(now, |membership, now| {
             membership.leave(now, Departure::Resign)
@@ -195,7 +203,8 @@ impl Node {
     /// # Errors
     ///
     /// Returns an error if this bot is not a member, or if too few validators would remain.
-    pub fn leave(&mut self, now: Instant) -> Result<SubmissionId, MembershipError> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn leave(&mut self, now: Instant) -> Result<SubmissionId, MembershipError> {
         let now = self.begin_input(now, |_| Input::Leave);
         let result = self.submit_exit(now);
         self.finish_input(now, result)
@@ -224,7 +233,8 @@ impl Node {
     ///
     /// Returns an error if `options` are invalid, or if the invitation would not work: this bot is
     /// client-only or not a member, no quorum is reachable, or the community is full.
-    pub fn invite(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn invite(
         &mut self,
         now: Instant,
         options: &InvitationOptions,
@@ -254,7 +264,8 @@ impl Node {
 
     /// Returns the join requests that learners have forwarded, and that wait for a voter to
     /// [propose](Node::propose) them.
-    pub fn join_requests(&self) -> impl Iterator<Item = &JoinRequest> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn join_requests(&self) -> impl Iterator<Item = &JoinRequest> {
         let wall = self.wall_clock.at(self.now);
         self.machines
             .membership
@@ -268,12 +279,14 @@ impl Node {
     /// [`MembershipEvent::JoinProgress`](crate::MembershipEvent::JoinProgress) reports every
     /// change, including the admission.
     #[must_use]
-    pub fn join_state(&self) -> Option<JoinState> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn join_state(&self) -> Option<JoinState> {
         self.machines.membership.as_ref()?.join_state()
     }
 
     /// Returns the stored evidence against members that have signed conflicting consensus messages.
-    pub fn evidence(&self) -> impl Iterator<Item = &Evidence> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn evidence(&self) -> impl Iterator<Item = &Evidence> {
         self.machines
             .membership
             .iter()
@@ -294,7 +307,8 @@ impl Node {
     ///
     /// Returns an error if the ledger has no block at `height`, if `voters` are not 1 to 100
     /// members at that height, or if the ledger already contains this recovery.
-    pub fn prepare_recovery(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn prepare_recovery(
         &mut self,
         now: Instant,
         voters: impl IntoIterator<Item = BotId>,
@@ -320,7 +334,8 @@ impl Node {
     /// # Errors
     ///
     /// Returns an error if there is no ledger, or if it already contains the checkpoint.
-    pub fn fetch_checkpoint(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn fetch_checkpoint(
         &mut self,
         now: Instant,
         checkpoint: Checkpoint,
@@ -342,7 +357,8 @@ impl Node {
     ///
     /// Returns an error if that checkpoint is not the one that was last prepared or fetched, or if
     /// it would undo a removal that happened after its preview. A new preview is then emitted.
-    pub fn confirm_checkpoint(
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn confirm_checkpoint(
         &mut self,
         now: Instant,
         checkpoint: Checkpoint,
@@ -360,7 +376,8 @@ impl Node {
     ///
     /// Removing a member voids all its entries in the shared data, including its deletions, so the
     /// values that those hid come back (E-3).
-    pub fn set_members(&mut self, now: Instant, members: impl IntoIterator<Item = BotId>) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn set_members(&mut self, now: Instant, members: impl IntoIterator<Item = BotId>) {
         let members: BTreeSet<BotId> = members.into_iter().collect();
         let now = self.begin_input(now, |_| Input::SetMembers(members.clone()));
         if !self.has_ledger() {

@@ -39,7 +39,8 @@ impl Node {
     /// Returns read access to this bot's neighbours and their roles, or `None` if the overlay is
     /// disabled.
     #[must_use]
-    pub fn overlay(&self) -> Option<&Overlay> {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn overlay(&self) -> Option<&Overlay> {
         self.machines.overlay.as_deref()
     }
 
@@ -49,7 +50,13 @@ impl Node {
     /// further ones from its peers. The call is ignored if the overlay is disabled, if `address` is
     /// not 1 to 260 bytes long, or if `peer` is not a member. An applicant should therefore repeat
     /// it after its admission.
-    pub fn add_peer_address(&mut self, now: Instant, peer: BotId, address: impl Into<String>) {
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn add_peer_address(
+        &mut self,
+        now: Instant,
+        peer: BotId,
+        address: impl Into<String>,
+    ) {
         let address = address.into();
         let now = self.begin_input(now, |_| Input::AddPeerAddress(peer, address.clone()));
         if (1..=MAX_ADDRESS_LEN).contains(&address.len())

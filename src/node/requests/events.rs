@@ -1,6 +1,7 @@
 //! Turns the events of the state machines into responses and application events.
 
 use alloc::boxed::Box;
+use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
@@ -102,8 +103,8 @@ impl Node {
     fn warn(&mut self, kind: WarningKind, member: Option<BotId>, message: String) {
         let (now, warned_at) = (self.now, &mut self.requests.feed.warned_at);
         warned_at.retain(|_, at| now.since(*at) < WARNING_INTERVAL);
-        if !warned_at.contains_key(&(kind, member)) {
-            warned_at.insert((kind, member), now);
+        if let Entry::Vacant(entry) = warned_at.entry((kind, member)) {
+            entry.insert(now);
             let member = member.map(|member| self.named(member));
             self.announce_warning(api::Warning {
                 kind,

@@ -42,7 +42,7 @@ pub enum CommandAction {
 #[non_exhaustive]
 pub enum CommandEvent {
     /// A member called a command on this bot. Execute it, then pass the result to
-    /// [`Node::respond`](crate::Node::respond).
+    /// `Node::respond`.
     ///
     /// This event is emitted at most once per call, even across restarts.
     Invocation(Invocation),

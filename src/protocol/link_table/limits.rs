@@ -22,9 +22,9 @@ pub struct Limits {
     pub max_pending_handshakes: usize,
     /// Maximum number of open inbound links. Defaults to 32.
     ///
-    /// Further peers are refused with [`CloseCode::Full`](crate::CloseCode::Full). Each link can
-    /// queue up to [`queue_max_bytes`](Self::queue_max_bytes) of its own messages and receives a
-    /// copy of every post.
+    /// Further peers are refused with [`CloseCode::Full`](crate::link::CloseCode::Full). Each link
+    /// can queue up to [`queue_max_bytes`](Self::queue_max_bytes) of its own messages and receives
+    /// a copy of every post.
     ///
     /// With the overlay enabled, the limit is raised to at least twice the overlay's number of
     /// children plus 32, to leave room for standby and discovery links. If membership
@@ -42,7 +42,7 @@ pub struct Limits {
     /// Rate limit on inbound handshakes. Defaults to 200 per second with a burst of 400.
     ///
     /// Each costs a key exchange and a signature. Further clients are refused with
-    /// [`CloseCode::Full`](crate::CloseCode::Full).
+    /// [`CloseCode::Full`](crate::link::CloseCode::Full).
     pub handshake_rate: Rate,
     /// The handshake deadlines and keepalive settings for all links.
     pub link_timeouts: LinkTimeouts,
@@ -70,7 +70,7 @@ pub struct Limits {
     /// High watermark of a link's queue of broadcast messages, in bytes, above which the link is
     /// congested. Defaults to 32 KiB.
     ///
-    /// Publishing fails with [`PublishError::Busy`](crate::PublishError::Busy) while all links are
+    /// New posts wait while all links are
     /// congested.
     pub queue_high_bytes: usize,
     /// Low watermark of a link's queues, in bytes. Defaults to 8 KiB.
@@ -105,22 +105,22 @@ pub struct Limits {
     /// Maximum number of posts accepted from one author in 10 s. Defaults to 10,000.
     ///
     /// Each KiB of a post counts as an additional post, and excess posts are dropped. The local bot
-    /// publishes at most half of this, and otherwise returns
-    /// [`PublishError::Busy`](crate::PublishError::Busy). All members must use the same
+    /// publishes at most half of this, and delays further
+    /// posts. All members must use the same
     /// value.
     pub max_author_posts: usize,
     /// Maximum number of locally published posts that may wait to be persisted, beyond which
-    /// publishing fails. Defaults to 1,024.
+    /// new posts wait. Defaults to 1,024.
     pub max_unpersisted_posts: usize,
     /// Maximum total body size in bytes of local posts that await persistence, beyond which
-    /// publishing fails. Defaults to 256 KiB.
+    /// new posts wait. Defaults to 256 KiB.
     ///
     /// These posts are sent together when the write completes, so they must fit in the send queues.
     pub max_unpersisted_bytes: usize,
     /// Maximum number of actions and events that may wait in the node's output queue for the host
     /// to poll them. Defaults to 65,536.
     ///
-    /// Above it the node rejects input with [`OutputQueueFull`](super::OutputQueueFull).
+    /// Above it the node rejects new streams and received bytes.
     pub max_queued_outputs: usize,
 }
 

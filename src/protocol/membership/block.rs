@@ -30,7 +30,7 @@ struct_codec!(BlockId { 0 });
 /// A position in the membership ledger, which identifies the whole history up to that block.
 ///
 /// The text form is Bech32m with the prefix `ibotcp`. Owners pass it to each other during a
-/// recovery; see [`Node::fetch_checkpoint`](crate::Node::fetch_checkpoint).
+/// recovery; see [`FetchCheckpoint`](crate::api::FetchCheckpoint).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(try_from = "String", into = "String"))]

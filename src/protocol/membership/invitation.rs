@@ -77,7 +77,7 @@ hash_id! {
 
 struct_codec!(TokenHash { 0 });
 
-/// The settings of an invitation, for [`Node::invite`](crate::Node::invite).
+/// The settings of an invitation, for `Node::invite`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
@@ -130,22 +130,17 @@ impl InvitationOptions {
 /// # Examples
 ///
 /// ```
-/// # use interbot::crypto::RustCrypto;
-/// # use interbot::membership::{Genesis, Rules};
-/// # use interbot::{Config, Identity, Instant, Node, UnixMillis};
-/// use interbot::membership::{Invitation, InvitationOptions};
-/// # let ann = Identity::from_seed([1; 32]);
-/// # let genesis = Genesis::create(Rules::default(), [2; 16], "", &[(&ann, "ann")], &RustCrypto)?;
-/// # let (now, wall_clock) = (Instant::ZERO, UnixMillis(1_700_000_000_000));
-/// # let mut node = Node::new(Config::from_genesis(genesis, wall_clock), &ann, [3; 32], now);
+/// use interbot::membership::ParseCodeError;
+/// use interbot::{Invitation, Start};
 ///
-/// let line = node.invite(now, &InvitationOptions::new("bot.example.org:7700"))?.to_string();
+/// /// `line` is the result of an `api::Invite` request, as the owner has pasted it.
+/// fn join(line: &str) -> Result<Start, ParseCodeError> {
+///     let invitation: Invitation = line.parse()?;
+///     println!("asking {} for admission", invitation.inviter());
+///     Ok(Start::Join { invitation: Box::new(invitation), reason: "Bob's karma bot".into() })
+/// }
 ///
-/// // On the invited bot:
-/// let invitation: Invitation = format!("\x02{line}\x02").parse()?;
-/// assert_eq!(invitation.inviter(), ann.id());
-/// let config = Config::from_invitation(invitation, "bob", "Bob's karma bot", wall_clock);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// assert!(join("ibot1truncated").is_err());
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -316,7 +311,7 @@ pub enum InviteError {
     /// The community has no room for another member with the requested role.
     #[error("the community has reached its maximum number of voters or members")]
     CommunityFull,
-    /// Too few validators are reachable to admit a bot; see [`Node::health`](crate::Node::health).
+    /// Too few validators are reachable to admit a bot; see `Node::health`.
     #[error("only {reachable} validators are reachable, and an admission needs {quorum}")]
     NoQuorum {
         /// The number of reachable validators.

@@ -28,7 +28,7 @@ pub(super) struct LedgerEntry {
 /// A community's membership history: a hash chain of verified blocks that starts with a
 /// [`Genesis`].
 ///
-/// [`Node::ledger`](crate::Node::ledger) returns a bot's copy.
+/// Every member stores a copy, and a [`Proof`](super::Proof) contains one.
 #[derive(Clone)]
 pub struct Ledger {
     genesis: Genesis,

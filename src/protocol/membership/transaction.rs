@@ -29,7 +29,7 @@ struct_codec!(ProposalHash { 0 });
 /// Identifies a proposal by the number that owners see, and by the hash that a vote commits to.
 ///
 /// The text form is the number, a colon and the hash in hexadecimal. Owners normally need only the
-/// number; see [`Node::find_proposal`](crate::Node::find_proposal).
+/// number; see [`Vote`](crate::api::Vote).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(try_from = "String", into = "String"))]

@@ -53,7 +53,7 @@ pub enum RejectReason {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WriteError {
-    /// Shared data is not enabled. Use [`Config::with_data`](crate::Config::with_data).
+    /// Shared data is not enabled. Use `Config::with_data`.
     #[error("shared data is disabled")]
     Disabled,
     /// The operation does not suit the namespace. Counters can only be incremented, and only
@@ -82,13 +82,13 @@ pub enum WriteError {
     #[error("key to delete does not exist")]
     NotFound,
     /// The write would exceed this bot's quota of entries. Holds the limit,
-    /// [`Quota::max_entries`](crate::Quota::max_entries).
+    /// [`Quota::max_entries`](crate::data::Quota::max_entries).
     ///
     /// Delete some keys, or raise the community's quota.
     #[error("quota of {0} entries reached")]
     EntryQuotaExceeded(u64),
     /// The write would exceed this bot's quota of bytes. Holds the limit,
-    /// [`Quota::max_bytes`](crate::Quota::max_bytes).
+    /// [`Quota::max_bytes`](crate::data::Quota::max_bytes).
     ///
     /// Delete some keys, or raise the community's quota.
     #[error("quota of {0} bytes exceeded")]
