@@ -1,6 +1,6 @@
 //! Claims, with which one of several bots gets to handle a task.
 
-use std::time::Duration;
+use core::time::Duration;
 
 use futures_util::FutureExt;
 

@@ -1,12 +1,12 @@
 //! Typed commands: declaring, serving and calling them.
 
-use std::any::Any;
-use std::borrow::Cow;
-use std::fmt;
-use std::marker::PhantomData;
-use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
-use std::time::Duration;
+use alloc::borrow::Cow;
+use alloc::sync::Arc;
+use core::any::Any;
+use core::fmt;
+use core::marker::PhantomData;
+use core::panic::AssertUnwindSafe;
+use core::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
@@ -18,7 +18,7 @@ use super::{Bot, MemberRef, Pending, millis};
 use crate::api::{self, Allow, CallReply, Error, ErrorKind, Event, Invocation, Json, NamedBot};
 
 /// The error of a command's handler. The caller receives its text.
-pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
+pub type HandlerError = Box<dyn core::error::Error + Send + Sync>;
 
 /// The declaration of a command that takes an `A` and returns an `R`, shared by caller and callee.
 ///

@@ -1,10 +1,11 @@
 //! The host's side of the channel between [`Bot`](super::Bot) handles and a node.
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use core::fmt;
+use core::pin::Pin;
+use core::task::{Context, Poll};
+use std::sync::OnceLock;
 
 use futures_channel::mpsc::UnboundedReceiver;
 use futures_channel::oneshot;

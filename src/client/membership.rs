@@ -1,6 +1,6 @@
 //! Members, invitations and voting. Recovery is available through [`Bot::request`].
 
-use std::fmt::Display;
+use core::fmt::Display;
 
 use super::{Bot, MemberRef, Pending};
 use crate::api::{self, Choice, Health, Member, NewInvitation, Proposal, ProposedChange, Receipt};

@@ -1,8 +1,8 @@
 //! Topics and direct messages.
 
-use std::fmt;
-use std::marker::PhantomData;
-use std::time::Duration;
+use core::fmt;
+use core::marker::PhantomData;
+use core::time::Duration;
 
 use futures_util::future::BoxFuture;
 use serde::Serialize;

@@ -65,10 +65,10 @@ mod messaging;
 mod request;
 mod subscription;
 
-use std::fmt;
-use std::pin::pin;
-use std::sync::Arc;
-use std::time::Duration;
+use alloc::sync::Arc;
+use core::fmt;
+use core::pin::pin;
+use core::time::Duration;
 
 use futures_channel::mpsc::{self, UnboundedSender};
 use futures_channel::oneshot;

@@ -1,10 +1,11 @@
 //! Sending requests to the driver, and waiting for their responses.
 
-use std::fmt;
-use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll, ready};
+use alloc::sync::Arc;
+use core::fmt;
+use core::pin::Pin;
+use core::sync::atomic::{AtomicBool, Ordering};
+use core::task::{Context, Poll, ready};
+use std::sync::OnceLock;
 
 use futures_channel::oneshot;
 

@@ -182,7 +182,7 @@ const BANNED: [&str; 14] = [
 
 /// The exceptions to the test that keeps the sans-IO code deterministic: for each file, the source
 /// lines that may use `std` or a banned identifier.
-const STD_ALLOWLIST: [(&str, &[&str]); 8] = [
+const STD_ALLOWLIST: [(&str, &[&str]); 16] = [
     // Converts a time that the host has read. No clock is read here.
     (
         "src/time.rs",
@@ -212,11 +212,6 @@ const STD_ALLOWLIST: [(&str, &[&str]); 8] = [
         "src/crypto/key_cache.rs",
         &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
     ),
-    // The simulator reports a panic as a violated invariant.
-    (
-        "src/sim/runner.rs",
-        &["use std::panic::{AssertUnwindSafe, catch_unwind};"],
-    ),
     // The simulator keeps recordings in memory.
     (
         "src/sim/recordings.rs",
@@ -224,6 +219,45 @@ const STD_ALLOWLIST: [(&str, &[&str]); 8] = [
             "use std::io::{self, Write};",
             "use std::sync::{Mutex, PoisonError};",
         ],
+    ),
+    // Handles on any thread share state with the driver.
+    ("src/client/driver.rs", &["use std::sync::OnceLock;"]),
+    ("src/client/request.rs", &["use std::sync::OnceLock;"]),
+    (
+        "src/client/subscription.rs",
+        &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
+    ),
+    // Monitors and task spawners must be `Send`.
+    ("src/sim/app/world.rs", &["use std::sync::mpsc;"]),
+    (
+        "src/sim/conformance/auditor.rs",
+        &["use std::sync::{Mutex, MutexGuard, PoisonError};"],
+    ),
+    (
+        "src/sim/fuzz/hostile_host.rs",
+        &["use std::sync::{Mutex, PoisonError};"],
+    ),
+    // A failure names its test and the location of the panic, and an environment variable replays
+    // it.
+    (
+        "src/sim/app/failure.rs",
+        &[
+            "if let Some(test) = std::thread::current().name().filter(|name| *name != \"main\") {",
+            "let text = std::env::var(SEED_VARIABLE).ok()?;",
+        ],
+    ),
+    (
+        "src/sim/panics.rs",
+        &[
+            "use std::panic::{self, AssertUnwindSafe};",
+            "use std::sync::Once;",
+            "std::thread_local! {",
+            "if is_captured != Ok(Some(())) || std::env::var_os(BACKTRACE_VARIABLE).is_some() {",
+        ],
+    ),
+    (
+        "src/sim/strategies.rs",
+        &["if let Ok(text) = std::env::var(SCRIPT_VARIABLE) {"],
     ),
 ];
 

@@ -1,6 +1,6 @@
 //! The view of a per-author namespace in which values need the support of several voters.
 
-use std::fmt;
+use core::fmt;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -4,9 +4,9 @@ mod counter;
 mod endorsements;
 mod scan;
 
-use std::fmt;
-use std::marker::PhantomData;
-use std::time::Duration;
+use core::fmt;
+use core::marker::PhantomData;
+use core::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -393,7 +393,7 @@ impl<T: DeserializeOwned + 'static> PerAuthor<T> {
         });
         // The key itself sorts before all longer keys with that prefix.
         let entries = entries.take_while(move |entry| {
-            std::future::ready(!matches!(entry, Ok(entry) if entry.key != key))
+            core::future::ready(!matches!(entry, Ok(entry) if entry.key != key))
         });
         ScanStream(entries.map(|entry| entry.and_then(decode_entry)).boxed())
     }
