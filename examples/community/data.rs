@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::time::Instant;
 
 use indicatif::{HumanBytes, HumanCount, ProgressBar};
-use interbot::Quota;
+use interbot::data::Quota;
 use interbot::prelude::*;
 
 use crate::harness::{Computer, Log, Result, ensure, wait_for, wait_until};

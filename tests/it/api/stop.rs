@@ -57,7 +57,7 @@ fn post_between_start_and_stop_is_delivered() {
 fn unsent_post_fails_the_stop_after_five_seconds() {
     let mut hosts = Hosts::fixed(2);
     hosts.crash(BOB);
-    hosts.ok(ANN, publish("", json("anybody?")));
+    hosts.ok(ANN, publish("", json("hello")));
     let started = hosts.now;
     assert_eq!(hosts.error(ANN, api::Stop {}).kind, ErrorKind::Unavailable);
     assert_eq!(hosts.now.since(started), 5 * SECOND);
@@ -67,7 +67,7 @@ fn unsent_post_fails_the_stop_after_five_seconds() {
 #[test]
 fn sole_member_stops_at_once_despite_its_posts() {
     let mut hosts = Hosts::founder();
-    hosts.ok(ANN, publish("", json("anybody?")));
+    hosts.ok(ANN, publish("", json("hello")));
     hosts.ok(ANN, api::Stop {});
     assert_eq!(hosts.now, interbot::Instant::ZERO);
 }
