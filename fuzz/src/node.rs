@@ -968,6 +968,8 @@ impl Harness {
             }
             (Action::Notify(event), _) => self.check_event(event),
             (Action::Load { .. }, _) => panic!("node without shared data loaded a storage item"),
+            (Action::Stopped, _) => {}
+            (Action::Respond { .. } | Action::Deliver { .. }, _) => panic!("no request was made"),
             (action, None) => panic!("{action:?}"),
         }
     }

@@ -26,6 +26,11 @@ use crate::time::Instant;
 /// Starts the application code of one run of a bot.
 pub(super) type Application = Rc<dyn Fn(Bot) -> Pin<Box<dyn Future<Output = Result<(), Error>>>>>;
 
+/// Adjusts the options of a bot that is starting.
+type OptionsHook = Box<dyn Fn(&mut Options)>;
+/// Called with the bot's index for every request of an application.
+type RequestObserver = Box<dyn FnMut(usize, &Request)>;
+
 /// What the owner of a simulated bot passes to it at every start.
 #[derive(Clone)]
 pub(super) struct Launch {
@@ -58,9 +63,8 @@ pub(super) struct World {
     pub(super) timers: BTreeMap<Instant, Vec<Waker>>,
     pub(super) watchdog: Watchdog,
     pub(super) applications: Vec<Application>,
-    pub(super) configure: Option<Box<dyn Fn(&mut Options)>>,
-    /// Called with the bot's index for every request of an application.
-    pub(super) observer: Option<Box<dyn FnMut(usize, &Request)>>,
+    pub(super) configure: Option<OptionsHook>,
+    pub(super) observer: Option<RequestObserver>,
     pub(super) rules: Rules,
     pub(super) journal: Journal,
     /// A failure that a task has detected, which ends the run.

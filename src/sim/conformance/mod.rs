@@ -178,7 +178,7 @@ pub fn check_host(host: &mut impl HostUnderTest) -> Result<(), HostDefect> {
     check.step("stopping a bot", applicant.stop())?;
     if let Some(address) = address {
         // The attempt may fail, but it must end.
-        let attempt = async { Ok(drop(founder.connect(applicant.id(), address).await)) };
+        let attempt = async { Ok(founder.connect(applicant.id(), address).await.is_ok()) };
         check.step("dialling a bot that has stopped", attempt)?;
     }
     let applicant = check.start(APPLICANT, Start::Resume)?;

@@ -1,4 +1,5 @@
 //! Tests of the conformance check for hosts: each planted mistake is reported as what it is.
+#![allow(clippy::unwrap_used, reason = "the helpers of tests may panic too")]
 
 mod memory_host;
 
