@@ -245,10 +245,6 @@ impl TestBot {
         process.stdout()
     }
 
-    pub(crate) fn id(&self) -> String {
-        self.run("id").trim().into()
-    }
-
     pub(crate) fn address(&self) -> String {
         self.json("status")["addresses"][0].as_str().unwrap().into()
     }

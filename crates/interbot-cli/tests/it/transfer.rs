@@ -124,3 +124,35 @@ fn counters_are_imported_once() {
         json!({ "c": 7, "rust": 50 })
     );
 }
+
+#[test]
+fn imported_factoids_match_in_any_case() {
+    let bot = TestBot::create("ann");
+    bot.write(
+        "first.json",
+        r#"{"OpenTea": "a free recipe", "FAQ": "see the wiki"}"#,
+    );
+    assert_eq!(
+        counts(&bot.json("import-facts first.json")),
+        json!([2, 0, 0])
+    );
+    bot.write("second.fact", "OPENTEA => another\nfaq => another\n");
+    assert_eq!(
+        counts(&bot.json("import-facts second.fact")),
+        json!([0, 2, 0])
+    );
+    assert!(bot.run("get chat-facts opentea").contains("a free recipe"));
+}
+
+#[test]
+fn import_that_the_chat_commands_would_ignore_is_refused() {
+    let bot = TestBot::create("ann");
+    bot.write("rows.json", r#"{"*!*@flood.example": "flooding"}"#);
+    bot.fails(
+        "import chat-bans rows.json --kind per-author",
+        2,
+        "`ban add`",
+    );
+    bot.fails("import chat-facts rows.json", 2, "`interbot import-facts`");
+    assert_eq!(bot.json("list"), json!([]));
+}
