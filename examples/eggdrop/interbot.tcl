@@ -40,6 +40,8 @@ namespace eval interbot {
     if {![info exists pipe]} {
         # The channel to the program, its command line, and the timing of its restarts.
         variable pipe "" command_line "" started_at 0 restart_delay 1
+        # Whether the program accepts requests, and if not, why.
+        variable has_started 0 problem "it is still starting"
         # The id of the last request, and the callbacks of requests and subscriptions by id.
         variable last_id 0 on_result {} on_event {}
         # The network's name, which is empty until the bot is on IRC, and the server's ISUPPORT.
@@ -114,7 +116,8 @@ proc interbot::start {} {
     set has_failed [catch {open |[list {*}$command_line 2>@$log_input] r+} result]
     close $log_input
     if {$has_failed} {
-        putlog "interbot: $result. Install the program, or set interbot(program) to its path."
+        variable problem "$result; install it, or set interbot(program) to its path"
+        putlog "interbot: $problem"
         schedule_restart
         return
     }
@@ -127,7 +130,7 @@ proc interbot::start {} {
 proc interbot::stop {} {
     variable pipe
     catch {close $pipe}
-    variable pipe "" session "" session_network "" on_result {} on_event {}
+    variable pipe "" has_started 0 session "" session_network "" on_result {} on_event {}
 }
 
 proc interbot::schedule_restart {} {
@@ -166,7 +169,12 @@ proc interbot::dispatch {message} {
     }
     set params [dict get $message params]
     switch -- [dict get $message method] {
+        stopped {
+            set error [dict get $params error]
+            variable problem [expr {$error eq "" ? "it is restarting" : [dict get $error message]}]
+        }
         started {
+            variable has_started 1 problem "it is restarting"
             register_commands
             synchronise
         }
@@ -208,8 +216,8 @@ proc interbot::chat {method params {callback ""}} {
 # Opens the session, or reports the current settings and channels. Eggdrop has no event for
 # changes of its user list, so this also runs once a minute.
 proc interbot::synchronise {args} {
-    variable pipe; variable network; variable session; variable session_network
-    if {$pipe eq "" || $network eq ""} return
+    variable has_started; variable network; variable session; variable session_network
+    if {!$has_started || $network eq ""} return
     if {$session eq ""} {
         set session_network $network
         set session [subscribe chat.open [list config [config]] interbot::handle_event]
@@ -306,10 +314,12 @@ proc interbot::handle_message {nick uhost handle channel text} {
 
 # Private messages without the prefix are for eggdrop, and may contain passwords.
 proc interbot::handle_private_message {nick uhost handle text} {
-    if {[string first $::interbot(prefix) $text] == 0} {
-        handle_message $nick $uhost $handle "" $text
+    variable session; variable problem
+    if {[string first $::interbot(prefix) $text] != 0} { return 0 }
+    if {$session eq "" && [matchattr $handle $::interbot(owner-flag)]} {
+        send "NOTICE $nick :The interbot program is not running: $problem."
     }
-    return 0
+    handle_message $nick $uhost $handle "" $text
 }
 
 # ---- the state of the IRC connection ----
@@ -393,7 +403,11 @@ proc interbot::report_channel {channel} {
         json_object mask [json_string $mask] managed [json_bool $is_managed]
     }]
     set may_apply [expr {[botisop $channel] && ![dict exists $loading [string tolower $channel]]}]
-    if {![regexp {b[A-Za-z]*:(\d+)} [isupport MAXLIST] -> max_bans]} { set max_bans null }
+    # Eggdrop silently drops a ban that exceeds one of its own limits.
+    set max_bans [expr {min(${::max-bans}, ${::max-modes})}]
+    if {[regexp {b[A-Za-z]*:(\d+)} [isupport MAXLIST] -> server_limit]} {
+        set max_bans [expr {min($max_bans, $server_limit)}]
+    }
     chat update_channel [list channel [json_object \
         name [json_string $channel] \
         announce [json_bool [expr {$::interbot(bans) ne "ignore"}]] \

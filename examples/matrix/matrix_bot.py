@@ -5,9 +5,11 @@ import asyncio
 import contextlib
 import os
 import sys
+import time
+
+import nio
 
 import interbot
-import nio
 from interbot.types import ChatChannel, ChatConfig, ChatMessage
 
 NETWORK = "matrix"
@@ -20,6 +22,7 @@ def is_private(room):
 class MatrixBot:
     def __init__(self, client, bot, owners):
         self.client, self.api, self.owners = client, bot.api, owners
+        self.started_at = time.monotonic()
         self.created_rooms = {}  # Private rooms that may not have been synced yet, by user.
 
     async def on_invite(self, room, event):
@@ -37,7 +40,11 @@ class MatrixBot:
             text=event.body,
             id=event.event_id,
         )
-        if event.sender != self.client.user_id:
+        # A sync can repeat old messages, for example after joining a room.
+        age = event.source.get("unsigned", {}).get("age", 0) / 1000
+        if event.sender != self.client.user_id and age < min(
+            60, time.monotonic() - self.started_at
+        ):
             with contextlib.suppress(interbot.StoppedError):  # The program is restarting.
                 await self.api.chat_message(network=NETWORK, message=message)
 

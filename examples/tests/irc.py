@@ -54,7 +54,8 @@ class User:
                     self.on_line(self.lines[-1])
 
     def on_line(self, line):
-        print(self.nick, "<-", *line) if self.nick == "ann" else None
+        # pytest shows this if the test has failed.
+        print(self.nick, "<-", *line)
 
     def send(self, line):
         self._socket.sendall((line if isinstance(line, bytes) else line.encode()) + b"\r\n")
@@ -155,7 +156,7 @@ class IrcServer:
             set userfile users; set chanfile channels; set pidfile pid
             set vhost4 127.0.0.1; set servers {{ 127.0.0.1:{self.port} }}
             foreach module {{blowfish dns channels server ctcp irc}} {{ loadmodule $module }}
-            set flood-msg 0:0
+            set flood-msg 0:0; set max-bans 100; set max-modes 100
             channel add {CHANNEL} {{ flood-chan 0:0 }}
             if {{![file exists users]}} {{ adduser ann {OWNER_MASK}; chattr ann +n; utimer 1 save }}
             set interbot(program) {os.environ["INTERBOT_PROGRAM"]}

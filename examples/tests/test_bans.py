@@ -4,9 +4,10 @@ import signal
 import time
 
 import pytest
-from interbot.types import ChatBanRequest, ChatConfig
 from irc import CHANNEL, KINDS
 from testbed import QUIET_PERIOD, until
+
+from interbot.types import ChatBanRequest, ChatConfig
 
 DAY_MS = 86_400_000
 # The capacity of a ban list in ngIRCd.

@@ -59,12 +59,12 @@ def test_one_bot_answers_with_any_nickname_and_reply_format(testbed, server):
     server.limnoria("lim", more={"reply.withNickPrefix": False})
     server.irc_bot("tea")
     server.await_bots("egg_", "lim_", "tea_")
-    await_links(testbed, names)
+    await_two_links(testbed, ["egg", "lim"])
 
     # The same question twice is two questions.
     for _ in range(2):
         assert server.ann.answers("!what tea") in (["ann: tea = hot"], ["tea = hot"])
-    # Each kind of bot answers if it is the one that is left.
+    # The remaining bot takes over from one that has stopped and one that has died.
     testbed.processes["tea"].send_signal(signal.SIGTERM)
     server.ann.expect(nick="tea_", command="QUIT")
     assert testbed.processes["tea"].wait() == 0
@@ -81,7 +81,7 @@ def test_slow_bots_answer_each_question_once_although_one_is_killed(testbed, ser
         arguments = [name, str(server.port), testbed.data_dir(name), testbed.address(name)]
         testbed.start(name, sys.executable, script, *arguments)
         ann.expect(nick=name, command="JOIN")
-    await_links(testbed, names)
+    await_two_links(testbed, names)
 
     questions = [f"question {number}" for number in range(50)]
     for question in questions:
@@ -99,6 +99,6 @@ def test_slow_bots_answer_each_question_once_although_one_is_killed(testbed, ser
     assert busiest not in {line.nick for line in answers}
 
 
-def await_links(testbed, names):
+def await_two_links(testbed, names):
     for bot in map(testbed.connect, names):
-        until(lambda bot=bot: bot.status().links >= len(names) - 1)
+        until(lambda bot=bot: bot.status().links >= 2)

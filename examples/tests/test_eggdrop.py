@@ -2,8 +2,9 @@
 
 import signal
 
-from interbot.types import ChatConfig
 from testbed import until
+
+from interbot.types import ChatConfig
 
 
 def test_long_bans_in_own_list_are_shared_with_their_expiry(testbed, server):
@@ -42,8 +43,16 @@ def test_rehash_loads_the_script_and_then_keeps_the_program(testbed, server):
 
     pid = testbed.program_pid("egg")
     testbed.processes["egg"].send_signal(signal.SIGHUP)
-    until(lambda: testbed.log("egg").count("Rehashing") == 2)
+    until(lambda: testbed.log("egg").count("Userfile loaded") == 2)
     # Eggdrop reads Latin-1 from old clients.
     ann.send(b"PRIVMSG egg :!learn k\xe4se = gut")
     ann.ask("egg", "!what KÄSE", "käse = gut")
     assert testbed.program_pid("egg") == pid
+
+
+def test_owner_is_told_why_the_program_is_not_running(testbed, server):
+    server.eggdrop("egg", more="set interbot(program) /no/such/program")
+    server.eggdrop("mug", more=f"set interbot(listen) {testbed.address('ngircd')}")
+    for nick, problem in [("egg", "set interbot(program) to its path"), ("mug", "cannot listen")]:
+        server.ann.expect(nick=nick, command="JOIN")
+        server.ann.ask(nick, "!status", problem)

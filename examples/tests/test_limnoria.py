@@ -13,6 +13,8 @@ def test_brackets_and_quotes_are_not_interpreted(server):
     ann.ask("lim", "what index", f"index = {text}")
     # Limnoria's own commands and errors are unchanged.
     ann.ask("lim", "echo [echo nested] command", "nested command")
+    ann.ask("lim", "echo [interbot invite]", "cannot be nested")
+    ann.ask("lim", "help Interbot", "`interbot help` lists them")
     ann.ask("lim", "nonsense", "not a valid command")
     ann.ask("lim", "interbot nonsense", "`nonsense` is not a command")
 

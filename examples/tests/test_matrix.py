@@ -29,6 +29,7 @@ def start_synapse(testbed):
         "enable_registration": True,
         "enable_registration_without_verification": True,
         "bcrypt_rounds": 4,
+        "caches": {"sync_response_cache_duration": 0},
         "rc_message": unlimited,
         "rc_registration": unlimited,
         "rc_login": {"address": unlimited, "account": unlimited},

@@ -3,14 +3,15 @@
 import time
 from concurrent import futures
 
-import interbot
 from supybot import callbacks, conf, ircdb, ircmsgs, schedule, world
 
-from .session import Session, guarded, is_owner
+import interbot
+
+from .session import Session, call_on_main_thread, guarded, is_owner
 
 # The seconds for which Limnoria's main loop waits to learn whether a message is a command.
 DISPATCH_TIMEOUT = 2
-# The seconds for which the previous instance of the plugin may keep the data directory locked.
+# The seconds for which the previous instance of the plugin may keep its port and directory.
 START_TIMEOUT = 40
 # Limnoria has no event for changes of its users and settings, so they are reported periodically.
 SYNC_INTERVAL = 30
@@ -27,11 +28,12 @@ class Interbot(callbacks.Plugin):
         self.problem = "it is still starting"
         # Requests run on one thread, which keeps their order and never blocks the main loop.
         self.requests = futures.ThreadPoolExecutor(1, "Interbot")
-        self._sessions = {}
+        self._sessions, self._is_unloaded = {}, False
         self.requests.submit(self._start)
         schedule.addPeriodicEvent(self._synchronise, SYNC_INTERVAL, SYNC_EVENT, now=False)
 
     def die(self):
+        self._is_unloaded = True
         schedule.removePeriodicEvent(SYNC_EVENT)
         for session in self._sessions.values():
             session.close()
@@ -41,7 +43,7 @@ class Interbot(callbacks.Plugin):
 
     def _start(self):
         deadline = time.monotonic() + START_TIMEOUT
-        while self.bot is None:
+        while self.bot is None and not self._is_unloaded:
             try:
                 self.bot = interbot.blocking.open(
                     conf.supybot.directories.data.dirize("Interbot"),
@@ -51,16 +53,16 @@ class Interbot(callbacks.Plugin):
                     wait=False,
                 )
             except interbot.Error as error:
+                self.problem = f"{error}. Correct that, and send `reload Interbot`"
                 if not isinstance(error, interbot.InUseError) or time.monotonic() > deadline:
-                    self.problem = f"{error}. Correct that, and send `reload Interbot`"
                     self.log.error("Interbot cannot start: %s", error)
                     return
-                time.sleep(0.5)
-        schedule.addEvent(self._synchronise, time.time())
+                time.sleep(1)
+        call_on_main_thread(self._synchronise)
 
     def _synchronise(self):
         """Keeps one session for each connected network, and reports its state."""
-        if self not in world.ircs[0].callbacks:
+        if self._is_unloaded:
             return
         for irc, session in list(self._sessions.items()):
             if irc not in world.ircs or not irc.afterConnect:
@@ -103,6 +105,14 @@ class Interbot(callbacks.Plugin):
             if not futures.wait([is_command], DISPATCH_TIMEOUT).done or is_command.result():
                 msg.tag("addressed", "")
         return msg
+
+    def interbot(self, irc, msg, args):
+        """<command> [<arguments>]
+
+        Runs a command of the community of bots. `interbot help` lists them.
+        """
+        # `inFilter` has taken all direct uses.
+        irc.error("The community's commands cannot be nested or used in aliases.")
 
     def _dispatch_explicit(self, session, msg, text):
         def explain(is_command):

@@ -6,8 +6,9 @@ import threading
 import time
 from pathlib import Path
 
-import interbot
 from supybot import conf, ircdb, ircmsgs, ircutils, log, schedule, utils
+
+import interbot
 
 # The name of a network whose server does not announce one. All integrations use the same.
 DEFAULT_NETWORK = "irc"
@@ -20,6 +21,11 @@ def guarded(function, **arguments):
         return function(**arguments)
     except interbot.Error as error:
         log.warning("Interbot: %s", error)
+
+
+def call_on_main_thread(function, *arguments):
+    # The scheduler's own numbering of events is not thread-safe.
+    schedule.addEvent(function, time.time(), name=object(), args=arguments)
 
 
 def is_owner(plugin, hostmask):
@@ -131,7 +137,7 @@ class Session:
     def _read_events(self):
         """Runs on a thread of its own."""
         for event in self._events.result():
-            schedule.addEvent(self._handle_event, time.time(), args=[event])
+            call_on_main_thread(self._handle_event, event)
 
     def _handle_event(self, event):
         irc = self._irc
