@@ -4,6 +4,7 @@
 //! runs the tests of one module.
 
 mod api;
+mod client;
 mod config;
 mod crypto;
 mod determinism;
