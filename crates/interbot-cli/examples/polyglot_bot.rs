@@ -24,7 +24,7 @@ async fn main() -> Result<(), Error> {
     bot.spawn(async move {
         while let Some(Ok(event)) = events.next().await {
             if let Event::Proposed { proposal } = event
-                && proposal.own_vote.is_none()
+                && proposal.author.id != voter.id()
                 && let Err(error) = voter.vote(proposal.number, Choice::Yes).await
             {
                 eprintln!("cannot vote: {error}");
