@@ -182,7 +182,9 @@ const BANNED: [&str; 14] = [
 
 /// The exceptions to the test that keeps the sans-IO code deterministic: for each file, the source
 /// lines that may use `std` or a banned identifier.
-const STD_ALLOWLIST: [(&str, &[&str]); 16] = [
+const STD_ALLOWLIST: [(&str, &[&str]); 17] = [
+    // Only for the optional tokio host.
+    ("crates/interbot-cluster/src/lib.rs", &["extern crate std;"]),
     // Converts a time that the host has read. No clock is read here.
     (
         "src/time.rs",
@@ -364,10 +366,11 @@ fn source_check_for_sans_io_rules_detects_planted_violations() {
     );
 }
 
-/// Returns `true` for files that are not part of a sans-IO library: programs, and code that is
-/// compiled only for tests.
+/// Returns `true` for files that are not part of a sans-IO library: programs, hosts, and code that
+/// is compiled only for tests.
 fn is_exempt(path: &str) -> bool {
     path.contains("/bin/")
+        || path.starts_with("crates/interbot-cluster/src/host/")
         || path.contains("/tests/")
         || path.ends_with("/tests.rs")
         || path.ends_with("/vectors.rs")

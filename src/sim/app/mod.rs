@@ -111,7 +111,7 @@ impl Sim {
     where
         F: Future<Output = Result<(), Error>> + 'static,
     {
-        let application: world::Application = Rc::new(move |bot| Box::pin(application(bot)));
+        let application: world::ApplicationMain = Rc::new(move |bot| Box::pin(application(bot)));
         self.world().applications.push(Rc::clone(&application));
         for bot in self.bots().iter().filter(|bot| self.is_running(bot)) {
             self.launch(bot, application(bot.clone()));

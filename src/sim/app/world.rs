@@ -24,7 +24,8 @@ use crate::sim::path::{Latency, PathConfig};
 use crate::time::Instant;
 
 /// Starts the application code of one run of a bot.
-pub(super) type Application = Rc<dyn Fn(Bot) -> Pin<Box<dyn Future<Output = Result<(), Error>>>>>;
+pub(super) type ApplicationMain =
+    Rc<dyn Fn(Bot) -> Pin<Box<dyn Future<Output = Result<(), Error>>>>>;
 
 /// Adjusts the options of a bot that is starting.
 type OptionsHook = Box<dyn Fn(&mut Options)>;
@@ -62,7 +63,7 @@ pub(super) struct World {
     /// The futures that wait in [`Sim::sleep`](super::Sim::sleep), by deadline.
     pub(super) timers: BTreeMap<Instant, Vec<Waker>>,
     pub(super) watchdog: Watchdog,
-    pub(super) applications: Vec<Application>,
+    pub(super) applications: Vec<ApplicationMain>,
     pub(super) configure: Option<OptionsHook>,
     pub(super) observer: Option<RequestObserver>,
     pub(super) rules: Rules,
