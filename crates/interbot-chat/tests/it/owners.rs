@@ -66,7 +66,7 @@ fn vote_does_not_go_to_a_proposal_that_replaced_the_one_shown() {
         assert_contains(teabot.notices().join(" "), "`vote 1 yes`");
         mugbot.command("withdraw 1").await;
         mugbot.command("remove potbot").await;
-        assert_contains(teabot.command("vote 1 yes").await, "not open");
+        assert_contains(teabot.command("vote 1 yes").await, "Proposal 1 is closed");
         assert_eq!(teabot.bot.proposal(2).await.unwrap().own_vote, None);
     });
 }

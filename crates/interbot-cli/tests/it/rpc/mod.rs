@@ -1,6 +1,7 @@
 //! The JSON-RPC server, through its control socket and standard I/O.
 
 mod bad_input;
+mod chat;
 mod connections;
 mod openrpc;
 
