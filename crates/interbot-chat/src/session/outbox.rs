@@ -90,6 +90,7 @@ impl Outbox {
     }
 }
 
+#[expect(clippy::large_enum_variant, reason = "only ever a return value")]
 enum Next {
     Event(Event),
     /// Output is waiting, and may be sent after this time.

@@ -32,7 +32,8 @@ async fn ask_slow_bots(sim: &Sim, kill: bool) {
             format!("user{}", number % 7),
             format!("question {number}"),
         );
-        for ChatBot { bot, chat, .. } in bots.iter().filter(|it| sim.is_running(&it.bot)).cloned() {
+        for ChatBot { bot, chat, .. } in bots.iter().filter(|it| sim.is_running(&it.bot)) {
+            let (bot, chat) = (bot.clone(), chat.clone());
             let (message, latest_holder) = (message.clone(), latest_holder.clone());
             sim.spawn(&bot.clone(), async move {
                 if let Some(responder) = chat.claim(message).await.unwrap() {
