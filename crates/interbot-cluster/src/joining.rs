@@ -6,6 +6,7 @@
 //! applicant dials an entry point, which reports the arrival to the controller.
 
 use alloc::vec::Vec;
+use core::net::IpAddr;
 use core::time::Duration;
 
 use interbot::macros::debug;
@@ -219,18 +220,9 @@ impl Cluster {
         };
         let directory = &membership.signed.directory;
         let entry = &applicant.member;
-        // Limit the members per source prefix, so that one address cannot gain a majority.
-        let expected = membership.expected.values().map(|other| &other.member);
-        let others = expected
-            .chain(&directory.members)
-            .filter(|member| member.key != entry.key);
-        let same_prefix = others
-            .filter(|member| self.shares_prefix(member.address.ip(), entry.address.ip()))
-            .count();
         let is_expected = membership.expected.contains_key(&entry.key);
         // Count only applicants that have arrived. Otherwise requests alone could fill the cluster.
-        let has_capacity = directory.members.len() + membership.arrivals.len() < max
-            && same_prefix < MAX_PER_PREFIX;
+        let has_capacity = directory.members.len() + membership.arrivals.len() < max;
         // A member that lost its stored state rejoins.
         let is_member = directory.get(&entry.key).is_some();
         // Reject weak keys.
@@ -240,7 +232,9 @@ impl Cluster {
         let is_acceptable = membership.election.can_act(now)
             && is_valid_key
             && !is_convicted
-            && (has_capacity || is_expected || is_member);
+            && (is_member
+                || (has_capacity || is_expected)
+                    && self.prefix_has_room(&entry.key, entry.address.ip()));
         let mut entry_points: Vec<ClusterMember> = Vec::new();
         if is_acceptable {
             let is_eligible = |member: &&ClusterMember| {
@@ -267,6 +261,18 @@ impl Cluster {
                 entry_points,
             },
         );
+    }
+
+    /// Returns `true` if `key` may have the address `ip` in this cluster. The number of members and
+    /// applicants per source prefix is limited, so that one address cannot gain a majority (G-5).
+    pub(super) fn prefix_has_room(&self, key: &BotId, ip: IpAddr) -> bool {
+        self.membership.as_ref().is_some_and(|membership| {
+            let expected = membership.expected.values().map(|other| &other.member);
+            let others = expected
+                .chain(&membership.signed.directory.members)
+                .filter(|other| other.key != *key && self.shares_prefix(other.address.ip(), ip));
+            others.count() < MAX_PER_PREFIX
+        })
     }
 
     /// Allows a bot that wants to join the cluster to connect within [`EXPECT_TIMEOUT`]. If too

@@ -322,5 +322,6 @@ impl Cluster {
             key: subject,
         };
         self.send(link, &ballot);
+        self.close(link, CloseCode::GoingAway);
     }
 }

@@ -440,7 +440,12 @@ impl Cluster {
             debug!(?link, "dropping message on a link that is not open");
             return Ok(());
         };
-        let (peer, purpose) = (link_state.peer, link_state.purpose);
+        let ClusterLink {
+            peer,
+            purpose,
+            is_dialled,
+            ..
+        } = *link_state;
         let is_controller_link = purpose == LinkPurpose::Controller && !self.is_relay();
         if is_controller_link && MessageKind::of(bytes) == Some(MessageKind::Plumtree) {
             return self.handle_plumtree_message(link, bytes);
@@ -480,7 +485,10 @@ impl Cluster {
                 }
             }
             (LinkPurpose::Relay | LinkPurpose::Controller, M::Controllers(controllers)) => {
-                self.handle_controllers(controllers)
+                // G-20: any bot can open a controller link, and would fill the list with itself.
+                if is_dialled {
+                    self.handle_controllers(controllers);
+                }
             }
             (
                 LinkPurpose::Controller,
@@ -563,7 +571,10 @@ impl Cluster {
                 },
             ) => self.handle_ack(link, peer, version, digest, round),
             (LinkPurpose::Member, M::RequestVote { term, version }) => {
-                self.handle_request_vote(link, peer, term, version)
+                // Each vote costs a storage write.
+                if self.check_receive_limit(link) {
+                    self.handle_request_vote(link, peer, term, version);
+                }
             }
             (LinkPurpose::Member, M::Vote { term, signature }) => {
                 self.handle_vote(peer, term, signature)

@@ -310,7 +310,7 @@ impl Cluster {
                 let has_moved =
                     ip != member.address.ip() && (is_public(ip) || !is_public(member.address.ip()));
                 let address = SocketAddr::new(ip, member.address.port());
-                has_moved.then(|| ClusterMember {
+                (has_moved && self.prefix_has_room(&member.key, ip)).then(|| ClusterMember {
                     address,
                     ..member.clone()
                 })
@@ -410,7 +410,9 @@ impl Cluster {
         }
         let (known, received) = (old.version, next.version);
         let is_same_term = received.term == known.term && next.controller == old.controller;
+        // G-17: adopting a convicted controller's directory would renew the grant to it.
         let is_successor = received > known
+            && membership.convicted != Some(next.controller)
             && (is_same_term || received.term > known.term && self.verify_election(&new));
         if is_same_term && received == known && new.bytes != membership.signed.bytes {
             // G-17: the controller signed two different directories for one version.

@@ -19,7 +19,7 @@ use crate::Incoming;
 
 /// Maximum number of inbound connections that have not been authorised yet.
 const MAX_UNAUTHORIZED: usize = 256;
-/// Maximum number of peers whose handshake challenges are cached. Anybody can generate keys.
+/// Maximum number of peers whose handshake challenges are cached. Any peer can generate keys.
 const MAX_CHALLENGE_CACHES: usize = 4_096;
 /// Maximum number of queued writes on one connection. A peer that falls further behind is
 /// disconnected.

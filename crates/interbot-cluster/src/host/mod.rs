@@ -5,6 +5,7 @@ mod stream;
 
 use std::boxed::Box;
 use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
 use std::string::{String, ToString};
 use std::sync::Arc;
 use std::vec::Vec;
@@ -223,7 +224,7 @@ impl Host {
                     address,
                     credentials,
                 } => {
-                    let task = self.dial(link, peer, address.to_string());
+                    let task = self.dial(link, peer, address);
                     self.routes.insert(
                         link,
                         Route::Dialling {
@@ -248,15 +249,17 @@ impl Host {
         Ok(())
     }
 
-    fn dial(&mut self, link: LinkId, peer: BotId, address: String) -> AbortHandle {
+    fn dial(&mut self, link: LinkId, peer: BotId, address: SocketAddr) -> AbortHandle {
+        let relay = self.cluster.relay_address();
         // Every address but the relay's comes from a peer. Loopback addresses are legitimate only
         // if the whole network is on this computer.
-        let filter =
-            AddressFilter::for_dial(self.relay != Some(peer), self.cluster.relay_address());
+        let filter = AddressFilter::for_dial(relay != Some(address), relay);
         let (transport, inputs) = (self.transport.clone(), self.input_sender.clone());
         // The state machine cancels a dial that takes too long.
         self.tasks.spawn(async move {
-            let result = transport.dial(DialTarget::new(peer, address, filter)).await;
+            let result = transport
+                .dial(DialTarget::new(peer, address.to_string(), filter))
+                .await;
             let _ = inputs.send(Input::Dialled(link, result)).await;
         })
     }

@@ -594,3 +594,68 @@ fn removed_member_cannot_rejoin_by_replaying_its_join_signature() {
         Err(CloseCode::UnknownMember)
     );
 }
+
+#[test]
+fn change_of_address_does_not_bypass_the_limit_per_ip_address() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let members = net.add_members(8);
+    let (controller, backup) = (net.controller(members[0]), net.backup(members[0]));
+    let ip = IpAddr::from([93, 184, 216, 34]);
+    for bot in members
+        .into_iter()
+        .filter(|bot| ![controller, backup].contains(bot))
+    {
+        net.crash(bot);
+        net.bots[bot].seen_from = Some(ip);
+        net.start(bot);
+        net.run_for(20 * SECOND);
+    }
+    let directory = net.directory(controller).expect("the bot is in a cluster");
+    let moved = directory
+        .members
+        .iter()
+        .filter(|member| member.address.ip() == ip);
+    assert_eq!(moved.count(), 4);
+}
+
+#[test]
+fn directories_of_a_convicted_controller_are_ignored() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let (members, controller) = cluster_of_five(&mut net);
+    let member = net.backup(members[0]);
+    let before = net
+        .directory(member)
+        .expect("the bot is in a cluster")
+        .clone();
+    let membership = net.cluster_mut(member).membership.as_mut();
+    membership.expect("the bot is in a cluster").convicted = Some(before.controller);
+    let mut next = before.clone();
+    next.version.index += 1;
+    net.with(controller, |cluster, _| {
+        cluster.publish_directory(next, Vec::new())
+    });
+    net.run_for(SECOND);
+    assert_ne!(net.directory(controller), Some(&before));
+    assert_eq!(net.directory(member), Some(&before));
+}
+
+#[test]
+fn controllers_listed_on_an_inbound_link_are_ignored() {
+    let mut net = ClusterNetwork::new(30 * SECOND);
+    let (_, controller) = cluster_of_five(&mut net);
+    let ((peer, ip), (key, _)) = (outsider(0), outsider(1));
+    let link = net
+        .connect_as(controller, peer, ip, &[0, 1])
+        .expect("there is room");
+    let listed = ClusterMember {
+        key,
+        address: SocketAddr::new(ip, 1),
+        name: "x".into(),
+    };
+    let message = ClusterMessage::Controllers([listed].into()).encode();
+    net.with(controller, |cluster, now| {
+        cluster.handle_message(now, link, &message)
+    })
+    .expect("the message is well formed");
+    assert!(!net.cluster(controller).known_controllers.contains_key(&key));
+}
