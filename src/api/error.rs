@@ -58,7 +58,9 @@ impl fmt::Display for Error {
             return f.write_str(&self.message);
         }
         write!(f, "error: {}", self.message)?;
-        self.hint.iter().try_for_each(|hint| write!(f, "\nhint: {hint}"))
+        self.hint
+            .iter()
+            .try_for_each(|hint| write!(f, "\nhint: {hint}"))
     }
 }
 
