@@ -173,7 +173,7 @@ impl Bot {
     /// Waits until this bot is a member and has the community's data.
     ///
     /// A new bot waits for the members' vote, which can take days. A bot that restarts while all
-    /// other members are offline waits for one of them.
+    /// other members are offline is ready after 10 s, with the data that it has stored.
     ///
     /// # Errors
     ///

@@ -218,8 +218,12 @@ impl Node {
         let mut new_peers: Vec<(BotId, String)> = options.peers;
         new_peers.retain(|(peer, address)| stored.settings.add_peer(*peer, address.clone()));
 
+        let is_restart = !items.is_empty();
         let mut node = Self::restore(config, identity, **seed, now.instant, items)?;
         node.apply_settings(now.instant, stored.settings);
+        if is_restart {
+            node.allow_offline_start(now.instant);
+        }
         for (peer, address) in new_peers.into_iter().rev() {
             node.add_peer_address(now.instant, peer, address);
         }

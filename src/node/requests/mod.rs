@@ -154,6 +154,7 @@ impl Requests {
             self.handlers.wake_at(),
             self.feed.wake_at(),
             self.stop.wake_at(),
+            self.readiness.offline_at,
         ]
         .into_iter()
         .flatten()
@@ -308,6 +309,7 @@ impl Node {
 
     /// Handles the timeouts of requests that are due.
     pub(super) fn run_request_timers(&mut self, now: Instant) {
+        self.requests.readiness.handle_timeout(now);
         let sleeps: Vec<RequestId> = self.requests.sleeps.due(now).collect();
         for id in sleeps {
             self.finish(id, Ok(Response::Sleep(())));

@@ -14,6 +14,9 @@ use crate::protocol::data::replica::SyncState;
 use crate::protocol::membership::JoinState;
 use crate::time::Instant;
 
+/// How long a restarted member tries to reach another one before it is ready with its stored data.
+const OFFLINE_READY_DELAY: Duration = Duration::from_secs(10);
+
 /// How far a bot has come since its start or its admission.
 #[derive(Default)]
 pub(super) struct Readiness {
@@ -23,6 +26,8 @@ pub(super) struct Readiness {
     pub(super) has_linked: bool,
     /// `true` once the replica has been synchronised. A later partition does not reset this.
     has_synchronised: bool,
+    /// When a restarted member that has not linked stops waiting for the others.
+    pub(super) offline_at: Option<Instant>,
     /// The pending [`api::Ready`] requests.
     pub(super) waiters: BTreeSet<RequestId>,
 }
@@ -37,12 +42,23 @@ impl Readiness {
         }
     }
 
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
+        if self.offline_at.take_if(|at| *at <= now).is_some() {
+            self.has_synchronised |= !self.has_linked;
+        }
+    }
+
     pub(super) fn set_sync_state(&mut self, state: SyncState) {
         self.has_synchronised |= matches!(state, SyncState::Synchronised { confirmations: 1.. });
     }
 }
 
 impl Node {
+    /// Lets a bot that has restarted as a member become ready even if all others are offline.
+    pub(in crate::node) fn allow_offline_start(&mut self, now: Instant) {
+        self.requests.readiness.offline_at = self.is_member().then(|| now + OFFLINE_READY_DELAY);
+    }
+
     fn is_ready(&self) -> bool {
         let has_data = self.requests.readiness.has_synchronised || self.machines.data.is_none();
         // M-14: a new voter takes up its vote one block after its admission.

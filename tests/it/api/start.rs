@@ -253,6 +253,19 @@ fn ready_implies_that_existing_data_has_arrived() {
 }
 
 #[test]
+fn restarted_member_is_ready_while_all_others_are_offline() {
+    let mut hosts = Hosts::pair();
+    hosts.crash(ANN);
+    hosts.crash(BOB);
+    hosts.start(BOB, Start::Resume);
+    let within = |timeout_ms| api::Ready {
+        timeout_ms: Some(timeout_ms),
+    };
+    assert_eq!(hosts.error(BOB, within(5_000)).kind, ErrorKind::Timeout);
+    hosts.ok(BOB, within(10_000));
+}
+
+#[test]
 fn connect_reports_cause_of_failure_and_survives_restart() {
     let mut hosts = Hosts::default();
     hosts.start(ANN, fixed(2));
