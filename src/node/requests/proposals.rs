@@ -131,7 +131,7 @@ impl Ledger {
                 0 => format!("remove {} and void all its data", label(&bot)),
                 u64::MAX => format!("remove {} and keep all its data", label(&bot)),
                 _ => format!(
-                    "remove {} and void its data after {}",
+                    "remove {}, keeping the data that it writes until {}",
                     label(&bot),
                     format_time(cutoff_at)
                 ),

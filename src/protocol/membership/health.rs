@@ -73,7 +73,8 @@ impl Health {
         name: &dyn Fn(&BotId) -> String,
     ) -> fmt::Result {
         if self.next_step == NextStep::Rejoin {
-            return f.write_str("This bot is not a member. To join, it needs an invitation.");
+            return f
+                .write_str("This bot is not a member. Joining takes an invitation and a vote.");
         }
         let Thresholds {
             validators, quorum, ..

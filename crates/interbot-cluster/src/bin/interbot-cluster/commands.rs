@@ -96,6 +96,10 @@ impl Node {
             ("/members", _) => self.list_members(),
             ("/friends", _) => self.list_friends(),
             ("/add", (handle, "")) if handle.contains('#') => self.look_up(handle),
+            ("/add", (_, "")) => Err(refused(
+                "expected a handle such as ann#70tm60gc, or an id and a name",
+                "/members lists the handles in this cluster",
+            )),
             ("/add", (id, name)) => {
                 let hint = "type /add HANDLE, or /add ID NAME";
                 let id = id.parse().map_err(|error| refused(error, hint))?;
