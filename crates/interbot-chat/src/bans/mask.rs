@@ -238,6 +238,26 @@ impl Mask {
         literals < MIN_LITERALS && parts.iter().all(|part| glob::has_wildcard(part))
     }
 
+    /// Returns `true` if two masks of protected users are taken to describe the same user: the
+    /// nickname, account or real name in one is a whole word in the other.
+    pub(super) fn shares_name_with(&self, other: &Self) -> bool {
+        let mentions = |a: &Self, b: &Self| {
+            let (Target::Hostmask { nick: name, .. }
+            | Target::Account(name)
+            | Target::RealName(name)) = &b.target
+            else {
+                return false;
+            };
+            let text = &a.canonical;
+            !glob::has_wildcard(name)
+                && text.match_indices(name.as_str()).any(|(at, _)| {
+                    !text[..at].ends_with(char::is_alphanumeric)
+                        && !text[at + name.len()..].starts_with(char::is_alphanumeric)
+                })
+        };
+        mentions(self, other) || mentions(other, self)
+    }
+
     pub(crate) fn kind(&self) -> MaskKind {
         match self.target {
             Target::Hostmask { .. } => MaskKind::Hostmask,

@@ -216,17 +216,31 @@ fn objection(mask: &Mask, scope: &Scope, config: &Config) -> Option<Objection> {
     if is_elsewhere || protocol != config.protocol {
         return Some(Objection::OtherNetwork);
     }
-    let owners = config
-        .owners
-        .iter()
-        .filter_map(|owner| mask.intersects(owner, config.case_mapping));
-    let matches_owner = owners.max().or(config.owners.is_empty().then_some(false));
-    match (matches_owner, matches_bot(mask, config)) {
+    match (matches_owner(mask, config), matches_bot(mask, config)) {
         (Some(true), _) => Some(Objection::MatchesOwner),
         (_, Some(true)) => Some(Objection::MatchesBot),
         (None, _) | (_, None) => Some(Objection::Unverifiable),
         (Some(false), Some(false)) => None,
     }
+}
+
+/// Returns `None` if `mask` matches no owner's mask, but tests an attribute that the bot does not
+/// know of some owner.
+fn matches_owner(mask: &Mask, config: &Config) -> Option<bool> {
+    let (comparable, others): (Vec<_>, Vec<_>) = config
+        .owners
+        .iter()
+        .partition(|owner| owner.kind() == mask.kind());
+    if comparable
+        .iter()
+        .any(|owner| mask.intersects(owner, config.case_mapping) == Some(true))
+    {
+        return Some(true);
+    }
+    others
+        .iter()
+        .all(|owner| comparable.iter().any(|it| it.shares_name_with(owner)))
+        .then_some(false)
 }
 
 /// Returns `None` if the bot does not know the attribute that `mask` tests.
@@ -300,6 +314,34 @@ mod tests {
                 ("$a:troll", unverifiable),
                 ("$r:casino", unverifiable),
             ],
+        );
+    }
+
+    fn config_with_owners(owners: &[&str]) -> Config {
+        let mut config = Config::new("libera", "teabot");
+        config.hostmask = "teabot!~tea@192.0.2.1".parse().ok();
+        config.owners = owners.iter().map(|mask| mask.parse().unwrap()).collect();
+        config
+    }
+
+    #[test]
+    fn ban_on_attribute_unknown_for_one_owner_is_unverifiable() {
+        let unverifiable = Some(Objection::Unverifiable);
+        for other in ["$a:bob", "$a:an", "$a:*"] {
+            check(
+                &config_with_owners(&["ann!*@user/ann", other]),
+                &[
+                    ("bob!*@*", unverifiable),
+                    ("ann!*@*", Some(Objection::MatchesOwner)),
+                ],
+            );
+        }
+        let mut owners = vec!["ann!*@user/ann", "$a:Bob"];
+        check(&config_with_owners(&owners), &[("$a:troll", unverifiable)]);
+        owners.extend(["$a:ann", "*!*@user/bob"]);
+        check(
+            &config_with_owners(&owners),
+            &[("$a:troll", None), ("*!*@spam.example", None)],
         );
     }
 
