@@ -8,6 +8,9 @@ use super::glob::{self, CaseMapping};
 /// Shorter prefixes cover so much of the address space that they count as matching all users.
 const MIN_IPV4_PREFIX: u32 = 8;
 const MIN_IPV6_PREFIX: u32 = 16;
+/// Shorter prefixes cover more than one site, and are likely to include a hidden address.
+const SITE_IPV4_PREFIX: u32 = 24;
+const SITE_IPV6_PREFIX: u32 = 64;
 /// The length of `::ffff:0:0/96`, the range to which IPv4 addresses are mapped.
 const MAPPED_PREFIX: u32 = 96;
 
@@ -47,6 +50,36 @@ impl Host {
             pattern: pattern.to_owned(),
             range,
         })
+    }
+
+    /// Returns `true` if this describes IP addresses, and not a host name or a cloak.
+    pub(super) fn is_address(&self) -> bool {
+        self.range.is_some()
+            || self.is_address_pattern() && self.pattern.starts_with(|c: char| c.is_ascii_digit())
+    }
+
+    /// Returns `true` if this can match addresses in more than one IPv4 /24 or IPv6 /64.
+    pub(super) fn is_wide(&self) -> bool {
+        match self.range {
+            Some(range) if range.overlaps(Range::IPV4) => {
+                range.prefix < MAPPED_PREFIX + SITE_IPV4_PREFIX
+            }
+            Some(range) => range.prefix < SITE_IPV6_PREFIX,
+            None => {
+                let fixed = self.pattern.split(['*', '?']).next().unwrap_or("");
+                let is_one_site = fixed.matches('.').count() >= 3
+                    || fixed.matches(':').count() >= 4 && !fixed.contains("::");
+                self.is_address_pattern() && !is_one_site
+            }
+        }
+    }
+
+    /// Returns `true` if the pattern has a wildcard, and otherwise only characters of an address.
+    fn is_address_pattern(&self) -> bool {
+        let mut literals = self.pattern.chars().filter(|c| !"*?".contains(*c));
+        glob::has_wildcard(&self.pattern)
+            && (literals.clone().all(|c| c.is_ascii_digit() || c == '.')
+                || literals.all(|c| c.is_ascii_hexdigit() || c == ':'))
     }
 
     /// Returns `true` if some host matches both.

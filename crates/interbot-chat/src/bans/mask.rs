@@ -258,6 +258,31 @@ impl Mask {
         mentions(self, other) || mentions(other, self)
     }
 
+    /// Returns `true` if this is a hostmask whose host is an IP address, or a range of them.
+    pub(super) fn has_address(&self) -> bool {
+        matches!(&self.target, Target::Hostmask { host, .. } if host.is_address())
+    }
+
+    /// Returns `true` if the mask covers a wide range of addresses, and would match the hostmask
+    /// `other` at one of them.
+    pub(super) fn can_match_by_address(&self, other: &Self, mapping: CaseMapping) -> bool {
+        match (&self.target, &other.target) {
+            (
+                Target::Hostmask { nick, user, host },
+                Target::Hostmask {
+                    nick: other_nick,
+                    user: other_user,
+                    ..
+                },
+            ) => {
+                host.is_wide()
+                    && glob::intersects(nick, other_nick, mapping)
+                    && glob::intersects(user, other_user, mapping)
+            }
+            _ => false,
+        }
+    }
+
     pub(crate) fn kind(&self) -> MaskKind {
         match self.target {
             Target::Hostmask { .. } => MaskKind::Hostmask,

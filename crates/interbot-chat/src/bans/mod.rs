@@ -195,7 +195,7 @@ impl fmt::Display for Objection {
             Self::OtherNetwork => "it is for another network",
             Self::MatchesOwner => "it can match a mask of this bot's owner",
             Self::MatchesBot => "it matches this bot",
-            Self::Unverifiable => "the bot's settings have no host, account or real name of its owner or itself to check it against",
+            Self::Unverifiable => "the bot's settings lack a host, IP address, account or real name of an owner or itself to check it against",
             Self::Exempt => "an owner has removed it here",
         })
     }
@@ -220,8 +220,21 @@ fn objection(mask: &Mask, scope: &Scope, config: &Config) -> Option<Objection> {
         (Some(true), _) => Some(Objection::MatchesOwner),
         (_, Some(true)) => Some(Objection::MatchesBot),
         (None, _) | (_, None) => Some(Objection::Unverifiable),
-        (Some(false), Some(false)) => None,
+        (Some(false), Some(false)) => {
+            can_match_hidden_address(mask, config).then_some(Objection::Unverifiable)
+        }
     }
+}
+
+/// Returns `true` if `mask` is a wide address range that can include an owner or the bot whose
+/// address is unknown. Servers match a ban against the address behind a cloak or host name too.
+fn can_match_hidden_address(mask: &Mask, config: &Config) -> bool {
+    let protected = || config.owners.iter().chain(&config.hostmask);
+    protected().any(|user| {
+        !user.has_address()
+            && mask.can_match_by_address(user, config.case_mapping)
+            && !protected().any(|other| other.has_address() && other.shares_name_with(user))
+    })
 }
 
 /// Returns `None` if `mask` matches no owner's mask, but tests an attribute that the bot does not
@@ -343,6 +356,39 @@ mod tests {
             &config_with_owners(&owners),
             &[("$a:troll", None), ("*!*@spam.example", None)],
         );
+    }
+
+    #[test]
+    fn wide_range_with_hidden_address_is_unverifiable() {
+        let mut cloaked_bot = config_with_owners(&[]);
+        cloaked_bot.hostmask = "teabot!~tea@bots/tea".parse().ok();
+        let cloaked_owner = config_with_owners(&["ann!*@user/ann"]);
+        let known = config_with_owners(&["ann!*@user/ann", "ann!*@198.51.100.7"]);
+        let unverifiable = Some(Objection::Unverifiable);
+        for (config, wide) in [
+            (cloaked_bot, unverifiable),
+            (cloaked_owner, unverifiable),
+            (known, None),
+        ] {
+            check(
+                &config,
+                &[
+                    ("*!*@81.0.0.0/8", wide),
+                    ("*!*@81.2.2.0/23", wide),
+                    ("*!*@81.2.*", wide),
+                    ("*!*@*.2.3.4", wide),
+                    ("*!*@2001:db8::/48", wide),
+                    ("*!*@2001:db8:*", wide),
+                    ("troll!*@81.0.0.0/8", None),
+                    ("*!*@81.2.3.4", None),
+                    ("*!*@81.2.3.0/24", None),
+                    ("*!*@81.2.3.*", None),
+                    ("*!*@2001:db8::/64", None),
+                    ("*!*@2001:db8:1:2:*", None),
+                    ("*!*@*.spam.example", None),
+                ],
+            );
+        }
     }
 
     #[test]
