@@ -182,7 +182,7 @@ impl Chat {
 /// is not UTF-8, so each run of other characters than ASCII counts as one.
 fn fingerprint(nick: &str, text: &str) -> String {
     let text = format!("{nick} {text}");
-    let words: Vec<&str> = text.split_whitespace().collect();
+    let words: Vec<&str> = text.split_ascii_whitespace().collect();
     let mut chars: Vec<char> = words
         .join(" ")
         .chars()
@@ -338,6 +338,11 @@ mod tests {
         assert_eq!(
             fingerprint("ann", "what  café 🍵"),
             fingerprint("ann", "what caf\u{fffd} \u{fffd}\u{fffd}")
+        );
+        // In Latin-1, the second byte of "à" in UTF-8 is a no-break space.
+        assert_eq!(
+            fingerprint("ann", "what voilà"),
+            fingerprint("ann", "what voil\u{c3}\u{a0}")
         );
         assert_ne!(
             fingerprint("ann", "what tea"),
