@@ -296,7 +296,16 @@ impl Copier<'_> {
             .put(&key, &counter.total)
             .ttl(COUNTER_JOURNAL_TTL)
             .await;
-        added.await?;
+        if let Err(error) = added.await {
+            // Restore the journal, or a repeated migration would skip this counter. If that fails
+            // too, the first error is the one to report.
+            if recorded.is_ok() && carried == 0 {
+                let _ = journal.delete(&key).await;
+            } else if recorded.is_ok() {
+                let _ = journal.put(&key, &carried).ttl(COUNTER_JOURNAL_TTL).await;
+            }
+            return Err(error);
+        }
         // A full quota matters only if it has prevented the addition.
         recorded.or_else(|error| {
             if error.kind == ErrorKind::QuotaExceeded {

@@ -127,9 +127,13 @@ impl Migration {
     /// | in the old community | in the new one |
     /// | --- | --- |
     /// | A value in a map, by any author | It is written by this bot, unless the key has a value or was deleted there. |
-    /// | The total of a counter | It is added, once even if several bots make the same move. |
+    /// | The total of a counter | It is added. |
     /// | This bot's own value in a per-author namespace | It is written. |
     /// | Another member's value in a per-author namespace | It is dropped, because only its author can write it. |
+    ///
+    /// If several bots make the same move within 90 days, a counter is added only once, provided
+    /// that they move one after another and each has synchronised with the writes of the previous
+    /// one. Concurrent moves can each add the total.
     ///
     /// If the old community has other members, the bot leaves it. The old state is kept in the data
     /// directory.
