@@ -108,14 +108,15 @@ impl FileStorage {
             .files
             .as_mut()
             .ok_or_else(|| io::Error::other("a repair has failed"))?;
+        files.last_used = ITEMS;
         let symptom = match catch_damage(|| operation(files)) {
             Err(Failure::Damaged(symptom)) => symptom,
             result => return result.map_err(Failure::into_io),
         };
+        let damaged = files.last_used;
         self.close();
-        // The damage may be in either file. Opening verifies the backup.
         self.dir
-            .set_aside(ITEMS, &symptom, &mut self.damage_reports)?;
+            .set_aside(damaged, &symptom, &mut self.damage_reports)?;
         let files = self
             .dir
             .open(&mut self.damage_reports)
@@ -159,6 +160,7 @@ impl Storage for FileStorage {
             let essential: Vec<_> = frames().filter(|frame| is_essential(frame.key)).collect();
             files.items.write(frames())?;
             if !essential.is_empty() {
+                files.last_used = BACKUP;
                 files.backup.write(essential)?;
             }
             Ok(())
@@ -187,6 +189,9 @@ impl fmt::Debug for FileStorage {
 struct Databases {
     items: Database,
     backup: Database,
+    /// The name of the database that the current operation used last, and in which it has therefore
+    /// met any damage.
+    last_used: &'static str,
 }
 
 /// The name of the database with all items.
@@ -264,7 +269,11 @@ impl StateDir {
             copy_essential(&items, &mut backup)?;
         }
         items.sequence = items.sequence.max(backup.sequence);
-        Ok(Databases { items, backup })
+        Ok(Databases {
+            items,
+            backup,
+            last_used: ITEMS,
+        })
     }
 
     /// Opens the database `name`. Returns `None` if it is missing, or damaged and now set aside.
