@@ -1,12 +1,13 @@
 //! The control socket on Unix.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{AtFlags, CWD, Mode, chmodat, fchmod};
 use tokio::net::{UnixListener, UnixSocket, UnixStream};
 
 const FILE_NAME: &str = "control.sock";
@@ -32,9 +33,18 @@ impl ControlSocket {
             _ => {}
         }
         let socket = UnixSocket::new_stream()?;
-        socket.bind(&address.path)?;
-        // No client can connect before `listen`.
-        fs::set_permissions(&address.path, Permissions::from_mode(0o600))?;
+        // The directory's owner can replace the file with a symbolic link, which root must not
+        // follow.
+        let mode = Mode::RUSR | Mode::WUSR;
+        if cfg!(any(target_os = "linux", target_os = "android")) {
+            // Linux creates the file with the mode of the socket.
+            fchmod(&socket, mode)?;
+            socket.bind(&address.path)?;
+        } else {
+            // No client can connect before `listen`.
+            socket.bind(&address.path)?;
+            chmodat(CWD, &address.path, mode, AtFlags::SYMLINK_NOFOLLOW)?;
+        }
         if fs::symlink_metadata(&address.path)?.uid() == 0 {
             // Root may lack the capability, and can then still use the socket itself.
             let _ = lchown(&address.path, Some(address.dir.metadata()?.uid()), None);
