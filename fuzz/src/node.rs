@@ -534,10 +534,13 @@ impl Harness {
                     self.node.close(now, link, CloseCode::from_wire(*code));
                 }
             }
-            Op::ShutDown => {
+            // A shutdown is final. The target `inputs` covers calls after it.
+            Op::ShutDown if self.incarnation < u8::MAX => {
                 self.dial_targets.clear();
                 self.node.shut_down(now);
+                self.restart(true);
             }
+            Op::ShutDown => {}
             Op::Poll { times } => {
                 for _ in 0..*times {
                     if !self.poll() {
