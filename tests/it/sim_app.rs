@@ -356,6 +356,22 @@ fn replay_command_repeats_generated_script() {
     }
 }
 
+#[test]
+fn script_settles_after_a_write_with_a_fast_clock() {
+    let script = serde_json::json!({"seed": 3_654_803_391_u64, "steps": [
+        {"after_ms": 0, "bot": 0, "do": {"fault": {"set_clock_offset": {"seconds": 3775}}}},
+        {"after_ms": 0, "bot": 1, "do": {"fault": {"set_clock_offset": {"seconds": 2734}}}},
+        {"after_ms": 22, "bot": 1, "do": {"run": "d"}},
+    ]});
+    let script: interbot::sim::Script<String> = serde_json::from_value(script).unwrap();
+    Sim::run(script.seed, async |sim| {
+        sim.community(["ann", "bob", "cat"]).await;
+        sim.play(&script, async |bot, key| put(&bot, &key).await)
+            .await;
+        assert_eq!(keys(&sim.bot("cat")).await.len(), 1);
+    });
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 

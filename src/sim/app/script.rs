@@ -161,6 +161,7 @@ impl Sim {
         assert!(count > 0, "create a community before playing a script");
         let mut backups: Vec<_> = self.bots().iter().map(|bot| self.copy_disk(bot)).collect();
         let mut cut_off = Vec::new();
+        let mut max_seconds_ahead = 0;
         let mut started = Vec::new();
         // Each unfinished operation holds a reference.
         let results = Rc::new(RefCell::new(BTreeMap::new()));
@@ -204,6 +205,7 @@ impl Sim {
                 ScriptAction::Fault(Fault::FillDisk { ms }) => self.fill_disk(bot, millis(ms)),
                 ScriptAction::Fault(Fault::SetClockOffset { seconds }) => {
                     self.set_clock_offset(bot, i64::from(seconds) * 1000);
+                    max_seconds_ahead = max_seconds_ahead.max(seconds);
                 }
                 ScriptAction::Fault(Fault::BackUp) => backups[index] = self.back_up(bot),
                 ScriptAction::Fault(Fault::RestoreBackup) => {
@@ -221,6 +223,11 @@ impl Sim {
         }
         self.wait_until(COMPLETION_TIMEOUT, || Rc::strong_count(&results) == 1)
             .await;
+        if max_seconds_ahead > 0 {
+            // E-6, E-7: replicas can differ until the entries written with a fast clock are due.
+            let ahead = Duration::from_secs(max_seconds_ahead.unsigned_abs().into());
+            self.fast_forward(ahead).await;
+        }
         self.settle().await;
 
         let mut results = results.take();
