@@ -274,8 +274,8 @@ impl Claims {
         self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
     }
 
-    /// Returns until when this bot remembers that it has finished `task` itself, or `None` if it
-    /// has not.
+    /// Returns the expiry time of the record that this bot completed `task`, or `None` if there is
+    /// no such record.
     fn finished_until(&self, task: TaskId) -> Option<Instant> {
         let mut claims = self.table.get(self.now.instant, task);
         let (_, own) = claims.find(|(author, _)| *author == self.local_id)?;

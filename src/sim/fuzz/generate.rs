@@ -124,7 +124,7 @@ fn rules(u: &mut Unstructured<'_>) -> Result<Rules> {
     Ok(rules)
 }
 
-/// Returns a number that is small, close to the maximum, or anything.
+/// Generates a `u64` that is biased towards small values and values near the maximum.
 fn number(u: &mut Unstructured<'_>) -> Result<u64> {
     Ok(match u.int_in_range(0..=7)? {
         0..=3 => u.int_in_range(0..=7)?,
