@@ -15,7 +15,8 @@ use std::time::{Duration, SystemTime};
 use interbot::api::{self, Event, Json, Response};
 use interbot::bytes::Bytes;
 use interbot::{
-    Action, ChannelBinding, Identity, Input, Instant, LinkId, Node, Now, Options, Output, Start,
+    Action, ChannelBinding, DialAddress, Identity, Input, Instant, LinkId, Node, Now, Options,
+    Output, Start,
 };
 
 const TICK: Duration = Duration::from_nanos(1_000_000_000 / 60);
@@ -167,15 +168,20 @@ impl Player {
                 }
             }
             // `std` has only a blocking connect, which is fast on loopback. On a real network, use
-            // a thread or the `socket2` crate, and filter the address if `untrusted_address` is
+            // a thread or the `socket2` crate, and filter the address if `is_untrusted` is
             // set.
-            Action::Dial { link, address, .. } => match TcpStream::connect(address) {
-                Ok(stream) => {
-                    self.add_connection(link, stream);
-                    self.handle(now, Input::Dialled(link, ChannelBinding::None));
+            Action::Dial {
+                link, addresses, ..
+            } => {
+                let connect = |one: &DialAddress| TcpStream::connect(&one.address).ok();
+                match addresses.iter().find_map(connect) {
+                    Some(stream) => {
+                        self.add_connection(link, stream);
+                        self.handle(now, Input::Dialled(link, ChannelBinding::None));
+                    }
+                    None => self.handle(now, Input::Disconnected(link)),
                 }
-                Err(error) => self.handle(now, Input::Failed(link, error.to_string())),
-            },
+            }
             Action::PauseReading { link } => self.set_paused(link, true),
             Action::ResumeReading { link } => self.set_paused(link, false),
             // These bots never restart. A bot that does must make the item durable first.

@@ -21,7 +21,8 @@ use std::time::{Duration, SystemTime};
 use interbot::api::{self, Event, Json, Response};
 use interbot::bytes::Bytes;
 use interbot::{
-    Action, ChannelBinding, Identity, Input, Instant, LinkId, Node, Now, Options, Output, Start,
+    Action, ChannelBinding, DialAddress, Identity, Input, Instant, LinkId, Node, Now, Options,
+    Output, Start,
 };
 
 /// The messages that each example bot broadcasts once it is ready.
@@ -151,13 +152,16 @@ impl Bot {
                 }
             }
             Action::CloseLink { link } => self.close(link),
-            // Outside of loopback, a host must filter the address if `untrusted_address` is set.
-            Action::Dial { link, address, .. } => {
+            // Outside of loopback, a host must filter the address if `is_untrusted` is set.
+            Action::Dial {
+                link, addresses, ..
+            } => {
                 self.dials.insert(link);
                 let io_events = self.io_events.clone();
-                thread::spawn(move || match TcpStream::connect(address) {
-                    Ok(stream) => io_events.send(IoEvent::Dialled(link, stream)),
-                    Err(_) => io_events.send(IoEvent::Disconnected(link)),
+                let connect = |one: &DialAddress| TcpStream::connect(&one.address).ok();
+                thread::spawn(move || match addresses.iter().find_map(connect) {
+                    Some(stream) => io_events.send(IoEvent::Dialled(link, stream)),
+                    None => io_events.send(IoEvent::Disconnected(link)),
                 });
             }
             Action::PauseReading { link } => self.set_paused(link, true),

@@ -204,8 +204,8 @@ pub use bytes;
 pub use identity::{BotId, CommunityId, IdError, Identity};
 pub use ids::LinkId;
 pub use node::{
-    Action, Config, Direction, Input, Limits, Monitor, Node, Options, Output, PersistId, Start,
-    StorageItem,
+    Action, Config, DialAddress, Direction, Input, Limits, LinkPath, Monitor, Node, Options,
+    Output, PersistId, Start, StorageItem,
 };
 pub use protocol::broadcast::{MAX_POST_BODY, MAX_TOPIC_LEN};
 pub use time::{Instant, Now, UnixMillis};
@@ -552,7 +552,7 @@ pub mod merkle {
 
 /// Settings for the overlay, which chooses a bot's neighbours in hub mode or p2p mode.
 ///
-/// They are part of [`Config`], and [`api::ListPeers`] shows the resulting links. Rules N-1 to N-8
+/// They are part of [`Config`], and [`api::ListPeers`] shows the resulting links. Rules N-1 to N-9
 /// of the [specification](manual::network) define the protocol.
 pub mod overlay {
     #[cfg_attr(not(feature = "internals"), doc(hidden))]

@@ -89,8 +89,10 @@ impl Host {
 
     fn execute(&mut self, index: usize, action: Action) -> Fallible<()> {
         match action {
-            Action::Dial { link, address, .. } => {
-                let (peer, now): (usize, _) = (address.parse()?, self.now());
+            Action::Dial {
+                link, addresses, ..
+            } => {
+                let (peer, now): (usize, _) = (addresses[0].address.parse()?, self.now());
                 let ends = (
                     (index, link),
                     (peer, self.nodes[peer].accept(now, ChannelBinding::None)?),

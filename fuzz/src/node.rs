@@ -948,12 +948,15 @@ impl Harness {
                 Action::Dial {
                     link,
                     peer,
-                    address,
-                    ..
+                    addresses,
                 },
                 _,
             ) => {
-                assert!(address == "address" && members().contains(&peer) && peer != id(NODE));
+                assert!(
+                    addresses[0].address == "address"
+                        && members().contains(&peer)
+                        && peer != id(NODE)
+                );
                 self.add_stream(link, Stream::new(Some(peer)));
             }
             (Action::Persist { id, item }, _) => {

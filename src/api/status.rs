@@ -49,7 +49,7 @@ request_types! {
     /// Replaces the addresses that this bot advertises and puts into new invitations.
     #[derive(Default)]
     pub struct SetAddresses {
-        /// The addresses, in order of preference.
+        /// At most 8 addresses with 768 characters in total, in order of preference.
         pub addresses: Vec<String>,
     }
 
@@ -163,11 +163,17 @@ api_types! {
         pub is_outbound: bool,
         /// `true` if posts are pushed on this link, and `false` if they are only announced.
         pub is_eager: bool,
-        /// The address that was dialled, or `None` for an inbound link.
+        /// The dialled address that has connected, or the first one while connecting. `None` for an
+        /// inbound link.
         pub address: Option<String>,
+        /// The transport, such as `tcp`, `ws` or `iroh`. `None` if the host has not reported it.
+        pub transport: Option<String>,
+        /// `true` if the link's packets currently pass through a relay.
+        pub is_relayed: bool,
         /// How long the link has been open, or `None` if it is not.
         pub open_ms: Option<u64>,
-        /// The round-trip time of the handshake, or `None` if the link is not open.
+        /// The round-trip time that the transport estimates, or else that of the handshake. `None`
+        /// if the link is not open.
         pub round_trip_ms: Option<u64>,
         /// The number of bytes sent on the link.
         pub sent_bytes: u64,

@@ -47,13 +47,9 @@ impl Node {
             .filter(|key| *key != self.id())
             .collect();
         for &peer in &validators {
-            // The signed address comes first, because any member can write to the address book.
-            let signed = self.contact(&peer).map(|contact| contact.address);
-            if let Some(address) = signed.or_else(|| self.overlay()?.address_of(&peer))
-                && self.may_dial(now, peer)
-            {
+            if self.may_dial(now, peer) {
                 debug!(%peer, "dialling validator directly");
-                self.dial_once(now, peer, address);
+                self.dial_once(now, peer);
             }
         }
         if let Some(overlay) = &mut self.machines.overlay {

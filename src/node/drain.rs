@@ -11,7 +11,7 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use super::io::{Action, Event, Input, Output, PersistId};
+use super::io::{Action, DialAddress, Event, Input, Output, PersistId};
 use super::machines::MachineId;
 use super::{Direction, Node};
 use crate::identity::BotId;
@@ -118,20 +118,19 @@ impl Outbox {
         self.unhandled.pop_front()
     }
 
-    /// Marks the queued dials as trusted whose peer and address satisfy `is_trusted`.
-    pub(super) fn trust_dials(&mut self, is_trusted: impl Fn(&BotId, &str) -> bool) {
-        for item in &mut self.items {
-            if let QueuedOutput::Action(action) = item
-                && let Action::Dial {
+    /// Iterates over the link, the peer and the addresses of each queued dial.
+    pub(super) fn dials(&mut self) -> impl Iterator<Item = (LinkId, BotId, &mut Vec<DialAddress>)> {
+        self.items.iter_mut().filter_map(|item| match item {
+            QueuedOutput::Action(action) => match &mut **action {
+                Action::Dial {
+                    link,
                     peer,
-                    address,
-                    untrusted_address,
-                    ..
-                } = &mut **action
-            {
-                *untrusted_address &= !is_trusted(peer, address);
-            }
-        }
+                    addresses,
+                } => Some((*link, *peer, addresses)),
+                _ => None,
+            },
+            _ => None,
+        })
     }
 
     /// Queues an [`Action::Send`] whose bytes are taken from the link when the host polls it.

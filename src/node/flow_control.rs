@@ -133,15 +133,7 @@ impl Node {
     pub(super) fn dial_targets(&mut self, now: Instant) {
         let due: Vec<BotId> = self.links.due_dials(now).collect();
         for peer in due {
-            let Some(address) = self
-                .links
-                .targets
-                .get(&peer)
-                .map(|target| target.address.clone())
-            else {
-                continue;
-            };
-            let link = self.start_dial(now, peer, address);
+            let link = self.start_dial(now, peer);
             if let Some(target) = self.links.targets.get_mut(&peer) {
                 target.state = DialState::Linked(link);
                 target.dialled_at = now;

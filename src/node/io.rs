@@ -20,6 +20,7 @@ use crate::protocol::commands::{
 use crate::protocol::data::{DataEvent, Namespace, ValueHash};
 use crate::protocol::heads::{BotInfo, HeadEvent};
 use crate::protocol::link::{ChannelBinding, CloseCode, CloseReason, LinkKind, PeerParams, Side};
+use crate::protocol::link_table::LinkPath;
 use crate::protocol::membership::{
     Change, Checkpoint, Choice, InvitationOptions, MembershipEvent, ProposalId,
 };
@@ -57,6 +58,14 @@ pub enum Input {
     /// Like [`Disconnected`](Self::Disconnected), with an explanation for the bot's owner, such as
     /// `connection refused by bot.example.org:7700`.
     Failed(LinkId, String),
+    /// Like [`Failed`](Self::Failed), for a dial in which the host has no transport for any of the
+    /// addresses. Unless the owner has asked for the link, the node does not dial them again.
+    Unsupported(LinkId, String),
+    /// A link's stream takes this route, which [`api::Peer`] shows.
+    ///
+    /// Pass it before [`Dialled`](Self::Dialled), after [`Node::accept`], and whenever the route
+    /// changes. Without it, the node assumes that the first dialled address has connected.
+    Path(LinkId, LinkPath),
     /// The [`Action::Persist`] with this id and all earlier ones are durable.
     Persisted(PersistId),
     /// The result of an [`Action::Load`]: its key, and the value or `None` if there is no such
@@ -227,6 +236,8 @@ impl Node {
             Input::Written(link, bytes) => self.handle_written(now, link, bytes),
             Input::Disconnected(link) => self.handle_disconnected(now, link),
             Input::Failed(link, cause) => self.handle_failed(now, link, cause),
+            Input::Unsupported(link, cause) => self.handle_unsupported(now, link, cause),
+            Input::Path(link, path) => self.handle_path(now, link, path),
             Input::Warning(warning) => {
                 self.begin_input(now, |_| Input::Warning(warning.clone()));
                 self.announce_warning(warning);
@@ -344,10 +355,10 @@ pub enum Output {
 ///
 /// ```
 /// use interbot::client::Driver;
-/// use interbot::{Action, ChannelBinding, Input, LinkId, StorageItem};
+/// use interbot::{Action, ChannelBinding, DialAddress, Input, LinkId, StorageItem};
 ///
 /// trait Io {
-///     fn connect(&mut self, link: LinkId, address: &str, untrusted: bool) -> std::io::Result<()>;
+///     fn connect(&mut self, link: LinkId, addresses: &[DialAddress]) -> std::io::Result<()>;
 ///     fn write_all(&mut self, link: LinkId, bytes: &[u8]) -> std::io::Result<()>;
 ///     fn close(&mut self, link: LinkId);
 ///     fn set_reading(&mut self, link: LinkId, enabled: bool);
@@ -358,8 +369,8 @@ pub enum Output {
 ///
 /// fn execute(io: &mut impl Io, driver: &mut Driver, action: Action) -> Option<Input> {
 ///     match action {
-///         Action::Dial { link, address, untrusted_address, .. } => {
-///             return Some(match io.connect(link, &address, untrusted_address) {
+///         Action::Dial { link, addresses, .. } => {
+///             return Some(match io.connect(link, &addresses) {
 ///                 Ok(()) => Input::Dialled(link, ChannelBinding::None),
 ///                 Err(error) => Input::Failed(link, error.to_string()),
 ///             });
@@ -414,22 +425,16 @@ pub enum Action {
         /// The link whose stream is to be closed.
         link: LinkId,
     },
-    /// Open a stream to a peer. Report [`Input::Dialled`] on success and
-    /// [`Input::Failed`] on failure.
+    /// Open a stream to a peer at one of its addresses. Report [`Input::Dialled`] on success, and
+    /// [`Input::Failed`] or [`Input::Unsupported`] on failure.
     Dial {
         /// The id of the link that the new stream will carry.
         link: LinkId,
         /// The bot that is expected at the address. The handshake verifies its identity.
         peer: BotId,
-        /// The address to connect to. It is opaque to the node, and comes from the owner, an
-        /// invitation or the overlay's address book.
-        address: String,
-        /// `true` if the address to dial may have been supplied by another member.
-        ///
-        /// To prevent server-side request forgery, the host must then try at most four of the
-        /// resolved IP addresses, and never to a loopback, link-local, multicast or unspecified
-        /// one.
-        untrusted_address: bool,
+        /// The peer's 1 to 16 addresses, in order of preference. The host should try all that it
+        /// supports, as in RFC 8305, and keep the first stream that opens.
+        addresses: Vec<DialAddress>,
     },
     /// Stop reading from a link's stream, to apply backpressure to the peer. Bytes that were
     /// already read may still be passed to the node.
@@ -484,6 +489,19 @@ pub enum Action {
     /// A protocol event, for diagnostics. The host may ignore it. Its type is documented with the
     /// feature `internals`, and is exempt from semantic versioning.
     Notify(Event),
+}
+
+/// One of the addresses in an [`Action::Dial`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub struct DialAddress {
+    /// The address: 1 to 255 printable ASCII characters, whose syntax only the host knows.
+    pub address: String,
+    /// `true` if another member has supplied the address, and not the owner.
+    ///
+    /// To prevent server-side request forgery, the host must then try at most four of the resolved
+    /// IP addresses, and no loopback, link-local, multicast or unspecified one.
+    pub is_untrusted: bool,
 }
 
 /// An event of the protocol state machines, delivered in [`Action::Notify`].

@@ -25,6 +25,7 @@ use crate::protocol::link_table::{
 };
 use crate::protocol::membership::{LinkAccess, MemberStatus};
 use crate::time::Instant;
+use crate::util::address_list::AddressList;
 use crate::wire::MessageKind;
 
 /// The number of extra inbound links allowed when the overlay is enabled. They serve bots that use
@@ -219,9 +220,9 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Returns an error if `peer` is this bot or not a member, if there are already
-    /// [`Limits::max_dial_targets`](super::Limits::max_dial_targets) targets, or if the output
-    /// queue is full.
+    /// Returns an error if `peer` is this bot or not a member, if `address` is invalid, if there
+    /// are already [`Limits::max_dial_targets`](super::Limits::max_dial_targets) targets, or if the
+    /// output queue is full.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn dial(
         &mut self,
@@ -235,11 +236,13 @@ impl Node {
             Err(DialError::SelfConnection)
         } else if !self.members.contains(&peer) {
             Err(DialError::NotAMember(peer))
+        } else if !AddressList::is_valid_address(&address) {
+            Err(DialError::InvalidAddress)
         } else {
             self.links.add_target(
                 now,
                 peer,
-                address,
+                [address].into_iter().collect(),
                 &self.limits,
                 self.check_output_capacity(),
             )
@@ -267,24 +270,14 @@ impl Node {
         }
     }
 
-    /// Creates an outbound link, and asks the host to open its stream. The address counts as
-    /// untrusted unless `peer` is a dial target or the owner has supplied the address.
-    pub(super) fn start_dial(&mut self, now: Instant, peer: BotId, address: String) -> LinkId {
-        let is_target = self
-            .links
-            .targets
-            .get(&peer)
-            .is_some_and(|target| target.address == address);
-        let untrusted_address = !is_target && !self.is_trusted_address(&peer, &address);
+    /// Creates an outbound link, and asks the host to open its stream.
+    pub(super) fn start_dial(&mut self, now: Instant, peer: BotId) -> LinkId {
         let link = self.links.dial(now, peer, &self.limits, &mut self.random);
-        if let Some(entry) = self.links.get_mut(link) {
-            entry.address = Some(address.as_str().into());
-        }
+        let addresses = self.choose_addresses(link, &peer);
         self.outbox.push(Action::Dial {
             link,
             peer,
-            address,
-            untrusted_address,
+            addresses,
         });
         link
     }
@@ -630,6 +623,7 @@ impl Node {
         {
             overlay.handle_dial_failed(now, peer);
         }
+        self.note_dial_result(now, entry, reason);
         self.update_free_slots(now);
     }
 

@@ -12,6 +12,7 @@
 //! | `config.rs`, `start.rs` | [`Config`], and the construction of a node from it and from stored state |
 //! | `io.rs` | [`Input`], [`Output`], [`Action`] and [`Event`] |
 //! | `links.rs` | Accepting, dialling, admitting peers, and reading from links |
+//! | `addresses.rs` | The choice of the addresses at which a peer is dialled |
 //! | `restricted.rs` | Links with applicants and former members |
 //! | `direct_links.rs` | Links between validators while the ledger makes no progress |
 //! | `flow_control.rs` | Backpressure, link timers, and closing links |
@@ -45,6 +46,7 @@
 // Declared first, so that the constructors lead the documentation of `Node`.
 mod open;
 
+mod addresses;
 mod config;
 mod direct_links;
 mod drain;
@@ -71,17 +73,19 @@ use zeroize::Zeroizing;
 
 pub use crate::ids::LinkId;
 pub use crate::protocol::broadcast::PublishError;
-pub use crate::protocol::link_table::{AcceptError, DialError, Limits, LinkInfo, OutputQueueFull};
+pub use crate::protocol::link_table::{
+    AcceptError, DialError, Limits, LinkInfo, LinkPath, OutputQueueFull,
+};
 pub use crate::storage::{RestoreError, StorageItem};
+use addresses::DialHistory;
 pub use config::Config;
 use drain::{Outbox, PendingWork};
-pub use io::{Action, Event, Input, Output, PersistId, Stats};
+pub use io::{Action, DialAddress, Event, Input, Output, PersistId, Stats};
 use machines::{MachineId, Machines};
 pub use monitor::{Direction, Monitor};
 pub use options::{Options, Start};
 use requests::Requests;
 pub use requests::Settings;
-use restricted::RestrictedTarget;
 
 use crate::crypto::{HpkeSealer, Random};
 use crate::identity::{BotId, CommunityId};
@@ -193,6 +197,8 @@ pub struct Node {
     wall_clock: WallClock,
     random: Random,
     links: LinkTable,
+    /// What earlier dials have shown about the addresses of each peer (N-9).
+    dial_history: BTreeMap<BotId, DialHistory>,
     /// Limits the rate of inbound handshakes (L-17).
     handshake_limiter: TokenBucket,
     /// The random handshake challenges that this bot recently sent to any server, kept to avoid
@@ -226,7 +232,7 @@ pub struct Node {
     /// lost. The member counts as offline until a newer HEAD arrives.
     departed: BTreeMap<BotId, HeadVersion>,
     /// The inviter or checkpoint source with which this bot keeps a restricted link.
-    restricted_target: Option<RestrictedTarget>,
+    restricted_target: Option<BotId>,
     /// The members that this bot dials while it is applying, if its inviter is unreachable. The
     /// first is the next to try.
     fallbacks: VecDeque<Contact>,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use zeroize::Zeroizing;
 
 use super::config::default_crypto;
-use super::requests::{Settings, check_address};
+use super::requests::{Settings, check_address, check_advertised};
 use super::{Config, Input, Node, Options, Start};
 use crate::api::{Error, ErrorKind, Warning, WarningKind};
 use crate::crypto::{CryptoProvider, Random};
@@ -190,8 +190,8 @@ impl Node {
         mut items: Vec<StorageItem>,
     ) -> Result<Self, Error> {
         Settings::check_name(&options.name)?;
-        let peer_addresses = options.peers.iter().map(|(_, address)| address);
-        for address in options.addresses.iter().chain(peer_addresses) {
+        check_advertised(&options.addresses)?;
+        for (_, address) in &options.peers {
             check_address(address)?;
         }
         let mut stored = StoredStart::read(&identity.id(), &items)?;

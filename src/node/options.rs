@@ -61,7 +61,8 @@ pub struct Options {
     /// The name, at most 32 bytes, under which this bot creates or joins a community.
     pub name: String,
     /// The addresses at which other members can reach this bot, in order of preference. If there is
-    /// none, other members do not dial this bot, and it cannot invite.
+    /// none, other members do not dial this bot, and it cannot invite. There may be 8 addresses of
+    /// 255 printable ASCII characters each, and 768 characters in total.
     pub addresses: Vec<String>,
     /// The addresses of other members, in addition to the stored ones. A bot with a fixed member
     /// list needs at least one at its first start, unless other members dial it.

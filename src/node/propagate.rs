@@ -18,7 +18,6 @@ use crate::protocol::heads::{BotInfo, CommandInfo, Epoch, Freshness, HeadEntry};
 use crate::protocol::link::{CloseCode, CloseReason, PeerError, PeerParams};
 use crate::protocol::link_table::LinkEntry;
 use crate::protocol::membership::{Checkpoint, MembershipState};
-use crate::protocol::overlay::{Contact, MAX_ADDRESS_LEN};
 use crate::time::Instant;
 
 /// Returns the membership and the quota that the ledger's latest block sets for the shared data.
@@ -122,7 +121,7 @@ impl Node {
     /// and discards their state.
     fn disconnect_non_members(&mut self, now: Instant) {
         let members = self.members.clone();
-        let restricted_target = self.restricted_target.as_ref().map(|target| target.peer);
+        let restricted_target = self.restricted_target;
         self.links
             .targets
             .retain(|peer, _| members.contains(peer) || Some(*peer) == restricted_target);
@@ -141,6 +140,7 @@ impl Node {
         self.rejected_by.retain(|peer| members.contains(peer));
         self.received_challenges
             .retain(|peer, _| members.contains(peer));
+        self.dial_history.retain(|peer, _| members.contains(peer));
         self.departed.retain(|peer, _| members.contains(peer));
     }
 
@@ -232,41 +232,19 @@ impl Node {
         }
     }
 
-    /// Handles a member's updated metadata: passes the member's address to the overlay, and its
+    /// Handles a member's updated metadata: passes the member's addresses to the overlay, and its
     /// command names to the state machine for remote commands.
     pub(super) fn propagate_member_info(&mut self, now: Instant, member: &BotId) {
-        let contact = self.contact(member);
+        self.adopt_signed_addresses(now, member);
         let Machines {
-            heads,
-            overlay,
-            commands,
-            ..
+            heads, commands, ..
         } = &mut self.machines;
-        if let (Some(contact), Some(overlay)) = (contact, overlay) {
-            overlay.add_contact(now, contact);
-        }
         let info = heads.info(member).unwrap_or_default();
         let names = info
             .commands
             .iter()
             .filter_map(|command| CommandName::new(&command.name).ok());
         commands.set_remote_commands(*member, names);
-    }
-
-    /// Returns the first usable address that a member advertises and how many more links the member
-    /// accepts, or `None` if it advertises no usable address.
-    pub(super) fn contact(&self, member: &BotId) -> Option<Contact> {
-        let heads = &self.machines.heads;
-        let (info, entry) = (heads.info(member)?, heads.get(member)?);
-        let address = info
-            .endpoints
-            .into_iter()
-            .find(|address| (1..=MAX_ADDRESS_LEN).contains(&address.len()))?;
-        Some(Contact {
-            id: *member,
-            address,
-            free_slots: entry.head.state().free_slots,
-        })
     }
 
     /// Dials a member from which no status report (HEAD) has arrived for an hour, to repair a
@@ -284,8 +262,8 @@ impl Node {
         let Some(member) = silent.get(rotation % silent.len().max(1)) else {
             return;
         };
-        if let Some(Contact { id, address, .. }) = self.contact(member) {
-            self.dial_once(now, id, address);
+        if self.has_address(member) {
+            self.dial_once(now, *member);
         }
     }
 

@@ -23,9 +23,10 @@ use crate::protocol::link::{
 };
 use crate::protocol::link_table::{DialState, DialTarget, LinkEntry, RestrictedLink};
 use crate::protocol::membership::SlotPriority;
-use crate::protocol::overlay::{Contact, MAX_CONTACTS, OverlayMessage};
+use crate::protocol::overlay::{Contact, MAX_CONTACTS, Origin, OverlayMessage};
 use crate::storage;
 use crate::time::Instant;
+use crate::util::address_list::AddressList;
 
 /// How long a restricted link keeps its slot against a peer of the same priority.
 const SLOT_GRACE: Duration = Duration::from_secs(15);
@@ -48,20 +49,13 @@ pub(super) fn restore_fallbacks(start: &mut StartContext<'_>) -> VecDeque<Contac
     }
 }
 
-/// The inviter or checkpoint source with which the node keeps a restricted link.
-pub(super) struct RestrictedTarget {
-    pub(super) peer: BotId,
-    /// The peer's addresses. The first is the one in use.
-    addresses: VecDeque<String>,
-}
-
 impl Node {
-    /// Starts to keep a restricted link with `peer`, which is dialled at each of `addresses` in
-    /// turn.
+    /// Starts to keep a restricted link with `peer`, which has these `addresses`.
     pub(super) fn connect_restricted(&mut self, now: Instant, peer: BotId, addresses: Vec<String>) {
-        let Some(address) = addresses.first().cloned() else {
+        let addresses: AddressList = addresses.into_iter().collect();
+        if addresses.is_empty() {
             return;
-        };
+        }
         let linked = self
             .links
             .iter()
@@ -69,18 +63,15 @@ impl Node {
         let state = linked.map_or(DialState::Waiting(now), |(id, _)| DialState::Linked(id));
         self.links
             .targets
-            .insert(peer, DialTarget::new(address, state));
-        self.restricted_target = Some(RestrictedTarget {
-            peer,
-            addresses: addresses.into(),
-        });
+            .insert(peer, DialTarget::new(addresses, state));
+        self.restricted_target = Some(peer);
         self.dial_targets(now);
     }
 
     /// Closes the link that [`Node::connect_restricted`] keeps. If both ends are members by now,
     /// the peer is redialled as a member.
     pub(super) fn release_restricted(&mut self, now: Instant) {
-        let Some(RestrictedTarget { peer, .. }) = self.restricted_target.take() else {
+        let Some(peer) = self.restricted_target.take() else {
             return;
         };
         if !self.members.contains(&peer) {
@@ -90,10 +81,8 @@ impl Node {
         if !fallbacks.is_empty() {
             self.persist(Bytes::from_static(FALLBACKS_KEY), Bytes::new());
         }
-        if let Some(overlay) = &mut self.machines.overlay {
-            for contact in fallbacks {
-                overlay.add_contact(now, contact);
-            }
+        for contact in fallbacks {
+            self.add_contact(now, contact, Origin::Hearsay);
         }
         for id in self
             .links
@@ -168,14 +157,13 @@ impl Node {
             .links
             .iter()
             .any(|(_, entry)| entry.peer().is_some_and(|peer| self.is_fallback(&peer)));
-        let Some(Contact {
-            id: peer, address, ..
-        }) = self.fallbacks.front().filter(|_| !is_linked).cloned()
-        else {
+        let Some(&Contact { id: peer, .. }) = self.fallbacks.front().filter(|_| !is_linked) else {
             return;
         };
         self.fallbacks.rotate_left(1);
-        self.start_dial(now, peer, address);
+        if self.has_address(&peer) {
+            self.start_dial(now, peer);
+        }
     }
 
     fn is_fallback(&self, peer: &BotId) -> bool {
@@ -236,9 +224,7 @@ impl Node {
     }
 
     pub(super) fn is_restricted_target(&self, peer: &BotId) -> bool {
-        self.restricted_target
-            .as_ref()
-            .is_some_and(|target| target.peer == *peer)
+        self.restricted_target == Some(*peer)
     }
 
     /// Returns the handshake configuration for an outbound link with `peer`. An applicant includes
@@ -343,20 +329,13 @@ impl Node {
         } else {
             self.rejected_by.remove(&peer);
         }
-        let restricted = self
-            .restricted_target
-            .as_mut()
-            .filter(|target| target.peer == peer);
-        let (Some(restricted), Some(target)) = (restricted, self.links.targets.get_mut(&peer))
-        else {
-            return;
-        };
-        if entry.dialled.is_none() {
+        if !self.is_restricted_target(&peer) || entry.dialled.is_none() {
             return;
         }
+        let Some(target) = self.links.targets.get_mut(&peer) else {
+            return;
+        };
         if entry.opened_at.is_none() {
-            restricted.addresses.rotate_left(1);
-            target.address.clone_from(&restricted.addresses[0]);
             self.dial_fallback(now);
         } else if let DialState::Waiting(at) = &mut target.state {
             // Restricted links have a limited lifetime and volume, so this is not a failure.

@@ -137,7 +137,12 @@ impl Node {
                     if !overlay.verify(&message) {
                         return Err(PeerError::BadSignature);
                     }
-                    overlay.handle_message(now.instant, link, message);
+                    match message {
+                        OverlayMessage::Contacts(contacts) => {
+                            self.handle_contacts(now.instant, link, contacts)
+                        }
+                        message => overlay.handle_message(now.instant, link, message),
+                    }
                 } else {
                     // P-16: a bot without an overlay ignores overlay messages.
                     trace!(?link, "dropping overlay message: overlay is disabled");
@@ -423,7 +428,7 @@ impl Node {
     /// Executes an action of the overlay.
     fn on_overlay_action(&mut self, now: Instant, action: OverlayAction) {
         match action {
-            OverlayAction::Dial { peer, address } => self.dial_once(now, peer, address),
+            OverlayAction::Dial { peer } => self.dial_once(now, peer),
             OverlayAction::DialSilent { rotation } => self.dial_silent_member(now, rotation),
             OverlayAction::Close { link, reason } => match reason {
                 // S-6, L-53: the peer is not informed of its misbehaviour.

@@ -206,6 +206,7 @@ impl Node {
             completed_handshakes: 0,
             wall_clock: wall,
             rejected_by: BTreeSet::new(),
+            dial_history: BTreeMap::new(),
             departed: BTreeMap::new(),
             restricted_target: None,
             fallbacks: super::restricted::restore_fallbacks(&mut start),

@@ -14,7 +14,7 @@ use super::network::{Network, SimEvent, closed_text};
 use super::random_index;
 use super::stream::{Pipe, Stream, StreamEnd};
 use super::timeline::{Delivery, Severity};
-use crate::node::{Action, Event, LinkId, Output};
+use crate::node::{Action, DialAddress, Event, LinkId, Output};
 use crate::protocol::link::ChannelBinding;
 use crate::time::Instant;
 
@@ -509,14 +509,17 @@ impl Network {
                 self.schedule(when, SimEvent::arrival(index, side));
                 self.drop_stream_if_done(index);
             }
-            Action::Dial { link, address, .. } => {
-                // An outdated or unknown address maps to an invalid index, so the dial fails.
-                let index = address
-                    .split('/')
-                    .next()
-                    .and_then(|index| index.parse().ok());
-                let to = index
-                    .filter(|to| *to < self.hosts.len() && self.address(*to) == address)
+            Action::Dial {
+                link, addresses, ..
+            } => {
+                let resolve = |DialAddress { address, .. }: DialAddress| {
+                    let index = address.split('/').next()?.parse().ok();
+                    index.filter(|to| *to < self.hosts.len() && self.address(*to) == address)
+                };
+                // Outdated or unknown addresses map to an invalid index, so the dial fails.
+                let to = addresses
+                    .into_iter()
+                    .find_map(resolve)
                     .unwrap_or(usize::MAX);
                 let latency = self.path_between(bot, to).latency;
                 let at = now + latency.sample(&mut self.rng);

@@ -13,7 +13,7 @@ use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use interbot::client::{self, Bot};
-use interbot::{Action, Input, Node, Options, Output, Start};
+use interbot::{Action, DialAddress, Input, Node, Options, Output, Start};
 use interbot_host::{
     AddressFilter, Clock, DataDir, Storage, StorageBatch, TlsConfig, TlsStreams, random_seed,
     reachable_address,
@@ -74,14 +74,15 @@ pub(crate) fn run(
             is_busy = true;
             match action {
                 Action::Dial {
-                    link,
-                    address,
-                    untrusted_address,
-                    ..
+                    link, addresses, ..
                 } => {
-                    let filter = AddressFilter::for_dial(untrusted_address, Some(local));
-                    match dial(&registry, &address, filter) {
-                        Ok(socket) => streams.connect(link, &address, socket)?,
+                    let DialAddress {
+                        address,
+                        is_untrusted,
+                    } = choose(&addresses);
+                    let filter = AddressFilter::for_dial(*is_untrusted, Some(local));
+                    match dial(&registry, address, filter) {
+                        Ok(socket) => streams.connect(link, address, socket)?,
                         Err(e) => {
                             node.handle(now, Input::Failed(link, format!("{address}: {e}")))?
                         }
@@ -117,9 +118,12 @@ pub(crate) fn run(
 
 fn dial(registry: &Registry, address: &str, filter: AddressFilter) -> Result<TcpStream> {
     let candidates = filter.select(address.to_socket_addrs()?)?;
-    // The node retries, so all addresses of a name are tried eventually.
-    let choice = usize::from(random_seed()[0]) % candidates.len();
-    register(registry, TcpStream::connect(candidates[choice])?)
+    register(registry, TcpStream::connect(*choose(&candidates))?)
+}
+
+/// Picks one at random. The node retries, so all are tried eventually.
+fn choose<T>(all: &[T]) -> &T {
+    &all[usize::from(random_seed()[0]) % all.len()]
 }
 
 fn register(registry: &Registry, mut socket: TcpStream) -> Result<TcpStream> {

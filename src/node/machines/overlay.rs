@@ -8,18 +8,14 @@ use crate::identity::BotId;
 use crate::macros::trace;
 use crate::node::start::StartContext;
 use crate::node::{Config, Input, Node};
-use crate::protocol::overlay::{Contact, MAX_ADDRESS_LEN, Overlay};
+use crate::protocol::overlay::{Contact, Origin, Overlay};
 use crate::time::Instant;
+use crate::util::address_list::AddressList;
 
 /// Creates the overlay and restores its address book. Returns `None` if the overlay is disabled.
 pub(super) fn init(config: &mut Config, start: &mut StartContext<'_>) -> Option<Box<Overlay>> {
-    let (own_id, mut settings) = (start.identity.id(), config.overlay.take()?);
-    if settings.address.is_none() {
-        let mut endpoints = config.info.endpoints.iter();
-        settings.address = endpoints
-            .find(|address| (1..=MAX_ADDRESS_LEN).contains(&address.len()))
-            .cloned();
-    }
+    let (own_id, settings) = (start.identity.id(), config.overlay.take()?);
+    let has_address = settings.address.is_some();
     let overlay = Overlay::new(
         own_id,
         settings,
@@ -28,6 +24,9 @@ pub(super) fn init(config: &mut Config, start: &mut StartContext<'_>) -> Option<
     );
     let mut overlay =
         overlay.with_signing(start.identity, config.community, start.crypto.other.clone());
+    if !has_address {
+        overlay.set_addresses(config.info.endpoints.iter().collect());
+    }
     overlay.init_heartbeat_counter(start.now.wall);
     for (key, value) in start.stored.take(b"overlay/") {
         overlay.restore(&key, &value);
@@ -44,11 +43,11 @@ impl Node {
         self.machines.overlay.as_deref()
     }
 
-    /// Adds a member's address to the overlay's address book.
+    /// Adds a member's address to those from the owner, and to the overlay's address book.
     ///
     /// The [overlay](crate::Config::with_overlay) needs one address to bootstrap from, and learns
     /// further ones from its peers. The call is ignored if the overlay is disabled, if `address` is
-    /// not 1 to 260 bytes long, or if `peer` is not a member. An applicant should therefore repeat
+    /// invalid, or if `peer` is not a member. An applicant should therefore repeat
     /// it after its admission.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
     pub(crate) fn add_peer_address(
@@ -59,20 +58,20 @@ impl Node {
     ) {
         let address = address.into();
         let now = self.begin_input(now, |_| Input::AddPeerAddress(peer, address.clone()));
-        if (1..=MAX_ADDRESS_LEN).contains(&address.len())
-            && let Some(overlay) = &mut self.machines.overlay
-        {
+        if AddressList::is_valid_address(&address) && self.members.contains(&peer) {
             let contact = Contact {
                 id: peer,
-                address,
+                addresses: address.as_str().into(),
                 free_slots: 1,
             };
-            overlay.add_contact(now, contact);
+            self.add_owner_address(peer, address);
+            self.add_contact(now, contact, Origin::Owner);
         }
         self.settle(now);
     }
 
-    /// Returns `false` if `peer` is a dial target, penalised, not a member, or already linked.
+    /// Returns `false` if `peer` is a dial target, penalised, not a member or already linked, or if
+    /// it has no address that the host can dial.
     pub(in crate::node) fn may_dial(&self, now: Instant, peer: BotId) -> bool {
         !self.links.targets.contains_key(&peer)
             && self.links.penalties.remaining(now, &peer).is_none()
@@ -81,13 +80,14 @@ impl Node {
                 .links
                 .iter()
                 .any(|(_, entry)| entry.restricted.is_none() && entry.peer() == Some(peer))
+            && self.has_address(&peer)
     }
 
     /// Makes one attempt to connect to a peer that the overlay has selected, without retrying on
     /// failure.
     ///
     /// The dial is reported as failed at once unless [`Node::may_dial`] allows it.
-    pub(in crate::node) fn dial_once(&mut self, now: Instant, peer: BotId, address: String) {
+    pub(in crate::node) fn dial_once(&mut self, now: Instant, peer: BotId) {
         if !self.may_dial(now, peer) {
             trace!(%peer, "skipping overlay dial");
             if let Some(overlay) = &mut self.machines.overlay {
@@ -95,6 +95,6 @@ impl Node {
             }
             return;
         }
-        self.start_dial(now, peer, address);
+        self.start_dial(now, peer);
     }
 }

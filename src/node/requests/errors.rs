@@ -90,7 +90,7 @@ classify! {
     }
 
     DialError {
-        DialError::SelfConnection => InvalidArgument,
+        DialError::SelfConnection | DialError::InvalidAddress => InvalidArgument,
         DialError::NotAMember(_) => NotFound,
         DialError::OutputQueueFull(_) => Busy,
         DialError::TooManyTargets(_) => Busy: "disconnect from another member first",

@@ -46,7 +46,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-pub(super) use peers::check_address;
+pub(super) use peers::{check_address, check_advertised};
 pub use settings::Settings;
 
 use self::blobs::BlobLoads;
@@ -135,6 +135,8 @@ pub(super) struct Requests {
     preview: Option<Box<api::RecoveryPreview>>,
     /// The host's explanation for the end of a link, until its event has been handled.
     link_failure: Option<(LinkId, String)>,
+    /// The link that is being closed without an event for the application.
+    silent_link: Option<LinkId>,
     stop: StopPhase,
 }
 

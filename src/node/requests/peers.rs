@@ -5,7 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Awaited, Reply, invalid_argument, millis};
+use super::{Awaited, Reply, millis};
 use crate::api::{self, Error, ErrorKind, LinkState, RequestId, Response};
 use crate::identity::BotId;
 use crate::ids::LinkId;
@@ -14,22 +14,35 @@ use crate::protocol::heads::BotInfo;
 use crate::protocol::link::{CloseCode, CloseReason, Link, PeerError};
 use crate::protocol::link_table::DialError;
 use crate::protocol::membership::JoinState;
-use crate::protocol::overlay::Contact;
+use crate::protocol::overlay::{Contact, Origin};
 use crate::time::Instant;
+use crate::util::address_list::AddressList;
 
-/// Maximum length of an address in bytes, as it can be advertised (H-5).
-const MAX_ADDRESS_LEN: usize = 255;
 /// Time for the handshake that a request to connect allows, in addition to the dial timeout.
 const HANDSHAKE_ALLOWANCE: Duration = Duration::from_secs(30);
 
 /// Checks that an address can be stored and advertised. Only the host knows its syntax.
 pub(in crate::node) fn check_address(address: &str) -> Result<(), Error> {
-    if (1..=MAX_ADDRESS_LEN).contains(&address.len()) && !address.chars().any(char::is_control) {
+    if AddressList::is_valid_address(address) {
         return Ok(());
     }
-    Err(invalid_argument(format!(
-        "an address must have 1 to {MAX_ADDRESS_LEN} bytes, without control characters"
-    )))
+    Err(DialError::InvalidAddress.into())
+}
+
+/// Checks that all `addresses` of this bot fit in CONTACTS and in an invitation.
+pub(in crate::node) fn check_advertised(addresses: &[String]) -> Result<(), Error> {
+    for address in addresses {
+        check_address(address)?;
+    }
+    let list: AddressList = addresses.iter().collect();
+    let fits = |address: &String| list.iter().any(|other| other == address);
+    if addresses.iter().all(fits) {
+        return Ok(());
+    }
+    let (count, len) = (AddressList::MAX_COUNT, AddressList::MAX_LEN);
+    let message =
+        format!("a bot can advertise at most {count} addresses, with {len} characters in total");
+    Err(Error::new(ErrorKind::TooLarge, message))
 }
 
 /// Returns the token for `reason` in [`api::Event::LinkDown`].
@@ -67,6 +80,8 @@ impl Node {
     pub(super) fn peers(&self, now: Instant) -> Vec<api::Peer> {
         let peers = self.links.iter().filter_map(|(id, entry)| {
             let open = entry.link().filter(|_| entry.is_open());
+            let path = entry.path.as_deref();
+            let round_trip = path.and_then(|path| path.round_trip);
             Some(api::Peer {
                 bot: self.named(entry.peer()?),
                 state: match (open, &entry.restricted) {
@@ -76,9 +91,11 @@ impl Node {
                 },
                 is_outbound: entry.dialled.is_some(),
                 is_eager: open.is_some() && self.machines.broadcast.is_eager(id),
-                address: entry.address.as_deref().map(Into::into),
+                address: entry.address().map(Into::into),
+                transport: path.map(|path| path.transport.clone()),
+                is_relayed: path.is_some_and(|path| path.is_relayed),
                 open_ms: entry.opened_at.map(|at| millis(now.since(at))),
-                round_trip_ms: open.map(|link| millis(link.round_trip())),
+                round_trip_ms: open.map(|link| millis(round_trip.unwrap_or(link.round_trip()))),
                 sent_bytes: entry.send_queue.total_written,
                 received_bytes: entry.received_bytes,
                 challenge: open
@@ -101,10 +118,11 @@ impl Node {
         if peer == self.id() {
             return Err(DialError::SelfConnection.into());
         }
+        let addresses = params.address.as_str().into();
         self.links
-            .add_target(now, peer, params.address.clone(), &self.limits, Ok(()))?;
-        self.dial_targets(now);
+            .add_target(now, peer, addresses, &self.limits, Ok(()))?;
         self.requests.settings.pin_peer(peer, params.address);
+        self.dial_targets(now);
         self.save_settings();
         if self.is_linked(&peer) {
             return Ok(Reply::Durable(Response::Connect(())));
@@ -134,16 +152,22 @@ impl Node {
         now: Instant,
         params: api::SetAddresses,
     ) -> Result<Reply, Error> {
-        for address in &params.addresses {
-            check_address(address)?;
-        }
+        check_advertised(&params.addresses)?;
         let info = BotInfo {
             endpoints: params.addresses,
             ..self.info_with_commands()
         };
         info.to_bytes()?;
         if let Some(overlay) = &mut self.machines.overlay {
-            overlay.set_address(info.endpoints.first().cloned());
+            overlay.set_addresses(info.endpoints.iter().collect());
+        }
+        if self
+            .info
+            .endpoints
+            .iter()
+            .any(|old| !info.endpoints.contains(old))
+        {
+            self.probe_links(now);
         }
         self.info.endpoints = info.endpoints;
         self.publish_info(now);
@@ -162,12 +186,12 @@ impl Node {
             if !self.members.contains(&peer.id) {
                 continue;
             }
-            let address = peer.address.clone();
+            let addresses = peer.address.as_str().into();
             if peer.is_pinned && !self.links.targets.contains_key(&peer.id) {
                 // If the limit has been lowered since, the overlay still finds the member.
                 has_new_target |= self
                     .links
-                    .add_target(now, peer.id, address, &self.limits, Ok(()))
+                    .add_target(now, peer.id, addresses, &self.limits, Ok(()))
                     .is_ok();
             } else if let Some(overlay) = &mut self.machines.overlay
                 && !overlay.has_contact(&peer.id)
@@ -176,9 +200,10 @@ impl Node {
                     now,
                     Contact {
                         id: peer.id,
-                        address,
+                        addresses,
                         free_slots: 1,
                     },
+                    Origin::Owner,
                 );
             }
         }
@@ -190,6 +215,27 @@ impl Node {
     /// Reports that a link's stream or its dial has failed, with the host's explanation.
     pub(in crate::node) fn handle_failed(&mut self, now: Instant, link: LinkId, cause: String) {
         let now = self.begin_input(now, |_| Input::Failed(link, cause.clone()));
+        self.fail_link(now, link, cause);
+    }
+
+    /// Reports that the host has no transport for any address in the dial of `link` (N-9.4).
+    pub(in crate::node) fn handle_unsupported(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        cause: String,
+    ) {
+        let now = self.begin_input(now, |_| Input::Unsupported(link, cause.clone()));
+        if let Some(peer) = self.mark_unsupported(link) {
+            self.replace_undiallable(now, &peer);
+            // In a community with several transports, this is normal.
+            self.requests.silent_link =
+                Some(link).filter(|_| !self.links.targets.contains_key(&peer));
+        }
+        self.fail_link(now, link, cause);
+    }
+
+    fn fail_link(&mut self, now: Instant, link: LinkId, cause: String) {
         self.requests.link_failure = Some((link, cause));
         self.handle_stream_end(now, link);
         self.requests.link_failure = None;
@@ -221,7 +267,8 @@ impl Node {
         peer: Option<BotId>,
         reason: CloseReason,
     ) {
-        let Some(peer) = peer.filter(|_| self.requests.is_in_use) else {
+        let is_reported = self.requests.is_in_use && self.requests.silent_link != Some(link);
+        let Some(peer) = peer.filter(|_| is_reported) else {
             return;
         };
         let token = reason_token(reason);

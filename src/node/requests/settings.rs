@@ -201,8 +201,12 @@ impl Node {
         self.requests.settings = settings;
         self.save_settings();
         self.use_known_peers(now);
-        self.outbox
-            .trust_dials(|peer, address| self.requests.settings.is_known(peer, address));
+        // The overlay has started its first dials without the owner's addresses.
+        let mut outbox = core::mem::take(&mut self.outbox);
+        for (link, peer, addresses) in outbox.dials() {
+            *addresses = self.choose_addresses(link, &peer);
+        }
+        self.outbox = outbox;
         self.settle(now);
     }
 
@@ -211,8 +215,16 @@ impl Node {
         self.persist(Bytes::from_static(Settings::STORAGE_KEY), value);
     }
 
-    /// Returns `true` if the owner has supplied this address for `peer`.
-    pub(in crate::node) fn is_trusted_address(&self, peer: &BotId, address: &str) -> bool {
-        self.requests.settings.is_known(peer, address)
+    /// Iterates over the addresses that the owner has supplied for `peer`, the latest first.
+    pub(in crate::node) fn owner_addresses(&self, peer: &BotId) -> impl Iterator<Item = &str> {
+        let known = self.requests.settings.peers.iter().rev();
+        known
+            .filter(move |one| one.id == *peer)
+            .map(|one| one.address.as_str())
+    }
+
+    /// Adds an address of `peer` from the owner, without saving the settings.
+    pub(in crate::node) fn add_owner_address(&mut self, peer: BotId, address: String) {
+        self.requests.settings.add_peer(peer, address);
     }
 }

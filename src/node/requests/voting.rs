@@ -17,6 +17,7 @@ use crate::protocol::membership::{
     SubmissionId,
 };
 use crate::time::Instant;
+use crate::util::address_list::AddressList;
 
 /// How long a receipt waits for its submission to be committed. It covers a failed leader.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,11 +70,10 @@ impl Node {
     pub(super) fn on_invite(&mut self, now: Instant, params: &api::Invite) -> Result<Reply, Error> {
         self.voted_ledger()?;
         self.require_membership()?;
-        let Some((first, others)) = self.info.endpoints.split_first() else {
-            return Err(InviteError::ClientOnly.into());
-        };
+        let list: AddressList = self.info.endpoints.iter().collect();
+        let first = list.iter().next().ok_or(InviteError::ClientOnly)?;
         let mut options = InvitationOptions::new(first);
-        options.add_addresses(others);
+        options.addresses = list.iter().map(Into::into).collect();
         options.role = match params.role {
             InvitedRole::Voter => Some(MemberRole::Voter),
             InvitedRole::Learner => Some(MemberRole::Learner),

@@ -105,7 +105,7 @@ fn messages() -> Vec<Value> {
     ];
     let contact = |seed: u8, address: &str| Contact {
         id: id(seed),
-        address: address.to_string(),
+        addresses: address.into(),
         free_slots: seed,
     };
     let path = [1, 2].map(|seed| ShortId::from(&id(seed))).to_vec();

@@ -1,11 +1,14 @@
 //! The per-link state in the link table.
 
 use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
 
 use super::limits::Limits;
+use super::path::LinkPath;
 use super::send_queue::SendQueue;
 use crate::crypto::Random;
 use crate::identity::BotId;
@@ -41,8 +44,10 @@ pub(crate) struct LinkEntry {
     pub(crate) opened_at: Option<Instant>,
     /// The bot that this node tried to connect to, or `None` for an inbound link.
     pub(crate) dialled: Option<BotId>,
-    /// The address that this node dialled, or `None` for an inbound link.
-    pub(crate) address: Option<Box<str>>,
+    /// The addresses that this node dialled. Empty for an inbound link.
+    pub(crate) addresses: Vec<String>,
+    /// The path that the host has last reported, or `None` if it has reported none.
+    pub(crate) path: Option<Box<LinkPath>>,
     /// The number of bytes that the host has read from the stream.
     pub(crate) received_bytes: u64,
     /// The id of the peer as authenticated by the handshake. It remains available after the link
@@ -117,7 +122,8 @@ impl LinkEntry {
             rate_limited_until: None,
             opened_at: None,
             dialled,
-            address: None,
+            addresses: Vec::new(),
+            path: None,
             received_bytes: 0,
             authenticated: None,
             restricted: None,
@@ -146,6 +152,14 @@ impl LinkEntry {
     /// one, and otherwise the id that this bot dialled.
     pub(crate) fn peer(&self) -> Option<BotId> {
         self.authenticated.or(self.dialled)
+    }
+
+    /// Returns the dialled address that the host has reported as connected, or else the first one.
+    /// Returns `None` for an inbound link.
+    pub(crate) fn address(&self) -> Option<&str> {
+        let reported = self.path.as_ref().and_then(|path| path.address.as_ref());
+        let connected = self.addresses.iter().find(|one| Some(*one) == reported);
+        connected.or(self.addresses.first()).map(String::as_str)
     }
 
     /// Returns `true` if this is an inbound stream whose handshake has not completed.

@@ -1,7 +1,5 @@
 //! Dialling, removing and redialling links.
 
-use alloc::string::String;
-
 use bytes::Bytes;
 
 use super::{DialState, DialTarget, Limits, LinkEntry, LinkStage, LinkTable, RestrictedLink};
@@ -11,6 +9,7 @@ use crate::ids::LinkId;
 use crate::macros::{debug, warn};
 use crate::protocol::link::{CloseReason, Link, PeerError};
 use crate::time::Instant;
+use crate::util::address_list::AddressList;
 
 /// The node's output queue is full, so the input was rejected without any effect.
 ///
@@ -48,6 +47,9 @@ pub enum DialError {
     /// The bot to dial is not a member of the community. Add it to the member list first.
     #[error("cannot dial {0}: not a member")]
     NotAMember(BotId),
+    /// The address is empty, too long, or not printable ASCII without spaces.
+    #[error("an address must have 1 to 255 printable ASCII characters, without spaces")]
+    InvalidAddress,
     /// The node's output queue is full. Poll the node until it is idle, then retry.
     #[error(transparent)]
     OutputQueueFull(#[from] OutputQueueFull),
@@ -61,18 +63,19 @@ impl LinkTable {
     /// Adds `peer` to the peers that the node must stay connected to. The node dials it now, and
     /// again whenever the link is lost.
     ///
-    /// If `peer` was already added, this updates its address and cancels any backoff. Otherwise the
-    /// call fails if `capacity`, the result of checking for room in the output queue, is an error.
+    /// If `peer` was already added, this updates its addresses and cancels any backoff. Otherwise
+    /// the call fails if `capacity`, the result of checking for room in the output queue, is an
+    /// error.
     pub(crate) fn add_target(
         &mut self,
         now: Instant,
         peer: BotId,
-        address: String,
+        addresses: AddressList,
         limits: &Limits,
         capacity: Result<(), OutputQueueFull>,
     ) -> Result<(), DialError> {
         if let Some(target) = self.targets.get_mut(&peer) {
-            target.address = address;
+            target.addresses = addresses;
             if let DialState::Waiting(at) = &mut target.state {
                 *at = now;
             }
@@ -88,7 +91,7 @@ impl LinkTable {
         };
         let linked = self.iter().find(|(_, entry)| is_to_peer(entry));
         let state = linked.map_or(DialState::Waiting(now), |(id, _)| DialState::Linked(id));
-        self.targets.insert(peer, DialTarget::new(address, state));
+        self.targets.insert(peer, DialTarget::new(addresses, state));
         Ok(())
     }
 

@@ -7,6 +7,7 @@
 mod entry;
 mod lifecycle;
 mod limits;
+mod path;
 mod penalties;
 mod send_queue;
 mod targets;
@@ -21,6 +22,7 @@ use core::ops::Range;
 pub(crate) use entry::{LinkEntry, LinkStage, RestrictedLink};
 pub use lifecycle::{AcceptError, DialError, OutputQueueFull};
 pub use limits::Limits;
+pub use path::LinkPath;
 use penalties::Penalties;
 pub(crate) use targets::{DialState, DialTarget};
 

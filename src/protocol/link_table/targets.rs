@@ -1,7 +1,6 @@
 //! The peers to which a node must stay connected, and the backoff for redialling them (rules L-57
 //! and L-58).
 
-use alloc::string::String;
 use core::time::Duration;
 
 use super::limits::Limits;
@@ -9,11 +8,16 @@ use crate::crypto::Random;
 use crate::ids::LinkId;
 use crate::protocol::link::CloseReason;
 use crate::time::Instant;
+use crate::util::address_list::AddressList;
 use crate::util::backoff;
 
 /// A peer to which the node keeps a link, redialling it whenever the link is lost.
 pub(crate) struct DialTarget {
-    pub(crate) address: String,
+    /// The addresses with which the link was requested.
+    pub(crate) addresses: AddressList,
+    /// The addresses in the latest bot info that has arrived from the peer. A change ends the
+    /// backoff.
+    pub(crate) signed_addresses: AddressList,
     pub(crate) state: DialState,
     /// The number of consecutive connections to this peer that failed or closed quickly, which
     /// determines the redial backoff.
@@ -34,9 +38,10 @@ pub(crate) enum DialState {
 }
 
 impl DialTarget {
-    pub(crate) const fn new(address: String, state: DialState) -> Self {
+    pub(crate) fn new(addresses: AddressList, state: DialState) -> Self {
         Self {
-            address,
+            addresses,
+            signed_addresses: AddressList::default(),
             state,
             failures: 0,
             dialled_at: Instant::ZERO,
@@ -53,6 +58,14 @@ impl DialTarget {
             let has_lasted = now.since(self.dialled_at) >= limits.backoff_reset_after;
             let since = if has_lasted { now } else { self.dialled_at };
             let due = since + backoff::at_most(limits.isolated_redial_interval, random);
+            *at = (*at).min(due.max(self.not_before));
+        }
+    }
+
+    /// Lets the backoff end no later than `due`, as far as the peer's retry-after and its penalty
+    /// allow.
+    pub(crate) fn advance_dial(&mut self, due: Instant) {
+        if let DialState::Waiting(at) = &mut self.state {
             *at = (*at).min(due.max(self.not_before));
         }
     }

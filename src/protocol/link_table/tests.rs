@@ -172,7 +172,7 @@ fn backlog_of_broadcasts_leaves_half_of_the_link_to_other_messages() {
 #[test]
 fn redial_backoff_grows_and_resets_after_stable_link() {
     let (limits, mut random) = (Limits::default(), random());
-    let mut target = DialTarget::new(String::new(), DialState::Waiting(at(0)));
+    let mut target = DialTarget::new("".into(), DialState::Waiting(at(0)));
     let mut wait = |open_for, reason: &CloseReason| {
         let retry = target.schedule_retry(at(100), open_for, reason, &limits, &mut random);
         assert_eq!(target.dial_at(), Some(retry));
@@ -204,7 +204,7 @@ fn redial_backoff_grows_and_resets_after_stable_link() {
 fn redial_without_any_link_starts_within_30_seconds_unless_peer_asks_to_wait() {
     let (limits, mut random) = (Limits::default(), random());
     let mut next_dial = |failed_at, reason: CloseReason| {
-        let mut target = DialTarget::new(String::new(), DialState::Waiting(at(0)));
+        let mut target = DialTarget::new("".into(), DialState::Waiting(at(0)));
         (target.failures, target.dialled_at) = (20, at(100));
         target.schedule_retry(at(failed_at), None, &reason, &limits, &mut random);
         target.limit_backoff(at(failed_at), &limits, &mut random);

@@ -40,7 +40,7 @@ pub enum MembershipAction {
     Connect {
         /// The inviter, or the source of the checkpoint.
         peer: BotId,
-        /// The peer's addresses, at least one, to be tried in turn.
+        /// The peer's addresses, at least one.
         addresses: Vec<String>,
     },
     /// The restricted link that [`Connect`](Self::Connect) requested is no longer needed.

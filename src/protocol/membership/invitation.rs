@@ -19,13 +19,11 @@ use crate::crypto::sha256;
 use crate::identity::{BotId, CommunityId};
 use crate::ids::hash_id;
 use crate::time::UnixMillis;
+use crate::util::address_list::AddressList;
 use crate::wire::{DecodeError, FixedReader};
 
 /// The Bech32m prefix of an invitation's text form.
 const PREFIX: Hrp = Hrp::parse_unchecked("ibot");
-/// Maximum length of an invitation's addresses, including the spaces between them. The text form
-/// then has at most 344 characters, which fits in one IRC message.
-const MAX_ADDRESSES_LEN: usize = 80;
 /// Maximum number of unexpired invitations that a bot keeps track of.
 pub(super) const MAX_OPEN_INVITATIONS: usize = 256;
 
@@ -84,7 +82,8 @@ struct_codec!(TokenHash { 0 });
 pub struct InvitationOptions {
     /// The addresses at which the invited bot can reach this one, such as `bot.example.org:7700`.
     ///
-    /// They consist of printable ASCII characters without spaces, 80 at most in total.
+    /// They consist of printable ASCII characters without spaces, and differ from each other. There
+    /// may be 8, with 768 characters in total.
     pub addresses: Vec<String>,
     /// How long the invitation can be redeemed. Defaults to 7 days.
     pub lifetime: Duration,
@@ -104,16 +103,6 @@ impl InvitationOptions {
             addresses: alloc::vec![address.into()],
             lifetime: Duration::from_secs(7 * 24 * 60 * 60),
             role: Some(MemberRole::Voter),
-        }
-    }
-
-    /// Appends those of `addresses` for which the invitation has room.
-    pub(crate) fn add_addresses(&mut self, addresses: &[String]) {
-        for address in addresses {
-            let used: usize = self.addresses.iter().map(|address| address.len() + 1).sum();
-            if used + address.len() <= MAX_ADDRESSES_LEN {
-                self.addresses.push(address.clone());
-            }
         }
     }
 }
@@ -151,8 +140,7 @@ pub struct Invitation {
     token: Token,
     expires_at: UnixMillis,
     checkpoint: Checkpoint,
-    /// The addresses, separated by single spaces.
-    addresses: String,
+    addresses: AddressList,
 }
 
 impl Invitation {
@@ -170,11 +158,8 @@ impl Invitation {
         expires_at: UnixMillis,
         checkpoint: Checkpoint,
     ) -> Result<Self, InviteError> {
-        let is_valid = |address: &&str| {
-            !address.is_empty() && address.bytes().all(|byte| byte.is_ascii_graphic())
-        };
-        let joined = addresses.join(" ");
-        if !addresses.iter().all(is_valid) || !(1..=MAX_ADDRESSES_LEN).contains(&joined.len()) {
+        let list: AddressList = addresses.iter().collect();
+        if list.is_empty() || list.iter().count() != addresses.len() {
             return Err(InviteError::InvalidAddress);
         }
         Ok(Self {
@@ -183,7 +168,7 @@ impl Invitation {
             token,
             expires_at,
             checkpoint,
-            addresses: joined,
+            addresses: list,
         })
     }
 
@@ -201,7 +186,7 @@ impl Invitation {
 
     /// Returns the inviter's addresses. There is at least one.
     pub fn addresses(&self) -> impl Iterator<Item = &str> {
-        self.addresses.split(' ')
+        self.addresses.iter()
     }
 
     /// Returns the time after which the inviter no longer accepts a new applicant with this
@@ -298,8 +283,8 @@ pub enum InviteError {
     ClientOnly,
     /// An address is missing or invalid. Write an internationalised name in its `xn--` form.
     #[error(
-        "addresses must be printable ASCII without spaces, and 1 to {MAX_ADDRESSES_LEN} characters \
-         in total"
+        "an invitation needs 1 to 8 different addresses of printable ASCII without spaces, with at \
+         most 768 characters in total"
     )]
     InvalidAddress,
     /// The invitation would expire immediately.

@@ -3,9 +3,10 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 
 use bech32::primitives::decode::CheckedHrpstring;
-use bech32::{Bech32m, Hrp};
+use bech32::{Bech32m, Checksum, Hrp};
 
 use crate::wire::DecodeError;
 
@@ -29,9 +30,25 @@ pub enum ParseCodeError {
     Malformed(#[from] DecodeError),
 }
 
-/// Encodes up to 600 `bytes` as Bech32m.
+/// Bech32m without its limit of 1,023 characters, which an invitation with many addresses exceeds.
+///
+/// In a longer text, an error goes undetected with a probability of about 2^-30.
+enum LongBech32m {}
+
+impl Checksum for LongBech32m {
+    type MidstateRepr = u32;
+    type CorrectionField = <Bech32m as Checksum>::CorrectionField;
+    const ROOT_GENERATOR: Self::CorrectionField = Bech32m::ROOT_GENERATOR;
+    const ROOT_EXPONENTS: RangeInclusive<usize> = Bech32m::ROOT_EXPONENTS;
+    const CODE_LENGTH: usize = 2_048;
+    const CHECKSUM_LENGTH: usize = Bech32m::CHECKSUM_LENGTH;
+    const GENERATOR_SH: [u32; 5] = Bech32m::GENERATOR_SH;
+    const TARGET_RESIDUE: u32 = Bech32m::TARGET_RESIDUE;
+}
+
+/// Encodes up to 1,200 `bytes` as Bech32m.
 pub(super) fn encode(prefix: Hrp, bytes: &[u8]) -> String {
-    bech32::encode::<Bech32m>(prefix, bytes).expect("the code has fewer than 1,023 characters")
+    bech32::encode::<LongBech32m>(prefix, bytes).expect("the code has fewer than 2,048 characters")
 }
 
 /// Decodes Bech32m text, ignoring case, IRC formatting and all characters other than ASCII letters
@@ -48,10 +65,10 @@ pub(super) fn decode(
         return Err(ParseCodeError::WrongPrefix(start));
     }
     let checked =
-        CheckedHrpstring::new::<Bech32m>(&code).map_err(|_| ParseCodeError::InvalidChecksum)?;
+        CheckedHrpstring::new::<LongBech32m>(&code).map_err(|_| ParseCodeError::InvalidChecksum)?;
     let bytes: Vec<u8> = checked.byte_iter().collect();
     // Encoding again rejects non-zero padding bits.
-    if !bech32::encode::<Bech32m>(prefix, &bytes).is_ok_and(|canonical| canonical == code) {
+    if !bech32::encode::<LongBech32m>(prefix, &bytes).is_ok_and(|canonical| canonical == code) {
         return Err(DecodeError.into());
     }
     Ok(bytes)

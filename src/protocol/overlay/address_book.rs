@@ -1,17 +1,17 @@
 //! A bounded random sample of member addresses, with a dial backoff for each.
 
-use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use super::message::{Contact, MAX_CONTACTS, ShortId, read_contact};
+use super::message::{Contact, MAX_CONTACTS, ShortId, read_contact, write_contact};
 use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::storage;
 use crate::time::Instant;
+use crate::util::address_list::AddressList;
 use crate::util::backoff;
 use crate::wire::{CborReader, CborWriter};
 
@@ -37,12 +37,29 @@ const UNVERIFY_FAILURES: u8 = 10;
 /// Key of the storage item that holds the address book.
 pub(super) const STORAGE_KEY: &[u8] = b"overlay/addresses";
 
-/// One member's address and dial history. To save memory, only a prefix of the member's id is
+/// Who has supplied a member's addresses. A greater origin is more reliable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Origin {
+    /// Another member, which may lie.
+    Hearsay,
+    /// This bot's owner, directly or with an invitation.
+    Owner,
+    /// The member itself, in its signed bot info or on an authenticated link.
+    Member,
+}
+
+impl Origin {
+    /// All origins, indexed by their number in storage.
+    const ALL: [Self; 3] = [Self::Hearsay, Self::Owner, Self::Member];
+}
+
+/// One member's addresses and dial history. To save memory, only a prefix of the member's id is
 /// stored.
 #[derive(Clone, Debug)]
 pub(super) struct AddressEntry {
     id: ShortId,
-    address: Box<str>,
+    addresses: AddressList,
+    origin: Origin,
     /// Last reported number of further links that the member accepts.
     free_slots: u8,
     /// Number of consecutive failed dials to this address.
@@ -57,17 +74,12 @@ pub(super) struct AddressEntry {
 }
 
 impl AddressEntry {
-    fn new(
-        Contact {
-            id,
-            address,
-            free_slots,
-        }: Contact,
-    ) -> Self {
+    fn new(contact: Contact, origin: Origin) -> Self {
         Self {
-            id: ShortId::from(&id),
-            address: address.into(),
-            free_slots,
+            id: ShortId::from(&contact.id),
+            addresses: contact.addresses,
+            origin,
+            free_slots: contact.free_slots,
             failures: 0,
             is_verified: false,
             is_early_dial: false,
@@ -75,12 +87,37 @@ impl AddressEntry {
         }
     }
 
+    /// Applies a report of the member's addresses (N-9.2). Returns `true` if they or their origin
+    /// have changed.
+    fn update(&mut self, new: Contact, origin: Origin) -> bool {
+        self.free_slots = new.free_slots;
+        if self.addresses == new.addresses {
+            let is_promoted = origin > self.origin;
+            self.origin = self.origin.max(origin);
+            return is_promoted;
+        }
+        match (self.origin, origin) {
+            // Hearsay does not end the backoff, so that a liar cannot make this bot dial at will.
+            (Origin::Hearsay, Origin::Hearsay) if self.failures > 0 && !self.is_verified => {
+                self.addresses = new.addresses;
+            }
+            (_, Origin::Hearsay) => return false,
+            // The node keeps the owner's addresses itself, and dials them in addition.
+            (Origin::Member, Origin::Owner) => {
+                (self.failures, self.dial_at) = (0, Instant::ZERO);
+                return false;
+            }
+            _ => *self = Self::new(new, origin),
+        }
+        true
+    }
+
     /// Converts an address book entry to a contact with the full member id, or returns `None` if
     /// its id prefix matches no member.
     fn contact(&self, members: &BTreeSet<BotId>) -> Option<Contact> {
         Some(Contact {
             id: self.id.resolve(members)?,
-            address: self.address.as_ref().into(),
+            addresses: self.addresses.clone(),
             free_slots: self.free_slots,
         })
     }
@@ -97,41 +134,42 @@ pub(super) struct AddressBook {
 }
 
 impl AddressBook {
-    /// Adds or updates a member's address in the address book, as reported by the member `source`.
+    /// Adds or updates a member's addresses (N-9.2).
     ///
-    /// A known address is replaced only if the member itself reports a new one, or if it is
-    /// unverified and has failed. In a full address book, a new contact replaces an unreachable
-    /// entry if there is one. Otherwise it replaces a random unverified entry with a probability of
-    /// at most one half, so that a peer cannot choose which entries to evict.
-    pub(super) fn insert(&mut self, new: Contact, source: &BotId, random: &mut Random) {
-        let is_self_reported = new.id == *source;
+    /// In a full address book, a new contact replaces an unreachable entry if there is one.
+    /// Otherwise it replaces a random entry with a probability of at most one half, so that a peer
+    /// cannot choose which entries to evict. Verified entries stay, and hearsay evicts only
+    /// hearsay.
+    pub(super) fn insert(&mut self, new: Contact, origin: Origin, random: &mut Random) {
         if let Some(entry) = self.entry(&new.id) {
-            entry.free_slots = new.free_slots;
-            let is_doubtful = entry.failures > 0 && !entry.is_verified;
-            if (is_self_reported || is_doubtful) && *entry.address != *new.address {
-                *entry = AddressEntry::new(new);
-                self.is_dirty = true;
-            }
+            let has_changed = entry.update(new, origin);
+            self.is_dirty |= has_changed;
             return;
         }
         if self.entries.len() < MAX_ENTRIES {
             self.entries.reserve_exact(1);
-            self.entries.push(AddressEntry::new(new));
+            self.entries.push(AddressEntry::new(new, origin));
         } else {
+            let may_evict = |entry: &AddressEntry| {
+                !entry.is_verified && (origin > Origin::Hearsay || entry.origin == Origin::Hearsay)
+            };
             let unreachable = self
                 .entries
                 .iter()
-                .position(|entry| entry.failures >= EVICTION_FAILURES && !entry.is_verified);
+                .position(|entry| entry.failures >= EVICTION_FAILURES && may_evict(entry));
             let draw = usize::try_from(random.below(2 * MAX_ENTRIES as u64)).unwrap_or(MAX_ENTRIES);
-            let Some(entry) = self.entries.get_mut(unreachable.unwrap_or(draw)) else {
-                return;
-            };
-            if entry.is_verified {
-                return;
+            match self.entries.get_mut(unreachable.unwrap_or(draw)) {
+                Some(entry) if may_evict(entry) => *entry = AddressEntry::new(new, origin),
+                _ => return,
             }
-            *entry = AddressEntry::new(new);
         }
         self.is_dirty = true;
+    }
+
+    /// Removes the addresses of `member`.
+    pub(super) fn remove(&mut self, member: &BotId) {
+        let id = ShortId::from(member);
+        self.entries.retain(|entry| entry.id != id);
     }
 
     /// Removes the addresses of bots that are not in `members`.
@@ -151,7 +189,7 @@ impl AddressBook {
         random: &mut Random,
         members: &BTreeSet<BotId>,
         rank: impl Fn(ShortId, bool, Instant) -> Option<W>,
-    ) -> Option<Contact> {
+    ) -> Option<BotId> {
         let due = self.entries.iter_mut().filter(|entry| entry.dial_at <= now);
         let ranked = due.filter_map(|entry| {
             let rank = rank(entry.id, entry.free_slots > 0, entry.dial_at)?;
@@ -160,7 +198,7 @@ impl AddressBook {
         let (_, entry) = ranked.max_by(|(a, _), (b, _)| a.cmp(b))?;
         entry.dial_at = now + MIN_REDIAL_DELAY;
         entry.is_early_dial = false;
-        entry.contact(members)
+        entry.id.resolve(members)
     }
 
     /// Selects the next member, in round-robin order, to dial regardless of its backoff (N-6.7).
@@ -170,7 +208,7 @@ impl AddressBook {
         &mut self,
         members: &BTreeSet<BotId>,
         is_eligible: impl Fn(ShortId, bool) -> bool,
-    ) -> Option<Contact> {
+    ) -> Option<BotId> {
         let len = self.entries.len();
         let index = (0..len)
             .map(|offset| (self.next_early + offset) % len)
@@ -181,7 +219,7 @@ impl AddressBook {
         self.next_early = index + 1;
         let entry = &mut self.entries[index];
         entry.is_early_dial = true;
-        entry.contact(members)
+        entry.id.resolve(members)
     }
 
     /// Returns when the next address leaves its dial backoff, or `None` if none is in backoff.
@@ -237,6 +275,13 @@ impl AddressBook {
         }
     }
 
+    /// Lets the backoff of `peer` end no later than `at`.
+    pub(super) fn advance_dial(&mut self, at: Instant, peer: &BotId) {
+        if let Some(entry) = self.entry(peer) {
+            entry.dial_at = entry.dial_at.min(at);
+        }
+    }
+
     pub(super) fn set_free_slots(&mut self, peer: &BotId, free_slots: u8) {
         if let Some(entry) = self.entry(peer) {
             entry.free_slots = free_slots;
@@ -268,23 +313,17 @@ impl AddressBook {
 
     /// Encodes the addresses of current members as the value of the address book's storage item.
     pub(super) fn encode(&self, local_id: &BotId, members: &BTreeSet<BotId>) -> Bytes {
-        let all: Vec<Contact> = self
+        let all: Vec<_> = self
             .entries
             .iter()
-            .filter_map(|entry| entry.contact(members))
+            .filter_map(|entry| Some((entry.contact(members)?, entry.origin)))
             .collect();
         let mut out = BytesMut::new();
         let mut w = CborWriter(&mut out);
-        w.array(3 * all.len() as u64);
-        for Contact {
-            id,
-            address,
-            free_slots,
-        } in &all
-        {
-            w.bytes(id.as_bytes())
-                .bytes(address.as_bytes())
-                .uint((*free_slots).into());
+        w.array(all.len() as u64);
+        for (contact, origin) in all {
+            write_contact(&mut w, &contact);
+            w.uint(origin as u64);
         }
         storage::encode_item(local_id, STORAGE_KEY, &out)
     }
@@ -293,11 +332,16 @@ impl AddressBook {
     pub(super) fn decode(local_id: &BotId, value: &Bytes) -> Option<Self> {
         let body = storage::decode_item(local_id, STORAGE_KEY, value).ok()?;
         let mut r = CborReader::new(&body);
-        let items = usize::try_from(r.array().ok()?)
+        let count = r
+            .array()
             .ok()
-            .filter(|items| *items <= 3 * MAX_ENTRIES)?;
-        let entries: Option<_> = (0..items / 3)
-            .map(|_| read_contact(&mut r).ok().map(AddressEntry::new))
+            .filter(|count| *count <= MAX_ENTRIES as u64)?;
+        let entries: Option<_> = (0..count)
+            .map(|_| {
+                let contact = read_contact(&mut r).ok()?;
+                let origin = Origin::ALL.get(usize::from(r.u8().ok()?))?;
+                Some(AddressEntry::new(contact, *origin))
+            })
             .collect();
         Some(Self {
             entries: entries?,
@@ -310,16 +354,16 @@ impl AddressBook {
         self.entries.len()
     }
 
-    /// Returns the address of the member `id`, or `None` if the address book has none.
-    pub(super) fn address(&self, id: &BotId) -> Option<alloc::string::String> {
+    /// Returns the addresses of the member `id` and their origin, or `None` if there are none.
+    pub(super) fn addresses(&self, id: &BotId) -> Option<(&AddressList, Origin)> {
         let id = ShortId::from(id);
         self.entries
             .iter()
             .find(|entry| entry.id == id)
-            .map(|entry| entry.address.as_ref().into())
+            .map(|entry| (&entry.addresses, entry.origin))
     }
 
-    pub(super) fn entry(&mut self, id: &BotId) -> Option<&mut AddressEntry> {
+    fn entry(&mut self, id: &BotId) -> Option<&mut AddressEntry> {
         let id = ShortId::from(id);
         self.entries.iter_mut().find(|entry| entry.id == id)
     }

@@ -264,7 +264,7 @@ impl Overlay {
                     ))
                 },
             );
-            let Some(contact) = chosen else {
+            let Some(peer) = chosen else {
                 if is_discovery_due {
                     // Every known member is already linked or in backoff. Skip this round.
                     let is_probing = self.eclipse.next_probe(now);
@@ -273,17 +273,12 @@ impl Overlay {
                 }
                 break;
             };
-            debug!(peer = %contact.id, "dialling overlay peer");
+            debug!(%peer, "dialling overlay peer");
             if self.links.is_empty() {
                 self.discovery.reconnect_at = now + RECONNECT_INTERVAL;
             }
-            self.discovery
-                .dialling
-                .push((contact.id, now + DIAL_TIMEOUT));
-            self.outbox.push_back(OverlayAction::Dial {
-                peer: contact.id,
-                address: contact.address,
-            });
+            self.discovery.dialling.push((peer, now + DIAL_TIMEOUT));
+            self.outbox.push_back(OverlayAction::Dial { peer });
             self.discovery.dials = self.discovery.dials.wrapping_add(1);
             // N-6.6: the address book evicts unreachable members, so also try a silent one.
             if self.discovery.dials.is_multiple_of(SILENT_DIAL_RATIO) {
@@ -326,19 +321,14 @@ impl Overlay {
                     .chain(dialling.iter().map(|(other, _)| other));
                 (has_failed || links.is_empty()) && !busy.any(|other| ShortId::from(other) == peer)
             };
-            let Some(contact) = self.address_book.choose_early(&self.members, is_eligible) else {
+            let Some(peer) = self.address_book.choose_early(&self.members, is_eligible) else {
                 return;
             };
-            debug!(peer = %contact.id, "dialling unreachable member ahead of its backoff");
+            debug!(%peer, "dialling unreachable member ahead of its backoff");
             self.discovery.reconnect_at =
                 now + backoff::at_most(RECONNECT_INTERVAL, &mut self.random);
-            self.discovery
-                .dialling
-                .push((contact.id, now + DIAL_TIMEOUT));
-            self.outbox.push_back(OverlayAction::Dial {
-                peer: contact.id,
-                address: contact.address,
-            });
+            self.discovery.dialling.push((peer, now + DIAL_TIMEOUT));
+            self.outbox.push_back(OverlayAction::Dial { peer });
         }
     }
 

@@ -1,7 +1,6 @@
 //! Messages of the overlay protocol and their encoding.
 
 use alloc::collections::BTreeSet;
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -10,6 +9,7 @@ use bytes::BytesMut;
 use crate::crypto::{CryptoProvider, Signer};
 use crate::identity::{BotId, CommunityId};
 use crate::macros::redacted_debug;
+use crate::util::address_list::AddressList;
 use crate::wire::number::overlay::{CONTACTS, POSITION, REFUSE, ROLE};
 use crate::wire::{CborError, CborReader, CborWriter};
 
@@ -18,8 +18,6 @@ use crate::wire::{CborError, CborReader, CborWriter};
 pub const MAX_PATH_LEN: usize = 32;
 /// Maximum number of member addresses in one CONTACTS message.
 pub const MAX_CONTACTS: usize = 8;
-/// Maximum length of an address in bytes, enough for the longest DNS name and a port.
-pub const MAX_ADDRESS_LEN: usize = 260;
 
 /// Domain separation string for the signatures on overlay root heartbeats.
 const DOMAIN: &[u8] = b"interbot heartbeat 1\0";
@@ -152,13 +150,13 @@ impl Position {
     }
 }
 
-/// A member's id and an address at which it can be dialled.
+/// A member's id and the addresses at which it can be dialled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contact {
-    /// The member that listens at the address.
+    /// The member that listens at the addresses.
     pub id: BotId,
-    /// The address in the host's format, at most [`MAX_ADDRESS_LEN`] bytes.
-    pub address: String,
+    /// The member's addresses, at least one.
+    pub addresses: AddressList,
     /// Last reported number of further links that the member accepts.
     pub free_slots: u8,
 }
@@ -241,15 +239,8 @@ impl OverlayMessage {
             }
             Self::Contacts(contacts) => {
                 w.array(1 + 3 * contacts.len() as u64).uint(CONTACTS);
-                for Contact {
-                    id,
-                    address,
-                    free_slots,
-                } in contacts
-                {
-                    w.bytes(id.as_bytes())
-                        .bytes(address.as_bytes())
-                        .uint((*free_slots).into());
+                for contact in contacts {
+                    write_contact(&mut w, contact);
                 }
             }
         }
@@ -281,15 +272,17 @@ fn read_path(bytes: &[u8]) -> Result<Vec<ShortId>, CborError> {
     }
 }
 
+pub(super) fn write_contact(w: &mut CborWriter<'_>, contact: &Contact) {
+    w.bytes(contact.id.as_bytes())
+        .bytes(contact.addresses.as_bytes())
+        .uint(contact.free_slots.into());
+}
+
 pub(super) fn read_contact(r: &mut CborReader<'_>) -> Result<Contact, CborError> {
     let id = BotId::from_bytes_unchecked(*r.byte_array()?);
-    let address = core::str::from_utf8(r.bytes()?).map_err(|_| CborError::OutOfRange)?;
-    if address.is_empty() || address.len() > MAX_ADDRESS_LEN {
-        return Err(CborError::OutOfRange);
-    }
     Ok(Contact {
         id,
-        address: address.into(),
+        addresses: AddressList::decode(r.bytes()?).ok_or(CborError::OutOfRange)?,
         free_slots: r.u8()?,
     })
 }

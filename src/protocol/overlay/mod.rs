@@ -9,7 +9,7 @@
 //! meet. Bots find other partitions by opening short-lived discovery links to members from a
 //! bounded address book.
 //!
-//! The entry point is [`Overlay`]. Rules N-1 to N-8 of the [specification](crate::manual::network)
+//! The entry point is [`Overlay`]. Rules N-1 to N-9 of the [specification](crate::manual::network)
 //! define the protocol.
 
 mod address_book;
@@ -34,6 +34,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use address_book::AddressBook;
+pub use address_book::Origin;
 use discovery::Discovery;
 use eclipse::EclipseDetector;
 use heartbeat::HeartbeatAuth;
@@ -41,8 +42,7 @@ pub use link_state::Neighbour;
 use link_state::OverlayLink;
 use local_pause::LocalPauseDetector;
 pub use message::{
-    Contact, MAX_ADDRESS_LEN, MAX_CONTACTS, MAX_PATH_LEN, OverlayMessage, Position, Role,
-    RootHeartbeat, ShortId,
+    Contact, MAX_CONTACTS, MAX_PATH_LEN, OverlayMessage, Position, Role, RootHeartbeat, ShortId,
 };
 use partition::Partition;
 use penalty::PenalizedPeers;
@@ -53,6 +53,7 @@ use crate::ids::LinkId;
 use crate::macros::{debug, redacted_debug};
 use crate::protocol::{OpenLink, StateMachine};
 use crate::time::{Instant, Now, UnixMillis};
+use crate::util::address_list::AddressList;
 use crate::util::token_bucket::{Rate, TokenBucket};
 
 /// Delay after startup before the address book is first persisted.
@@ -86,9 +87,9 @@ pub enum Topology {
 pub struct OverlayConfig {
     /// The shape of the overlay. Must be the same for all members of the community.
     pub topology: Topology,
-    /// The address at which other members can dial this bot. If `None`, a node uses the first
-    /// address that it advertises. A bot without any accepts children only while it has an inbound
-    /// link.
+    /// The address at which other members can dial this bot. If `None`, a node uses the
+    /// addresses that it advertises. A bot without any accepts children only while it has an
+    /// inbound link.
     pub address: Option<String>,
     /// Maximum number of children that this bot accepts in the spanning tree (hub mode). Defaults
     /// to 8, and 32 suits a dedicated hub.
@@ -143,8 +144,6 @@ pub enum OverlayAction {
     Dial {
         /// The member to dial.
         peer: BotId,
-        /// The member's address, which may have been supplied by an untrusted peer.
-        address: String,
     },
     /// Dial a member that has sent no status report (HEAD) for an hour, at an address that it
     /// advertised, to repair a possible partition (N-6.6).
@@ -190,6 +189,8 @@ pub enum OverlayAction {
 pub struct Overlay {
     local_id: BotId,
     config: OverlayConfig,
+    /// The addresses that this bot announces on new links.
+    addresses: AddressList,
     now: Instant,
     random: Random,
     members: Arc<BTreeSet<BotId>>,
@@ -229,6 +230,7 @@ impl Overlay {
         let random = Random::derive(&seed, "neighbours");
         Self {
             local_id,
+            addresses: config.address.iter().collect(),
             config,
             now,
             members: Arc::default(),
@@ -411,12 +413,34 @@ impl Overlay {
             OverlayMessage::Role(role) => self.handle_role(index, role),
             OverlayMessage::Refuse => self.handle_refuse(index),
             OverlayMessage::Contacts(contacts) => {
-                self.links[index].has_contacts = true;
-                let peer = self.links[index].peer;
-                for contact in contacts {
-                    self.insert_contact(contact, &peer);
-                }
+                let contacts = contacts.into_iter().map(|one| (one, Origin::Hearsay));
+                return self.handle_contacts(now, link, contacts);
             }
+        }
+        self.run_due_tasks();
+    }
+
+    /// Handles the entries of a CONTACTS message received on `link`, each with the origin that the
+    /// caller can vouch for. The sender's own entry always has [`Origin::Member`].
+    pub(crate) fn handle_contacts(
+        &mut self,
+        now: Instant,
+        link: LinkId,
+        contacts: impl IntoIterator<Item = (Contact, Origin)>,
+    ) {
+        self.advance_time(now);
+        let Some(state) = self.links.iter_mut().find(|state| state.link == link) else {
+            return;
+        };
+        state.has_contacts = true;
+        let sender = state.peer;
+        for (contact, origin) in contacts {
+            let origin = if contact.id == sender {
+                Origin::Member
+            } else {
+                origin
+            };
+            self.insert_contact(contact, origin);
         }
         self.run_due_tasks();
     }
@@ -428,24 +452,34 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Adds a member's address to the address book from a trusted source, such as the member's own
-    /// published metadata, an invitation or this bot's owner.
+    /// Adds a member's addresses to the address book.
     #[cfg_attr(feature = "internals", visibility::make(pub))]
-    pub(crate) fn add_contact(&mut self, now: Instant, contact: Contact) {
+    pub(crate) fn add_contact(&mut self, now: Instant, contact: Contact, origin: Origin) {
         self.advance_time(now);
-        let member = contact.id;
-        self.insert_contact(contact, &member);
+        self.insert_contact(contact, origin);
         self.run_due_tasks();
     }
 
-    /// Returns `true` if the address book has an address of `member`.
-    pub(crate) fn has_contact(&mut self, member: &BotId) -> bool {
-        self.address_book.entry(member).is_some()
+    /// Removes the addresses of `member` from the address book.
+    pub(crate) fn remove_contact(&mut self, member: &BotId) {
+        self.address_book.remove(member);
     }
 
-    /// Replaces the address that this bot announces on new links.
-    pub(crate) fn set_address(&mut self, address: Option<String>) {
-        self.config.address = address;
+    /// Returns `true` if the address book has an address of `member`.
+    pub(crate) fn has_contact(&self, member: &BotId) -> bool {
+        self.addresses_of(member).is_some()
+    }
+
+    /// Lets the dial backoff of `peer` end no later than `at`.
+    pub(crate) fn advance_dial(&mut self, now: Instant, peer: &BotId, at: Instant) {
+        self.advance_time(now);
+        self.address_book.advance_dial(at, peer);
+        self.run_due_tasks();
+    }
+
+    /// Replaces the addresses that this bot announces on new links.
+    pub(crate) fn set_addresses(&mut self, addresses: AddressList) {
+        self.addresses = addresses;
     }
 
     /// Replaces the set of members, and discards the addresses of bots that are no longer members.
@@ -466,10 +500,12 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Returns the address that the address book has for `peer`, or `None` if it has none. The
-    /// address may have been supplied by an untrusted member.
-    pub(crate) fn address_of(&self, peer: &BotId) -> Option<String> {
-        self.address_book.address(peer)
+    /// Returns the addresses that the address book has for `peer` and their origin, or `None` if it
+    /// has none.
+    #[must_use]
+    #[cfg_attr(feature = "internals", visibility::make(pub))]
+    pub(crate) fn addresses_of(&self, peer: &BotId) -> Option<(&AddressList, Origin)> {
+        self.address_book.addresses(peer)
     }
 
     /// Returns the configured maximum number of this bot's children in the spanning tree.
@@ -591,11 +627,11 @@ impl Overlay {
         self.address_book.is_dirty.then(|| self.storage_item())
     }
 
-    /// Adds an address that `source` reported to the address book, if it belongs to a member other
+    /// Adds a contact to the address book, if it belongs to a member other
     /// than this bot.
-    fn insert_contact(&mut self, contact: Contact, source: &BotId) {
+    fn insert_contact(&mut self, contact: Contact, origin: Origin) {
         if contact.id != self.local_id && self.members.contains(&contact.id) {
-            self.address_book.insert(contact, source, &mut self.random);
+            self.address_book.insert(contact, origin, &mut self.random);
         }
     }
 
@@ -603,9 +639,9 @@ impl Overlay {
     /// set, a sample of other members' (N-2.3).
     fn contacts(&mut self, peer: &BotId, with_others: bool) -> Vec<Contact> {
         let (id, free_slots) = (self.local_id, self.free_slots());
-        let local_contact = self.config.address.clone().map(|address| Contact {
+        let local_contact = (!self.addresses.is_empty()).then(|| Contact {
             id,
-            address,
+            addresses: self.addresses.clone(),
             free_slots,
         });
         let others = if with_others {

@@ -469,11 +469,7 @@ impl Overlay {
     fn capacity(&self) -> usize {
         match self.config.topology {
             // Without an address, only an inbound link shows that other members can reach this bot.
-            _ if self.config.address.is_none()
-                && self.links.iter().all(|state| state.is_outbound) =>
-            {
-                0
-            }
+            _ if self.addresses.is_empty() && self.links.iter().all(|state| state.is_outbound) => 0,
             Topology::Hub => self.config.children as usize,
             Topology::PeerToPeer => MAX_MESH_DEGREE,
         }

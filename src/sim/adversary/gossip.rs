@@ -128,9 +128,9 @@ impl GossipAdversary {
             self.drive_plumtree(|plumtree| plumtree.handle_link_up(now, id, Duration::ZERO)),
         );
         if self.attracts_children() {
-            let own = self.address.clone().map(|address| Contact {
+            let own = self.address.as_deref().map(|address| Contact {
                 id: self.id,
-                address,
+                addresses: address.into(),
                 free_slots: u8::MAX,
             });
             messages.push((

@@ -20,7 +20,7 @@ use self::data::DataAdversary;
 use self::gossip::{AdversaryOutput, GossipAdversary};
 use crate::crypto::Random;
 use crate::identity::{BotId, Identity};
-use crate::node::{Action, Config, Event, LinkId, Output};
+use crate::node::{Action, Config, DialAddress, Event, LinkId, Output};
 use crate::protocol::broadcast::{DeliveryCursors, Post, PostCounter, PostSequencer};
 use crate::protocol::link::{
     ChallengeCache, ChannelBinding, CloseCode, CloseReason, HandshakeConfig, Link, LinkKind,
@@ -534,8 +534,11 @@ impl Adversary {
                 self.actions.push_back(Action::Dial {
                     link,
                     peer,
-                    address,
-                    untrusted_address: false,
+                    addresses: [DialAddress {
+                        address,
+                        is_untrusted: false,
+                    }]
+                    .into(),
                 });
                 self.links.insert(link, None);
                 self.dial_targets[index].link = Some(link);

@@ -234,7 +234,9 @@ impl Observations {
                 }
                 self.dialled_bindings.push(*binding);
             }
-            Input::Disconnected(link) | Input::Failed(link, _) => account.forget_link(*link),
+            Input::Disconnected(link) | Input::Failed(link, _) | Input::Unsupported(link, _) => {
+                account.forget_link(*link)
+            }
             Input::Written(link, len) => return account.check_written(*link, *len, overdue_at),
             Input::Persisted(id) => return account.check_persisted(*id, overdue_at),
             Input::Loaded(key, value) => return account.check_loaded(key, value.as_ref()),

@@ -78,7 +78,7 @@ generators! {
 
 /// Returns one of the stable inputs. Those of the feature `internals` are reached through requests.
 fn input(u: &mut Unstructured<'_>) -> Result<Input> {
-    Ok(match u.int_in_range(0..=12)? {
+    Ok(match u.int_in_range(0..=14)? {
         0 => Input::Timeout,
         1 => Input::Accepted(u.arbitrary()?),
         2 => Input::Dialled(u.arbitrary()?, u.arbitrary()?),
@@ -102,6 +102,16 @@ fn input(u: &mut Unstructured<'_>) -> Result<Input> {
         }),
         10 => Input::Request(u.arbitrary()?),
         11 => Input::SetWallClock(u.arbitrary()?),
+        13 => Input::Unsupported(u.arbitrary()?, u.arbitrary()?),
+        14 => {
+            let path = crate::LinkPath {
+                transport: u.arbitrary()?,
+                address: u.arbitrary()?,
+                is_relayed: u.arbitrary()?,
+                round_trip: u.arbitrary()?,
+            };
+            Input::Path(u.arbitrary()?, path)
+        }
         _ => Input::ShutDown,
     })
 }

@@ -354,13 +354,13 @@ impl Hosts {
         let host = &mut self.hosts[bot];
         match action {
             Action::Dial {
-                link,
-                address,
-                untrusted_address,
-                ..
+                link, addresses, ..
             } => {
-                host.dials.push((address.clone(), untrusted_address));
-                self.dial(bot, link, &address);
+                let all = addresses
+                    .iter()
+                    .map(|one| (one.address.clone(), one.is_untrusted));
+                host.dials.extend(all);
+                self.dial(bot, link, &addresses[0].address);
             }
             Action::Send { link, bytes } => {
                 if let Some(&(peer, remote)) = host.links.get(&link) {

@@ -302,10 +302,7 @@ fn new_addresses_reach_invitations_and_other_members() {
             addresses: addresses.clone(),
         },
     );
-    assert_eq!(
-        hosts.ok(ANN, api::Invite::default()).addresses,
-        addresses[..1]
-    );
+    assert_eq!(hosts.ok(ANN, api::Invite::default()).addresses, addresses);
     hosts.run(3 * SECOND);
     assert_eq!(
         hosts

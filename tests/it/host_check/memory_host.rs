@@ -198,7 +198,9 @@ impl MemoryHost {
         let mistake = self.mistake;
         let process = self.processes.get_mut(&slot).unwrap();
         match action {
-            Action::Dial { link, address, .. } => self.dial((slot, link), &address),
+            Action::Dial {
+                link, addresses, ..
+            } => self.dial((slot, link), &addresses[0].address),
             Action::Send { link, bytes } => self.send((slot, link), &bytes),
             Action::CloseLink { link } => {
                 if let Some(other) = self.other_end.remove(&(slot, link)) {

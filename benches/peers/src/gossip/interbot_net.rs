@@ -9,7 +9,9 @@ use interbot::protocol::broadcast::{
     DeliveryCursors, MessageId, Plumtree, PlumtreeAction, PlumtreeMessage, Post, PostCounter,
     PostSequencer,
 };
-use interbot::protocol::overlay::{Contact, Overlay, OverlayAction, OverlayMessage, Topology};
+use interbot::protocol::overlay::{
+    Contact, Origin, Overlay, OverlayAction, OverlayMessage, Topology,
+};
 use interbot::sim::InsecureCrypto;
 use interbot::util::replay_window::ReplayWindow;
 use interbot::{BotId, CommunityId, Identity, Instant, LinkId, OverlayConfig};
@@ -468,8 +470,9 @@ impl Net {
     fn drain_overlay(&mut self, index: usize) {
         while let Some(action) = self.nodes[index].overlay.poll() {
             match action {
-                OverlayAction::Dial { address, .. } => {
-                    self.dial(index, address.parse().expect("an address is a node index"))
+                OverlayAction::Dial { peer } => {
+                    let peer = self.ids.iter().position(|id| *id == peer);
+                    self.dial(index, peer.expect("only members are dialled"))
                 }
                 OverlayAction::DialSilent { rotation } => {
                     // Stands in for HEAD gossip, through which a node knows every member's address
@@ -551,12 +554,12 @@ impl GossipNetwork for Net {
     fn join(&mut self, node: usize, contact: usize) {
         let contact = Contact {
             id: self.ids[contact],
-            address: contact.to_string(),
+            addresses: contact.to_string().as_str().into(),
             free_slots: 1,
         };
         self.nodes[node]
             .overlay
-            .add_contact(instant(self.queue.now), contact);
+            .add_contact(instant(self.queue.now), contact, Origin::Owner);
         self.drain_overlay(node);
     }
 

@@ -134,6 +134,11 @@ pub(crate) fn peers(peers: &[Peer]) -> Table {
         vec![
             label(&peer.bot).into(),
             tone.cell(token(&peer.state)),
+            match (&peer.transport, peer.is_relayed) {
+                (None, _) => or_dash(""),
+                (Some(transport), false) => format!("{transport} direct").into(),
+                (Some(transport), true) => Tone::Warning.cell(format!("{transport} relayed")),
+            },
             peer.address
                 .as_deref()
                 .unwrap_or(if peer.is_outbound { "-" } else { "inbound" })
@@ -151,7 +156,7 @@ pub(crate) fn peers(peers: &[Peer]) -> Table {
         ]
     };
     let header = &[
-        "Peer", "State", "Address", "Posts", "Age", "RTT", "Sent", "Received",
+        "Peer", "State", "Path", "Address", "Posts", "Age", "RTT", "Sent", "Received",
     ];
     Table::new(header, "This bot has no links.", peers.iter().map(row))
 }

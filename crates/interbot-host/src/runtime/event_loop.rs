@@ -11,19 +11,22 @@ use std::time::Duration;
 use futures_executor::block_on;
 use interbot::api::{self, Error};
 use interbot::client::Driver;
-use interbot::{Action, Input, Instant, LinkId, Node, Output};
+use interbot::{Action, Input, Instant, LinkId, LinkPath, Node, Output};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Sleep;
 
+use super::paths::Paths;
 use super::storage_thread::StorageThread;
 use super::streams::Streams;
-use crate::transport::{self, BoxFuture, Connection, DialTarget, Transport, listener};
+use crate::transport::{self, BoxFuture, Connection, DialError, DialTarget, Transport, listener};
 use crate::{AddressFilter, Clock};
 
 /// How often the host checks whether its addresses have changed, and the node whether the wall
 /// clock was set.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Replaces [`CHECK_INTERVAL`] while there is a connection whose route can change.
+const PATH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the task may work without yielding to the other tasks of its thread.
 const TIME_SLICE: Duration = Duration::from_millis(5);
 /// Number of accepted connections that can wait for the node.
@@ -62,9 +65,10 @@ pub(super) struct EventLoop {
     storage: StorageThread,
     network: Network,
     streams: Streams,
+    paths: Paths,
     listeners: JoinSet<()>,
     accepted: mpsc::Receiver<Connection>,
-    dials: JoinSet<(LinkId, Result<Connection, String>)>,
+    dials: JoinSet<(LinkId, Result<(Connection, LinkPath), DialError>)>,
     /// The dials that the node is still waiting for.
     pending_dials: HashMap<LinkId, AbortHandle>,
     /// The streams of closed links that are delivering their last bytes.
@@ -100,6 +104,7 @@ impl EventLoop {
             storage,
             network,
             streams: Streams::default(),
+            paths: Paths::default(),
             accepted,
             dials: JoinSet::new(),
             pending_dials: HashMap::new(),
@@ -172,7 +177,7 @@ impl EventLoop {
         self.streams.poll(cx, &mut inputs);
         // The timer comes last, so that bytes that arrived during a suspension keep their link
         // alive.
-        if self.poll_timer(cx) {
+        if self.poll_timer(cx, &mut inputs) {
             inputs.push(Input::Timeout);
         }
         if !has_progress && inputs.is_empty() {
@@ -197,7 +202,8 @@ impl EventLoop {
             has_progress = true;
             // If the node refuses the connection, dropping it closes it.
             if let Ok(link) = self.node.accept(self.clock.now(), connection.binding) {
-                self.streams.insert(link, connection.stream);
+                let path = LinkPath::new(connection.transport);
+                inputs.push(self.add_connection(link, connection, path));
             }
         }
         if let Poll::Ready(Some(dial)) = self.dials.poll_join_next(cx) {
@@ -205,26 +211,46 @@ impl EventLoop {
             if let Ok((link, result)) = dial
                 && self.pending_dials.remove(&link).is_some()
             {
-                inputs.push(match result {
-                    Ok(connection) => {
-                        self.streams.insert(link, connection.stream);
-                        Input::Dialled(link, connection.binding)
+                match result {
+                    Ok((connection, path)) => {
+                        let dialled = Input::Dialled(link, connection.binding);
+                        inputs.extend([self.add_connection(link, connection, path), dialled]);
                     }
-                    Err(cause) => Input::Failed(link, cause),
-                });
+                    Err(DialError::Unsupported(cause)) => {
+                        inputs.push(Input::Unsupported(link, cause))
+                    }
+                    Err(DialError::Failed(cause)) => inputs.push(Input::Failed(link, cause)),
+                }
             }
         }
         has_progress
     }
 
+    /// Starts to serve `connection`, and returns the report of its route.
+    fn add_connection(&mut self, link: LinkId, connection: Connection, path: LinkPath) -> Input {
+        self.streams.insert(link, connection.stream);
+        if connection.path.is_some() {
+            self.check_at = self
+                .check_at
+                .min(self.clock.now().instant + PATH_CHECK_INTERVAL);
+        }
+        self.paths.insert(link, path, connection.path)
+    }
+
     /// Returns `true` if the node is to handle a timeout. Otherwise arranges to wake the task then.
-    fn poll_timer(&mut self, cx: &mut Context<'_>) -> bool {
+    fn poll_timer(&mut self, cx: &mut Context<'_>, inputs: &mut Vec<Input>) -> bool {
         let now = self.clock.now().instant;
         let deadline = self
             .wake_at
             .map_or(self.check_at, |at| at.min(self.check_at));
         if now >= self.check_at {
-            self.check_at = now + CHECK_INTERVAL;
+            self.check_at = now
+                + if self.paths.is_empty() {
+                    CHECK_INTERVAL
+                } else {
+                    PATH_CHECK_INTERVAL
+                };
+            self.paths.refresh(inputs);
             if self.network.refresh_addresses() {
                 self.request(api::SetAddresses {
                     addresses: self.network.addresses.clone(),
@@ -266,20 +292,14 @@ impl EventLoop {
             Action::Dial {
                 link,
                 peer,
-                address,
-                untrusted_address,
+                addresses,
             } => {
-                let filter = AddressFilter::for_dial(untrusted_address, self.network.listener);
-                let target = DialTarget {
-                    peer,
-                    address: address.clone(),
-                    filter,
-                };
-                let dial = transport::dial(self.network.transports.clone(), target);
-                let explain = move |cause| format!("{}: {cause}", address.escape_debug());
-                let task = self
-                    .dials
-                    .spawn(async move { (link, dial.await.map_err(explain)) });
+                let targets = addresses.into_iter().map(|one| {
+                    let filter = AddressFilter::for_dial(one.is_untrusted, self.network.listener);
+                    DialTarget::new(peer, one.address, filter)
+                });
+                let dial = transport::dial(self.network.transports.clone(), targets.collect());
+                let task = self.dials.spawn(async move { (link, dial.await) });
                 self.pending_dials.insert(link, task);
             }
             Action::PauseReading { link } => self.streams.set_paused(link, true),
@@ -300,6 +320,7 @@ impl EventLoop {
         if let Some(dial) = self.pending_dials.remove(&link) {
             dial.abort();
         }
+        self.paths.remove(link);
         if let Some(stream) = self.streams.remove(link) {
             while self.closing.try_join_next().is_some() {}
             self.closing.spawn(stream.close());
@@ -309,7 +330,7 @@ impl EventLoop {
     /// Releases the port and the data directory, and then reports `outcome` to the handles.
     async fn close(mut self, outcome: Result<(), Error>) {
         // Links remain only after a failure. What they are waiting for will never be durable.
-        drop(self.streams);
+        drop((self.streams, self.paths));
         self.listeners.shutdown().await;
         self.dials.shutdown().await;
         drop(self.accepted);

@@ -2,6 +2,7 @@
 
 mod builder;
 mod event_loop;
+mod paths;
 mod signals;
 mod storage_thread;
 mod streams;

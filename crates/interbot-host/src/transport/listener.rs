@@ -61,11 +61,13 @@ pub async fn serve(transport: Arc<dyn Transport>, accepted: mpsc::Sender<Connect
             (incoming.handshake)(limiter.clone()),
         );
         let (accepted, source) = (accepted.clone(), incoming.source);
+        let transport = transport.name();
         let task = tasks.spawn(async move {
             if let Ok(Ok(connection)) = handshake.await {
                 let _ = accepted
                     .send(Connection {
                         source,
+                        transport,
                         ..connection
                     })
                     .await;

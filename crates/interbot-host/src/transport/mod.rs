@@ -11,30 +11,35 @@
 //! - At most 100 inbound handshakes start per second; see [`HandshakeLimiter`].
 //! - Addresses that other members supplied are filtered; see [`DialTarget::resolve`].
 
+mod dial;
 pub(crate) mod listener;
+mod path;
 pub(crate) mod tcp;
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
 pub use futures_util::future::BoxFuture;
 use interbot::{BotId, ChannelBinding};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::task::JoinSet;
 
+pub(crate) use self::dial::{DialError, dial, race};
 pub use self::listener::{HandshakeLimiter, serve};
+pub(crate) use self::path::PathSource;
+pub use self::path::PathStatus;
 pub use self::tcp::TcpTransport;
 use crate::AddressFilter;
 
-/// How long a connection attempt runs alone before the next one starts (RFC 8305, section 5).
-const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-
 /// A way to connect to other bots.
 pub trait Transport: Send + Sync + 'static {
+    /// Returns the short name, such as `tcp`, under which the bot's owner sees this transport.
+    fn name(&self) -> &'static str;
+
     /// Returns `true` if this transport can dial `address`. Transports other than TCP use URLs, and
     /// decide by the scheme.
+    ///
+    /// The result for an address must not change, because the node remembers it.
     fn supports(&self, address: &str) -> bool;
 
     /// Opens a connection. The host drops the future if it no longer needs the connection.
@@ -112,6 +117,9 @@ pub struct Connection {
     pub(crate) stream: Box<dyn ByteStream>,
     pub(crate) binding: ChannelBinding,
     source: Option<IpAddr>,
+    pub(crate) path: Option<PathSource>,
+    /// The name of the transport that has accepted the connection.
+    pub(crate) transport: &'static str,
 }
 
 impl Connection {
@@ -125,7 +133,19 @@ impl Connection {
             stream: Box::new(stream),
             binding,
             source: None,
+            path: None,
+            transport: "",
         }
+    }
+
+    /// Adds a function that returns the connection's current route. Without one, the connection
+    /// counts as direct.
+    ///
+    /// The host calls it about once a second while the link exists. It must not block.
+    #[must_use]
+    pub fn with_path(mut self, path: impl Fn() -> PathStatus + Send + Sync + 'static) -> Self {
+        self.path = Some(Box::new(path));
+        self
     }
 
     /// Returns the IP address from which an inbound connection came, if it is known.
@@ -181,42 +201,5 @@ impl fmt::Debug for Incoming {
         f.debug_struct("Incoming")
             .field("source", &self.source)
             .finish_non_exhaustive()
-    }
-}
-
-/// Connects to `target` with the first of `transports` that supports its address.
-pub(crate) async fn dial(
-    transports: Arc<[Arc<dyn Transport>]>,
-    target: DialTarget,
-) -> io::Result<Connection> {
-    let transport = transports
-        .iter()
-        .find(|transport| transport.supports(&target.address));
-    let transport = transport
-        .ok_or_else(|| io::Error::other("this bot does not support that kind of address"))?;
-    let dial = tokio::time::timeout(transport.connect_timeout(), transport.dial(target));
-    dial.await
-        .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
-}
-
-/// Returns the result of the first of `attempts` that succeeds, or the error of the last one to
-/// fail. Each starts when another has failed, or after a short delay ("Happy Eyeballs", RFC 8305).
-pub(crate) async fn race<T: Send + 'static>(
-    attempts: Vec<impl Future<Output = io::Result<T>> + Send + 'static>,
-) -> io::Result<T> {
-    let (mut attempts, mut running) = (attempts.into_iter(), JoinSet::new());
-    let mut last_error = io::ErrorKind::NotFound.into();
-    loop {
-        if let Some(attempt) = attempts.next() {
-            running.spawn(attempt);
-        }
-        match tokio::time::timeout(CONNECTION_ATTEMPT_DELAY, running.join_next()).await {
-            Ok(Some(finished)) => match finished? {
-                Ok(connection) => return Ok(connection),
-                Err(error) => last_error = error,
-            },
-            Ok(None) => return Err(last_error),
-            Err(_elapsed) => {}
-        }
     }
 }

@@ -81,6 +81,10 @@ impl TcpTransport {
 }
 
 impl Transport for TcpTransport {
+    fn name(&self) -> &'static str {
+        "tcp"
+    }
+
     fn supports(&self, address: &str) -> bool {
         crate::address::host(address).is_some()
     }

@@ -23,6 +23,10 @@ struct Pipes {
 }
 
 impl Transport for Pipes {
+    fn name(&self) -> &'static str {
+        "pipe"
+    }
+
     fn supports(&self, address: &str) -> bool {
         address == PIPE_ADDRESS
     }

@@ -11,7 +11,7 @@ use super::*;
 fn discovery_times(has_missing: Option<bool>) -> Vec<u64> {
     let mut ann = machine(0, Topology::PeerToPeer, &members(250), 0);
     for index in 1..250 {
-        ann.add_contact(secs(0), contact(index, 1));
+        ann.add_contact(secs(0), contact(index, 1), Origin::Member);
     }
     for index in 1..5 {
         ann.handle_link_up(secs(0), LinkId(index), id(index as usize), true, true);

@@ -18,7 +18,7 @@ fn id(index: usize) -> BotId {
 fn contact(index: usize, free_slots: u8) -> Contact {
     Contact {
         id: id(index),
-        address: index.to_string(),
+        addresses: index.to_string().as_str().into(),
         free_slots,
     }
 }

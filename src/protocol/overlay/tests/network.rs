@@ -143,7 +143,9 @@ impl OverlaySim {
     /// Adds the address of the simulated bot `other` to the address book of `bot`.
     pub(super) fn add_contact(&mut self, bot: usize, other: usize) {
         let now = self.now();
-        self.bots[bot].overlay.add_contact(now, contact(other, 1));
+        self.bots[bot]
+            .overlay
+            .add_contact(now, contact(other, 1), Origin::Member);
         self.flush(bot);
     }
 
@@ -232,8 +234,14 @@ impl OverlaySim {
     fn execute_overlay_action(&mut self, bot: usize, action: OverlayAction) {
         let (now, net) = (self.now(), &mut self.net);
         match action {
-            OverlayAction::Dial { address, .. } => {
-                let peer: usize = address.parse().unwrap();
+            OverlayAction::Dial { peer } => {
+                let Some(peer) = self
+                    .bots
+                    .iter()
+                    .position(|bot| bot.overlay.local_id == peer)
+                else {
+                    return;
+                };
                 if net.is_up(peer) {
                     net.schedule(bot, latency(bot, bot), Completion::Dialled { peer });
                 } else {

@@ -36,14 +36,8 @@ fn alone(index: usize, free_slots: u8) -> Position {
 fn new_member_dials_known_address_and_joins_tree_as_child() {
     let mut ann = machine(0, Topology::Hub, &members(3), 0);
     assert_eq!(actions(&mut ann), []);
-    ann.add_contact(secs(1), contact(1, 1));
-    assert_eq!(
-        actions(&mut ann),
-        [OverlayAction::Dial {
-            peer: id(1),
-            address: "1".into()
-        }]
-    );
+    ann.add_contact(secs(1), contact(1, 1), Origin::Member);
+    assert_eq!(actions(&mut ann), [OverlayAction::Dial { peer: id(1) }]);
     ann.handle_link_up(secs(2), BOB, id(1), true, false);
     let contacts = OverlayMessage::Contacts(vec![contact(0, 8)]);
     assert_eq!(
@@ -74,7 +68,7 @@ fn new_member_dials_known_address_and_joins_tree_as_child() {
 #[test]
 fn redial_proceeds_when_timers_always_fire_late() {
     let mut ann = machine(0, Topology::Hub, &members(3), 0);
-    ann.add_contact(secs(0), contact(1, 1));
+    ann.add_contact(secs(0), contact(1, 1), Origin::Member);
     assert_eq!(actions(&mut ann).len(), 1);
     ann.handle_dial_failed(secs(0), id(1));
     let dials = (1..30).map(|tick| {
@@ -136,14 +130,8 @@ fn timed_out_overlay_leader_is_accepted_again_when_directly_connected() {
 #[test]
 fn pending_connection_attempt_does_not_cause_timer_busy_loop() {
     let mut ann = machine(0, Topology::PeerToPeer, &members(3), 0);
-    ann.add_contact(secs(1), contact(1, 1));
-    assert_eq!(
-        actions(&mut ann),
-        [OverlayAction::Dial {
-            peer: id(1),
-            address: "1".into()
-        }]
-    );
+    ann.add_contact(secs(1), contact(1, 1), Origin::Member);
+    assert_eq!(actions(&mut ann), [OverlayAction::Dial { peer: id(1) }]);
     let wakes = core::iter::from_fn(|| {
         let wake_at = ann.wake_at();
         ann.handle_timeout(wake_at);
@@ -332,7 +320,7 @@ fn standby_parent_immediately_replaces_lost_spanning_tree_parent() {
 fn bot_without_links_backs_off_with_jitter_up_to_30_seconds() {
     let dials = |seed: u64| {
         let mut ann = machine(0, Topology::PeerToPeer, &members(3), seed);
-        ann.add_contact(secs(1), contact(1, 1));
+        ann.add_contact(secs(1), contact(1, 1), Origin::Member);
         let mut times = Vec::new();
         while ann.wake_at() <= secs(7_200) {
             let now = ann.wake_at();
@@ -438,7 +426,7 @@ fn bot_without_listen_address_refuses_tree_children() {
 fn address_book_is_restored_unless_corrupted() {
     let mut ann = machine(0, Topology::PeerToPeer, &members(9), 0);
     for index in 1..5 {
-        ann.add_contact(secs(1), contact(index, 1));
+        ann.add_contact(secs(1), contact(index, 1), Origin::Member);
     }
     let item = run(&mut ann, secs(70))
         .into_iter()
@@ -450,9 +438,10 @@ fn address_book_is_restored_unless_corrupted() {
     ann.add_contact(
         secs(71),
         Contact {
-            address: "elsewhere".into(),
+            addresses: "elsewhere".into(),
             ..contact(1, 1)
         },
+        Origin::Member,
     );
     let is_stored = |action: &OverlayAction| matches!(action, OverlayAction::Persist { .. });
     assert!(
@@ -621,11 +610,11 @@ fn timed_out_overlay_leaders_cannot_be_revived_by_replayed_heartbeats() {
 fn addresses_reported_by_peers_do_not_replace_verified_addresses() {
     let mut ann = machine(0, Topology::PeerToPeer, &members(250), 0);
     for index in 1..=4 {
-        ann.add_contact(secs(1), contact(index, 1));
+        ann.add_contact(secs(1), contact(index, 1), Origin::Member);
         ann.handle_link_up(secs(1), LinkId(index as u64), id(index), true, false);
     }
     let false_contact = |index: usize| Contact {
-        address: "nowhere".into(),
+        addresses: "nowhere".into(),
         ..contact(index, 1)
     };
     for index in (1..240).step_by(8).cycle().take(1_000) {
@@ -646,8 +635,8 @@ fn addresses_reported_by_peers_do_not_replace_verified_addresses() {
             OverlayMessage::Contacts((index..index + 8).map(false_contact).collect()),
         );
     }
-    let known: Vec<String> = (2..=4)
-        .filter_map(|index| ann.address_book.address(&id(index)))
+    let known: Vec<&str> = (2..=4)
+        .filter_map(|index| ann.addresses_of(&id(index))?.0.iter().next())
         .collect();
     assert_eq!(known, ["2", "3", "4"]);
 }

@@ -49,14 +49,12 @@ fn oversized_overlay_message_is_rejected() {
         path,
         free_slots: 0,
     });
-    let address = "a".repeat(MAX_ADDRESS_LEN + 1);
-    let long_address = OverlayMessage::Contacts(vec![Contact {
-        id: id(0),
-        address,
-        free_slots: 0,
+    let no_address = OverlayMessage::Contacts(vec![Contact {
+        addresses: AddressList::default(),
+        ..contact(0, 0)
     }]);
     let many = OverlayMessage::Contacts(vec![contact(0, 0); MAX_CONTACTS + 1]);
-    for message in [position, long_address, many] {
+    for message in [position, no_address, many] {
         assert_eq!(
             OverlayMessage::decode(&encoded(&message)),
             Err(CborError::OutOfRange)
@@ -78,7 +76,7 @@ proptest! {
         let path = path.into_iter().map(ShortId).collect();
         let contacts = contacts
             .into_iter()
-            .map(|(index, address)| Contact { id: id(index), address, free_slots })
+            .map(|(index, address)| Contact { id: id(index), addresses: address.as_str().into(), free_slots })
             .collect();
         let heartbeat = RootHeartbeat::new(id(1), heartbeat);
         let position = Position { heartbeat, path, free_slots };

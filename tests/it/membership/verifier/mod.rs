@@ -152,7 +152,10 @@ fn check_text_forms(reading: Reading) -> Result<(), String> {
             let joined = str::from_utf8(reader.take(reader.rest.len())?).ok()?;
             let addresses: Vec<&str> = joined.split(' ').collect();
             let is_valid = |address: &&str| !address.is_empty() && address.bytes().all(|byte| byte.is_ascii_graphic());
-            require(joined.len() <= 80 && addresses.iter().all(is_valid))?;
+            let is_unique = |(index, address)| !addresses[..index].contains(address);
+require(joined.len() <= 768 && addresses.len() <= 8 && addresses.iter().all(is_valid))?;
+require(addresses.iter().all(|address| address.len() <= 255))?;
+require(addresses.iter().enumerate().all(is_unique))?;
             Some(json!({
                 "community_id": hex(community),
                 "inviter": hex(&inviter),

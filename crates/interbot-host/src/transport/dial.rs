@@ -1,0 +1,153 @@
+//! Races the addresses of a peer over all transports ("Happy Eyeballs", RFC 8305).
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use interbot::LinkPath;
+use tokio::time::timeout;
+
+use super::{Connection, DialTarget, Transport};
+
+/// How long a connection attempt runs alone before the next one starts (RFC 8305, section 5).
+const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+/// The reason why no address of a peer led to a connection. The text names each address.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum DialError {
+    /// No transport supports any of the addresses.
+    Unsupported(String),
+    /// All attempts have failed.
+    Failed(String),
+}
+
+/// Connects to one of `targets`, each with the first of `transports` that supports its address.
+/// Returns the connection that opens first, with its transport and address.
+pub(crate) async fn dial(
+    transports: Arc<[Arc<dyn Transport>]>,
+    targets: Vec<DialTarget>,
+) -> Result<(Connection, LinkPath), DialError> {
+    let (mut attempts, mut unsupported) = (Vec::new(), Vec::new());
+    for target in targets {
+        match transports.iter().find(|one| one.supports(&target.address)) {
+            Some(transport) => attempts.push(attempt(&**transport, target)),
+            None => unsupported.push(format!(
+                "{}: this bot does not support that kind of address",
+                target.address
+            )),
+        }
+    }
+    if attempts.is_empty() {
+        return Err(DialError::Unsupported(unsupported.join("; ")));
+    }
+    let outcome = first_success(attempts).await;
+    outcome.map_err(|causes| DialError::Failed([causes, unsupported].concat().join("; ")))
+}
+
+async fn attempt(
+    transport: &dyn Transport,
+    target: DialTarget,
+) -> Result<(Connection, LinkPath), String> {
+    let address = target.address.clone();
+    let connection = timeout(transport.connect_timeout(), transport.dial(target))
+        .await
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        .map_err(|cause| format!("{address}: {cause}"))?;
+    let mut path = LinkPath::new(transport.name());
+    path.address = Some(address);
+    Ok((connection, path))
+}
+
+/// Returns the result of the first of `attempts` that succeeds, or the error of the last one to
+/// fail. Each starts when another has failed, or after a short delay.
+pub(crate) async fn race<T>(attempts: Vec<impl Future<Output = io::Result<T>>>) -> io::Result<T> {
+    let outcome = first_success(attempts).await;
+    outcome.map_err(|mut errors| errors.pop().unwrap_or(io::ErrorKind::NotFound.into()))
+}
+
+/// Works like [`race`], but returns all errors in the order in which they occurred.
+async fn first_success<T, E>(
+    attempts: Vec<impl Future<Output = Result<T, E>>>,
+) -> Result<T, Vec<E>> {
+    let (mut attempts, mut running) = (attempts.into_iter(), FuturesUnordered::new());
+    let mut errors = Vec::new();
+    loop {
+        running.extend(attempts.next());
+        match timeout(CONNECTION_ATTEMPT_DELAY, running.next()).await {
+            Ok(Some(Ok(winner))) => return Ok(winner),
+            Ok(Some(Err(error))) => errors.push(error),
+            Ok(None) => return Err(errors),
+            Err(_elapsed) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use interbot::{ChannelBinding, Identity};
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+    use crate::AddressFilter;
+    use crate::transport::BoxFuture;
+
+    /// Dials `open:MILLISECONDS` and `refuse:MILLISECONDS`, with that result after that time.
+    struct Scripted;
+
+    impl Transport for Scripted {
+        fn name(&self) -> &'static str {
+            "scripted"
+        }
+
+        fn supports(&self, address: &str) -> bool {
+            address.starts_with("open:") || address.starts_with("refuse:")
+        }
+
+        fn dial(&self, target: DialTarget) -> BoxFuture<'_, io::Result<Connection>> {
+            Box::pin(async move {
+                let (result, delay) = target.address.split_once(':').unwrap();
+                sleep(Duration::from_millis(delay.parse().unwrap())).await;
+                match result {
+                    "open" => Ok(Connection::new(tokio::io::empty(), ChannelBinding::None)),
+                    _ => Err(io::ErrorKind::ConnectionRefused.into()),
+                }
+            })
+        }
+    }
+
+    /// Returns the address that wins or the error, and the milliseconds that the dial takes.
+    async fn outcome(addresses: &str) -> (Result<String, DialError>, u128) {
+        let (peer, start) = (Identity::from_seed([1; 32]).id(), Instant::now());
+        let target = |address: &str| DialTarget::new(peer, address.into(), AddressFilter::Trusted);
+        let targets = addresses.split(' ').map(target).collect();
+        let result = dial(Arc::new([Arc::new(Scripted) as _]), targets).await;
+        let winner = result.map(|(_, path)| path.address.unwrap());
+        (winner, start.elapsed().as_millis())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn next_address_starts_after_a_failure_or_the_attempt_delay() {
+        for (addresses, winner, millis) in [
+            ("open:200 open:1", "open:200", 200),
+            ("open:9000 open:10", "open:10", 260),
+            ("other:1 refuse:20 open:10", "open:10", 30),
+            ("open:900 refuse:1", "open:900", 900),
+        ] {
+            assert_eq!(outcome(addresses).await, (Ok(winner.into()), millis));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failed_dial_names_every_address_with_its_cause() {
+        let unsupported = "other:1: this bot does not support that kind of address";
+        let expected = DialError::Unsupported(unsupported.into());
+        assert_eq!(outcome("other:1").await, (Err(expected), 0));
+        let causes = format!("refuse:1: connection refused; open:99999: timed out; {unsupported}");
+        assert_eq!(
+            outcome("other:1 open:99999 refuse:1").await,
+            (Err(DialError::Failed(causes)), 10_000)
+        );
+    }
+}
