@@ -89,6 +89,8 @@ pub(super) struct HostColdState {
     pub(super) wall_clock_base: Instant,
     /// The offset of the simulated host's wall clock from the correct time, in milliseconds.
     pub(super) clock_offset_ms: i64,
+    /// `true` if the host's monotonic clock has ever jumped forward or run fast.
+    pub(super) has_gained_time: bool,
     /// The flight recordings of the simulated node's inputs and outputs, one per start of the node.
     /// Empty unless recording is enabled.
     pub(super) recordings: Vec<super::recordings::RecordingBuffer>,
@@ -126,6 +128,7 @@ impl SimHost {
             crash_at: None,
             wall_clock_base: now,
             clock_offset_ms: 0,
+            has_gained_time: false,
             recordings: Vec::new(),
             incarnation_starts: [0].into(),
             storage_epoch_starts: [0].into(),

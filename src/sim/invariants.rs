@@ -23,8 +23,9 @@ use crate::time::Instant;
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Invariant {
-    /// No post is delivered twice, even across restarts and the loss of stored state. Posts of a
-    /// Byzantine author are exempt from the latter, because their dates may be false.
+    /// No post is delivered twice, even across restarts and the loss of stored state. The latter
+    /// relies on dates (P-20), so it does not apply if the author is Byzantine, or if the monotonic
+    /// clock of the author or of the receiver has gained time.
     AtMostOnce,
     /// The posts of each author are delivered at most once and in publication order, unless the bot
     /// lost stored state.
@@ -212,16 +213,18 @@ fn delivered_ids(net: &Network, bot: BotRef) -> BTreeSet<PostId> {
     net.posts(bot).iter().map(Post::id).collect()
 }
 
-/// Checks that a simulated bot delivered no post twice. A Byzantine author's post may be repeated
-/// if the bot lost its stored state between the two deliveries.
+/// Checks that a simulated bot delivered no post twice. A post that the bot cannot date may be
+/// repeated if the bot lost its stored state between the two deliveries.
 fn check_at_most_once(net: &Network, bot: BotRef) -> Finding {
-    let is_honest = |author: &BotId| {
-        let index = net.index_by_id.get(author);
-        index.is_some_and(|index| net.attack(BotRef(*index)).is_none())
+    let has_sound_clock = |index: usize| !net.hosts[index].cold.has_gained_time;
+    let can_date = |author: &BotId| {
+        net.index_by_id.get(author).is_some_and(|&index| {
+            net.attack(BotRef(index)).is_none() && has_sound_clock(index) && has_sound_clock(bot.0)
+        })
     };
     let mut seen = BTreeSet::new();
     net.storage_epochs(bot).find_map(|epoch| {
-        seen.retain(|id: &PostId| is_honest(&id.author));
+        seen.retain(|id: &PostId| can_date(&id.author));
         epoch.iter().find_map(|(at, event)| match event {
             Event::Post { post, .. } if !seen.insert(post.id()) => {
                 Some((*at, format!("post {:?} was delivered twice", post.id())))
@@ -649,6 +652,38 @@ fn connected_components(net: &Network, honest: &[BotRef]) -> Vec<usize> {
         }
         if component == before {
             return component;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn post_is_repeated_after_storage_loss_only_if_the_monotonic_clock_jumps() {
+        for (jump_ms, deliveries) in [(0, 1), (100_000, 2)] {
+            let mut net = Network::new(1);
+            let bots = net.add_members("test", 2);
+            let (author, reader) = (bots[0], bots[1]);
+            net.dial(reader, author);
+            net.run_for(Duration::from_secs(5));
+            net.publish(author, b"once").expect("not busy");
+            net.run_for(Duration::from_secs(10));
+
+            net.replace_disk(reader, true);
+            net.restart(reader);
+            net.jump_clock(reader, jump_ms);
+            net.dial(reader, author);
+            net.run_for(Duration::from_secs(60));
+            assert_eq!(net.posts(reader).len(), deliveries, "jump of {jump_ms} ms");
+            assert_eq!(check_at_most_once(&net, reader), None);
+
+            // With a sound clock, the invariant does not tolerate the repetition.
+            net.hosts[reader.0].cold.has_gained_time = false;
+            assert_eq!(check_at_most_once(&net, reader).is_some(), deliveries > 1);
         }
     }
 }

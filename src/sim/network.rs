@@ -561,6 +561,7 @@ impl Network {
     pub fn jump_clock(&mut self, bot: BotRef, by_ms: i64) {
         let now = self.now;
         self.hosts[bot.0].clock.jump(now, by_ms);
+        self.hosts[bot.0].cold.has_gained_time |= by_ms > 0;
         self.refresh_timer(bot.0);
     }
 
@@ -568,6 +569,7 @@ impl Network {
     pub fn set_drift(&mut self, bot: BotRef, ppm: i32) {
         let now = self.now;
         self.hosts[bot.0].clock.set_drift(now, ppm);
+        self.hosts[bot.0].cold.has_gained_time |= ppm > 0;
         self.refresh_timer(bot.0);
     }
 
