@@ -30,10 +30,15 @@ def execute(name, line, status=0):
     return result
 
 
-def spawn(*arguments):
-    """Starts the program in the background, until the scenario ends."""
-    _processes.append(subprocess.Popen([PROGRAM, *arguments], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE))
+def background(command):
+    """Runs a command in the background, until the scenario ends."""
+    _processes.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE))
     return _processes[-1]
+
+
+def spawn(*arguments):
+    """Runs the program in the background, until the scenario ends."""
+    return background([PROGRAM, *arguments])
 
 
 def until(probe):
@@ -55,12 +60,14 @@ def matches(value, pattern):
 class Bot:
     """A running bot, whose data directory has its name, and the events in its log."""
 
-    def __init__(self, name, *arguments, address="127.0.0.1:0"):
+    def __init__(self, name, *arguments, address="127.0.0.1:0", prefix=()):
+        """`address` is the value of --listen, or None. `prefix` precedes the program's name."""
         self.name, self.events = name, []
-        self.process = spawn("--json", "-d", name, *arguments, "--name", name, "--listen", address)
+        listen = ["--listen", address] if address else []
+        self.process = background([*prefix, PROGRAM, "--json", "-d", name, *arguments, "--name", name, *listen])
         threading.Thread(target=self._read_events, daemon=True).start()
         status = self.expect("started")["status"]
-        self.id, self.address = status["bot"]["id"], status["addresses"][0]
+        self.id, self.address = status["bot"]["id"], next(iter(status["addresses"]), None)
 
     def _read_events(self):
         for line in self.process.stdout:

@@ -1,0 +1,302 @@
+"""Runs one scenario, whose name is the argument, with real bots in network namespaces.
+
+Times are reported next to their goals. A scenario fails only if an event does not occur at all,
+because a busy computer can delay any process.
+"""
+
+import sys
+import time
+from pathlib import Path
+
+from network import Network
+
+sys.path.append(str(Path(__file__).resolve().parent.parent / "e2e"))
+import bots
+from bots import execute, until
+
+NGINX_CONFIG = """
+daemon off;
+master_process off;
+pid nginx.pid;
+events {{}}
+http {{
+    access_log off;
+    server {{
+        listen 80;
+        location /bot {{
+            proxy_pass http://{upstream};
+            proxy_http_version 1.1;
+            proxy_set_header Upgrade $http_upgrade;
+            proxy_set_header Connection upgrade;
+        }}
+    }}
+}}
+"""
+
+network = Network()
+
+
+class Bot(bots.Bot):
+    """A bot on `host`, which responds to the command `name` with its name."""
+
+    def __init__(self, name, host, *arguments):
+        self.host = host
+        super().__init__(name, *arguments, address=None, prefix=host.prefix)
+
+    def serve(self):
+        self.run(f"ready --timeout {bots.WAIT_TIMEOUT}s")
+        bots.spawn("-d", self.name, "reply", "name", self.name)
+        return self
+
+    def link(self, peer):
+        """Returns the open link with `peer`, or None."""
+        is_wanted = {"bot": {"id": peer.id}, "state": "open"}
+        return next((link for link in self.json("peers") if bots.matches(link, is_wanted)), None)
+
+    def is_direct(self, peer):
+        return bots.matches(self.link(peer), {"transport": "iroh", "is_relayed": False})
+
+    def calls(self, peer):
+        """Returns whether a call to `peer` succeeds."""
+        result = execute(self.name, f"call name --on {peer.name} --timeout 2s", None)
+        return result.returncode == 0 and peer.name in result.stdout
+
+    def addresses(self):
+        return self.json("status")["addresses"]
+
+
+def create(name, host, *options):
+    return Bot(name, host, "create", *options).serve()
+
+
+def join(members, name, host, *options):
+    """Admits a bot that the last of `members` invites and all vote for, and appends it."""
+    inviter = members[-1]
+    bot = Bot(name, host, "join", inviter.json("invite")["invitation"], *options)
+    if len(members) > 1:
+        proposed = inviter.expect("proposed", proposal={"change": {"bot": {"id": bot.id}}})
+        bots.vote(members[:-1], proposed["proposal"]["number"])
+    members.append(bot.serve())
+    for member in members:
+        member.expect_status(bot, "validator")
+    return bot
+
+
+def relay_options(host):
+    return "--serve-relay", f"{host.ip}:7701"
+
+
+def server_and_two_homes(kind):
+    """Returns a public member with a relay, and two members behind routers of this kind.
+
+    The second home is invited by the first, and neither is given any network option.
+    """
+    host = network.public_host("server")
+    members = [create("server", host, *relay_options(host))]
+    alice = join(members, "alice", network.home("alice", kind))
+    until(lambda: any(address.startswith("iroh://") for address in alice.addresses()))
+    join(members, "bob", network.home("bob", kind))
+    return members
+
+
+def exchange(members):
+    """Checks that each of `members` receives the data of each other, and can call it."""
+    key = str(time.time())
+    for bot in members:
+        bot.run(f"put {bot.name} {key} hello")
+    for bot in members:
+        for peer in members:
+            if peer is not bot:
+                until(lambda b=bot, p=peer: execute(b.name, f"get {p.name} {key}", None).stdout)
+                until(lambda b=bot, p=peer: b.calls(p))
+
+
+def decide(members):
+    """Checks that `members` pass a proposal."""
+    number = members[-1].propose("amend voting-period=3d")
+    bots.vote(members[:-1], number)
+    for bot in members:
+        bot.expect_outcome(number)
+
+
+def seconds_until(condition):
+    start = time.time()
+    until(condition)
+    return time.time() - start
+
+
+def two_homes():
+    hole_punching("home")
+
+
+def carrier_grade_nat():
+    hole_punching("cgnat")
+
+
+def symmetric_nat():
+    relaying("symmetric")
+
+
+def blocked_udp():
+    relaying("no_udp")
+
+
+def hole_punching(kind):
+    members = server, alice, bob = server_and_two_homes(kind)
+    decide(members)
+    exchange(members)
+    # A new process has learnt nothing about paths yet.
+    bob.stop()
+    bob = Bot("bob", bob.host, "run")
+    until(lambda: bob.link(alice))
+    until(lambda: bob.is_direct(alice))
+    print(f"direct {bob.link(alice)['open_ms'] / 1000:.1f} s after the link opened (goal: 5 s)")
+    exchange([server, alice, bob.serve()])
+
+
+def relaying(kind):
+    members = _, alice, bob = server_and_two_homes(kind)
+    decide(members)
+    exchange(members)
+    link = until(lambda: alice.link(bob))
+    assert link["transport"] == "iroh" and link["is_relayed"], link
+    assert "relayed" in alice.run("peers")
+
+
+def direct_link_outlives_the_relay():
+    server, alice, bob = server_and_two_homes("home")
+    exchange([alice, bob])
+    until(lambda: alice.is_direct(bob) and bob.is_direct(alice))
+    challenge = alice.link(bob)["challenge"]
+    server.kill()
+    # Longer than the idle timeouts of QUIC and of the link.
+    end = time.time() + 70
+    while time.time() < end:
+        exchange([alice, bob])
+        time.sleep(5)
+    assert alice.link(bob)["challenge"] == challenge, "the link was replaced"
+
+
+def relayed_link_moves_to_another_relay():
+    members = server, alice, bob = server_and_two_homes("symmetric")
+    members, host = [alice, bob, server], network.public_host("spare")
+    spare = join(members, "spare", host, *relay_options(host))
+    exchange(members)
+    for relay in server, spare:
+        relay.kill()
+        killed_at = time.time()
+        until(lambda: time.time() > killed_at + 5 and alice.link(bob) and alice.calls(bob))
+        # The call may have been forwarded by the other relay's bot.
+        received = until(lambda: alice.link(bob))["received_bytes"]
+        until(
+            lambda r=received: (
+                alice.calls(bob) and (link := alice.link(bob)) and link["received_bytes"] != r
+            )
+        )
+        print(f"linked again {time.time() - killed_at:.0f} s after {relay.name} was killed")
+        restarted = Bot(relay.name, relay.host, "run").serve()
+        exchange([restarted, alice, bob])
+
+
+def address_of_a_home_changes():
+    members = server, alice, bob = server_and_two_homes("home")
+    exchange(members)
+    until(lambda: alice.is_direct(bob))
+    network.renumber(alice.host.router)
+    seconds = seconds_until(lambda: bob.calls(alice) and server.calls(alice))
+    print(f"reachable after {seconds:.0f} s (goal: 30 s)")
+    exchange(members)
+    until(lambda: alice.is_direct(bob))
+
+
+def address_of_a_server_changes():
+    members = [create("one", network.public_host("one"), "--transports", "tcp")]
+    join(members, "two", network.public_host("two"), "--transports", "tcp")
+    for moving, other in members, reversed(members):
+        exchange(members)
+        network.renumber(moving.host)
+        seconds = seconds_until(lambda a=other, b=moving: a.calls(b))
+        print(f"{moving.name} is reachable after {seconds:.0f} s (goal: 30 s)")
+        assert moving.addresses() == [f"tcp://{moving.host.ip}:7700"], moving.addresses()
+
+
+def network_appears_after_the_start():
+    host = network.public_host("early", is_online=False)
+    members = [create("early", host)]
+    assert not members[0].addresses()
+    network.renumber(host)
+    until(lambda: f"tcp://{host.ip}:7700" in members[0].addresses())
+    join(members, "guest", network.home("guest"))
+    exchange(members)
+
+
+def mixed_transports():
+    hosts = [network.public_host(name) for name in ("hub", "spare", "tcp", "nginx")]
+    hub_host, spare_host, tcp_host, web_host = hosts
+    members = [create("hub", hub_host, *relay_options(hub_host))]
+    hub = members[0]
+    join(members, "spare", spare_host, *relay_options(spare_host))
+    tcp = join(members, "tcp", tcp_host, "--transports", "tcp")
+    members.sort(key=lambda bot: bot is hub)
+    quic = join(members, "quic", network.home("quic"), "--transports", "iroh")
+
+    Path("nginx.conf").write_text(NGINX_CONFIG.format(upstream="127.0.0.1:7702"))
+    bots.background(
+        [*web_host.prefix, "nginx", "-p", Path.cwd(), "-c", "nginx.conf", "-e", "stderr"]
+    )
+    # This bot cannot dial any other, so it has to be reached through nginx. Only its application
+    # needs TCP.
+    web = join(members := sorted(members, key=lambda bot: bot is hub), "web", web_host)
+    web.stop()
+    options = "--listen", "ws://127.0.0.1:7702/bot", "--advertise", f"ws://{web_host.ip}/bot"
+    web = Bot("web", web_host, "run", *options)
+    until(lambda: all_know_address(members[:-1], web, "ws://"))
+    web.stop()
+    web = members[-1] = Bot("web", web_host, "run", "--transports", "ws", *options).serve()
+
+    decide(members)
+    exchange(members)
+    hub.kill()
+    exchange([tcp, quic, web])
+    for bot, transport in (tcp, "tcp"), (quic, "iroh"), (web, "ws"):
+        links = [link for link in bot.json("peers") if link["state"] == "open"]
+        assert {link["transport"] for link in links} == {transport}, links
+
+
+def all_know_address(members, bot, prefix):
+    entries = [m for member in members for m in member.json("members") if m["id"] == bot.id]
+    return all(any(a.startswith(prefix) for a in entry["addresses"]) for entry in entries)
+
+
+def proxied_bot_contacts_only_its_proxy():
+    host, proxy = network.public_host("server"), network.public_host("proxy")
+    bots.background([*proxy.prefix, "microsocks", "-i", proxy.ip, "-p", "1080"])
+    members = [create("server", host, *relay_options(host))]
+    join(members, "other", network.public_host("other"))
+    hidden = join(members, "hidden", network.home("hidden"), "--proxy", f"socks5://{proxy.ip}:1080")
+    exchange(members)
+    execute("hidden", "doctor", None)
+    assert hidden.host.destinations() == {(proxy.ip, 1080)}, hidden.host.destinations()
+
+
+def onion_name_is_not_sent_to_dns():
+    members = [create("open", network.public_host("open"))]
+    host = network.public_host("onion")
+    onion = join(members, "onion", host, "--advertise", f"{'a' * 56}.onion:7700")
+    onion.kill()
+    assert execute("open", f"connect onion {'b' * 56}.ONION.:7700", None).returncode
+    execute("open", "doctor", None)
+    time.sleep(10)
+
+
+def recorder_detects_stray_packets():
+    host = network.home("host")
+    send = "import socket; socket.socket(type=socket.SOCK_DGRAM).sendto(b'', ('{}', {}))"
+    for destination in ("203.0.113.9", 443), ("127.0.0.53", 53), (host.router.ip, 443):
+        host.run(f'{sys.executable} -c "{send.format(*destination)}"')
+    assert len(network.strays()) == 2, network.strays()
+    host.run("nft flush set ip recorder destinations")
+
+
+globals()[sys.argv[1]]()
+assert not network.strays(), network.strays()
