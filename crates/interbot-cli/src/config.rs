@@ -8,9 +8,10 @@ use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use etcetera::BaseStrategy;
-use serde::{Deserialize, Serialize};
+use interbot_host::ListenAddress;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::error::{Context, Result, invalid};
 
@@ -18,6 +19,8 @@ use crate::error::{Context, Result, invalid};
 const FILE_NAME: &str = "config.toml";
 
 const DEFAULT_LISTEN: &str = "0.0.0.0:7700";
+/// With a proxy, inbound connections usually come from an onion service on this computer.
+const DEFAULT_LISTEN_WITH_PROXY: &str = "127.0.0.1:7700";
 
 #[derive(Args)]
 #[command(next_help_heading = "Global options")]
@@ -37,55 +40,151 @@ pub(crate) struct ConfigArgs {
     config: Option<PathBuf>,
 }
 
+/// A way to connect to other bots.
+#[derive(Clone, Copy, Deserialize, Serialize, PartialEq, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum TransportName {
+    Tcp,
+    Ws,
+    Iroh,
+}
+
 /// The network options of a running bot.
 #[derive(Args)]
 pub(crate) struct NetworkArgs {
-    /// The address on which to accept other bots [default: 0.0.0.0:7700]
-    #[arg(long, env = "INTERBOT_LISTEN", value_name = "IP:PORT")]
-    listen: Option<SocketAddr>,
+    /// Where to accept other bots: IP:PORT, ws://IP:PORT[/PATH] or wss://IP:PORT[/PATH]; repeatable
+    /// [default: 0.0.0.0:7700]
+    #[allow(
+        rustdoc::broken_intra_doc_links,
+        reason = "the brackets mark optional parts"
+    )]
+    #[arg(
+        long,
+        env = "INTERBOT_LISTEN",
+        value_name = "ADDRESS",
+        value_delimiter = ','
+    )]
+    listen: Vec<String>,
     /// Make outbound connections only; takes precedence over --listen
     #[arg(long)]
     no_listen: bool,
-    /// An address at which other bots reach this one; repeatable [default: this computer's IP]
+    /// Where other bots reach this one: HOST:PORT, or a ws:// or wss:// URL; repeatable [default:
+    /// this computer's IP address]
     #[arg(
         long,
         env = "INTERBOT_ADVERTISE",
-        value_name = "HOST:PORT",
+        value_name = "ADDRESS",
         value_delimiter = ','
     )]
     advertise: Vec<String>,
+    /// The certificate chain for a wss:// listener, in PEM format
+    #[arg(long, env = "INTERBOT_TLS_CERT", value_name = "FILE")]
+    tls_cert: Option<PathBuf>,
+    /// The private key of that certificate, in PEM format
+    #[arg(long, env = "INTERBOT_TLS_KEY", value_name = "FILE")]
+    tls_key: Option<PathBuf>,
+    /// Dial only through this proxy: socks5://HOST:PORT or socks5://USER:PASSWORD@HOST:PORT
+    ///
+    /// The proxy resolves all names, and iroh is off. Unless --advertise is given, the bot reveals
+    /// no address and does not listen. Other users of this computer can see arguments, so put a URL
+    /// with a password in the variable or the configuration file.
+    #[arg(
+        long,
+        env = "INTERBOT_PROXY",
+        hide_env_values = true,
+        value_name = "URL"
+    )]
+    // The URL is parsed later, because clap would quote a malformed one with its password.
+    proxy: Option<String>,
+    /// The transports to use, separated by commas [default: all that are built in]
+    #[arg(
+        long,
+        env = "INTERBOT_TRANSPORTS",
+        value_name = "NAMES",
+        value_delimiter = ','
+    )]
+    transports: Vec<TransportName>,
     /// Serve /metrics, /healthz and /readyz over HTTP on this address
     #[arg(long, env = "INTERBOT_METRICS", value_name = "IP:PORT")]
     metrics: Option<SocketAddr>,
 }
 
 /// The contents of a configuration file. The fields correspond to the options of the same names.
-#[derive(Default, Deserialize, Serialize, PartialEq)]
+#[derive(Clone, Default, Deserialize, Serialize, PartialEq)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Settings {
     /// Relative to the file. It is ignored in the data directory's own file.
     data_dir: Option<PathBuf>,
     pub(crate) name: Option<String>,
-    listen: Option<SocketAddr>,
+    #[serde(
+        deserialize_with = "one_or_many",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    listen: Vec<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     no_listen: bool,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(
+        deserialize_with = "one_or_many",
+        skip_serializing_if = "Vec::is_empty"
+    )]
     pub(crate) advertise: Vec<String>,
+    /// Relative to the file, like `tls_key`.
+    pub(crate) tls_cert: Option<PathBuf>,
+    pub(crate) tls_key: Option<PathBuf>,
+    /// It may contain a password.
+    pub(crate) proxy: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) transports: Vec<TransportName>,
     pub(crate) metrics: Option<SocketAddr>,
 }
 
+fn one_or_many<'de, D: Deserializer<'de>>(value: D) -> std::result::Result<Vec<String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a string or an array of strings")]
+    enum Strings {
+        One(String),
+        Many(Vec<String>),
+    }
+    Ok(match Strings::deserialize(value)? {
+        Strings::One(one) => vec![one],
+        Strings::Many(many) => many,
+    })
+}
+
 impl Settings {
-    /// Returns the address on which to listen, or `None` if the bot only dials.
-    pub(crate) fn listen(&self) -> Option<SocketAddr> {
-        let address = self.listen.or_else(|| DEFAULT_LISTEN.parse().ok());
-        address.filter(|_| !self.no_listen)
+    /// Returns `true` if the bot is to dial, and may listen, with `transport`.
+    pub(crate) fn uses(&self, transport: TransportName) -> bool {
+        let is_possible =
+            transport != TransportName::Iroh || (cfg!(feature = "iroh") && self.proxy.is_none());
+        is_possible && (self.transports.is_empty() || self.transports.contains(&transport))
+    }
+
+    /// Returns the addresses on which to listen. There is none if the bot only dials.
+    pub(crate) fn listen(&self) -> Result<Vec<ListenAddress>> {
+        let addresses = match &self.proxy {
+            _ if self.no_listen => Vec::new(),
+            _ if !self.listen.is_empty() => self.listen.iter().map(String::as_str).collect(),
+            _ if !self.uses(TransportName::Tcp) => Vec::new(),
+            None => vec![DEFAULT_LISTEN],
+            Some(_) if self.advertise.is_empty() => Vec::new(),
+            Some(_) => vec![DEFAULT_LISTEN_WITH_PROXY],
+        };
+        addresses.into_iter().map(str::parse).collect()
     }
 
     /// Replaces the settings for which `args` has a value.
     pub(crate) fn apply(&mut self, args: &NetworkArgs) {
-        if args.listen.is_some() || args.no_listen {
-            (self.listen, self.no_listen) = (args.listen, args.no_listen);
+        if !args.listen.is_empty() || args.no_listen {
+            (self.listen, self.no_listen) = (args.listen.clone(), args.no_listen);
         }
+        if !args.transports.is_empty() {
+            self.transports.clone_from(&args.transports);
+        }
+        // The paths may be saved, and must then not depend on the working directory.
+        let absolute = |file: &Option<PathBuf>| std::path::absolute(file.as_ref()?).ok();
+        self.tls_cert = absolute(&args.tls_cert).or(self.tls_cert.take());
+        self.tls_key = absolute(&args.tls_key).or(self.tls_key.take());
+        self.proxy = args.proxy.clone().or(self.proxy.take());
         if !args.advertise.is_empty() {
             self.advertise.clone_from(&args.advertise);
         }
@@ -93,13 +192,21 @@ impl Settings {
     }
 
     fn read(file: &Path) -> Result<Self> {
-        toml::from_str(&read_text(file)?).map_err(|error| {
+        let text = read_text(file)?;
+        let mut settings: Self = toml::from_str(&text).map_err(|error| {
+            // The error's own format quotes the line, which may contain the proxy's password.
+            let before = error.span().and_then(|span| text.get(..span.start));
+            let line = before.unwrap_or_default().split('\n').count();
             invalid(format_args!(
-                "{}: {}",
+                "{}:{line}: {}",
                 file.display(),
-                error.to_string().trim_end()
+                error.message()
             ))
-        })
+        })?;
+        for path in settings.tls_cert.iter_mut().chain(&mut settings.tls_key) {
+            *path = file.with_file_name("").join(&*path);
+        }
+        Ok(settings)
     }
 }
 
@@ -137,14 +244,16 @@ impl Config {
 
     /// Writes the settings to the data directory, so that a later `run` needs no options. Does
     /// nothing if they are the defaults, or if the bot already has a configuration file.
-    pub(crate) fn save_if_new(&self) -> Result<()> {
+    /// Returns `true` if it has written them.
+    pub(crate) fn save_if_new(&self) -> Result<bool> {
         let file = self.data_dir.join(FILE_NAME);
         if self.explicit_file.is_some() || file.exists() || self.settings == Settings::default() {
-            return Ok(());
+            return Ok(false);
         }
         let text = toml::to_string(&self.settings).map_err(invalid)?;
         write_file(&self.data_dir, FILE_NAME, &text)
-            .context(format_args!("cannot write {}", file.display()))
+            .context(format_args!("cannot write {}", file.display()))?;
+        Ok(true)
     }
 }
 
@@ -154,8 +263,8 @@ fn default_data_dir() -> Result<PathBuf> {
     Ok(platform.data_dir().join("interbot"))
 }
 
-/// Writes the file `name` in `dir` atomically. If the process runs as root, the file is given to
-/// the owner of `dir`.
+/// Writes the file `name` in `dir` atomically, so that only its owner can read it. If the process
+/// runs as root, the file is given to the owner of `dir`.
 pub(crate) fn write_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
     let unfinished = dir.join(format!("{name}.new"));
     // The directory may belong to another user, so an existing name must not be followed.
@@ -163,7 +272,8 @@ pub(crate) fn write_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
     let mut file = File::create_new(&unfinished)?;
     #[cfg(unix)]
     {
-        use std::os::unix::fs::{MetadataExt, fchown};
+        use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+        file.set_permissions(fs::Permissions::from_mode(0o600))?;
         let owner = dir.metadata()?;
         // This fails, and is not needed, unless the process runs as root.
         let _ = fchown(&file, Some(owner.uid()), Some(owner.gid()));

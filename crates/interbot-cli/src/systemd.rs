@@ -51,16 +51,19 @@ pub(crate) fn print_unit(config: &Config, args: &UnitArgs, output: Output) -> Re
     if user == "0" || user == "root" {
         output.warning("the bot would run as root; give the data directory to another user first");
     }
+    if config.settings.proxy.is_none() && std::env::var_os("INTERBOT_PROXY").is_some() {
+        let error = invalid("the service would not get INTERBOT_PROXY, and would dial directly");
+        return Err(error.with_hint("set `proxy` in the configuration file"));
+    }
     let program = std::env::current_exe().context("cannot find this program")?;
     let (program, dir) = (quote(&program)?, quote(&config.data_dir)?);
     let mut arguments = format!("run --data-dir {dir}");
     if let Some(file) = &config.explicit_file {
         arguments += &format!(" --config {}", quote(file)?);
     }
-    let ports = config
-        .settings
-        .listen()
-        .into_iter()
+    let listeners = config.settings.listen()?.into_iter();
+    let ports = listeners
+        .map(|address| address.socket)
         .chain(config.settings.metrics);
     let is_privileged = ports
         .map(|address| address.port())

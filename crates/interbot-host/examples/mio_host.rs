@@ -8,6 +8,7 @@
 //! not handle signals. The host guide in the manual has a checklist.
 
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::str::FromStr;
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
@@ -15,8 +16,8 @@ use std::time::Duration;
 use interbot::client::{self, Bot};
 use interbot::{Action, DialAddress, Input, Node, Options, Output, Start};
 use interbot_host::{
-    AddressFilter, Clock, DataDir, Storage, StorageBatch, TlsConfig, TlsStreams, random_seed,
-    reachable_address,
+    Address, AddressFilter, Clock, DataDir, Storage, StorageBatch, TlsConfig, TlsStreams,
+    random_seed, reachable_address,
 };
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Registry, Token};
@@ -50,7 +51,7 @@ pub(crate) fn run(
     let (mut cx, mut events) = (Context::from_waker(&waker), Events::with_capacity(64));
     let mut streams = TlsStreams::new(TlsConfig::generate()?);
 
-    options.addresses = Vec::from_iter(reachable_address(local).map(|at| at.to_string()));
+    options.addresses = Vec::from_iter(reachable_address(local).map(|at| format!("tcp://{at}")));
     let items = storage.load()?;
     let mut node = Node::open(options, dir.identity(), random_seed(), clock.now(), items)?;
     let (bot, mut driver) = client::channel(&node);
@@ -74,8 +75,19 @@ pub(crate) fn run(
             is_busy = true;
             match action {
                 Action::Dial {
-                    link, addresses, ..
+                    link,
+                    mut addresses,
+                    ..
                 } => {
+                    let is_tcp = |one: &DialAddress| {
+                        Address::from_str(&one.address).is_ok_and(|url| url.scheme() == "tcp")
+                    };
+                    addresses.retain(is_tcp);
+                    if addresses.is_empty() {
+                        let cause = "this bot dials only tcp:// addresses".into();
+                        node.handle(now, Input::Unsupported(link, cause))?;
+                        continue;
+                    }
                     let DialAddress {
                         address,
                         is_untrusted,
@@ -117,7 +129,8 @@ pub(crate) fn run(
 }
 
 fn dial(registry: &Registry, address: &str, filter: AddressFilter) -> Result<TcpStream> {
-    let candidates = filter.select(address.to_socket_addrs()?)?;
+    let name = address.parse::<Address>()?.lookup_name()?;
+    let candidates = filter.select(name.to_socket_addrs()?)?;
     register(registry, TcpStream::connect(*choose(&candidates))?)
 }
 

@@ -1,69 +1,31 @@
-//! Validation, filtering and discovery of `HOST:PORT` addresses.
+//! Validation, filtering and discovery of addresses.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::num::NonZeroU16;
 
-use interbot::api::{Error, ErrorKind};
-use interbot::util::address::is_public;
+use interbot::api::Error;
+
+use crate::Address;
 
 /// Maximum number of IP addresses that are tried for one name that a peer supplied. It bounds the
 /// connections that a Byzantine member can direct at third parties.
 const MAX_UNTRUSTED_CANDIDATES: usize = 4;
 
-/// Checks that other bots could dial `address`, such as `example.org:7700` or `[2001:db8::7]:7700`.
-/// Names are not resolved.
+/// Checks that `address` is a valid [`Address`], which other bots could dial. Names are not
+/// resolved.
 ///
 /// # Errors
 ///
-/// Fails with [`ErrorKind::InvalidArgument`] if `address` is not a host and a non-zero port, or if
-/// the host is unspecified, such as `0.0.0.0`.
+/// Fails with [`InvalidArgument`](interbot::api::ErrorKind::InvalidArgument) otherwise.
 pub fn check_address(address: &str) -> Result<(), Error> {
-    let invalid = |problem, hint| {
-        let message = format!("`{}` {problem}", address.escape_debug());
-        Err(Error::new(ErrorKind::InvalidArgument, message).with_hint(hint))
-    };
-    match host(address) {
-        None => invalid(
-            "is not an address that other bots can dial",
-            "write HOST:PORT, such as example.org:7700",
-        ),
-        Some(host)
-            if host
-                .parse()
-                .is_ok_and(|ip: IpAddr| ip.to_canonical().is_unspecified()) =>
-        {
-            invalid(
-                "is valid only for listening",
-                "give the name or IP address at which other bots reach this computer",
-            )
-        }
-        Some(_) => Ok(()),
-    }
+    address.parse::<Address>().map(drop)
 }
 
 /// Returns `true` if `address` cannot be reached from the internet, because its host is `localhost`
 /// or a private, loopback, link-local or carrier-grade NAT address. Names are not resolved.
 #[must_use]
 pub fn is_private_address(address: &str) -> bool {
-    host(address)
-        .is_some_and(|host| host == "localhost" || host.parse().is_ok_and(|ip| !is_public(ip)))
-}
-
-/// Returns the host of `address`, without the brackets and zone of an IPv6 address, or `None` if
-/// `address` is not `HOST:PORT`.
-pub(crate) fn host(address: &str) -> Option<&str> {
-    let (host, port) = address.rsplit_once(':')?;
-    port.parse::<NonZeroU16>().ok()?;
-    if let Some(literal) = host
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'))
-    {
-        let ip = literal.split_once('%').map_or(literal, |(ip, _zone)| ip);
-        return ip.parse::<Ipv6Addr>().is_ok().then_some(ip);
-    }
-    let is_invalid = |c: char| ",/@:[]".contains(c) || c.is_whitespace() || c.is_control();
-    (!host.is_empty() && !host.contains(is_invalid)).then_some(host)
+    Address::parse(address).is_some_and(|address| address.is_private())
 }
 
 /// Returns the IP address from which this computer currently reaches other networks, preferring
@@ -113,8 +75,8 @@ pub enum AddressFilter {
     Trusted,
     /// Permits no loopback, link-local, multicast, broadcast or unspecified address.
     Untrusted,
-    /// Like [`Untrusted`](Self::Untrusted), but permits loopback addresses. For a bot that listens
-    /// on loopback itself, as in tests.
+    /// Like [`Untrusted`](Self::Untrusted), but permits loopback addresses. For a bot that can be
+    /// reached only on loopback itself, as in tests.
     UntrustedLocal,
 }
 
@@ -148,6 +110,24 @@ impl AddressFilter {
         }
     }
 
+    /// Checks an address that a proxy will resolve, as far as that is possible without resolving
+    /// it.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`io::ErrorKind::PermissionDenied`] if the host is an IP address that is not
+    /// permitted, or `localhost`, or a number that the proxy may read as an IP address, such as
+    /// `127.1` or `0x7f000001`.
+    pub fn check_unresolved(self, address: &Address) -> io::Result<()> {
+        let label = address.top_level_label();
+        let is_permitted = match address.ip() {
+            Some(ip) => self.permits(ip),
+            None if address.is_loopback() => self.permits(Ipv4Addr::LOCALHOST.into()),
+            None => self == Self::Trusted || !label.starts_with(|c: char| c.is_ascii_digit()),
+        };
+        is_permitted.then_some(()).ok_or_else(not_permitted)
+    }
+
     /// Returns the permitted results of a name lookup, in the order in which to try them: IPv6 and
     /// IPv4 alternate (RFC 8305, section 4). Unless the filter is [`Trusted`](Self::Trusted), there
     /// are at most four.
@@ -169,8 +149,7 @@ impl AddressFilter {
             *rank += 1;
         }
         if permitted.is_empty() {
-            let message = "another member supplied this address, and it is local or reserved";
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, message));
+            return Err(not_permitted());
         }
         // Sort by the rank within the address family. The resolver's order breaks ties.
         permitted.sort_by_key(|(rank, _)| *rank);
@@ -181,36 +160,30 @@ impl AddressFilter {
     }
 }
 
+fn not_permitted() -> io::Error {
+    let message = "another member supplied this address, and it is local or reserved";
+    io::Error::new(io::ErrorKind::PermissionDenied, message)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn check_address_accepts_only_one_dialable_host_and_port() {
-        for valid in [
-            "example.org:7000",
-            "192.0.2.7:1",
-            "[2001:db8::7]:65535",
-            "[fe80::1%lo]:7000",
-        ] {
-            assert!(check_address(valid).is_ok(), "{valid}");
+    fn untrusted_filter_refuses_local_hosts_before_a_proxy_resolves_them() {
+        let check = |filter: AddressFilter, host: &str| {
+            filter
+                .check_unresolved(&format!("{host}:1").parse().unwrap())
+                .is_ok()
+        };
+        let local = "127.0.0.1 [::ffff:7f00:1] 169.254.169.254 LocalHost. a.localhost 127.1 \
+                     0x7f000001 2130706433 0177.0.0.1 127.0.0.1.";
+        for host in local.split(' ') {
+            assert!(!check(AddressFilter::Untrusted, host), "{host}");
+            assert!(check(AddressFilter::Trusted, host), "{host}");
         }
-        let malformed = [
-            "",
-            "name",
-            ":1",
-            "a:0",
-            "a:65536",
-            "a:1,b:2",
-            "http://a:1",
-            "a b:1",
-            "2001:db8::7",
-        ];
-        for invalid in malformed
-            .into_iter()
-            .chain(["0.0.0.0:1", "[::]:1", "[::ffff:0.0.0.0]:1"])
-        {
-            assert!(check_address(invalid).is_err(), "{invalid}");
+        for host in ["192.0.2.7", "1.example.org", "2a.onion"] {
+            assert!(check(AddressFilter::Untrusted, host), "{host}");
         }
     }
 

@@ -35,7 +35,8 @@
 //! | --- | --- |
 //! | run a bot without `async` | [`blocking`] |
 //! | keep the state in your own database, or in memory | [`Storage`], [`MemoryStorage`] |
-//! | connect over something other than TCP | [`transport`] |
+//! | run behind a reverse proxy, or over Tor | [`Builder::listen`], [`Builder::proxy`] |
+//! | connect in your own way | [`transport`] |
 //! | move a bot to another community | [`Migration`] |
 //!
 //! # Custom runtimes
@@ -51,6 +52,7 @@
 //! | feature | effect |
 //! | --- | --- |
 //! | `tokio` (default) | Adds [`Builder`], [`Migration`], [`blocking`] and [`transport`]. |
+//! | `websocket` | Adds the transport for `ws://` and `wss://` addresses. |
 //! | `tracing` | Forwards the node's logs and trace events to the `tracing` crate. Install the subscriber before you start the bot. |
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(feature = "tokio"), allow(rustdoc::broken_intra_doc_links))]
@@ -70,6 +72,7 @@ mod system;
 mod tls;
 #[cfg(feature = "tokio")]
 pub mod transport;
+mod url;
 
 pub use address::{AddressFilter, check_address, is_private_address, local_ip, reachable_address};
 pub use data_dir::DataDir;
@@ -85,6 +88,7 @@ pub use rustls;
 pub use storage::{FileStorage, MemoryStorage, Storage, StorageBatch};
 pub use system::{Clock, has_aes, random_seed};
 pub use tls::{TlsConfig, TlsStreams};
+pub use url::{Address, ListenAddress};
 
 /// Maximum number of bytes in one read from a stream, and in one write. The node detects slow peers
 /// from the progress of writes.

@@ -64,7 +64,8 @@ async fn serve(
                 None => return Ok(None),
                 Some(Event::Migrate { invitation, .. }) => {
                     abandon(migration.take()).await;
-                    admission = match Migration::start(&settings.data_dir, bot, &invitation).await {
+                    let started = Migration::start(&settings.data_dir, bot, &invitation, |builder| builder);
+                    admission = match started.await {
                         Ok(started) => {
                             let applicant = migration.insert(started).bot().clone();
                             async move { applicant.ready().await }.boxed()

@@ -16,7 +16,8 @@ use serde_json::Value;
 use super::message::ErrorObject;
 use super::openrpc;
 use super::requests::{OpenRequests, lock};
-use crate::run::Migrator;
+use crate::doctor::reachability::{self, CheckReachability};
+use crate::run::{Migrator, Network};
 
 /// All methods of the server.
 pub(super) static METHODS: LazyLock<Methods> = LazyLock::new(|| {
@@ -28,6 +29,12 @@ pub(super) static METHODS: LazyLock<Methods> = LazyLock::new(|| {
     methods.add(
         "migration_report",
         |session, _: MigrationReport| async move { Ok(session.migrator().report()) },
+    );
+    methods.add(
+        reachability::METHOD,
+        |session, _: CheckReachability| async move {
+            reachability::check(&session.bot, &session.network).await
+        },
     );
     super::chat::register(&mut methods);
     methods.add(openrpc::DISCOVER, |_, _: Discover| async {
@@ -221,15 +228,17 @@ struct Discover {}
 pub(super) struct Session {
     bot: Bot,
     migrator: Migrator,
+    network: Arc<Network>,
     pub(super) requests: OpenRequests,
     state: Arc<Mutex<HashMap<TypeId, Arc<dyn Any + Send + Sync>>>>,
 }
 
 impl Session {
-    pub(super) fn new(bot: Bot, migrator: Migrator) -> Self {
+    pub(super) fn new(bot: Bot, migrator: Migrator, network: Network) -> Self {
         Self {
             bot,
             migrator,
+            network: network.into(),
             requests: OpenRequests::default(),
             state: Arc::default(),
         }

@@ -15,7 +15,7 @@ use super::message::Notification;
 use super::methods::Session;
 use super::socket::ControlSocket;
 use super::stdio;
-use crate::run::Migrator;
+use crate::run::{Migrator, Network};
 
 /// Maximum number of simultaneous connections.
 const MAX_CONNECTIONS: usize = 128;
@@ -33,8 +33,9 @@ pub(crate) async fn serve(
     mut socket: ControlSocket,
     use_stdio: bool,
     migrator: Migrator,
+    network: Network,
 ) -> Result<(), Error> {
-    let session = || Session::new(bot.clone(), migrator.clone());
+    let session = || Session::new(bot.clone(), migrator.clone(), network.clone());
     let mut connections = JoinSet::new();
     if use_stdio {
         connections.spawn(stdio::serve(session()));

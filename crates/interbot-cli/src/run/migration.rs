@@ -9,6 +9,7 @@ use interbot_host::Migration;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::log::Log;
+use super::network::Network;
 use crate::config::{read_text, write_file};
 use crate::error::Result;
 
@@ -60,11 +61,12 @@ impl Migrator {
 /// The receiving end of a [`Migrator`].
 pub(super) struct Applications {
     data_dir: PathBuf,
+    network: Network,
     requests: mpsc::UnboundedReceiver<Request>,
     reported: Arc<Notify>,
 }
 
-pub(super) fn channel(data_dir: &Path) -> (Migrator, Applications) {
+pub(super) fn channel(data_dir: &Path, network: Network) -> (Migrator, Applications) {
     let (sender, requests) = mpsc::unbounded_channel();
     let reported = Arc::new(Notify::new());
     // The bot restarts after a migration, so there may already be a report.
@@ -78,6 +80,7 @@ pub(super) fn channel(data_dir: &Path) -> (Migrator, Applications) {
         migrator,
         Applications {
             data_dir: data_dir.into(),
+            network,
             requests,
             reported,
         },
@@ -93,14 +96,17 @@ impl Applications {
                 Some(request) => request,
                 None => self.next_request().await,
             };
-            let migration = match Migration::start(&self.data_dir, bot, &invitation).await {
-                Ok(migration) => migration,
-                Err(error) => {
-                    log.notice(&format!("Cannot migrate: {error}."));
-                    let _ = reply.send(Err(error));
-                    continue;
-                }
-            };
+            let network = self.network.clone();
+            let configure = move |builder| network.for_dialling(builder);
+            let migration =
+                match Migration::start(&self.data_dir, bot, &invitation, configure).await {
+                    Ok(migration) => migration,
+                    Err(error) => {
+                        log.notice(&format!("Cannot migrate: {error}."));
+                        let _ = reply.send(Err(error));
+                        continue;
+                    }
+                };
             let _ = std::fs::remove_file(self.data_dir.join(REPORT_FILE));
             let _ = reply.send(Ok(()));
             log.notice("Applying to another community. This bot stays in its current one until it is admitted.");

@@ -4,6 +4,7 @@ mod input;
 mod log;
 mod migration;
 mod monitoring;
+mod network;
 mod service;
 
 use std::path::PathBuf;
@@ -16,6 +17,7 @@ use interbot_host::Builder;
 use self::input::MemberList;
 pub(crate) use self::input::read_invitation;
 pub(crate) use self::migration::Migrator;
+pub(crate) use self::network::Network;
 use self::service::{Instance, Service};
 use crate::config::{Config, NetworkArgs};
 use crate::error::Result;
@@ -115,6 +117,7 @@ impl StartVerb {
 
     async fn start(&self, mut config: Config, output: Output) -> Result<(Service, Instance)> {
         let args = self.bot();
+        let had_proxy = config.settings.proxy.is_some();
         config.settings.apply(&args.network);
         config.settings.name = args.name.clone().or(config.settings.name);
         // This comes before the signal handlers, so that Ctrl-C can end the wait for input.
@@ -167,8 +170,14 @@ impl StartVerb {
             Self::Run { .. } => service.start(builder).await?,
         };
         // A parent process passes its options at every start.
-        if !args.rpc && !matches!(self, Self::Run { .. }) {
-            service.config.save_if_new()?;
+        if !args.rpc {
+            let is_saved = !matches!(self, Self::Run { .. }) && service.config.save_if_new()?;
+            if service.config.settings.proxy.is_some() && !had_proxy && !is_saved {
+                output.warning(
+                    "the configuration file has no `proxy`, so a start without this option dials \
+                     directly",
+                );
+            }
         }
         Ok((service, instance))
     }

@@ -13,6 +13,7 @@ use tokio::net::TcpListener;
 use super::log::Log;
 use super::migration::{self, Applications, Migrator};
 use super::monitoring::Monitoring;
+use super::network::Network;
 use crate::config::Config;
 use crate::error::{Context, Result};
 use crate::http;
@@ -27,6 +28,7 @@ const EXIT_RESTART: i32 = 75;
 pub(crate) struct Service {
     pub(super) config: Config,
     pub(super) migrator: Migrator,
+    network: Network,
     applications: Applications,
     is_rpc: bool,
     log: Log,
@@ -44,6 +46,7 @@ pub(crate) struct Instance {
 
 impl Service {
     pub(super) async fn new(config: Config, output: Output, is_rpc: bool) -> Result<Self> {
+        let network = Network::new(&config.settings)?;
         let monitoring = match config.settings.metrics {
             Some(address) => Some(http::bind(address, "--metrics").await?),
             None => None,
@@ -54,7 +57,7 @@ impl Service {
         drop(tokio::signal::unix::signal(
             rustix::process::Signal::XFSZ.as_raw().into(),
         ));
-        let (migrator, applications) = migration::channel(&config.data_dir);
+        let (migrator, applications) = migration::channel(&config.data_dir, network.clone());
         let shutdown = interbot_host::shutdown_signal()
             .context("cannot handle signals")?
             .boxed();
@@ -62,6 +65,7 @@ impl Service {
         Ok(Self {
             config,
             migrator,
+            network,
             applications,
             is_rpc,
             log,
@@ -73,13 +77,10 @@ impl Service {
     /// Returns a builder with the configured settings, which resumes the stored community.
     pub(super) fn builder(&self) -> Builder {
         let settings = &self.config.settings;
-        let mut builder = Builder::new(&self.config.data_dir)
+        let builder = Builder::new(&self.config.data_dir)
             .name(settings.name.clone().unwrap_or_default())
             .software(concat!("interbot ", env!("CARGO_PKG_VERSION")));
-        if let Some(address) = settings.listen() {
-            builder = builder.listen(address.to_string());
-        }
-        settings.advertise.iter().fold(builder, Builder::advertise)
+        self.network.for_listening(builder)
     }
 
     pub(super) async fn start(&self, builder: Builder) -> Result<Instance> {
@@ -130,7 +131,8 @@ impl Service {
             bot.clone(),
             socket,
             self.is_rpc,
-            self.migrator.clone()
+            self.migrator.clone(),
+            self.network.clone(),
         ));
         let monitoring = async {
             match &self.monitoring {
@@ -178,6 +180,10 @@ impl Service {
         self.log.entry(started, Some(escape(&text)));
         if let Some(problem) = crate::doctor::permission_problem(&self.config.data_dir) {
             self.log.notice(&format!("Warning: {problem}."));
+        }
+        if let Some(proxy) = &self.network.proxy {
+            self.log
+                .notice(&format!("All outbound connections go through {proxy}."));
         }
         if let Some(address) = metrics {
             self.log

@@ -2,9 +2,9 @@
 
 mod copy;
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::{fmt, fs};
 
 use interbot::api::{Error, ErrorKind, Event};
 use interbot::client::Bot;
@@ -36,7 +36,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// let builder = || Builder::new("state").listen("0.0.0.0:7700");
 /// let bot = builder().start().await?;
 ///
-/// let migration = Migration::start("state", &bot, invitation).await?;
+/// let migration = Migration::start("state", &bot, invitation, |builder| builder).await?;
 /// // The vote can take days, and `bot` remains usable.
 /// migration.admitted().await?;
 /// println!("{}", migration.finish().await?);
@@ -44,17 +44,28 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// let bot = builder().start().await?;
 /// # Ok(()) }
 /// ```
-#[derive(Debug)]
 pub struct Migration {
     dir: PathBuf,
     /// The directory with the stored state of `applicant`.
     staging: PathBuf,
     current: Bot,
     applicant: Bot,
+    configure: Box<dyn Fn(Builder) -> Builder + Send + Sync>,
+}
+
+impl fmt::Debug for Migration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Migration")
+            .field("staging", &self.staging)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Migration {
     /// Applies to the community of `invitation` for `bot`, which runs in the data directory `dir`.
+    ///
+    /// The migration starts nodes of its own, whose builders it passes to `configure`. That must
+    /// set the bot's [proxy](Builder::proxy) and transports, if it has any, but no listener.
     ///
     /// # Errors
     ///
@@ -65,6 +76,7 @@ impl Migration {
         dir: impl Into<PathBuf>,
         bot: &Bot,
         invitation: &str,
+        configure: impl Fn(Builder) -> Builder + Send + Sync + 'static,
     ) -> Result<Self, Error> {
         let (dir, status) = (dir.into(), bot.status().await?);
         let community = parse_invitation(invitation)?.community();
@@ -96,12 +108,13 @@ impl Migration {
         })
         .await?;
         let builder = Builder::with_storage(identity, storage).name(status.bot.name);
-        let applicant = builder.join(invitation).start().await?;
+        let applicant = configure(builder).join(invitation).start().await?;
         Ok(Self {
             dir,
             staging,
             current: bot.clone(),
             applicant,
+            configure: Box::new(configure),
         })
     }
 
@@ -152,9 +165,8 @@ impl Migration {
             Ok((dir, storage))
         })
         .await?;
-        let old = Builder::with_storage(dir.identity().duplicate(), storage)
-            .start()
-            .await?;
+        let old = Builder::with_storage(dir.identity().duplicate(), storage);
+        let old = (self.configure)(old).start().await?;
         let next_state = dir.path().join(NEXT_STATE);
         let result = switch(&old, &self.applicant, self.staging, next_state).await;
         // Release the directory before returning, so that the caller can start the bot again.

@@ -13,11 +13,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::event_loop::{EventLoop, Network};
+use super::network::NetworkSettings;
 use super::storage_thread::StorageThread;
 use super::{shutdown_signal, unblock};
 use crate::files::storage_error;
-use crate::transport::tcp::{Listen, TcpTransport};
-use crate::transport::{BoxFuture, Transport};
+use crate::transport::{BoxFuture, BuiltinTransport, Proxy, Transport};
 use crate::{Clock, DataDir, Storage, StorageBatch, blocking, check_address, has_aes, random_seed};
 
 type Registration = Box<dyn FnOnce(&Bot) -> Pending<()> + Send>;
@@ -59,7 +59,7 @@ pub struct Builder {
     rules: Option<Rules>,
     description: String,
     reason: String,
-    listen: Option<Listen>,
+    network: NetworkSettings,
     transports: Vec<TransportFactory>,
     commands: Vec<Registration>,
     configure: Vec<Box<dyn FnOnce(Config) -> Config + Send>>,
@@ -86,7 +86,7 @@ impl Builder {
             rules: None,
             description: String::new(),
             reason: String::new(),
-            listen: None,
+            network: NetworkSettings::default(),
             transports: Vec::new(),
             commands: Vec::new(),
             configure: Vec::new(),
@@ -106,26 +106,57 @@ impl Builder {
         self
     }
 
-    /// Accepts connections on `IP:PORT`, such as `0.0.0.0:7700`. Port 0 chooses a free port.
+    /// Adds a listener on a [`ListenAddress`](crate::ListenAddress), such as `0.0.0.0:7700`, or
+    /// `ws://127.0.0.1:7702` behind a reverse proxy. WebSocket needs the feature `websocket`.
     ///
     /// A bot that does not listen can be a full member, but cannot invite others.
     pub fn listen(mut self, address: impl Into<String>) -> Self {
-        self.listen = Some(Listen::Address(address.into()));
+        self.network.listen.push(address.into());
         self
     }
 
-    /// Like [`listen`](Self::listen), with a socket that is already bound, for example by systemd.
+    /// Adds a TCP listener with a socket that is already bound, for example by systemd.
     pub fn listener(mut self, listener: std::net::TcpListener) -> Self {
-        self.listen = Some(Listen::Socket(listener));
+        self.network.sockets.push(listener);
         self
     }
 
-    /// Adds a `HOST:PORT` at which other bots reach the listener, such as `bot.example.org:7700`.
+    /// Sets the PEM files with the certificate chain and the private key for `wss://` listeners.
     ///
-    /// By default the bot advertises the computer's current IP address, and follows its changes.
-    /// That is wrong behind a NAT router or in a container.
+    /// They are read for every connection, so a renewal needs no restart. If they become invalid,
+    /// the previous certificate stays in use.
+    #[cfg(feature = "websocket")]
+    pub fn tls_certificate(mut self, chain: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
+        let (chain, key) = (chain.into(), key.into());
+        self.network.certificate =
+            Some(crate::transport::websocket::CertificateFiles { chain, key });
+        self
+    }
+
+    /// Adds an [`Address`](crate::Address) at which other bots reach a listener, such as
+    /// `bot.example.org:7700` or `wss://example.org/bot`.
+    ///
+    /// Without one, the bot advertises each listener with the computer's current IP address, and
+    /// follows its changes. That is wrong behind a NAT router or a reverse proxy, and in a
+    /// container.
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.options.addresses.push(address.into());
+        self
+    }
+
+    /// Makes all outbound connections through a SOCKS5 proxy, such as Tor.
+    ///
+    /// The bot then resolves no name except the proxy's, allows 30 s for a connection, and has no
+    /// addresses except those that it is told to [advertise](Self::advertise). A
+    /// [custom transport](Self::transport) would bypass the proxy, so it makes the start fail.
+    pub fn proxy(mut self, proxy: Proxy) -> Self {
+        self.network.proxy = Some(proxy);
+        self
+    }
+
+    /// Keeps the bot from dialling and listening with a built-in transport.
+    pub fn disable_transport(mut self, transport: BuiltinTransport) -> Self {
+        self.network.disabled.push(transport);
         self
     }
 
@@ -231,7 +262,8 @@ impl Builder {
 
     /// Adds a transport, which `open` creates from the bot's key during the start.
     ///
-    /// An address is dialled with the first transport that supports it, and TCP comes last.
+    /// An address is dialled with the first transport that supports it, and the built-in ones
+    /// come last.
     pub fn transport<T, F>(mut self, open: impl FnOnce(&Identity) -> F + Send + 'static) -> Self
     where
         T: Transport,
@@ -298,21 +330,18 @@ impl Builder {
             Start::Join { reason, .. } => reason.push_str(&self.reason),
             _ => {}
         }
-        let is_tcp_only = self.transports.is_empty();
-        let peer_addresses = options
-            .peers
-            .iter()
-            .map(|(_, address)| address)
-            .filter(|_| is_tcp_only);
-        for address in options.addresses.iter().chain(peer_addresses) {
+        let has_custom_transports = !self.transports.is_empty();
+        for (_, address) in options.peers.iter().filter(|_| !has_custom_transports) {
             check_address(address)?;
         }
+        let (settings, advertised) = (self.network, std::mem::take(&mut options.addresses));
+        let plan = unblock(move || settings.check(advertised, has_custom_transports)).await?;
 
         // The directory comes before the port: if a bot is started twice, it is the better clue.
         let may_create = !matches!(options.start, Start::Resume);
         let (identity, mut storage) = unblock(move || location.open(may_create)).await?;
-        let tcp = TcpTransport::new(self.listen, std::mem::take(&mut options.addresses))?;
-        let listener = tcp.local_address();
+        let advertised = plan.advertised.clone();
+        let builtin = plan.open()?;
         let mut transports = Vec::new();
         for open in self.transports {
             transports.push(
@@ -321,15 +350,16 @@ impl Builder {
                     .map_err(io_error("cannot start a transport"))?,
             );
         }
-        transports.push(Arc::new(tcp));
+        transports.extend(builtin.transports);
         let mut network = Network {
             transports: transports.into(),
-            listener,
+            untrusted_filter: builtin.untrusted_filter,
+            advertised,
             addresses: Vec::new(),
         };
         network.refresh_addresses();
         options.addresses.clone_from(&network.addresses);
-        let is_client_only = is_tcp_only && listener.is_none();
+        let is_client_only = !has_custom_transports && !builtin.is_reachable;
         options.configure = Some(Box::new(move |config| {
             let config = host_defaults(config, is_client_only);
             self.configure
@@ -386,7 +416,7 @@ impl fmt::Debug for Builder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Builder")
             .field("options", &self.options)
-            .field("listen", &self.listen)
+            .field("network", &self.network)
             .finish_non_exhaustive()
     }
 }

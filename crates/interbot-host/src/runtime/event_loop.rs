@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::future::poll_fn;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -35,8 +34,10 @@ const ACCEPT_QUEUE_LEN: usize = 64;
 /// The transports of a bot, and what it knows about its own addresses.
 pub(super) struct Network {
     pub(super) transports: Arc<[Arc<dyn Transport>]>,
-    /// The address to which the TCP listener is bound.
-    pub(super) listener: Option<SocketAddr>,
+    /// The filter for addresses that other members supply.
+    pub(super) untrusted_filter: AddressFilter,
+    /// The addresses that the owner chose to advertise. They come before those of the transports.
+    pub(super) advertised: Vec<String>,
     /// The addresses of all transports when they were last checked.
     pub(super) addresses: Vec<String>,
 }
@@ -44,11 +45,8 @@ pub(super) struct Network {
 impl Network {
     /// Updates [`addresses`](Self::addresses), and returns `true` if they have changed.
     pub(super) fn refresh_addresses(&mut self) -> bool {
-        let current: Vec<_> = self
-            .transports
-            .iter()
-            .flat_map(|transport| transport.addresses())
-            .collect();
+        let discovered = self.transports.iter().flat_map(|one| one.addresses());
+        let current: Vec<_> = self.advertised.iter().cloned().chain(discovered).collect();
         // While the network is down, the last addresses are the best guess.
         let has_changed = !current.is_empty() && current != self.addresses;
         if has_changed {
@@ -295,7 +293,11 @@ impl EventLoop {
                 addresses,
             } => {
                 let targets = addresses.into_iter().map(|one| {
-                    let filter = AddressFilter::for_dial(one.is_untrusted, self.network.listener);
+                    let filter = if one.is_untrusted {
+                        self.network.untrusted_filter
+                    } else {
+                        AddressFilter::Trusted
+                    };
                     DialTarget::new(peer, one.address, filter)
                 });
                 let dial = transport::dial(self.network.transports.clone(), targets.collect());

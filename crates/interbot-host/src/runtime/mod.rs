@@ -2,6 +2,7 @@
 
 mod builder;
 mod event_loop;
+mod network;
 mod paths;
 mod signals;
 mod storage_thread;

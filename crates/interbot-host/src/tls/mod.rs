@@ -38,8 +38,7 @@ impl TlsConfig {
     }
 
     fn build() -> Result<Self, Box<dyn std::error::Error + Send + Sync>> {
-        #[allow(deprecated, reason = "the recommended provider needs a C toolchain")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crypto_provider();
         let key = rcgen::KeyPair::generate()?;
         let mut params = rcgen::CertificateParams::new(["localhost".to_owned()])?;
         params
@@ -80,14 +79,14 @@ impl TlsConfig {
         self.server.clone()
     }
 
-    /// Returns the server name for dialling `address`, which is `HOST:PORT`.
+    /// Returns the server name for dialling `address`, which is an [`Address`](crate::Address).
     ///
     /// If the host is a DNS name, it is sent as the server name indication, so that proxies can
     /// route by it. Otherwise none is sent.
     #[must_use]
     pub fn server_name(address: &str) -> ServerName<'static> {
-        crate::address::host(address)
-            .and_then(|host| ServerName::try_from(host.to_owned()).ok())
+        crate::Address::parse(address)
+            .and_then(|address| ServerName::try_from(address.host().to_owned()).ok())
             .unwrap_or(Ipv4Addr::UNSPECIFIED.into())
     }
 
@@ -102,6 +101,11 @@ impl TlsConfig {
             .map(ChannelBinding::TlsExporter)
             .map_err(io::Error::other)
     }
+}
+
+pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
+    #[allow(deprecated, reason = "the recommended provider needs a C toolchain")]
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// Accepts every certificate, but verifies that the server has its key.

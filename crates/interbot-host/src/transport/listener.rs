@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use interbot::util::address::source_prefix;
@@ -21,18 +21,34 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Limits the inbound handshakes of a transport to 100 per second, in order of arrival.
 #[derive(Clone, Debug)]
-pub struct HandshakeLimiter(Arc<Mutex<Interval>>);
+pub struct HandshakeLimiter {
+    slots: Arc<Mutex<Interval>>,
+    forwarded_for: ForwardedFor,
+}
+
+/// The source of one connection according to a reverse proxy, once it is known.
+type ForwardedFor = Arc<OnceLock<IpAddr>>;
 
 impl HandshakeLimiter {
     fn new() -> Self {
         let mut slots = interval(HANDSHAKE_INTERVAL);
         slots.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self(Arc::new(Mutex::new(slots)))
+        Self {
+            slots: Arc::new(Mutex::new(slots)),
+            forwarded_for: ForwardedFor::default(),
+        }
+    }
+
+    /// Counts this connection towards `source`, in place of the [source](super::Incoming::new) that
+    /// it came from. Use it for the client's address that a trusted reverse proxy reports, or else
+    /// all its clients are one source. Only the first call has an effect.
+    pub fn set_source(&self, source: IpAddr) {
+        let _ = self.forwarded_for.set(source);
     }
 
     /// Waits until the handshake may proceed. Dropping the future gives its slot to the next one.
     pub async fn wait(self) {
-        self.0.lock().await.tick().await;
+        self.slots.lock().await.tick().await;
     }
 }
 
@@ -42,24 +58,29 @@ impl HandshakeLimiter {
 /// you use a transport without a [`Builder`](crate::Builder).
 pub async fn serve(transport: Arc<dyn Transport>, accepted: mpsc::Sender<Connection>) {
     let (limiter, mut tasks) = (HandshakeLimiter::new(), JoinSet::new());
-    let mut pending: Vec<(Option<IpAddr>, AbortHandle)> = Vec::new();
+    let mut pending: Vec<(Option<IpAddr>, ForwardedFor, AbortHandle)> = Vec::new();
     loop {
         let Ok(incoming) = transport.accept().await else {
             sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
         while tasks.try_join_next().is_some() {}
-        pending.retain(|(_, task)| !task.is_finished());
+        pending.retain(|(.., task)| !task.is_finished());
         if pending.len() >= MAX_PENDING_HANDSHAKES {
-            let sources: Vec<_> = pending.iter().map(|(source, _)| *source).collect();
+            let sources: Vec<_> = (pending.iter())
+                .map(|(source, forwarded_for, _)| forwarded_for.get().copied().or(*source))
+                .map(|source| source.map(source_prefix))
+                .collect();
             if let Some(index) = eviction_candidate(&sources) {
-                pending.remove(index).1.abort();
+                pending.remove(index).2.abort();
             }
         }
-        let handshake = timeout(
-            transport.connect_timeout(),
-            (incoming.handshake)(limiter.clone()),
-        );
+        let forwarded_for = ForwardedFor::default();
+        let handshake = (incoming.handshake)(HandshakeLimiter {
+            slots: limiter.slots.clone(),
+            forwarded_for: forwarded_for.clone(),
+        });
+        let handshake = timeout(transport.connect_timeout(), handshake);
         let (accepted, source) = (accepted.clone(), incoming.source);
         let transport = transport.name();
         let task = tasks.spawn(async move {
@@ -73,7 +94,7 @@ pub async fn serve(transport: Arc<dyn Transport>, accepted: mpsc::Sender<Connect
                     .await;
             }
         });
-        pending.push((source.map(source_prefix), task));
+        pending.push((source, forwarded_for, task));
     }
 }
 

@@ -1,6 +1,7 @@
 //! The interface between the tokio host and the network.
 //!
-//! A [`Transport`] provides reliable, ordered byte streams. TCP with TLS is built in, and
+//! A [`Transport`] provides reliable, ordered byte streams. TCP with TLS and WebSocket
+//! are [built in](BuiltinTransport), and can use a [`Proxy`].
 //! [`Builder::transport`](crate::Builder::transport) adds others. The links on these streams are
 //! authenticated and encrypted by the node, so a transport need not be secure.
 //!
@@ -14,7 +15,12 @@
 mod dial;
 pub(crate) mod listener;
 mod path;
-pub(crate) mod tcp;
+mod probe;
+mod proxy;
+pub(crate) mod socket;
+mod tcp;
+#[cfg(feature = "websocket")]
+pub(crate) mod websocket;
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -28,16 +34,45 @@ pub(crate) use self::dial::{DialError, dial, race};
 pub use self::listener::{HandshakeLimiter, serve};
 pub(crate) use self::path::PathSource;
 pub use self::path::PathStatus;
+pub use self::probe::probe;
+pub use self::proxy::Proxy;
 pub use self::tcp::TcpTransport;
-use crate::AddressFilter;
+use crate::{Address, AddressFilter};
+
+/// The default of [`Transport::connect_timeout`].
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A transport that a bot has unless it is [disabled](crate::Builder::disable_transport).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum BuiltinTransport {
+    /// TCP with TLS 1.3, for `tcp://` addresses.
+    Tcp,
+    /// WebSocket, for `ws://` and `wss://` addresses.
+    ///
+    /// The certificate of a `wss://` server must be issued by one of Mozilla's or the system's
+    /// authorities. The variables `SSL_CERT_FILE` and `SSL_CERT_DIR` replace the system's.
+    #[cfg(feature = "websocket")]
+    WebSocket,
+}
+
+impl BuiltinTransport {
+    pub(crate) fn for_scheme(scheme: &str) -> Option<Self> {
+        match scheme {
+            "tcp" => Some(Self::Tcp),
+            #[cfg(feature = "websocket")]
+            "ws" | "wss" => Some(Self::WebSocket),
+            _ => None,
+        }
+    }
+}
 
 /// A way to connect to other bots.
 pub trait Transport: Send + Sync + 'static {
     /// Returns the short name, such as `tcp`, under which the bot's owner sees this transport.
     fn name(&self) -> &'static str;
 
-    /// Returns `true` if this transport can dial `address`. Transports other than TCP use URLs, and
-    /// decide by the scheme.
+    /// Returns `true` if this transport can dial `address`. It usually decides by the URL's scheme.
     ///
     /// The result for an address must not change, because the node remembers it.
     fn supports(&self, address: &str) -> bool;
@@ -65,7 +100,7 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns how long opening a connection may take, in either direction. The default is 10 s,
     /// and the node abandons a dial after 30 s.
     fn connect_timeout(&self) -> Duration {
-        Duration::from_secs(10)
+        CONNECT_TIMEOUT
     }
 
     /// Releases the transport's resources when the bot stops, after all connections are closed.
@@ -102,10 +137,12 @@ impl DialTarget {
     ///
     /// # Errors
     ///
-    /// Fails if the name cannot be resolved, or if the filter permits none of its addresses.
+    /// Fails if the name cannot be resolved, or if the filter permits none of its addresses. An
+    /// onion name fails without being sent to DNS.
     pub async fn resolve(&self, host_and_port: &str) -> io::Result<Vec<SocketAddr>> {
-        self.filter
-            .select(tokio::net::lookup_host(host_and_port).await?)
+        let address: Address = host_and_port.parse().map_err(io::Error::other)?;
+        let resolved = tokio::net::lookup_host(address.lookup_name()?).await?;
+        self.filter.select(resolved)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Moving a bot to another community.
 
+use std::convert::identity;
 use std::fs;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use interbot_host::{Migration, MigrationReport};
 use crate::support::*;
 
 async fn migrate(dirs: &Dirs, name: &str, bot: &Bot, invitation: &str) -> MigrationReport {
-    let migration = Migration::start(dirs.path(name), bot, invitation)
+    let migration = Migration::start(dirs.path(name), bot, invitation, identity)
         .await
         .unwrap();
     soon(migration.finish()).await.unwrap()
@@ -99,12 +100,12 @@ async fn migration_that_is_never_admitted_changes_nothing_and_can_be_resumed() {
     let dirs = Dirs::new();
     let (ann, friend) = (dirs.create("ann").await, dirs.create("friend").await);
     let (invitation, friend_address) = (invite(&friend).await, address(&friend).await);
-    let own = Migration::start(dirs.path("ann"), &ann, &invite(&ann).await).await;
+    let own = Migration::start(dirs.path("ann"), &ann, &invite(&ann).await, identity).await;
     assert_eq!(own.unwrap_err().kind, ErrorKind::InvalidArgument);
     friend.stop().await.unwrap();
 
     put(&ann, "before", "1").await;
-    let migration = Migration::start(dirs.path("ann"), &ann, &invitation)
+    let migration = Migration::start(dirs.path("ann"), &ann, &invitation, identity)
         .await
         .unwrap();
     let applicant = migration.bot().clone();

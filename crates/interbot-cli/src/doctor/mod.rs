@@ -1,20 +1,20 @@
 //! The subcommand `doctor`, which looks for the usual causes of trouble.
 
+pub(crate) mod reachability;
+
 use std::path::Path;
-use std::time::Duration;
 
 use interbot::api::{self, Error, ErrorKind, LinkState, Status, SyncPhase};
 use serde::Serialize;
-use tokio::net::TcpStream;
+use serde_json::json;
 
-use crate::error::Result;
+use self::reachability::Reachability;
+use crate::error::{Result, invalid};
 use crate::output::{Output, Table, Tone, count, token, views};
 use crate::rpc::Client;
 
 /// The clock offset in seconds from which the clock counts as wrong.
 const MAX_CLOCK_OFFSET: u64 = 60;
-/// How long a connection to an advertised address may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -84,19 +84,18 @@ pub(crate) async fn run(data_dir: &Path, output: Output) -> Result<()> {
 async fn check_running(client: &Client) -> Result<Vec<(&'static str, Finding)>> {
     let status = client.request(api::GetStatus {}).await?;
     let peers = client.request(api::ListPeers {}).await?;
-    let has_inbound = peers
+    let inbound = peers
         .iter()
-        .any(|peer| !peer.is_outbound && peer.state == LinkState::Open);
-    let mut findings = vec![
-        ("membership", membership(&status)),
-        (
-            "reachability",
-            reachability(&status.addresses, has_inbound).await,
-        ),
+        .filter(|peer| !peer.is_outbound && peer.state == LinkState::Open);
+    let reachability = client.call(reachability::METHOD, json!({})).await?;
+    let reachability: Reachability = serde_json::from_value(reachability).map_err(invalid)?;
+    let mut findings = vec![("membership", membership(&status))];
+    findings.extend(reachability.findings(inbound.count() as u64));
+    findings.extend([
         ("links", links(&status)),
         ("clock", clock(status.clock_offset_s)),
         ("data", data(&status)),
-    ];
+    ]);
     // A bot without a ledger has no health report.
     if let Ok(health) = client.request(api::GetHealth {}).await {
         let outcome = match health.can_decide {
@@ -183,46 +182,6 @@ fn membership(status: &Status) -> Finding {
         _ => Outcome::Ok,
     };
     (outcome, cell.text)
-}
-
-async fn reachability(addresses: &[String], has_inbound: bool) -> Finding {
-    if addresses.is_empty() {
-        return (
-            Outcome::Warning,
-            "this bot only dials, so it cannot invite and needs a reachable member".into(),
-        );
-    }
-    if has_inbound {
-        return (
-            Outcome::Ok,
-            "another member has connected to this bot".into(),
-        );
-    }
-    // Some routers do not forward connections from inside, so a failure here is not conclusive.
-    for address in addresses.iter().filter(|address| !address.contains("://")) {
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
-        if let Err(error) = connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            let advice = "check --advertise, the firewall and port forwarding";
-            return (
-                Outcome::Warning,
-                format!("cannot connect to {address} from here: {error}; {advice}"),
-            );
-        }
-    }
-    let list = addresses.join(", ");
-    if addresses
-        .iter()
-        .all(|address| interbot_host::is_private_address(address))
-    {
-        return (
-            Outcome::Warning,
-            format!("{list} is not reachable from the internet; for that, use --advertise"),
-        );
-    }
-    (
-        Outcome::Ok,
-        format!("{list} accepts connections from this computer"),
-    )
 }
 
 fn links(status: &Status) -> Finding {

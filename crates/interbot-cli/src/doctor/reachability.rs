@@ -1,0 +1,162 @@
+//! Whether and how other bots can reach this one.
+//!
+//! The running bot dials its own addresses, because only it knows the proxy that it was started
+//! with. The subcommand makes no connection except to the control socket.
+
+use std::io;
+
+use futures_util::future::join_all;
+use hex::FromHex;
+use interbot::CommunityId;
+use interbot::client::Bot;
+use interbot_host::{Address, is_private_address, transport};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Finding, Outcome};
+use crate::error::{Result, invalid};
+use crate::output::count;
+use crate::run::Network;
+
+/// The name of the JSON-RPC method.
+pub(crate) const METHOD: &str = "check_reachability";
+
+/// What the owner of a bot that is not reachable from the internet can do.
+const REMEDY: &str = if cfg!(feature = "iroh") {
+    "forward a port and use --advertise, or ask a member with a public address for --serve-relay"
+} else {
+    "forward a port and use --advertise, or use a program with the feature `iroh` and a relay"
+};
+
+/// Dials each address that the bot advertises, and checks that the bot itself answers there.
+///
+/// The connections go through the bot's proxy, if it has one. The response can take 20 s, or 60 s
+/// with a proxy. A firewall or router may treat connections from other computers differently.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct CheckReachability {}
+
+/// A bot's network settings, and the results of dialling its own addresses.
+#[derive(Deserialize, Serialize, JsonSchema)]
+pub(crate) struct Reachability {
+    /// The addresses on which the bot was told to listen.
+    listeners: Vec<String>,
+    /// The URL of the bot's proxy without its credentials, or `None` if the bot dials directly.
+    proxy: Option<String>,
+    /// One result for each advertised address.
+    addresses: Vec<AddressCheck>,
+}
+
+/// The result of dialling one of the bot's own addresses.
+#[derive(Deserialize, Serialize, JsonSchema)]
+struct AddressCheck {
+    /// The advertised address.
+    address: String,
+    /// `false` for the address of a relay, and for an onion address if the bot has no proxy.
+    is_dialled: bool,
+    /// Why the dial failed, or `None` if it succeeded or was not made.
+    error: Option<String>,
+}
+
+/// Executes [`CheckReachability`] in the running bot.
+pub(crate) async fn check(bot: &Bot, network: &Network) -> Result<Reachability> {
+    let status = bot.status().await?;
+    let community = <[u8; 32]>::from_hex(&status.community).map_err(invalid)?;
+    let community = CommunityId::from_bytes(community);
+    let probe = |address: String| async {
+        let result = transport::probe(community, bot.id(), &address, network.proxy.clone()).await;
+        let is_dialled =
+            !matches!(&result, Err(error) if error.kind() == io::ErrorKind::Unsupported);
+        AddressCheck {
+            address,
+            is_dialled,
+            error: result
+                .err()
+                .filter(|_| is_dialled)
+                .map(|error| error.to_string()),
+        }
+    };
+    Ok(Reachability {
+        listeners: network.listen.iter().map(ToString::to_string).collect(),
+        proxy: network.proxy.as_ref().map(ToString::to_string),
+        addresses: join_all(status.addresses.into_iter().map(probe)).await,
+    })
+}
+
+impl Reachability {
+    /// Returns the checks of a bot to which `inbound_links` members are connected.
+    pub(super) fn findings(&self, inbound_links: u64) -> Vec<(&'static str, Finding)> {
+        let proxy = self.proxy.iter().map(|proxy| {
+            let message = format!("all outbound connections go through {proxy}");
+            ("proxy", (Outcome::Ok, message))
+        });
+        let listeners = self.listeners.join(", ");
+        let addresses = (self.addresses.iter()).map(|one| ("address", one.finding(&listeners)));
+        let summary = ("reachability", self.summary(inbound_links));
+        proxy.chain(addresses).chain([summary]).collect()
+    }
+
+    fn summary(&self, inbound_links: u64) -> Finding {
+        let is_public = |one: &&AddressCheck| !is_private_address(&one.address);
+        let public: Vec<_> = self.addresses.iter().filter(is_public).collect();
+        let remedy = match self.proxy {
+            Some(_) => "to change that, set up an onion service and use --advertise",
+            None => &format!("to change that, {REMEDY}"),
+        };
+        if self.addresses.is_empty() {
+            let problem = "this bot only dials, so it cannot invite and needs a reachable member";
+            (Outcome::Warning, format!("{problem}; {remedy}"))
+        } else if public.is_empty() {
+            // A community in one local network needs no more, as an inbound link shows.
+            let outcome = if inbound_links > 0 {
+                Outcome::Ok
+            } else {
+                Outcome::Warning
+            };
+            (
+                outcome,
+                format!("this bot is not reachable from the internet; {remedy}"),
+            )
+        } else if inbound_links > 0 {
+            let members = count(inbound_links, "member has", "members have");
+            (Outcome::Ok, format!("{members} connected to this bot"))
+        } else if public.iter().any(|one| one.error.is_none()) {
+            let message = "probably reachable, but no member has connected to this bot; if none \
+                           can, check the firewall";
+            (Outcome::Ok, message.into())
+        } else {
+            let message =
+                "no public address works from here, and no member has connected to this bot";
+            (Outcome::Warning, message.into())
+        }
+    }
+}
+
+impl AddressCheck {
+    fn finding(&self, listeners: &str) -> Finding {
+        let address = &self.address;
+        let parsed = address.parse::<Address>().ok();
+        let is_onion = parsed.as_ref().is_some_and(Address::is_onion);
+        let Some(error) = &self.error else {
+            return match (self.is_dialled, is_onion) {
+                (true, _) => (Outcome::Ok, format!("{address}: this bot answers there")),
+                (false, true) => (
+                    Outcome::Warning,
+                    format!("{address}: not checked, because dialling through Tor needs --proxy"),
+                ),
+                // A relay is advertised only while the bot is connected to it.
+                (false, false) => (Outcome::Ok, format!("{address}: connected to this relay")),
+            };
+        };
+        let advice = match parsed.as_ref().map(Address::scheme) {
+            _ if listeners.is_empty() => "this bot does not listen, so add --listen".into(),
+            _ if is_onion => format!("check that Tor forwards the service to {listeners}"),
+            Some("ws" | "wss") => format!("check that this address leads to {listeners}"),
+            _ => format!(
+                "check --advertise, the firewall and port forwarding to {listeners}; some routers \
+                 forward only connections from outside"
+            ),
+        };
+        (Outcome::Warning, format!("{address}: {error}; {advice}"))
+    }
+}

@@ -1,0 +1,70 @@
+//! Turns the network settings into calls of the host's builder.
+
+use interbot_host::transport::{BuiltinTransport, Proxy};
+use interbot_host::{Builder, ListenAddress};
+
+use crate::config::{Settings, TransportName};
+use crate::error::{Result, invalid};
+
+/// Network settings that have been checked.
+#[derive(Clone)]
+pub(crate) struct Network {
+    settings: Settings,
+    pub(crate) listen: Vec<ListenAddress>,
+    pub(crate) proxy: Option<Proxy>,
+}
+
+impl Network {
+    pub(super) fn new(settings: &Settings) -> Result<Self> {
+        if settings.transports.contains(&TransportName::Iroh) {
+            if settings.proxy.is_some() {
+                return Err(invalid("iroh uses UDP, which cannot go through the proxy")
+                    .with_hint("remove iroh from --transports"));
+            }
+            if !cfg!(feature = "iroh") {
+                return Err(invalid("this program was built without iroh").with_hint(
+                    "install it with `--features iroh`, or remove iroh from --transports",
+                ));
+            }
+        }
+        let listen = settings.listen()?;
+        let has_wss = listen.iter().any(|address| address.scheme == "wss");
+        if has_wss && (settings.tls_cert.is_none() || settings.tls_key.is_none()) {
+            return Err(invalid("a wss:// listener needs --tls-cert and --tls-key")
+                .with_hint("behind a reverse proxy that has the certificate, listen on ws://"));
+        }
+        Ok(Self {
+            settings: settings.clone(),
+            listen,
+            proxy: settings.proxy.as_deref().map(str::parse).transpose()?,
+        })
+    }
+
+    /// Applies the settings for outbound connections. Every node that the program starts needs
+    /// them, including those of a migration.
+    pub(super) fn for_dialling(&self, mut builder: Builder) -> Builder {
+        for (name, transport) in [
+            (TransportName::Tcp, BuiltinTransport::Tcp),
+            (TransportName::Ws, BuiltinTransport::WebSocket),
+        ] {
+            if !self.settings.uses(name) {
+                builder = builder.disable_transport(transport);
+            }
+        }
+        self.proxy.iter().cloned().fold(builder, Builder::proxy)
+    }
+
+    /// Applies all settings, for the node that other bots dial.
+    pub(super) fn for_listening(&self, builder: Builder) -> Builder {
+        let mut builder = self.for_dialling(builder);
+        if let (Some(chain), Some(key)) = (&self.settings.tls_cert, &self.settings.tls_key) {
+            builder = builder.tls_certificate(chain, key);
+        }
+        let listen = self.listen.iter().map(ToString::to_string);
+        let builder = listen.fold(builder, Builder::listen);
+        self.settings
+            .advertise
+            .iter()
+            .fold(builder, Builder::advertise)
+    }
+}
