@@ -1,7 +1,6 @@
 //! Generates and checks `tests/vectors/network.json`: envelopes, Plumtree messages and overlay
 //! messages.
 
-use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use bytes::BytesMut;

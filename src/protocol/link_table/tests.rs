@@ -1,6 +1,5 @@
 //! Unit tests of the send queue and the redial backoff.
 
-use alloc::string::String;
 use alloc::sync::Arc;
 use core::time::Duration;
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 use interbot::api::{self, Error, ErrorKind, Event, Json, Method, NamedBot, RequestId, Response};
 use interbot::bytes::Bytes;
 use interbot::{
-    Action, BotId, ChannelBinding, Identity, Input, Instant, LinkId, Node, Now, Options, Output,
-    PersistId, Start, StorageItem, UnixMillis,
+    Action, BotId, ChannelBinding, DialAddress, Identity, Input, Instant, LinkId, LinkPath, Node,
+    Now, Options, Output, PersistId, Start, StorageItem, UnixMillis,
 };
 
 pub(super) const ANN: usize = 0;
@@ -19,7 +19,7 @@ pub(super) const BOB: usize = 1;
 pub(super) const CAT: usize = 2;
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// Also the bots' addresses.
-const NAMES: [&str; 3] = ["ann", "bob", "cat"];
+const NAMES: [&str; 5] = ["ann", "bob", "cat", "dan", "eve"];
 const START_TIME_MS: u64 = 1_700_000_000_000;
 
 pub(super) fn identity(bot: usize) -> Identity {
@@ -96,6 +96,16 @@ pub(super) fn get(key: &str) -> api::Get {
     }
 }
 
+/// What happens to a connection to an address.
+#[derive(Clone, Copy)]
+pub(super) enum Route {
+    /// It reaches this bot.
+    To(usize),
+    /// It opens, but nobody answers.
+    Silent,
+    Refused,
+}
+
 #[derive(Default)]
 pub(super) struct Host {
     node: Option<Node>,
@@ -105,9 +115,12 @@ pub(super) struct Host {
     writes: Vec<(PersistId, StorageItem)>,
     pub(super) loads: Vec<Bytes>,
     /// The other end of each link.
-    links: BTreeMap<LinkId, (usize, LinkId)>,
-    /// The address of each dial, and whether it was untrusted.
+    pub(super) links: BTreeMap<LinkId, (usize, LinkId)>,
+    /// The addresses of all dials, and whether each was untrusted.
     pub(super) dials: Vec<(String, bool)>,
+    /// The URL schemes that this host can dial, or `None` if it can dial everything.
+    pub(super) schemes: Option<&'static [&'static str]>,
+    pub(super) unsupported_dials: usize,
     pub(super) clock_offset_ms: u64,
     wake_at: Option<Instant>,
     /// The unanswered requests, and whether each opens a subscription.
@@ -122,6 +135,8 @@ pub(super) struct Host {
 pub(super) struct Hosts {
     pub(super) hosts: [Host; NAMES.len()],
     pub(super) now: Instant,
+    /// The addresses that do not simply lead to the bot of that name.
+    pub(super) routes: BTreeMap<String, Route>,
     starts: u8,
 }
 
@@ -195,6 +210,13 @@ impl Hosts {
         for (peer, link) in old.links.into_values() {
             self.hosts[peer].links.remove(&link);
             self.input(peer, Input::Disconnected(link));
+        }
+    }
+
+    /// Makes the streams of `bot` lose all bytes, without telling either end.
+    pub(super) fn drop_packets(&mut self, bot: usize) {
+        for (peer, link) in std::mem::take(&mut self.hosts[bot].links).into_values() {
+            self.hosts[peer].links.remove(&link);
         }
     }
 
@@ -360,7 +382,7 @@ impl Hosts {
                     .iter()
                     .map(|one| (one.address.clone(), one.is_untrusted));
                 host.dials.extend(all);
-                self.dial(bot, link, &addresses[0].address);
+                self.dial(bot, link, addresses);
             }
             Action::Send { link, bytes } => {
                 if let Some(&(peer, remote)) = host.links.get(&link) {
@@ -408,27 +430,47 @@ impl Hosts {
         }
     }
 
-    fn dial(&mut self, bot: usize, link: LinkId, address: &str) {
-        let accepted = NAMES
+    /// Connects to the first of `addresses` that accepts.
+    fn dial(&mut self, bot: usize, link: LinkId, mut addresses: Vec<DialAddress>) {
+        if let Some(schemes) = self.hosts[bot].schemes {
+            addresses.retain(|one| schemes.iter().any(|scheme| one.address.starts_with(scheme)));
+        }
+        let Some(first) = addresses.first() else {
+            self.hosts[bot].unsupported_dials += 1;
+            return self.input(bot, Input::Unsupported(link, "no transport".into()));
+        };
+        let cause = format!("{} refused the connection", first.address);
+        let Some(winner) = addresses
+            .into_iter()
+            .find(|one| self.connect(bot, link, &one.address))
+        else {
+            return self.input(bot, Input::Failed(link, cause));
+        };
+        let mut path = LinkPath::new("memory");
+        path.address = Some(winner.address);
+        self.input(bot, Input::Path(link, path));
+        self.input(bot, Input::Dialled(link, ChannelBinding::None));
+    }
+
+    /// Opens the stream of `link` to `address`. Returns `false` if that is refused.
+    fn connect(&mut self, bot: usize, link: LinkId, address: &str) -> bool {
+        let by_name = NAMES
             .iter()
             .position(|name| *name == address)
-            .and_then(|peer| {
-                let now = self.clocks(peer);
-                let remote = self.hosts[peer]
-                    .node
-                    .as_mut()?
-                    .accept(now, ChannelBinding::None);
-                Some((peer, remote.ok()?))
-            });
-        let Some((peer, remote)) = accepted else {
-            return self.input(
-                bot,
-                Input::Failed(link, format!("{address} refused the connection")),
-            );
+            .map(Route::To);
+        let peer = match self.routes.get(address).copied().or(by_name) {
+            Some(Route::To(peer)) => peer,
+            Some(Route::Silent) => return true,
+            Some(Route::Refused) | None => return false,
+        };
+        let now = self.clocks(peer);
+        let node = self.hosts[peer].node.as_mut();
+        let Some(Ok(remote)) = node.map(|node| node.accept(now, ChannelBinding::None)) else {
+            return false;
         };
         self.hosts[bot].links.insert(link, (peer, remote));
         self.hosts[peer].links.insert(remote, (bot, link));
-        self.input(bot, Input::Dialled(link, ChannelBinding::None));
+        true
     }
 
     /// Returns the number of requests of `bot` that have not been answered.

@@ -1,5 +1,6 @@
 //! The requests of the typed API, at the level of a node's inputs and actions.
 
+mod addresses;
 mod bad_input;
 mod commands;
 mod data;

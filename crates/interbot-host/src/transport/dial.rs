@@ -29,32 +29,43 @@ pub(crate) async fn dial(
     transports: Arc<[Arc<dyn Transport>]>,
     targets: Vec<DialTarget>,
 ) -> Result<(Connection, LinkPath), DialError> {
-    let (mut attempts, mut unsupported) = (Vec::new(), Vec::new());
-    for target in targets {
-        match transports.iter().find(|one| one.supports(&target.address)) {
-            Some(transport) => attempts.push(attempt(&**transport, target)),
-            None => unsupported.push(format!(
-                "{}: this bot does not support that kind of address",
-                target.address
-            )),
+    let attempts = targets.into_iter().map(|target| {
+        let (transports, address) = (Arc::clone(&transports), target.address.clone());
+        async move {
+            attempt(&transports, target)
+                .await
+                .map_err(|error| (address, error))
         }
-    }
-    if attempts.is_empty() {
-        return Err(DialError::Unsupported(unsupported.join("; ")));
-    }
-    let outcome = first_success(attempts).await;
-    outcome.map_err(|causes| DialError::Failed([causes, unsupported].concat().join("; ")))
+    });
+    first_success(attempts.collect()).await.map_err(|errors| {
+        let causes: Vec<_> = errors
+            .iter()
+            .map(|(address, error)| format!("{address}: {error}"))
+            .collect();
+        // An error of the operating system may be temporary.
+        let is_permanent = |(_, error): &(_, io::Error)| {
+            error.kind() == io::ErrorKind::Unsupported && error.raw_os_error().is_none()
+        };
+        if errors.iter().all(is_permanent) {
+            DialError::Unsupported(causes.join("; "))
+        } else {
+            DialError::Failed(causes.join("; "))
+        }
+    })
 }
 
 async fn attempt(
-    transport: &dyn Transport,
+    transports: &[Arc<dyn Transport>],
     target: DialTarget,
-) -> Result<(Connection, LinkPath), String> {
+) -> io::Result<(Connection, LinkPath)> {
     let address = target.address.clone();
+    let Some(transport) = transports.iter().find(|one| one.supports(&address)) else {
+        let message = "this bot has no transport for that kind of address";
+        return Err(io::Error::new(io::ErrorKind::Unsupported, message));
+    };
     let connection = timeout(transport.connect_timeout(), transport.dial(target))
         .await
-        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-        .map_err(|cause| format!("{address}: {cause}"))?;
+        .map_err(|_| io::ErrorKind::TimedOut)??;
     let mut path = LinkPath::new(transport.name());
     path.address = Some(address);
     Ok((connection, path))
@@ -141,10 +152,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn failed_dial_names_every_address_with_its_cause() {
-        let unsupported = "other:1: this bot does not support that kind of address";
+        let unsupported = "other:1: this bot has no transport for that kind of address";
         let expected = DialError::Unsupported(unsupported.into());
         assert_eq!(outcome("other:1").await, (Err(expected), 0));
-        let causes = format!("refuse:1: connection refused; open:99999: timed out; {unsupported}");
+        let causes = format!("{unsupported}; refuse:1: connection refused; open:99999: timed out");
         assert_eq!(
             outcome("other:1 open:99999 refuse:1").await,
             (Err(DialError::Failed(causes)), 10_000)

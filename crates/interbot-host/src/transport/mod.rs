@@ -80,7 +80,9 @@ pub trait Transport: Send + Sync + 'static {
     /// Opens a connection. The host drops the future if it no longer needs the connection.
     ///
     /// The implementation must connect only to IP addresses that the target's
-    /// [`filter`](DialTarget::filter) permits.
+    /// [`filter`](DialTarget::filter) permits. An error of the kind
+    /// [`Unsupported`](io::ErrorKind::Unsupported) means that this bot will never be able to dial
+    /// the address.
     fn dial(&self, target: DialTarget) -> BoxFuture<'_, io::Result<Connection>>;
 
     /// Waits for the next inbound connection, and returns it before spending any work on it.

@@ -2,6 +2,7 @@
 
 mod convergence;
 mod eclipse;
+mod hearsay;
 mod network;
 mod steps;
 mod wire;

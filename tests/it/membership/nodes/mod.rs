@@ -1,6 +1,7 @@
 //! Join/leave voting on whole nodes in the simulator, with the default rules and timers.
 
 mod eclipse;
+mod hearsay;
 mod joining;
 mod recovery;
 mod revocation;

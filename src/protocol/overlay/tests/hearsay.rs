@@ -1,0 +1,74 @@
+//! What other members' reports can and cannot change in the address book (N-9.2).
+
+use super::*;
+
+const LIAR: LinkId = LinkId(1);
+
+/// Returns the overlay of member 0, which member 1 has dialled on the link [`LIAR`].
+fn linked_with_liar() -> Overlay {
+    let mut ann = machine(0, Topology::PeerToPeer, &members(250), 0);
+    ann.handle_link_up(secs(1), LIAR, id(1), false, false);
+    ann
+}
+
+fn report(ann: &mut Overlay, link: LinkId, member: usize, address: &str) {
+    let contact = Contact {
+        addresses: address.into(),
+        ..contact(member, 1)
+    };
+    ann.handle_message(
+        secs(1),
+        link,
+        OverlayMessage::Contacts(alloc::vec![contact]),
+    );
+}
+
+fn address(ann: &Overlay, member: usize) -> Option<&str> {
+    ann.addresses_of(&id(member))?.0.iter().next()
+}
+
+#[test]
+fn hearsay_neither_replaces_nor_evicts_unreachable_first_hand_addresses_after_a_restart() {
+    let mut before = linked_with_liar();
+    before.add_contact(secs(1), contact(2, 1), Origin::Member);
+    before.add_contact(secs(1), contact(3, 1), Origin::Owner);
+    let (key, value) = before.storage_item();
+    let mut ann = linked_with_liar();
+    ann.restore(&key, &value);
+    for member in [2, 3].repeat(20) {
+        ann.handle_dial_failed(secs(1), id(member));
+    }
+    for member in (2..250).cycle().take(1_000) {
+        report(&mut ann, LIAR, member, "false");
+    }
+    assert_eq!(
+        [2, 3].map(|member| address(&ann, member)),
+        [Some("2"), Some("3")]
+    );
+}
+
+#[test]
+fn hearsay_replaces_failed_hearsay_without_ending_its_backoff() {
+    let mut ann = linked_with_liar();
+    report(&mut ann, LIAR, 2, "first");
+    report(&mut ann, LIAR, 2, "second");
+    assert_eq!(address(&ann, 2), Some("first"));
+    for _ in 0..5 {
+        ann.handle_dial_failed(secs(1), id(2));
+    }
+    while ann.poll().is_some() {}
+    report(&mut ann, LIAR, 2, "second");
+    assert_eq!((address(&ann, 2), ann.poll()), (Some("second"), None));
+}
+
+#[test]
+fn false_address_that_forwards_to_the_member_yields_to_its_own_report() {
+    let mut ann = linked_with_liar();
+    report(&mut ann, LIAR, 2, "forwarder");
+    ann.handle_link_up(secs(1), LinkId(2), id(2), true, false);
+    report(&mut ann, LinkId(2), 2, "true");
+    ann.handle_link_down(secs(1), LinkId(2));
+    ann.handle_dial_failed(secs(1), id(2));
+    report(&mut ann, LIAR, 2, "forwarder");
+    assert_eq!(address(&ann, 2), Some("true"));
+}

@@ -1,0 +1,264 @@
+//! Members with several addresses, with different transports, and with addresses that change (N-9).
+
+use std::time::Duration;
+
+use interbot::api::{self, ErrorKind, Event, LinkState};
+use interbot::overlay::Topology;
+use interbot::{Input, LinkPath, OverlayConfig, Start};
+
+use super::harness::*;
+
+/// Starts `bot` in a fixed community of `members`, with its own `addresses` and those of Ann.
+fn start(hosts: &mut Hosts, bot: usize, members: usize, addresses: &[&str], of_ann: &[&str]) {
+    let mut options = options(bot, fixed(members));
+    options.addresses = addresses.iter().map(ToString::to_string).collect();
+    options.peers = of_ann
+        .iter()
+        .map(|one| (id(ANN), one.to_string()))
+        .collect();
+    hosts.open(bot, options).expect("the options are valid");
+}
+
+fn open_links(hosts: &mut Hosts, bot: usize) -> Vec<api::Peer> {
+    let mut peers = hosts.ok(bot, api::ListPeers {});
+    peers.retain(|peer| peer.state == LinkState::Open);
+    peers
+}
+
+fn set_addresses(hosts: &mut Hosts, bot: usize, addresses: &[&str]) {
+    let addresses = addresses.iter().map(ToString::to_string).collect();
+    hosts.ok(bot, api::SetAddresses { addresses });
+}
+
+#[test]
+fn applicant_joins_at_the_last_of_four_long_addresses() {
+    let mut hosts = Hosts::founder();
+    let addresses = ["a", "b", "c", "d"].map(|letter| letter.repeat(190));
+    hosts.routes.insert(addresses[3].clone(), Route::To(ANN));
+    set_addresses(&mut hosts, ANN, &addresses.each_ref().map(String::as_str));
+    let invitation = hosts.ok(ANN, api::Invite::default());
+    hosts.start(BOB, join(&invitation));
+    hosts.ok(BOB, api::Ready::default());
+    let link = open_links(&mut hosts, BOB).remove(0);
+    assert_eq!(link.address.as_ref(), Some(&addresses[3]));
+}
+
+#[test]
+fn too_many_or_malformed_own_addresses_are_refused() {
+    let mut hosts = Hosts::founder();
+    for (addresses, kind) in [
+        (
+            (0..9).map(|index| index.to_string()).collect(),
+            ErrorKind::TooLarge,
+        ),
+        (
+            ["a", "b", "c", "d"].map(|one| one.repeat(200)).into(),
+            ErrorKind::TooLarge,
+        ),
+        (vec!["a b".into()], ErrorKind::InvalidArgument),
+    ] {
+        assert_eq!(hosts.error(ANN, api::SetAddresses { addresses }).kind, kind);
+    }
+    assert_eq!(hosts.ok(ANN, api::GetStatus {}).addresses, ["ann"]);
+}
+
+#[test]
+fn dial_has_the_owners_addresses_as_trusted_and_the_signed_ones_as_untrusted() {
+    let mut hosts = Hosts::default();
+    start(&mut hosts, ANN, 2, &["far", "ann"], &[]);
+    start(&mut hosts, BOB, 2, &[], &["ann"]);
+    hosts.run(10 * SECOND);
+    hosts.crash(ANN);
+    // The second round of dials follows a restart, and uses the stored address book.
+    for _ in 0..2 {
+        hosts.hosts[BOB].dials.clear();
+        hosts.run(10 * SECOND);
+        let expected = [("ann".into(), false), ("far".into(), true)];
+        assert_eq!(hosts.hosts[BOB].dials[..2], expected);
+        hosts.ok(BOB, api::Stop {});
+        start(&mut hosts, BOB, 2, &[], &[]);
+    }
+}
+
+#[test]
+fn addresses_that_answer_first_but_fail_the_handshake_do_not_starve_the_right_one() {
+    let mut hosts = Hosts::default();
+    hosts.routes.insert("silent".into(), Route::Silent);
+    start(&mut hosts, ANN, 3, &[], &[]);
+    // Cat belongs to another community, and has Ann's private address at Bob's site.
+    hosts.start(CAT, create());
+    start(&mut hosts, BOB, 3, &[], &["ann", "cat", "silent"]);
+    hosts.run(30 * SECOND);
+    assert_eq!(hosts.hosts[BOB].dials[0].0, "silent");
+    assert_eq!(
+        open_links(&mut hosts, BOB)[0].address.as_deref(),
+        Some("ann")
+    );
+}
+
+#[test]
+fn address_that_failed_a_handshake_is_retried_when_the_others_are_unreachable() {
+    let mut hosts = Hosts::default();
+    hosts.routes.insert("new".into(), Route::Silent);
+    start(&mut hosts, ANN, 2, &[], &[]);
+    start(&mut hosts, BOB, 2, &[], &["dead", "new"]);
+    hosts.run(SECOND);
+    hosts.routes.insert("new".into(), Route::To(ANN));
+    hosts.run(30 * SECOND);
+    assert_eq!(
+        open_links(&mut hosts, BOB)[0].address.as_deref(),
+        Some("new")
+    );
+}
+
+#[test]
+fn members_with_different_transports_stay_connected_without_retries_or_events() {
+    const SCHEMES: [&[&str]; 5] = [
+        &["tcp", "ws", "iroh"],
+        &["tcp", "ws", "iroh"],
+        &["tcp"],
+        &["ws"],
+        &["iroh"],
+    ];
+    for topology in [Topology::Hub, Topology::PeerToPeer] {
+        let mut hosts = Hosts::default();
+        for (bot, schemes) in SCHEMES.into_iter().enumerate() {
+            let urls = |of: usize| schemes.iter().map(move |scheme| format!("{scheme}://{of}"));
+            hosts
+                .routes
+                .extend(urls(bot).map(|url| (url, Route::To(bot))));
+            let mut options = options(bot, fixed(SCHEMES.len()));
+            options.addresses = urls(bot).collect();
+            options.peers = urls(ANN).map(|url| (id(ANN), url)).collect();
+            let overlay = OverlayConfig::new(topology, None, 8);
+            options.configure = Some(Box::new(|config| config.with_overlay(overlay)));
+            hosts.open(bot, options).expect("the options are valid");
+            hosts.hosts[bot].schemes = Some(schemes);
+        }
+        let events = hosts.subscribe(CAT, api::Events {});
+        hosts.run(60 * SECOND);
+        hosts.crash(ANN);
+        hosts.run(600 * SECOND);
+
+        hosts.ok(CAT, put("tea", json("hot")));
+        hosts.run(5 * SECOND);
+        for bot in CAT..SCHEMES.len() {
+            assert_eq!(hosts.value(bot, "tea"), Some(json("hot")), "{topology:?}");
+            assert_eq!(hosts.hosts[bot].unsupported_dials, 2, "{topology:?}");
+        }
+        let is_about_other_transport = |event: &Event| matches!(event, Event::LinkDown { peer, .. } if ![id(ANN), id(BOB)].contains(&peer.id));
+        assert!(
+            !hosts
+                .events(CAT, events)
+                .iter()
+                .any(is_about_other_transport)
+        );
+    }
+}
+
+#[test]
+fn member_that_adds_a_supported_address_is_dialled_again() {
+    let mut hosts = Hosts::default();
+    hosts.routes.insert("tcp://bob".into(), Route::To(BOB));
+    hosts.routes.insert("tcp://ann".into(), Route::To(ANN));
+    start(&mut hosts, ANN, 3, &["tcp://ann"], &[]);
+    start(&mut hosts, BOB, 3, &["ws://bob"], &["tcp://ann"]);
+    start(&mut hosts, CAT, 3, &[], &["tcp://ann"]);
+    hosts.hosts[CAT].schemes = Some(&["tcp"]);
+    hosts.run(120 * SECOND);
+    assert_eq!(hosts.hosts[CAT].unsupported_dials, 1);
+    set_addresses(&mut hosts, BOB, &["ws://bob", "tcp://bob"]);
+    hosts.run(5 * SECOND);
+    hosts.crash(ANN);
+    hosts.run(5 * SECOND);
+    assert_eq!(open_links(&mut hosts, CAT)[0].bot, named(BOB));
+}
+
+#[test]
+fn connect_to_an_unsupported_address_fails_with_the_cause() {
+    let mut hosts = Hosts::default();
+    hosts.start(ANN, fixed(2));
+    hosts.hosts[ANN].schemes = Some(&["tcp"]);
+    let (member, address) = ("bob".into(), "gopher://bob".into());
+    let error = hosts.error(ANN, api::Connect { member, address });
+    assert_eq!(error.message, "cannot connect to bob: no transport");
+}
+
+#[test]
+fn pinned_member_that_has_moved_is_dialled_at_its_signed_address() {
+    let mut hosts = Hosts::fixed(3);
+    let (member, address) = ("bob".into(), "bob".into());
+    hosts.ok(CAT, api::Connect { member, address });
+    hosts.crash(BOB);
+    hosts.routes.insert("bob".into(), Route::Refused);
+    // By now Cat's backoff lasts minutes.
+    hosts.run(1_200 * SECOND);
+    hosts.routes.insert("moved".into(), Route::To(BOB));
+    hosts.routes.insert("cat".into(), Route::Refused);
+    start(&mut hosts, BOB, 3, &["moved"], &[]);
+    hosts.run(5 * SECOND);
+    let links = open_links(&mut hosts, CAT);
+    assert!(
+        links
+            .iter()
+            .any(|link| link.address.as_deref() == Some("moved")),
+        "{links:?}"
+    );
+}
+
+#[test]
+fn link_is_back_within_25_s_of_an_address_change_at_either_end() {
+    for (mover, is_pinned, idle_s) in [ANN, BOB].into_iter().flat_map(|mover| {
+        (0..10).flat_map(move |idle_s| [(mover, false, idle_s), (mover, true, idle_s)])
+    }) {
+        let mut hosts = Hosts::fixed(2);
+        if is_pinned {
+            let (member, address) = ("ann".into(), "ann".into());
+            hosts.ok(BOB, api::Connect { member, address });
+        }
+        hosts.run((100 + idle_s) * SECOND);
+        hosts.drop_packets(mover);
+        hosts.routes.insert(named(mover).name, Route::Refused);
+        hosts.routes.insert("moved".into(), Route::To(mover));
+        set_addresses(&mut hosts, mover, &["moved"]);
+        hosts.run(25 * SECOND);
+        let links = open_links(&mut hosts, mover);
+        let is_new = |link: &api::Peer| link.open_ms < Some(25_000);
+        assert!(
+            links.iter().any(is_new),
+            "{mover} {is_pinned} {idle_s}: {links:?}"
+        );
+    }
+}
+
+#[test]
+fn peer_shows_the_path_that_the_host_has_last_reported() {
+    let mut hosts = Hosts::default();
+    start(&mut hosts, ANN, 2, &["ann"], &[]);
+    hosts.start(
+        BOB,
+        Start::Fixed {
+            community: "test".into(),
+            members: vec![named(ANN)],
+        },
+    );
+    let (member, address) = ("ann".into(), "ann".into());
+    hosts.ok(BOB, api::Connect { member, address });
+    let mut path = LinkPath::new("iroh");
+    (path.is_relayed, path.round_trip) = (true, Some(Duration::from_millis(42)));
+    let link = *hosts.hosts[BOB]
+        .links
+        .keys()
+        .next()
+        .expect("there is a link");
+    hosts.input(BOB, Input::Path(link, path));
+    let peer = open_links(&mut hosts, BOB).remove(0);
+    assert_eq!(
+        (
+            peer.transport.as_deref(),
+            peer.is_relayed,
+            peer.round_trip_ms
+        ),
+        (Some("iroh"), true, Some(42))
+    );
+}
