@@ -142,7 +142,7 @@ fn link_lifecycle() -> Vec<TraceEvent> {
     let ids = pair.nodes.each_ref().map(Node::id);
     pair.nodes[1].set_wall_clock(Instant::ZERO, UnixMillis(1_700_000_000_000));
     pair.nodes[0]
-        .dial(Instant::from_millis(1), ids[1], "bob's address")
+        .dial(Instant::from_millis(1), ids[1], "bob.example:7700")
         .expect("the bot is a member");
     assert!(
         pair.nodes[0]
@@ -169,7 +169,7 @@ fn backpressure() -> Vec<TraceEvent> {
     let [ann, bob] = pair.nodes.each_ref().map(Node::id);
     let at = Instant::from_millis;
     pair.nodes[0]
-        .dial(at(1), bob, "bob's address")
+        .dial(at(1), bob, "bob.example:7700")
         .expect("the bot is a member");
     for millis in 2..8 {
         pair.round(millis);
@@ -186,7 +186,7 @@ fn backpressure() -> Vec<TraceEvent> {
     pair.nodes[0] = Node::restore(config, &identities[0], [5; 32], at(9), items)
         .expect("the stored state is valid");
     pair.nodes[0]
-        .dial(at(9), bob, "bob's address")
+        .dial(at(9), bob, "bob.example:7700")
         .expect("the bot is a member");
     for millis in 10..20 {
         pair.round(millis);
@@ -267,7 +267,7 @@ fn data_sync() -> Vec<TraceEvent> {
     let mut pair = Pair::new(&config, &identities);
     let (at, bob) = (Instant::from_millis, pair.nodes[1].id());
     pair.nodes[0]
-        .dial(at(1), bob, "bob's address")
+        .dial(at(1), bob, "bob.example:7700")
         .expect("the bot is a member");
     for step in 1..500 {
         let now = at(10 * step);
@@ -301,7 +301,7 @@ fn command_call() -> Vec<TraceEvent> {
         .expect("no limit is reached");
     pair.nodes[1].grant(at(1), Principal::AnyMember, CommandScope::All);
     pair.nodes[0]
-        .dial(at(1), bob, "bob's address")
+        .dial(at(1), bob, "bob.example:7700")
         .expect("the bot is a member");
     for step in 1..300 {
         let now = at(10 * step);
@@ -390,7 +390,9 @@ fn trace_lines_match_schema_and_omit_bodies_and_addresses() {
         + &lines(&command_call());
     let secret = std::str::from_utf8(SECRET).expect("the text is UTF-8");
     assert!(
-        !text.contains(secret) && !text.contains("bob's address") && !text.contains("bot0.example")
+        !text.contains(secret)
+            && !text.contains("bob.example:7700")
+            && !text.contains("bot0.example")
     );
     for line in text.lines() {
         let json: serde_json::Value = serde_json::from_str(line).expect("the line is JSON");

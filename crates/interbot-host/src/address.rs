@@ -82,10 +82,10 @@ pub enum AddressFilter {
 
 impl AddressFilter {
     /// Returns the filter for an [`Action::Dial`](interbot::Action::Dial) with this
-    /// `untrusted_address` flag, on a bot whose listener is bound to `listener`.
+    /// `is_untrusted` flag, on a bot whose listener is bound to `listener`.
     #[must_use]
-    pub fn for_dial(untrusted_address: bool, listener: Option<SocketAddr>) -> Self {
-        match (untrusted_address, listener) {
+    pub fn for_dial(is_untrusted: bool, listener: Option<SocketAddr>) -> Self {
+        match (is_untrusted, listener) {
             (false, _) => Self::Trusted,
             (true, Some(local)) if local.ip().is_loopback() => Self::UntrustedLocal,
             (true, _) => Self::Untrusted,

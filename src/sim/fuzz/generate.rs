@@ -104,7 +104,7 @@ fn input(u: &mut Unstructured<'_>) -> Result<Input> {
         11 => Input::SetWallClock(u.arbitrary()?),
         13 => Input::Unsupported(u.arbitrary()?, u.arbitrary()?),
         14 => {
-            let path = crate::LinkPath {
+            let path = crate::node::LinkPath {
                 transport: u.arbitrary()?,
                 address: u.arbitrary()?,
                 is_relayed: u.arbitrary()?,

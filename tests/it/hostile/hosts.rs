@@ -121,7 +121,7 @@ fn invalid_host_requests_fail_without_side_effects() {
     let mut full = node_with(|config| config.limits.max_dial_targets = 1);
     assert_eq!(full.dial(T0, id(2), "a"), Ok(()));
     assert_eq!(full.dial(T0, id(3), "b"), Err(DialError::TooManyTargets(1)));
-    assert_eq!(full.dial(T0, id(2), "another address"), Ok(()));
+    assert_eq!(full.dial(T0, id(2), "another"), Ok(()));
     let item = StorageItem {
         key: "posts/counter".into(),
         value: "?".into(),

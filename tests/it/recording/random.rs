@@ -86,7 +86,7 @@ fn apply(harness: &mut Harness, step: Step) {
             let _ = harness.node.publish(now, &vec![b'o'; len]);
         }
         Step::Dial(bot) => {
-            let _ = harness.node.dial(now, id(bot), format!("address {bot}"));
+            let _ = harness.node.dial(now, id(bot), format!("address{bot}"));
         }
         Step::Disconnect(bot) => harness.node.disconnect(now, id(bot)),
         Step::Close(code) => {

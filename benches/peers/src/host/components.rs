@@ -148,7 +148,7 @@ impl Star {
         };
         for receiver in 1..=RECEIVERS {
             star.nodes[receiver]
-                .dial(now, identities[0].id(), "the author")
+                .dial(now, identities[0].id(), "author")
                 .expect("the author is a member");
         }
         // Let the handshakes, the HEAD exchange and the initial data sync finish.

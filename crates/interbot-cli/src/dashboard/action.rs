@@ -163,11 +163,14 @@ impl Action {
                         lifetime_ms: None,
                     })
                     .await?;
-                let message = format!(
+                let mut message = format!(
                     "Send this privately. One bot can join with it, through {}, until {}.",
                     created.addresses.join(", "),
                     time(created.expires_at)
                 );
+                if let Some(warning) = views::invitation_warning(&created.addresses) {
+                    message = format!("{message} Warning: {warning}.");
+                }
                 Outcome::Invitation {
                     invitation: created.invitation,
                     message,

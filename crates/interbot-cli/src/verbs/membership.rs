@@ -331,15 +331,8 @@ async fn invite(session: &Session, role: Invited, lifetime: Option<Duration>) ->
         "Send this privately. It admits one bot until {}, with `interbot join -`.",
         time(created.expires_at)
     ));
-    if created
-        .addresses
-        .iter()
-        .all(|address| interbot_host::is_private_address(address))
-    {
-        output.warning(&format!(
-            "{} is not reachable from the internet; for that, start this bot with --advertise",
-            created.addresses.join(", ")
-        ));
+    if let Some(warning) = views::invitation_warning(&created.addresses) {
+        output.warning(&warning);
     }
     Ok(())
 }

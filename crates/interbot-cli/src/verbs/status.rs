@@ -89,6 +89,7 @@ impl StatusVerb {
                     .await
             }
             Self::Connect { member, address } => {
+                interbot_host::check_address(&address)?;
                 session
                     .show(api::Connect { member, address }, |()| {
                         "The link is open.".into()

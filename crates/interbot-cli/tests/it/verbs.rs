@@ -105,6 +105,16 @@ fn subscriber_exits_with_3_when_the_bot_stops() {
 }
 
 #[test]
+fn invitation_with_only_private_addresses_comes_with_a_warning_that_shows_them() {
+    let hub = TestBot::create("hub");
+    hub.run("ready --timeout 90s");
+    let mut invite = hub.spawn("invite");
+    assert_eq!(invite.wait(), Some(0));
+    let expected = format!("{} is not reachable from the internet", hub.address());
+    assert!(invite.stderr().contains(&expected), "{}", invite.stderr());
+}
+
+#[test]
 fn bot_that_only_dials_can_be_given_a_new_address() {
     let (mut hub, mut leaf) = (TestBot::create("hub"), TestBot::new());
     leaf.start(&format!(
@@ -114,10 +124,11 @@ fn bot_that_only_dials_can_be_given_a_new_address() {
     leaf.run("ready --timeout 90s");
     hub.stop();
     hub.start("run");
+    leaf.fails("connect hub gopher://hub:70", 2, "gopher://hub:70");
     leaf.run(&format!("connect hub {}", hub.address()));
     let peers = leaf.run("peers");
     assert!(
-        peers.contains("open") && peers.contains(&hub.address()),
+        peers.contains("open") && peers.contains("tcp direct") && peers.contains(&hub.address()),
         "{peers}"
     );
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_executor::block_on;
 use interbot::api::{self, Error};
 use interbot::client::Driver;
+use interbot::util::address_list::AddressList;
 use interbot::{Action, Input, Instant, LinkId, LinkPath, Node, Output};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
@@ -46,7 +47,14 @@ impl Network {
     /// Updates [`addresses`](Self::addresses), and returns `true` if they have changed.
     pub(super) fn refresh_addresses(&mut self) -> bool {
         let discovered = self.transports.iter().flat_map(|one| one.addresses());
-        let current: Vec<_> = self.advertised.iter().cloned().chain(discovered).collect();
+        let all: AddressList = self.advertised.iter().cloned().chain(discovered).collect();
+        // Discovered addresses that do not fit are dropped. The node refuses too many of the
+        // owner's.
+        let mut current = self.advertised.clone();
+        let rest = all
+            .iter()
+            .filter(|one| !self.advertised.iter().any(|other| other == one));
+        current.extend(rest.map(String::from));
         // While the network is down, the last addresses are the best guess.
         let has_changed = !current.is_empty() && current != self.addresses;
         if has_changed {

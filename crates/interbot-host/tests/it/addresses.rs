@@ -61,6 +61,26 @@ async fn applicant_reports_an_unreachable_inviter_with_its_address() {
 }
 
 #[tokio::test]
+async fn applicant_joins_although_the_first_addresses_lead_nowhere_or_to_another_bot() {
+    let (dirs, silent) = (Dirs::new(), TcpListener::bind(LOOPBACK).await.unwrap());
+    let (ann, stranger) = (dirs.create("ann").await, dirs.create("stranger").await);
+    let right = address(&ann).await;
+    let addresses = vec![
+        "gopher://ann.example.org".into(),
+        silent.local_addr().unwrap().to_string(),
+        address(&stranger).await,
+        right.clone(),
+    ];
+    ann.request(api::SetAddresses { addresses }).await.unwrap();
+    let bob = join(dirs.client("bob"), &ann).await;
+    let link = bob.request(api::ListPeers {}).await.unwrap().remove(0);
+    assert_eq!(
+        (link.address, link.transport.as_deref()),
+        (Some(right), Some("tcp"))
+    );
+}
+
+#[tokio::test]
 async fn running_bot_can_be_told_a_new_address() {
     let dirs = Dirs::new();
     let ann = dirs.create("ann").await;

@@ -4,9 +4,11 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use interbot::ChannelBinding;
-use interbot_host::AddressFilter;
-use interbot_host::transport::{BoxFuture, Connection, DialTarget, Incoming, Transport};
+use interbot::{ChannelBinding, api};
+use interbot_host::transport::{
+    BoxFuture, Connection, DialTarget, Incoming, PathStatus, Transport,
+};
+use interbot_host::{AddressFilter, Builder};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, DuplexStream};
 use tokio::sync::mpsc;
 
@@ -20,6 +22,25 @@ struct Pipes {
     receiver: Option<tokio::sync::Mutex<mpsc::UnboundedReceiver<DuplexStream>>>,
     /// The filter of each dial.
     filters: Arc<Mutex<Vec<AddressFilter>>>,
+    /// The route of all outbound pipes.
+    path: Arc<Mutex<PathStatus>>,
+}
+
+impl Pipes {
+    /// Returns an instance that accepts, and one that dials it.
+    fn pair() -> [Self; 2] {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        [Some(receiver.into()), None].map(|receiver| Self {
+            sender: sender.clone(),
+            receiver,
+            filters: Arc::default(),
+            path: Arc::default(),
+        })
+    }
+
+    fn add_to(self, builder: Builder) -> Builder {
+        builder.transport(|_| async { Ok(self) })
+    }
 }
 
 impl Transport for Pipes {
@@ -35,7 +56,10 @@ impl Transport for Pipes {
         self.filters.lock().unwrap().push(target.filter);
         let (local, remote) = tokio::io::duplex(1_000);
         let sent = self.sender.send(remote).map_err(io::Error::other);
-        Box::pin(async { sent.map(|()| Connection::new(local, ChannelBinding::None)) })
+        let path = Arc::clone(&self.path);
+        let connection =
+            Connection::new(local, ChannelBinding::None).with_path(move || *path.lock().unwrap());
+        Box::pin(async { sent.map(|()| connection) })
     }
 
     fn accept(&self) -> BoxFuture<'_, io::Result<Incoming>> {
@@ -63,17 +87,9 @@ impl Transport for Pipes {
 
 #[tokio::test]
 async fn bot_joins_over_a_custom_transport_that_is_flooded_with_idle_connections() {
-    let (dirs, (sender, receiver), filters) =
-        (Dirs::new(), mpsc::unbounded_channel(), Arc::default());
-    let [hub, leaf] = [Some(receiver.into()), None].map(|receiver| {
-        let pipes = Pipes {
-            sender: sender.clone(),
-            receiver,
-            filters: Arc::clone(&filters),
-        };
-        |_: &interbot::Identity| async { Ok(pipes) }
-    });
-    let ann = start(dirs.client("ann").transport(hub).create()).await;
+    let (dirs, [hub, leaf]) = (Dirs::new(), Pipes::pair());
+    let (sender, filters) = (leaf.sender.clone(), Arc::clone(&leaf.filters));
+    let ann = start(hub.add_to(dirs.client("ann")).create()).await;
     let value = "larger than the pipe ".repeat(1_000);
     put(&ann, "story", &value).await;
 
@@ -85,7 +101,36 @@ async fn bot_joins_over_a_custom_transport_that_is_flooded_with_idle_connections
     for evicted in &mut idle[..44] {
         assert_eq!(soon(evicted.read(&mut [0])).await.unwrap(), 0);
     }
-    let bob = join(dirs.client("bob").transport(leaf), &ann).await;
+    let bob = join(leaf.add_to(dirs.client("bob")), &ann).await;
     assert_eq!(get(&bob, "story").await, Some(value));
     assert_eq!(filters.lock().unwrap()[0], AddressFilter::Trusted);
+}
+
+#[tokio::test]
+async fn peers_show_the_transport_and_follow_the_path_of_a_connection() {
+    let (dirs, [hub, leaf]) = (Dirs::new(), Pipes::pair());
+    let path = Arc::clone(&leaf.path);
+    let ann = start(hub.add_to(dirs.client("ann")).create()).await;
+    let bob = join(leaf.add_to(dirs.client("bob")), &ann).await;
+    for (is_relayed, millis) in [(true, 8_000), (false, 2_000)] {
+        let round_trip = Some(Duration::from_millis(millis));
+        *path.lock().unwrap() = PathStatus {
+            is_relayed,
+            round_trip,
+        };
+        let peer = eventually(async || {
+            let peer = bob.request(api::ListPeers {}).await.unwrap().pop()?;
+            (peer.round_trip_ms == Some(millis)).then_some(peer)
+        })
+        .await;
+        assert_eq!(
+            (peer.transport.as_deref(), peer.is_relayed),
+            (Some("pipe"), is_relayed)
+        );
+    }
+    let inbound = ann.request(api::ListPeers {}).await.unwrap().remove(0);
+    assert_eq!(
+        (inbound.transport.as_deref(), inbound.is_relayed),
+        (Some("pipe"), false)
+    );
 }

@@ -58,7 +58,8 @@ fn hearsay_replaces_failed_hearsay_without_ending_its_backoff() {
     }
     while ann.poll().is_some() {}
     report(&mut ann, LIAR, 2, "second");
-    assert_eq!((address(&ann, 2), ann.poll()), (Some("second"), None));
+    assert_eq!(ann.poll(), None);
+    assert_eq!(address(&ann, 2), Some("second"));
 }
 
 #[test]
