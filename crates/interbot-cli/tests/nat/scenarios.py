@@ -184,18 +184,18 @@ def relayed_link_moves_to_another_relay():
     exchange(members)
     for relay in server, spare:
         relay.kill()
-        killed_at = time.time()
-        until(lambda: time.time() > killed_at + 5 and alice.link(bob) and alice.calls(bob))
-        # The call may have been forwarded by the other relay's bot.
-        received = until(lambda: alice.link(bob))["received_bytes"]
-        until(
-            lambda r=received: (
-                alice.calls(bob) and (link := alice.link(bob)) and link["received_bytes"] != r
-            )
-        )
-        print(f"linked again {time.time() - killed_at:.0f} s after {relay.name} was killed")
+        seconds = seconds_until(lambda: hears_from(alice, bob))
+        print(f"linked {seconds:.0f} s after {relay.name} was killed")
+        exchange([alice, bob])
         restarted = Bot(relay.name, relay.host, "run").serve()
         exchange([restarted, alice, bob])
+
+
+def hears_from(bot, peer):
+    """Returns whether a call succeeds over the link between the two, and not through others."""
+    before = bot.link(peer)
+    after = before and bot.calls(peer) and bot.link(peer)
+    return after and after["received_bytes"] != before["received_bytes"]
 
 
 def address_of_a_home_changes():
