@@ -120,7 +120,7 @@ impl Reachability {
         } else if inbound_links > 0 {
             let members = count(inbound_links, "member has", "members have");
             (Outcome::Ok, format!("{members} connected to this bot"))
-        } else if public.iter().any(|one| one.error.is_none()) {
+        } else if public.iter().any(|one| one.finding("").0 == Outcome::Ok) {
             let message = "probably reachable, but no member has connected to this bot; if none \
                            can, check the firewall";
             (Outcome::Ok, message.into())

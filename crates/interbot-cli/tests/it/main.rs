@@ -7,9 +7,11 @@
 
 #[cfg(feature = "dashboard")]
 mod dashboard;
+mod network;
 mod operations;
 mod readme;
 mod rpc;
+mod socks;
 mod start;
 mod support;
 mod transfer;

@@ -64,13 +64,6 @@ fn doctor_finds_readable_key_lost_quorum_and_stopped_bot() {
 }
 
 #[test]
-fn doctor_finds_wrong_advertised_address() {
-    let mut bot = TestBot::new();
-    bot.start("create --listen 127.0.0.1:0 --advertise 127.0.0.1:1");
-    assert!(bot.run("doctor").contains("cannot connect to 127.0.0.1:1"));
-}
-
-#[test]
 fn systemd_unit_escapes_or_rejects_its_inputs() {
     let bot = TestBot::new();
     bot.fails("systemd-unit", 2, "holds no key");

@@ -111,16 +111,22 @@ fn settings_come_from_option_then_variable_then_file() {
         status["addresses"].clone()
     };
     bot.run("stop");
-    assert_eq!(advertised(None, "--json run"), json!(["file.example:1"]));
+    assert_eq!(
+        advertised(None, "--json run"),
+        json!(["tcp://file.example:1"])
+    );
     assert_eq!(
         advertised(Some("a.example:1,b.example:2"), "--json run"),
-        json!(["a.example:1", "b.example:2"])
+        json!(["tcp://a.example:1", "tcp://b.example:2"])
     );
     assert_eq!(
         advertised(Some("a.example:1"), "--json create --advertise c.example:3"),
-        json!(["c.example:3"])
+        json!(["tcp://c.example:3"])
     );
-    assert_eq!(advertised(None, "--json run"), json!(["file.example:1"]));
+    assert_eq!(
+        advertised(None, "--json run"),
+        json!(["tcp://file.example:1"])
+    );
 }
 
 #[test]

@@ -186,3 +186,28 @@ impl NetworkPlan {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_bot_that_is_reachable_just_on_loopback_dials_untrusted_loopback() {
+        use AddressFilter::{Untrusted, UntrustedLocal};
+        for (listen, advertised, expected) in [
+            ("127.0.0.1:0", None, UntrustedLocal),
+            ("127.0.0.1:0", Some("localhost:1"), UntrustedLocal),
+            ("127.0.0.1:0", Some("example.org:1"), Untrusted),
+            ("127.0.0.1:0", Some("a.onion:1"), Untrusted),
+            ("0.0.0.0:0", None, Untrusted),
+        ] {
+            let settings = NetworkSettings {
+                listen: vec![listen.into()],
+                ..NetworkSettings::default()
+            };
+            let plan = settings.check(Vec::from_iter(advertised.map(String::from)), false);
+            let filter = plan.unwrap().open().unwrap().untrusted_filter;
+            assert_eq!(filter, expected, "{listen} {advertised:?}");
+        }
+    }
+}

@@ -1,11 +1,8 @@
 //! Names with several addresses, addresses that change, and what an observer learns from TLS.
 
-use std::time::Duration;
-
 use interbot::prelude::*;
-use interbot_host::Builder;
-use tokio::io::AsyncReadExt;
-use tokio::net::{TcpListener, TcpSocket};
+use interbot_host::{Builder, TlsConfig};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::support::*;
 
@@ -13,26 +10,28 @@ use crate::support::*;
 async fn client_hello_has_the_host_name_and_not_the_name_of_the_software() {
     let (dirs, observer) = (Dirs::new(), TcpListener::bind(LOOPBACK).await.unwrap());
     let advertised = format!("localhost:{}", observer.local_addr().unwrap().port());
-    let ann = start(dirs.bot("ann").advertise(advertised).create()).await;
-    let _bob = dirs
-        .client("bob")
-        .join(invite(&ann).await)
-        .start()
-        .await
-        .unwrap();
+    let ann = dirs.bot("ann").advertise(advertised);
+    assert_first_bytes_name_only_localhost(&dirs, ann, observer).await;
+}
 
-    let mut hello = Vec::with_capacity(4_096);
-    soon(observer.accept())
-        .await
-        .unwrap()
-        .0
-        .read_buf(&mut hello)
+#[tokio::test]
+async fn certificate_names_neither_the_software_nor_the_bot() {
+    let dirs = Dirs::new();
+    let ann = dirs.create("teabot").await;
+    let url = address(&ann).await;
+    let stream = TcpStream::connect(&url["tcp://".len()..]).await.unwrap();
+    let connector = tokio_rustls::TlsConnector::from(TlsConfig::generate().unwrap().client());
+    let stream = soon(connector.connect(TlsConfig::server_name(&url), stream))
         .await
         .unwrap();
-    let hello = String::from_utf8_lossy(&hello).to_lowercase();
+    let certificate = &stream.get_ref().1.peer_certificates().unwrap()[0];
+    let text = String::from_utf8_lossy(certificate).to_lowercase();
+    assert!(text.contains("localhost"), "{text:?}");
     assert!(
-        hello.contains("localhost") && !hello.contains("interbot"),
-        "{hello:?}"
+        !["interbot", "teabot", "rcgen"]
+            .iter()
+            .any(|name| text.contains(name)),
+        "{text:?}"
     );
 }
 
@@ -43,21 +42,8 @@ async fn applicant_reports_an_unreachable_inviter_with_its_address() {
     closed.bind(LOOPBACK.parse().unwrap()).unwrap();
     let address = closed.local_addr().unwrap().to_string();
     let ann = start(dirs.bot("ann").advertise(&address).create()).await;
-    let bob = dirs
-        .client("bob")
-        .join(invite(&ann).await)
-        .start()
-        .await
-        .unwrap();
-    eventually(async || {
-        let error = bob
-            .ready_within(Duration::from_millis(50))
-            .await
-            .unwrap_err();
-        let text = format!("{error:?}");
-        (text.contains(&address) && text.contains("refused")).then_some(())
-    })
-    .await;
+    let bob = dirs.client("bob").join(invite(&ann).await);
+    assert_join_reports(bob, &format!("{address}: Connection refused")).await;
 }
 
 #[tokio::test]
@@ -111,14 +97,15 @@ fn rerun_isolated(setup: &str) {
 #[tokio::test]
 async fn members_whose_name_has_a_dead_first_address_find_each_other() {
     if child_argument().is_none() {
-        let hosts = r"::1 both.test\n127.0.0.1 both.test\n";
+        let hosts = r"fd00::1 both.test\n10.77.0.1 both.test\n";
         return rerun_isolated(&format!(
-            "printf '{hosts}' >hosts; mount --bind hosts /etc/hosts"
+            "printf '{hosts}' >hosts; mount --bind hosts /etc/hosts; \
+             ip address add fd00::1/128 dev lo; ip address add 10.77.0.1/32 dev lo"
         ));
     }
     let builder = |name: &str, port: u16| {
         Builder::new(name)
-            .listen(format!("127.0.0.1:{port}"))
+            .listen(format!("10.77.0.1:{port}"))
             .advertise(format!("both.test:{port}"))
     };
     let hub = start(builder("hub", 7700).create()).await;
@@ -162,9 +149,46 @@ async fn invitation_has_the_address_that_the_computer_has_now() {
                 .unwrap()
                 .success()
         );
-        let expected = [format!("{ip}:7700")];
+        let expected = [format!("tcp://{ip}:7700")];
         eventually(async || (ann.status().await.unwrap().addresses == expected).then_some(()))
             .await;
     }
     join(Builder::new("bob"), &ann).await;
+}
+
+#[tokio::test]
+async fn no_name_reaches_dns_with_a_proxy_and_no_onion_name_without_one() {
+    if child_argument().is_none() {
+        return rerun_isolated(
+            "echo nameserver 127.0.0.1 >resolv.conf; mount --bind resolv.conf /etc/resolv.conf",
+        );
+    }
+    let dns = tokio::net::UdpSocket::bind("127.0.0.1:53").await.unwrap();
+    let next_query = async || {
+        let mut query = Vec::with_capacity(512);
+        dns.recv_buf(&mut query).await.unwrap();
+        String::from_utf8_lossy(&query).into_owned()
+    };
+    let applicant = async |name: &str, address: &str| {
+        let founder = Builder::new(name).listen(LOOPBACK).advertise(address);
+        let founder = start(founder.create()).await;
+        Builder::new(format!("{name}-applicant")).join(invite(&founder).await)
+    };
+    let proxy = "socks5://127.0.0.1:1".parse().unwrap();
+    let dials = async {
+        let bot = applicant("ann", "hidden.test:1").await.proxy(proxy);
+        assert_join_reports(bot, "cannot connect to the proxy").await;
+        assert_join_reports(applicant("bob", "hidden.ONION.:1").await, "Tor proxy").await;
+    };
+    tokio::select! {
+        query = next_query() => panic!("{query:?}"),
+        () = dials => {}
+    }
+    // An ordinary name does reach this server.
+    let _bot = applicant("cleo", "public.test:1")
+        .await
+        .start()
+        .await
+        .unwrap();
+    assert!(soon(next_query()).await.contains("public"));
 }

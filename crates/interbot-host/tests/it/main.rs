@@ -13,3 +13,5 @@ mod stop;
 mod storage;
 mod support;
 mod transport;
+#[cfg(feature = "websocket")]
+mod websocket;

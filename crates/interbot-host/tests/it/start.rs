@@ -7,7 +7,7 @@ use interbot_host::Builder;
 
 use crate::support::*;
 
-async fn assert_refused(builder: Builder, kind: ErrorKind, culprit: &str) {
+pub(crate) async fn assert_refused(builder: Builder, kind: ErrorKind, culprit: &str) {
     let error = builder.start().await.unwrap_err();
     assert!(
         error.kind == kind && error.message.contains(culprit) && error.hint.is_some(),

@@ -10,6 +10,8 @@ use interbot::bytes::Bytes;
 use interbot::prelude::*;
 use interbot::{Identity, StorageItem};
 use interbot_host::{Builder, MemoryStorage, Storage, random_seed};
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpListener;
 
 /// How long anything may take on a loaded computer.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
@@ -85,6 +87,41 @@ pub(crate) async fn invite_learner(inviter: &Bot) -> String {
 /// Starts a bot that `inviter` invites, and waits until it is ready.
 pub(crate) async fn join(builder: Builder, inviter: &Bot) -> Bot {
     start(builder.join(invite(inviter).await)).await
+}
+
+/// Starts an applicant, and waits until it reports a problem that contains `expected`.
+pub(crate) async fn assert_join_reports(builder: Builder, expected: &str) {
+    let bot = builder.start().await.unwrap();
+    eventually(async || {
+        let error = bot
+            .ready_within(Duration::from_millis(50))
+            .await
+            .unwrap_err();
+        format!("{error:?}").contains(expected).then_some(())
+    })
+    .await;
+    bot.stop().await.unwrap();
+}
+
+/// Checks what an applicant sends first to `observer`, which `founder` advertises as `localhost`.
+pub(crate) async fn assert_first_bytes_name_only_localhost(
+    dirs: &Dirs,
+    founder: Builder,
+    observer: TcpListener,
+) {
+    let founder = start(founder.create()).await;
+    let applicant = dirs.client("applicant").join(invite(&founder).await);
+    let _applicant = applicant.start().await.unwrap();
+    let (mut stream, mut bytes) = (
+        soon(observer.accept()).await.unwrap().0,
+        Vec::with_capacity(4_096),
+    );
+    soon(stream.read_buf(&mut bytes)).await.unwrap();
+    let text = String::from_utf8_lossy(&bytes).to_lowercase();
+    assert!(
+        text.contains("localhost") && !text.contains("interbot"),
+        "{text:?}"
+    );
 }
 
 pub(crate) async fn address(bot: &Bot) -> String {

@@ -201,3 +201,45 @@ fn forwarded_for(request: &Request) -> Option<IpAddr> {
     let list = headers.iter().next_back()?.to_str().ok()?;
     list.rsplit(',').next()?.trim().parse().ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::SinkExt;
+    use tokio::io::AsyncReadExt;
+    use tokio::net::TcpStream;
+    use tungstenite::client::IntoClientRequest;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn flood_through_a_reverse_proxy_evicts_only_its_own_connections() {
+        let listener = Listener::bind("ws://127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = listener.address.clone();
+        let transport = WebSocketTransport::new(Some(listener), None, Route::new(None));
+        let (sender, mut accepted) = tokio::sync::mpsc::channel(1);
+        // While the queue is full, every connection remains pending.
+        let permit = sender.clone().reserve_owned().await.unwrap();
+        tokio::spawn(crate::transport::serve(Arc::new(transport), sender));
+        let connect = async |forwarded_for: String, payload: &'static str| {
+            let mut request = address.to_string().into_client_request().unwrap();
+            request
+                .headers_mut()
+                .insert("x-forwarded-for", forwarded_for.parse().unwrap());
+            let stream = TcpStream::connect(address.socket).await.unwrap();
+            let (mut socket, _) = tokio_tungstenite::client_async(request, stream)
+                .await
+                .unwrap();
+            socket
+                .send(tungstenite::Message::binary(payload))
+                .await
+                .unwrap();
+        };
+        connect("192.0.2.1".into(), "m").await;
+        for forged in 0..300 {
+            connect(format!("2001:db8:{forged}::1, 192.0.2.2"), "f").await;
+        }
+        drop(permit);
+        let (mut oldest, _) = accepted.recv().await.unwrap().into_parts();
+        assert_eq!(oldest.read_u8().await.unwrap(), b'm');
+    }
+}

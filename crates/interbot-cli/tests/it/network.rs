@@ -1,0 +1,213 @@
+//! Proxies, `wss://`, and what `doctor` says about reachability.
+
+use std::fs;
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
+
+use crate::socks::{PASSWORD, SocksServer};
+use crate::support::{Process, TestBot, wait_until};
+
+/// Returns an `IP:PORT` that is free, for a listener whose address is not advertised.
+fn free_address() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.local_addr().unwrap().to_string()
+}
+
+#[track_caller]
+fn assert_doctor_says(bot: &TestBot, expected: &str) {
+    let report = String::from_utf8(bot.command("doctor").output().unwrap().stdout).unwrap();
+    assert!(
+        report.contains(expected) && !report.contains(PASSWORD),
+        "{report}"
+    );
+}
+
+/// Starts a founder that is reachable only through `proxy`, at `url` with the host `NAME.onion`.
+fn create_onion(name: &str, url: &str, proxy: &SocksServer) -> TestBot {
+    let (mut bot, address) = (TestBot::new(), free_address());
+    let scheme = url.split_once("://").unwrap().0;
+    proxy.route(&format!("{name}.onion"), &address);
+    bot.start(&format!(
+        "create --name {name} --listen {scheme}://{address} --advertise {url} --proxy {}",
+        proxy.url()
+    ));
+    bot
+}
+
+#[test]
+fn bot_with_a_proxy_joins_and_migrates_through_it_and_reveals_no_address_or_password() {
+    let proxy = SocksServer::start();
+    let ann = create_onion("ann", "tcp://ann.onion:7700", &proxy);
+    let cleo = create_onion("cleo", "ws://cleo.onion/bot", &proxy);
+    assert_doctor_says(&ann, "tcp://ann.onion:7700: this bot answers there");
+
+    let (mut bob, invitation) = (TestBot::new(), ann.run("invite --role learner"));
+    bob.start(&format!(
+        "join {invitation} --listen 0.0.0.0:0 --proxy {}",
+        proxy.url()
+    ));
+    bob.run("ready --timeout 90s");
+    bob.run("put facts tea hot");
+    bob.stop();
+
+    // The proxy was saved, in a file that other users cannot read.
+    let mode = bob
+        .path("bot/config.toml")
+        .metadata()
+        .unwrap()
+        .permissions()
+        .mode();
+    assert_eq!(mode & 0o077, 0);
+    assert!(!bob.run("systemd-unit --user nobody").contains(PASSWORD));
+    let mut process = Process::spawn(bob.command("--json run").env("RUST_LOG", "trace"));
+    assert_eq!(
+        process.first_json()["status"]["addresses"],
+        serde_json::json!([])
+    );
+    assert_doctor_says(&bob, &format!("go through socks5://{}", proxy.address));
+    bob.run(&format!("migrate {}", cleo.run("invite --role learner")));
+    wait_until(|| cleo.try_run("get facts tea").is_some());
+    // Leaving the old community has needed the proxy too.
+    wait_until(|| ann.json("status")["members"] == 1);
+    assert!(!(process.stdout() + &process.stderr()).contains(PASSWORD));
+}
+
+#[test]
+fn failed_dial_of_an_onion_address_names_the_address_and_the_cause() {
+    let (proxy, empty, down) = (SocksServer::start(), SocksServer::start(), free_address());
+    let ann = create_onion("ann", "tcp://ann.onion:7700", &proxy);
+    let invitation = ann.run("invite");
+    for (option, cause) in [
+        (
+            String::new(),
+            "an onion address can be dialled only through a Tor proxy".into(),
+        ),
+        (
+            format!("--proxy socks5://{down}"),
+            format!("cannot connect to the proxy socks5://{down}"),
+        ),
+        (
+            format!("--proxy socks5://ann:wrong@{}", proxy.address),
+            format!(
+                "the proxy socks5://{} refuses the user name or password",
+                proxy.address
+            ),
+        ),
+        (
+            format!("--proxy {}", empty.url()),
+            format!(
+                "the proxy socks5://{} reports: Host unreachable",
+                empty.address
+            ),
+        ),
+    ] {
+        let mut bob = TestBot::new();
+        bob.start(&format!("join {invitation} --no-listen {option}"));
+        let expected = format!("tcp://ann.onion:7700: {cause}");
+        wait_until(|| bob.json("status").to_string().contains(&expected));
+    }
+}
+
+#[test]
+fn mistaken_network_options_are_explained_without_the_password() {
+    let bot = TestBot::new();
+    bot.write(
+        "bad.toml",
+        format!("\nproxy = 'socks5://ann:{PASSWORD}@a:1"),
+    );
+    for (options, expected) in [
+        (
+            &*format!("--proxy http://ann:{PASSWORD}@a:1"),
+            "socks5://HOST:PORT",
+        ),
+        ("--config bad.toml", "bad.toml:2: "),
+        ("--proxy socks5://a:1 --transports tcp,iroh", "UDP"),
+        ("--transports udp", "tcp, ws, iroh"),
+        ("--transports ws --listen 127.0.0.1:0", "tcp://"),
+        ("--listen wss://127.0.0.1:0", "--tls-cert"),
+        ("--listen example.org:7700", "example.org:7700"),
+    ] {
+        let mut process = bot.spawn(&format!("create {options}"));
+        let (status, stderr) = (process.wait(), process.stderr());
+        let is_explained = stderr.contains(expected) && !stderr.contains(PASSWORD);
+        assert!(status == Some(2) && is_explained, "{options}: {stderr}");
+    }
+    assert!(!bot.path("bot").exists());
+}
+
+#[test]
+fn proxy_that_is_missing_from_the_configuration_file_is_pointed_out() {
+    let mut bot = TestBot::create("ann");
+    bot.start("run --proxy socks5://127.0.0.1:1");
+    assert!(
+        bot.process
+            .as_ref()
+            .unwrap()
+            .stderr()
+            .contains("dials directly")
+    );
+    let mut command = bot.command("systemd-unit");
+    let status = command
+        .env("INTERBOT_PROXY", "socks5://127.0.0.1:1")
+        .output()
+        .unwrap()
+        .status;
+    assert_eq!(status.code(), Some(2));
+}
+
+#[test]
+fn wss_listener_needs_a_trusted_certificate_and_follows_its_renewal() {
+    let [old, new] =
+        [(); 2].map(|()| rcgen::generate_simple_self_signed(["localhost".into()]).unwrap());
+    let (mut ann, address) = (TestBot::new(), free_address());
+    let install = |bot: &TestBot, certified: &rcgen::CertifiedKey<rcgen::KeyPair>| {
+        bot.write("cert.pem", pem("CERTIFICATE", certified.cert.der()));
+        bot.write(
+            "key.pem",
+            pem("PRIVATE KEY", &certified.signing_key.serialize_der()),
+        );
+    };
+    install(&ann, &old);
+    ann.start(&format!(
+        "create --listen wss://{address} --advertise wss://{} --tls-cert cert.pem --tls-key key.pem",
+        address.replace("127.0.0.1", "localhost")
+    ));
+    // While a renewal is incomplete, the previous certificate is served.
+    fs::remove_file(ann.path("key.pem")).unwrap();
+    assert_doctor_says(&ann, "set SSL_CERT_FILE");
+
+    install(&ann, &new);
+    let bob = TestBot::new();
+    let mut join = bob.command(&format!("join {} --no-listen", ann.run("invite")));
+    let _process = Process::spawn(join.env("SSL_CERT_FILE", ann.path("cert.pem")));
+    bob.run("ready --timeout 90s");
+    assert_eq!(bob.json("peers")[0]["transport"], "ws");
+}
+
+fn pem(label: &str, der: &[u8]) -> String {
+    use base64::prelude::{BASE64_STANDARD, Engine};
+    let text = BASE64_STANDARD.encode(der);
+    format!("-----BEGIN {label}-----\n{text}\n-----END {label}-----\n")
+}
+
+#[test]
+fn doctor_tells_dead_foreign_onion_and_private_addresses_apart() {
+    let (other, mut bot, own) = (TestBot::create("other"), TestBot::new(), free_address());
+    let foreign = other.address();
+    bot.start(&format!(
+        "create --listen {own} --advertise {own},127.0.0.1:1,{foreign},a.onion:1"
+    ));
+    for expected in [
+        &format!("{own}: this bot answers there"),
+        "127.0.0.1:1: Connection refused",
+        &format!("port forwarding to tcp://{own}"),
+        &format!("{foreign}: something other than this bot answers"),
+        "a.onion:1: not checked",
+        "no public address works from here",
+    ] {
+        assert_doctor_says(&bot, expected);
+    }
+    assert_doctor_says(&other, "not reachable from the internet");
+    // The check has left no trace of a link.
+    assert_eq!(bot.json("peers"), serde_json::json!([]));
+}
