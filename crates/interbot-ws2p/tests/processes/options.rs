@@ -157,7 +157,8 @@ fn address_that_the_tor_policy_forbids_and_dead_proxy_are_reported() {
         "error: cannot dial ws://example.org: the Tor policy permits only onion addresses"
     );
     assert!(
-        first_error(&[&tor_only[..], &[ONION]].concat()).contains("Tor proxy 127.0.0.1:1 is down")
+        first_error(&[&tor_only[..], &[ONION]].concat())
+            .contains("cannot connect to the proxy socks5://127.0.0.1:1")
     );
 }
 

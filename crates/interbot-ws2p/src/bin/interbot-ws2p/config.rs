@@ -3,9 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 
 use interbot::api::{Error, ErrorKind};
+use interbot_host::Address;
 use interbot_ws2p::{Endpoint, EndpointV2, PubKey, Reachability, V2Config, Ws2pConfig, Ws2pId};
 
-use crate::dialler::WebSocketUrl;
+use crate::dialler::parse_url;
 use crate::listener::V2_SEGMENT;
 use crate::options::Options;
 
@@ -29,9 +30,7 @@ pub(crate) fn node_config(
 
     let advertised = advertised_urls(options, local);
     for url in &advertised {
-        let WebSocketUrl {
-            host, port, path, ..
-        } = url;
+        let (host, port, path) = (url.host(), url.port(), url.path().trim_matches('/'));
         let api = if url.is_onion() { "WS2PTOR" } else { "WS2P" };
         let line = format!("{api} {} {host} {port} {path}", config.node);
         let endpoint: Endpoint = line.trim_end().parse().map_err(|_| {
@@ -59,7 +58,7 @@ pub(crate) fn node_config(
 /// Returns the URLs of `--advertise` or, without that option, the local address.
 ///
 /// A wildcard address cannot be dialled, and a node that hides behind Tor must not reveal its own.
-fn advertised_urls(options: &Options, local: Option<SocketAddr>) -> Vec<WebSocketUrl> {
+fn advertised_urls(options: &Options, local: Option<SocketAddr>) -> Vec<Address> {
     let is_hidden = matches!(
         options.reachability(),
         Reachability::AllThroughTor | Reachability::TorOnly
@@ -68,39 +67,37 @@ fn advertised_urls(options: &Options, local: Option<SocketAddr>) -> Vec<WebSocke
         Some(local)
             if options.advertise.is_empty() && !is_hidden && !local.ip().is_unspecified() =>
         {
-            let (host, port) = (local.ip().to_string(), local.port());
-            vec![WebSocketUrl {
-                is_tls: false,
-                host,
-                port,
-                path: String::new(),
-            }]
+            Vec::from_iter(parse_url(&format!("ws://{local}")))
         }
         _ => options.advertise.clone(),
     }
 }
 
 /// Returns the version 2 endpoint that lies below the version 1 endpoint `url`.
-fn endpoint_v2(url: &WebSocketUrl, api_features: u8) -> EndpointV2 {
-    let tls = if url.is_tls { EndpointV2::TLS } else { 0 };
+fn endpoint_v2(url: &Address, api_features: u8) -> EndpointV2 {
+    let tls = if url.scheme() == "wss" {
+        EndpointV2::TLS
+    } else {
+        0
+    };
     let tor = if url.is_onion() { EndpointV2::TOR } else { 0 };
     let mut endpoint = EndpointV2 {
         api: "WS2P".into(),
         version: 2,
         network_features: vec![EndpointV2::WEBSOCKET | tls | tor],
         api_features: vec![api_features],
-        port: url.port,
+        port: url.port(),
         path: Some(
-            format!("{}/{V2_SEGMENT}", url.path)
+            format!("{}/{V2_SEGMENT}", url.path().trim_matches('/'))
                 .trim_start_matches('/')
                 .into(),
         ),
         ..EndpointV2::default()
     };
-    match url.host.parse() {
+    match url.host().parse() {
         Ok(IpAddr::V4(ip)) => endpoint.ip_v4 = Some(ip),
         Ok(IpAddr::V6(ip)) => endpoint.ip_v6 = Some(ip),
-        Err(_) => endpoint.domain = Some(url.host.clone()),
+        Err(_) => endpoint.domain = Some(url.host().into()),
     }
     endpoint
 }

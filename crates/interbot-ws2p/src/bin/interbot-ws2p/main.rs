@@ -27,7 +27,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::dialler::{Dialler, WebSocketUrl};
+use crate::dialler::{Dialler, parse_url};
 use crate::follower::Follower;
 use crate::options::Options;
 use crate::report::Reporter;
@@ -54,7 +54,7 @@ async fn run(options: Options) -> Result<(), Error> {
     };
     let configured = || options.dial.iter().chain(&options.dial_v2);
     for url in configured() {
-        WebSocketUrl::parse(url)
+        parse_url(url)
             .and_then(|url| Ok(dialler.route(&url)?))
             .map_err(|reason| {
                 Error::new(

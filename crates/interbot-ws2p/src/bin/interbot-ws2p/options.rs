@@ -12,9 +12,10 @@ use hyper::Uri;
 use interbot::Identity;
 use interbot::api::{Error, ErrorKind};
 use interbot::crypto::RustCrypto;
+use interbot_host::Address;
 use interbot_ws2p::{Document, DocumentKind, PubKey, Reachability, format_pubsec, parse_pubsec};
 
-use crate::dialler::WebSocketUrl;
+use crate::dialler::parse_url;
 
 /// Runs a node of WS2P, the peer-to-peer protocol of Duniter.
 #[derive(Parser)]
@@ -33,7 +34,7 @@ pub(crate) struct Options {
     /// Announce this address instead of that of --listen, such as ws://NAME.onion:20900 or
     /// wss://example.org/ws2p. May be repeated.
     #[arg(long, value_name = "URL", requires = "listen", value_parser = parse_advertised)]
-    pub(crate) advertise: Vec<WebSocketUrl>,
+    pub(crate) advertise: Vec<Address>,
     /// Maintain a version 1 link to this node. May be repeated.
     #[arg(long, value_name = "URL", value_parser = parse_dialled)]
     pub(crate) dial: Vec<String>,
@@ -95,11 +96,11 @@ enum TorPolicy {
 }
 
 fn parse_dialled(url: &str) -> Result<String, String> {
-    WebSocketUrl::parse(url).map(|_| url.into())
+    parse_url(url).map(|_| url.into())
 }
 
 /// Parses a URL or a bare `HOST:PORT`, which a version 1 endpoint must be able to express (WS-4).
-fn parse_advertised(text: &str) -> Result<WebSocketUrl, String> {
+fn parse_advertised(text: &str) -> Result<Address, String> {
     let port = text.parse::<Uri>().ok().and_then(|uri| uri.port_u16());
     let scheme = if port == Some(443) { "wss" } else { "ws" };
     let url = if text.contains("://") {
@@ -107,8 +108,8 @@ fn parse_advertised(text: &str) -> Result<WebSocketUrl, String> {
     } else {
         format!("{scheme}://{text}")
     };
-    let url = WebSocketUrl::parse(&url)?;
-    if url.is_tls != (url.port == 443) {
+    let url = parse_url(&url)?;
+    if (url.scheme() == "wss") != (url.port() == 443) {
         return Err("peers use wss:// on port 443, and ws:// on all other ports".into());
     }
     Ok(url)
