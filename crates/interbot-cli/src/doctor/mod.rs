@@ -39,7 +39,10 @@ pub(crate) async fn run(data_dir: &Path, output: Output) -> Result<()> {
     crate::keys::require(data_dir)?;
     let mut findings = vec![("permissions", permissions(data_dir))];
     match crate::session::connect(data_dir).await {
-        Ok(client) => findings.extend(check_running(&client).await?),
+        Ok(client) => {
+            output.note("Checking. An address that does not respond can take half a minute.");
+            findings.extend(check_running(&client).await?);
+        }
         Err(error) => {
             let message = format!("{error}; {}", error.hint.as_deref().unwrap_or_default());
             findings.push(("running", (Outcome::Failed, message)));

@@ -90,8 +90,8 @@ impl Reachability {
             let message = format!("all outbound connections go through {proxy}");
             ("proxy", (Outcome::Ok, message))
         });
-        let listeners = self.listeners.join(", ");
-        let addresses = (self.addresses.iter()).map(|one| ("address", one.finding(&listeners)));
+        let addresses =
+            (self.addresses.iter()).map(|one| ("address", one.finding(&self.listeners)));
         let summary = ("reachability", self.summary(inbound_links));
         proxy.chain(addresses).chain([summary]).collect()
     }
@@ -120,7 +120,7 @@ impl Reachability {
         } else if inbound_links > 0 {
             let members = count(inbound_links, "member has", "members have");
             (Outcome::Ok, format!("{members} connected to this bot"))
-        } else if public.iter().any(|one| one.finding("").0 == Outcome::Ok) {
+        } else if public.iter().any(|one| one.finding(&[]).0 == Outcome::Ok) {
             let message = "probably reachable, but no member has connected to this bot; if none \
                            can, check the firewall";
             (Outcome::Ok, message.into())
@@ -133,10 +133,9 @@ impl Reachability {
 }
 
 impl AddressCheck {
-    fn finding(&self, listeners: &str) -> Finding {
+    fn finding(&self, listeners: &[String]) -> Finding {
         let address = &self.address;
-        let parsed = address.parse::<Address>().ok();
-        let is_onion = parsed.as_ref().is_some_and(Address::is_onion);
+        let is_onion = address.parse().is_ok_and(|url: Address| url.is_onion());
         let Some(error) = &self.error else {
             return match (self.is_dialled, is_onion) {
                 (true, _) => (Outcome::Ok, format!("{address}: this bot answers there")),
@@ -148,14 +147,21 @@ impl AddressCheck {
                 (false, false) => (Outcome::Ok, format!("{address}: connected to this relay")),
             };
         };
-        let advice = match parsed.as_ref().map(Address::scheme) {
-            _ if listeners.is_empty() => "this bot does not listen, so add --listen".into(),
-            _ if is_onion => format!("check that Tor forwards the service to {listeners}"),
-            Some("ws" | "wss") => format!("check that this address leads to {listeners}"),
-            _ => format!(
+        let is_websocket = |url: &str| url.starts_with("ws");
+        let listeners = listeners.iter().map(String::as_str);
+        let listeners = listeners.filter(|url| is_websocket(url) == is_websocket(address));
+        let listeners = listeners.collect::<Vec<_>>().join(" or ");
+        let advice = if listeners.is_empty() {
+            "this bot does not listen, so add --listen".into()
+        } else if is_onion {
+            format!("check that Tor is online, and forwards the service to {listeners}")
+        } else if is_websocket(address) {
+            format!("check that this address leads to {listeners}")
+        } else {
+            format!(
                 "check --advertise, the firewall and port forwarding to {listeners}; some routers \
                  forward only connections from outside"
-            ),
+            )
         };
         (Outcome::Warning, format!("{address}: {error}; {advice}"))
     }

@@ -138,14 +138,9 @@ fn mistaken_network_options_are_explained_without_the_password() {
 #[test]
 fn proxy_that_is_missing_from_the_configuration_file_is_pointed_out() {
     let mut bot = TestBot::create("ann");
-    bot.start("run --proxy socks5://127.0.0.1:1");
-    assert!(
-        bot.process
-            .as_ref()
-            .unwrap()
-            .stderr()
-            .contains("dials directly")
-    );
+    bot.stop();
+    let process = bot.spawn("run --proxy socks5://127.0.0.1:1");
+    wait_until(|| process.stderr().contains("dials directly"));
     let mut command = bot.command("systemd-unit");
     let status = command
         .env("INTERBOT_PROXY", "socks5://127.0.0.1:1")
