@@ -60,5 +60,9 @@ pub mod host {}
 pub mod owners {}
 
 #[doc = include_str!("links.txt")]
+#[doc = include_str!("deployment.md")]
+pub mod deployment {}
+
+#[doc = include_str!("links.txt")]
 #[doc = include_str!("architecture.md")]
 pub mod architecture {}

@@ -180,7 +180,12 @@ mod tests {
         let mut root = super::command();
         root.build();
         let mut checked = 0;
-        for file in ["README.md", "../../README.md", "../../src/manual/owners.md"] {
+        for file in [
+            "README.md",
+            "../../README.md",
+            "../../src/manual/owners.md",
+            "../../src/manual/deployment.md",
+        ] {
             let text = std::fs::read_to_string(file).unwrap();
             // Odd parts are code, in which only a block has meaningful line breaks.
             let code = text.split('`').skip(1).step_by(2);
