@@ -231,7 +231,7 @@ pub use {
 
 #[cfg(feature = "internals")]
 pub use {
-    node::{LinkInfo, Stats},
+    node::{LinkInfo, Roster, Stats},
     protocol::broadcast::BroadcastStats,
 };
 

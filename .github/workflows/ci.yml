@@ -44,7 +44,14 @@ jobs:
       - uses: dtolnay/rust-toolchain@master
         with:
           toolchain: "1.90" # Keep equal to rust-version in Cargo.toml.
-      - run: cargo check --locked --all-features
+      - run: >-
+          cargo check --locked --all-features --workspace
+          --exclude interbot-cli --exclude interbot-iroh --exclude irc_bot
+      - run: cargo check --locked -p interbot-cli
+      - uses: dtolnay/rust-toolchain@master
+        with:
+          toolchain: "1.91" # Keep equal to rust-version in crates/interbot-iroh/Cargo.toml.
+      - run: cargo check --locked --all-features -p interbot-cli
 
   platforms:
     name: Build on ${{ matrix.os }}

@@ -57,7 +57,8 @@ jobs:
           sudo apt-get install -y --no-install-recommends musl-tools
           echo "CC_${TARGET//-/_}=musl-gcc" >>"$GITHUB_ENV"
       - run: pip install -r crates/interbot-cli/python/requirements-dev.txt
-      - run: bash .ci/package --target "$TARGET" dist
+      - name: Build the program with iroh, and package it
+        run: bash .ci/package --target "$TARGET" dist
       - name: Run a Python, a Node.js and a Rust bot from the packages
         run: |
           cargo build --locked --release --target "$TARGET" -p interbot-cli --example polyglot_bot

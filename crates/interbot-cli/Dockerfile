@@ -7,6 +7,7 @@ ARG TARGETARCH
 COPY --chmod=755 ${TARGETARCH}/interbot /usr/local/bin/interbot
 ENV INTERBOT_DATA_DIR=/home/nonroot/data
 VOLUME /home/nonroot
-EXPOSE 7700
+# Links, and the relay of `--serve-relay 0.0.0.0:7701`.
+EXPOSE 7700 7701 7701/udp
 ENTRYPOINT ["/usr/local/bin/interbot"]
 CMD ["run"]

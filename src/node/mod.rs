@@ -85,6 +85,8 @@ use machines::{MachineId, Machines};
 pub use monitor::{Direction, Monitor};
 pub use options::{Options, Start};
 use requests::Requests;
+#[cfg(feature = "internals")]
+pub use requests::Roster;
 pub use requests::Settings;
 
 use crate::crypto::{HpkeSealer, Random};

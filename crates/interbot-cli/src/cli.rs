@@ -33,7 +33,7 @@ pub(crate) struct Cli {
 #[derive(Subcommand)]
 enum Verb {
     #[command(flatten)]
-    Start(run::StartVerb),
+    Start(Box<run::StartVerb>),
     #[command(flatten)]
     Status(StatusVerb),
     #[command(flatten)]

@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use clap::builder::BoolishValueParser;
 use clap::{Args, ValueEnum};
 use etcetera::BaseStrategy;
 use interbot_host::ListenAddress;
@@ -104,6 +105,24 @@ pub(crate) struct NetworkArgs {
         value_delimiter = ','
     )]
     transports: Vec<TransportName>,
+    /// Run a relay for the members behind NAT on this TCP and UDP port, such as 0.0.0.0:7701
+    ///
+    /// The relay serves only members and invited applicants. It is advertised with the host of the
+    /// first tcp:// address in --advertise, or else with this computer's IP address. For another
+    /// host or port, add --advertise iroh://HOST:PORT.
+    #[arg(long, env = "INTERBOT_SERVE_RELAY", value_name = "IP:PORT")]
+    serve_relay: Option<SocketAddr>,
+    /// Prefer the relay at this iroh:// address; repeatable [default: the members' relays]
+    #[arg(
+        long,
+        env = "INTERBOT_RELAY",
+        value_name = "URL",
+        value_delimiter = ','
+    )]
+    relay: Vec<String>,
+    /// Use the public relays of iroh's makers, a third party
+    #[arg(long, env = "INTERBOT_PUBLIC_RELAYS", value_parser = BoolishValueParser::new())]
+    public_relays: bool,
     /// Serve /metrics, /healthz and /readyz over HTTP on this address
     #[arg(long, env = "INTERBOT_METRICS", value_name = "IP:PORT")]
     metrics: Option<SocketAddr>,
@@ -135,6 +154,14 @@ pub(crate) struct Settings {
     pub(crate) proxy: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) transports: Vec<TransportName>,
+    pub(crate) serve_relay: Option<SocketAddr>,
+    #[serde(
+        deserialize_with = "one_or_many",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    pub(crate) relay: Vec<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) public_relays: bool,
     pub(crate) metrics: Option<SocketAddr>,
 }
 
@@ -188,6 +215,11 @@ impl Settings {
         if !args.advertise.is_empty() {
             self.advertise.clone_from(&args.advertise);
         }
+        self.serve_relay = args.serve_relay.or(self.serve_relay);
+        if !args.relay.is_empty() {
+            self.relay.clone_from(&args.relay);
+        }
+        self.public_relays |= args.public_relays;
         self.metrics = args.metrics.or(self.metrics);
     }
 

@@ -30,6 +30,8 @@ mod peers;
 mod proposals;
 mod read;
 mod recovery;
+#[cfg(feature = "internals")]
+mod roster;
 mod settings;
 mod status;
 mod stop;
@@ -47,6 +49,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 pub(super) use peers::{check_address, check_advertised};
+#[cfg(feature = "internals")]
+pub use roster::Roster;
 pub use settings::Settings;
 
 use self::blobs::BlobLoads;

@@ -146,6 +146,8 @@ pub struct Membership {
     /// `true` if the engine's set of reachable members has to be recomputed.
     is_reachable_stale: bool,
     applicant: Option<Applicant>,
+    /// The addresses in the invitation that this bot is using or last used.
+    invitation_addresses: Vec<String>,
     /// `true` if the inviter could not supply the ledger of its own invitation.
     has_inviter_failed: bool,
     /// The download of a checkpoint's ledger that is in progress.
@@ -252,6 +254,10 @@ impl Membership {
             }
             Bootstrap::Storage(_) | Bootstrap::Genesis(_) => {}
         }
+        let invitation_addresses = application
+            .iter()
+            .flat_map(|application| application.invitation.addresses().map(Into::into))
+            .collect();
         let application =
             application.filter(|application| !application.is_complete || engine.is_none());
         let fetch = application
@@ -274,6 +280,7 @@ impl Membership {
             present: BTreeSet::new(),
             is_reachable_stale: true,
             applicant: application.map(Applicant::new),
+            invitation_addresses,
             has_inviter_failed: false,
             source: None,
             staged: None,
@@ -545,6 +552,21 @@ impl Membership {
             }
             _ => Bytes::new(),
         }
+    }
+
+    /// Returns the addresses in the invitation that this bot is using or last used.
+    #[must_use]
+    pub fn invitation_addresses(&self) -> &[String] {
+        &self.invitation_addresses
+    }
+
+    /// Returns the inviter and the hash of the token, unless this bot's application has ended.
+    #[must_use]
+    pub fn open_application(&self) -> Option<(BotId, [u8; 32])> {
+        let applicant = self.applicant.as_ref();
+        let applicant = applicant.filter(|applicant| !applicant.state().is_failure())?;
+        let invitation = &applicant.application.invitation;
+        Some((invitation.inviter(), invitation.token().hash().0))
     }
 
     /// Returns the claim of `peer` to a restricted link, given its handshake `credentials`, or

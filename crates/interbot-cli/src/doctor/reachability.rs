@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{Finding, Outcome};
 use crate::error::{Result, invalid};
 use crate::output::count;
-use crate::run::Network;
+use crate::run::{Network, relay};
 
 /// The name of the JSON-RPC method.
 pub(crate) const METHOD: &str = "check_reachability";
@@ -45,6 +45,8 @@ pub(crate) struct Reachability {
     proxy: Option<String>,
     /// One result for each advertised address.
     addresses: Vec<AddressCheck>,
+    /// One result for each configured relay to which the bot is not connected.
+    unused_relays: Vec<AddressCheck>,
 }
 
 /// The result of dialling one of the bot's own addresses.
@@ -64,6 +66,13 @@ pub(crate) async fn check(bot: &Bot, network: &Network) -> Result<Reachability> 
     let community = <[u8; 32]>::from_hex(&status.community).map_err(invalid)?;
     let community = CommunityId::from_bytes(community);
     let probe = |address: String| async {
+        if relay::is_relay(&address) {
+            return AddressCheck {
+                error: relay::problem(&address).await,
+                address,
+                is_dialled: false,
+            };
+        }
         let result = transport::probe(community, bot.id(), &address, network.proxy.clone()).await;
         let is_dialled =
             !matches!(&result, Err(error) if error.kind() == io::ErrorKind::Unsupported);
@@ -76,7 +85,13 @@ pub(crate) async fn check(bot: &Bot, network: &Network) -> Result<Reachability> 
                 .map(|error| error.to_string()),
         }
     };
+    let is_unused = |relay: &&String| {
+        let relay = relay.parse::<Address>().ok();
+        !(status.addresses.iter()).any(|address| address.parse().ok() == relay)
+    };
+    let unused_relays = network.settings.relay.iter().filter(is_unused).cloned();
     Ok(Reachability {
+        unused_relays: join_all(unused_relays.map(probe)).await,
         listeners: network.listen.iter().map(ToString::to_string).collect(),
         proxy: network.proxy.as_ref().map(ToString::to_string),
         addresses: join_all(status.addresses.into_iter().map(probe)).await,
@@ -93,7 +108,19 @@ impl Reachability {
         let addresses =
             (self.addresses.iter()).map(|one| ("address", one.finding(&self.listeners)));
         let summary = ("reachability", self.summary(inbound_links));
-        proxy.chain(addresses).chain([summary]).collect()
+        let relays = self.unused_relays.iter().map(|relay| {
+            let unused = "the relay refuses this bot, or two others come first; see the bot's log";
+            let cause = relay.error.as_deref().unwrap_or(unused);
+            (
+                "relay",
+                (Outcome::Warning, format!("{}: {cause}", relay.address)),
+            )
+        });
+        proxy
+            .chain(addresses)
+            .chain(relays)
+            .chain([summary])
+            .collect()
     }
 
     fn summary(&self, inbound_links: u64) -> Finding {
@@ -151,7 +178,11 @@ impl AddressCheck {
         let listeners = listeners.iter().map(String::as_str);
         let listeners = listeners.filter(|url| is_websocket(url) == is_websocket(address));
         let listeners = listeners.collect::<Vec<_>>().join(" or ");
-        let advice = if listeners.is_empty() {
+        let advice = if relay::is_relay(address) {
+            "if this bot runs the relay, check --advertise, the firewall and port forwarding for \
+             both TCP and UDP"
+                .into()
+        } else if listeners.is_empty() {
             "this bot does not listen, so add --listen".into()
         } else if is_onion {
             format!("check that Tor is online, and forwards the service to {listeners}")

@@ -5,6 +5,7 @@ mod log;
 mod migration;
 mod monitoring;
 mod network;
+pub(crate) mod relay;
 mod service;
 
 use std::path::PathBuf;
@@ -125,6 +126,9 @@ impl StartVerb {
             Self::Join { invitation, .. } => read_invitation(invitation, output)?,
             _ => String::new(),
         };
+        if let Some(warning) = relay::invitation_warning(&config.settings, &invitation) {
+            output.warning(&warning);
+        }
         let service = Service::new(config, output, args.rpc).await?;
         let builder = service.builder();
         let instance = match self {

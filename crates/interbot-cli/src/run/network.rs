@@ -3,13 +3,15 @@
 use interbot_host::transport::{BuiltinTransport, Proxy};
 use interbot_host::{Builder, ListenAddress};
 
+use super::relay::{Relays, is_relay};
 use crate::config::{Settings, TransportName};
 use crate::error::{Result, invalid};
 
 /// Network settings that have been checked.
 #[derive(Clone)]
 pub(crate) struct Network {
-    settings: Settings,
+    pub(crate) settings: Settings,
+    relays: Relays,
     pub(crate) listen: Vec<ListenAddress>,
     pub(crate) proxy: Option<Proxy>,
 }
@@ -35,6 +37,7 @@ impl Network {
         }
         Ok(Self {
             settings: settings.clone(),
+            relays: Relays::new(settings)?,
             listen,
             proxy: settings.proxy.as_deref().map(str::parse).transpose()?,
         })
@@ -42,7 +45,11 @@ impl Network {
 
     /// Applies the settings for outbound connections. Every node that the program starts needs
     /// them, including those of a migration.
-    pub(super) fn for_dialling(&self, mut builder: Builder) -> Builder {
+    pub(super) fn for_dialling(&self, builder: Builder) -> Builder {
+        self.relays.apply(self.builtin_transports(builder), false)
+    }
+
+    fn builtin_transports(&self, mut builder: Builder) -> Builder {
         for (name, transport) in [
             (TransportName::Tcp, BuiltinTransport::Tcp),
             (TransportName::Ws, BuiltinTransport::WebSocket),
@@ -56,7 +63,7 @@ impl Network {
 
     /// Applies all settings, for the node that other bots dial.
     pub(super) fn for_listening(&self, builder: Builder) -> Builder {
-        let mut builder = self.for_dialling(builder);
+        let mut builder = self.relays.apply(self.builtin_transports(builder), true);
         if let (Some(chain), Some(key)) = (&self.settings.tls_cert, &self.settings.tls_key) {
             builder = builder.tls_certificate(chain, key);
         }
@@ -65,6 +72,7 @@ impl Network {
         self.settings
             .advertise
             .iter()
+            .filter(|address| !is_relay(address))
             .fold(builder, Builder::advertise)
     }
 }

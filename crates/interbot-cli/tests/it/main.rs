@@ -10,6 +10,7 @@ mod dashboard;
 mod network;
 mod operations;
 mod readme;
+mod relay;
 mod rpc;
 mod socks;
 mod start;

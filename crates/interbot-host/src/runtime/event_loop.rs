@@ -19,6 +19,7 @@ use tokio::time::Sleep;
 use super::paths::Paths;
 use super::storage_thread::StorageThread;
 use super::streams::Streams;
+use crate::transport::handle::{BotHandle, HandleMessage};
 use crate::transport::{self, BoxFuture, Connection, DialError, DialTarget, Transport, listener};
 use crate::{AddressFilter, Clock};
 
@@ -46,7 +47,10 @@ pub(super) struct Network {
 impl Network {
     /// Updates [`addresses`](Self::addresses), and returns `true` if they have changed.
     pub(super) fn refresh_addresses(&mut self) -> bool {
+        // Peers try the addresses in order, and a relay is the last resort.
         let discovered = self.transports.iter().flat_map(|one| one.addresses());
+        let mut discovered: Vec<_> = discovered.collect();
+        discovered.sort_by_key(|address| address.starts_with("iroh://"));
         let all: AddressList = self.advertised.iter().cloned().chain(discovered).collect();
         // Discovered addresses that do not fit are dropped. The node refuses too many of the
         // owner's.
@@ -74,6 +78,7 @@ pub(super) struct EventLoop {
     paths: Paths,
     listeners: JoinSet<()>,
     accepted: mpsc::Receiver<Connection>,
+    from_transports: mpsc::Receiver<HandleMessage>,
     dials: JoinSet<(LinkId, Result<(Connection, LinkPath), DialError>)>,
     /// The dials that the node is still waiting for.
     pending_dials: HashMap<LinkId, AbortHandle>,
@@ -99,6 +104,10 @@ impl EventLoop {
         network: Network,
         signal: Option<BoxFuture<'static, ()>>,
     ) -> Self {
+        let (handle, from_transports) = BotHandle::channel(node.id());
+        for transport in network.transports.iter() {
+            transport.start(handle.clone());
+        }
         let (sender, accepted) = mpsc::channel(ACCEPT_QUEUE_LEN);
         let serve = |transport: &Arc<_>| listener::serve(Arc::clone(transport), sender.clone());
         Self {
@@ -112,6 +121,7 @@ impl EventLoop {
             streams: Streams::default(),
             paths: Paths::default(),
             accepted,
+            from_transports,
             dials: JoinSet::new(),
             pending_dials: HashMap::new(),
             closing: JoinSet::new(),
@@ -177,6 +187,7 @@ impl EventLoop {
             has_progress = true;
         }
         has_progress |= self.poll_new_connections(cx, &mut inputs);
+        has_progress |= self.poll_transports(cx, &mut inputs);
         if has_progress {
             self.drain();
         }
@@ -199,6 +210,19 @@ impl EventLoop {
             self.drain();
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// Handles one message from a transport. Returns `false` if there is none.
+    fn poll_transports(&mut self, cx: &mut Context<'_>, inputs: &mut Vec<Input>) -> bool {
+        let Poll::Ready(Some(message)) = self.from_transports.poll_recv(cx) else {
+            return false;
+        };
+        match message {
+            HandleMessage::Query(query) => query(&self.node, self.clock.now()),
+            HandleMessage::Warn(warning) => inputs.push(Input::Warning(warning)),
+            HandleMessage::RefreshAddresses => self.check_at = Instant::ZERO,
+        }
+        true
     }
 
     /// Handles one accepted connection and one finished dial. Returns `false` if there is neither.
@@ -343,7 +367,7 @@ impl EventLoop {
         drop((self.streams, self.paths));
         self.listeners.shutdown().await;
         self.dials.shutdown().await;
-        drop(self.accepted);
+        drop((self.accepted, self.from_transports));
         while self.closing.join_next().await.is_some() {}
         for transport in self.network.transports.iter() {
             transport.close().await;

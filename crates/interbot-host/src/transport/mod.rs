@@ -13,6 +13,7 @@
 //! - Addresses that other members supplied are filtered; see [`DialTarget::resolve`].
 
 mod dial;
+pub(crate) mod handle;
 pub(crate) mod listener;
 mod path;
 mod probe;
@@ -27,10 +28,13 @@ use std::time::Duration;
 use std::{fmt, io};
 
 pub use futures_util::future::BoxFuture;
+#[doc(inline)]
+pub use interbot::Roster;
 use interbot::{BotId, ChannelBinding};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub(crate) use self::dial::{DialError, dial, race};
+pub use self::handle::BotHandle;
 pub use self::listener::{HandshakeLimiter, serve};
 pub(crate) use self::path::PathSource;
 pub use self::path::PathStatus;
@@ -71,6 +75,12 @@ impl BuiltinTransport {
 pub trait Transport: Send + Sync + 'static {
     /// Returns the short name, such as `tcp`, under which the bot's owner sees this transport.
     fn name(&self) -> &'static str;
+
+    /// Gives the transport a handle to its bot. The host calls this once, on the bot's runtime,
+    /// before the first dial or accept. It must not block.
+    fn start(&self, bot: BotHandle) {
+        drop(bot);
+    }
 
     /// Returns `true` if this transport can dial `address`. It usually decides by the URL's scheme.
     ///

@@ -1,0 +1,113 @@
+//! Relays and members that deviate.
+
+use std::io;
+use std::sync::Arc;
+
+use interbot_host::transport::Incoming;
+use iroh::SecretKey;
+use iroh_relay::KeyCache;
+use iroh_relay::server::{AllowAll, RelayService};
+use tokio::net::TcpListener;
+
+use super::*;
+use crate::address::RelayPin;
+use crate::server::{Listener, https, serve, tls_config};
+
+/// A relay that admits every client and answers pings, but forwards nothing.
+struct DroppingRelay(TcpListener, Arc<rustls::ServerConfig>);
+
+impl DroppingRelay {
+    /// Starts the relay, and returns an address that attributes it to `operator`.
+    async fn start(operator: &Identity) -> RelayAddress {
+        let (tls, public_key) = tls_config(&SecretKey::generate()).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = RelayAddress {
+            host: "127.0.0.1".into(),
+            port: listener.local_addr().unwrap().port(),
+            pin: Some(RelayPin::new(&public_key, &operator.id())),
+        };
+        tokio::spawn(serve(Arc::new(Self(listener, tls.into()))));
+        address
+    }
+}
+
+impl Listener for DroppingRelay {
+    async fn accept(self: Arc<Self>) -> io::Result<Incoming> {
+        let (stream, _) = self.0.accept().await?;
+        // Each client has a service to itself.
+        let service = RelayService::new(
+            Default::default(),
+            Default::default(),
+            None,
+            KeyCache::new(0),
+            Arc::new(AllowAll),
+            Arc::default(),
+        );
+        Ok(Incoming::new(None, move |limiter| async move {
+            https::handshake(stream, self.1.clone(), service, limiter).await?;
+            crate::protocol::no_link()
+        }))
+    }
+}
+
+#[tokio::test]
+async fn relay_that_drops_packets_is_bypassed() {
+    let bots = Bots::new();
+    let (ann, honest) = bots.founder().await;
+    let invitation = invite(&ann, None).await;
+    let dropping = DroppingRelay::start(&Identity::from_seed([1; 32])).await;
+    let config = IrohConfig::new().relay(dropping.clone());
+    let bob = ready(bots.builder("bob", config.clone()).join(invitation)).await;
+    let cleo = bots.learner("cleo", config, &ann).await;
+    for bot in [&bob, &cleo] {
+        assert_eq!(relays(bot).await, [dropping.clone(), honest.clone()]);
+    }
+    link(&bob, &cleo, |_| true).await;
+    ann.stop().await.unwrap();
+    assert_replicates(&bob, &cleo, "tea").await;
+}
+
+#[tokio::test]
+async fn relay_with_another_certificate_is_reported_and_not_used() {
+    let bots = Bots::new();
+    let (ann, genuine) = bots.founder().await;
+    let impostor = RelayAddress {
+        pin: genuine.pin,
+        ..DroppingRelay::start(&Identity::from_seed([1; 32])).await
+    };
+    let error = crate::check_relay(&impostor).await.unwrap_err();
+    assert!(error.to_string().contains("certificate"), "{error}");
+
+    let bob = bots.builder("bob", IrohConfig::new().relay(impostor.clone()));
+    let bob = bob.join(invite(&ann, None).await).start().await.unwrap();
+    assert!(warning(&bob, &impostor).await.contains("certificate"));
+    bob.ready_within(DEADLINE).await.unwrap();
+    eventually(async || (relays(&bob).await == [genuine.clone()]).then_some(())).await;
+}
+
+#[tokio::test]
+async fn relay_of_a_member_at_a_local_or_private_address_is_never_contacted() {
+    let (bots, victim) = (
+        Bots::new(),
+        std::net::TcpListener::bind("0.0.0.0:0").unwrap(),
+    );
+    victim.set_nonblocking(true).unwrap();
+    let port = victim.local_addr().unwrap().port();
+    let ann = bots.with_tcp("ann", IrohConfig::new());
+    let ann = ready(ann.listen("127.0.0.1:0").create()).await;
+    let hosts = ["127.0.0.1", "localhost", "192.168.1.1", "169.254.169.254"];
+    for (number, host) in hosts.into_iter().enumerate() {
+        let config = serving(0).advertise_relay(host, port);
+        let member = bots.with_tcp(&format!("bot{number}"), config);
+        let member = member.join(invite(&ann, None).await).start().await.unwrap();
+        let relay = relays(&member).await.remove(0);
+        let message = warning(&ann, &relay).await;
+        assert!(message.contains("local or private"), "{message}");
+        member.stop().await.unwrap();
+    }
+    assert_eq!(relays(&ann).await, []);
+    assert_eq!(
+        victim.accept().unwrap_err().kind(),
+        io::ErrorKind::WouldBlock
+    );
+}

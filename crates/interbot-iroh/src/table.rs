@@ -1,0 +1,149 @@
+//! The sessions of a bot: those with its home relays, and those that dials have opened.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::RelayAddress;
+use crate::client::RelayClient;
+use crate::resolver::Scope;
+use crate::session::{Session, SessionContext, SessionStatus};
+
+/// Number of relays through which a bot can be reached, including its own. With two, the failure
+/// of one needs no announcement.
+pub(crate) const HOME_RELAYS: usize = 2;
+/// Maximum number of candidates for a home relay that are tried at once.
+const MAX_CANDIDATES: usize = 16;
+/// Maximum number of other sessions that are kept while no connection or dial uses them.
+const MAX_IDLE_SESSIONS: usize = 4;
+/// How long such a session is kept.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a home relay may be down before it is reported and no longer advertised.
+const OUTAGE_GRACE: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+struct Entry {
+    session: Arc<Session>,
+    used_at: Instant,
+    /// `true` if the owner has been told of the current outage.
+    is_reported: bool,
+}
+
+/// The result of [`SessionTable::choose_homes`].
+#[derive(Debug, Default)]
+pub(crate) struct Homes {
+    /// The relays to advertise.
+    pub(crate) advertised: Vec<RelayAddress>,
+    /// A message for the owner about each relay that has newly failed.
+    pub(crate) warnings: Vec<String>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct SessionTable(Vec<Entry>);
+
+impl SessionTable {
+    /// Returns the session for `client`, and starts it if there is none.
+    pub(crate) fn get(&mut self, client: RelayClient, context: &SessionContext) -> Arc<Session> {
+        self.entry(client, context).session.clone()
+    }
+
+    /// Returns a connected session with the relay at `address`, under any of its names.
+    ///
+    /// A relay delivers packets only to the newest connection of a key, so a second session would
+    /// cut off the first.
+    pub(crate) fn connected(&self, address: &RelayAddress) -> Option<Arc<Session>> {
+        let mut sessions = self.0.iter().map(|entry| &entry.session);
+        let session = sessions
+            .find(|it| it.client.address.is_same_relay(address) && it.status().is_connected);
+        session.cloned()
+    }
+
+    fn entry(&mut self, client: RelayClient, context: &SessionContext) -> &mut Entry {
+        // A narrower scope is no obstacle once the session is connected.
+        let is_match = |entry: &Entry| {
+            let existing = &entry.session.client;
+            existing.address == client.address
+                && (existing.scope >= client.scope || entry.session.status().is_connected)
+        };
+        let index = self.0.iter().position(is_match).unwrap_or_else(|| {
+            self.0.push(Entry {
+                session: Arc::new(Session::spawn(client, context.clone())),
+                used_at: Instant::now(),
+                is_reported: false,
+            });
+            self.0.len() - 1
+        });
+        self.0[index].used_at = Instant::now();
+        &mut self.0[index]
+    }
+
+    /// Keeps sessions with the first `wanted` of `candidates` that work, and with the failed ones
+    /// before them. Closes the other sessions once they are idle.
+    pub(crate) fn choose_homes(
+        &mut self,
+        candidates: Vec<RelayClient>,
+        wanted: usize,
+        context: &SessionContext,
+    ) -> Homes {
+        let (mut homes, mut kept, mut working) = (Homes::default(), Vec::new(), 0);
+        for client in candidates.into_iter().take(MAX_CANDIDATES) {
+            if working == wanted {
+                break;
+            }
+            // Another name of a relay is tried only if the first fails.
+            let is_in_use = |other: &RelayAddress| other.is_same_relay(&client.address);
+            if homes.advertised.iter().any(is_in_use) {
+                continue;
+            }
+            let (address, is_named) = (client.address.clone(), client.scope == Scope::Trusted);
+            let entry = self.entry(client, context);
+            kept.push(entry.session.clone());
+            let SessionStatus {
+                is_connected,
+                error,
+                lost_at,
+                ..
+            } = entry.session.status();
+            let is_in_grace = lost_at.is_some_and(|at| at.elapsed() < OUTAGE_GRACE);
+            working += usize::from(error.is_none());
+            entry.is_reported &= !is_connected;
+            match error.filter(|_| !is_in_grace) {
+                Some(error) if !std::mem::replace(&mut entry.is_reported, true) => {
+                    homes.warnings.push(format!(
+                        "Cannot use the relay {address}: {error}. This bot keeps trying, and uses \
+                         other relays if it knows any."
+                    ));
+                }
+                // The owner's relays are advertised from the start, so that an invitation that is
+                // created at once has them.
+                None if is_connected || is_in_grace || (is_named && !entry.is_reported) => {
+                    homes.advertised.push(address);
+                }
+                _ => {}
+            }
+        }
+        // `kept` marks the sessions of the candidates as being in use.
+        self.close_idle();
+        homes
+    }
+
+    fn close_idle(&mut self) {
+        self.0.sort_by_key(|entry| std::cmp::Reverse(entry.used_at));
+        let mut idle = 0;
+        self.0.retain(|entry| {
+            if Arc::strong_count(&entry.session) > 1 || entry.session.has_connections() {
+                return true;
+            }
+            idle += 1;
+            idle <= MAX_IDLE_SESSIONS
+                && entry.used_at.elapsed() < IDLE_TIMEOUT
+                && entry.session.status().error.is_none()
+        });
+    }
+
+    /// Removes and returns all sessions.
+    pub(crate) fn take(&mut self) -> Vec<Arc<Session>> {
+        self.0.drain(..).map(|entry| entry.session).collect()
+    }
+}

@@ -1,0 +1,70 @@
+//! Verifies a relay's certificate against the pin in its address.
+
+use std::sync::Arc;
+
+use iroh_relay::tls::CaTlsConfig;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, DigitallySignedStruct, Error, PeerIncompatible, SignatureScheme};
+
+use crate::address::RelayPin;
+
+/// Returns the trust anchors for a relay: its pin or, if it has none, Mozilla's root certificates.
+pub(crate) fn trust_anchors(pin: Option<RelayPin>) -> CaTlsConfig {
+    let Some(pin) = pin else {
+        return CaTlsConfig::embedded();
+    };
+    CaTlsConfig::custom_server_cert_verifier(Arc::new(move |provider| {
+        let algorithms = provider.signature_verification_algorithms;
+        Ok(Arc::new(PinVerifier { pin, algorithms }) as Arc<dyn ServerCertVerifier>)
+    }))
+}
+
+/// Accepts any certificate for the pinned key, whatever its names and dates.
+#[derive(Debug)]
+struct PinVerifier {
+    pin: RelayPin,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for PinVerifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let key = ParsedCertificate::try_from(certificate)?.subject_public_key_info();
+        if self.pin.matches_key(&key) {
+            Ok(ServerCertVerified::assertion())
+        } else {
+            Err(CertificateError::ApplicationVerificationFailure.into())
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(PeerIncompatible::Tls12NotOffered.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
