@@ -10,7 +10,7 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::protocol::link::{CloseCode, CloseReason};
-use crate::protocol::link_table::{LinkEntry, LinkPath};
+use crate::protocol::link_table::{LinkEntry, LinkPath, LinkPurpose};
 use crate::protocol::overlay::{Contact, Origin};
 use crate::time::Instant;
 use crate::util::address_list::AddressList;
@@ -64,12 +64,13 @@ impl Node {
 
     /// Returns the addresses of `peer` that the owner has given and those that the peer has
     /// advertised. Returns hearsay only if there are neither (N-9.1).
-    fn known_addresses(&self, peer: &BotId) -> Vec<DialAddress> {
+    pub(super) fn known_addresses(&self, peer: &BotId) -> Vec<DialAddress> {
         let target = self.links.targets.get(peer).map(|target| &target.addresses);
         let given: AddressList = (target.into_iter().flat_map(AddressList::iter))
             .chain(self.owner_addresses(peer))
             .collect();
-        let signed = self.contact(peer).map(|contact| contact.addresses);
+        let signed = (self.contact(peer).map(|contact| contact.addresses))
+.or_else(|| self.voter_addresses.get(peer).cloned());
         let stored = self
             .overlay()
             .and_then(|overlay| overlay.addresses_of(peer));
@@ -171,12 +172,12 @@ impl Node {
     }
 
     /// Notes that the host has no transport for any address in the dial of `link` (N-9.4). Returns
-    /// the peer, or `None` if the link is not being dialled.
+    /// the peer, or `None` if the link is not being dialled, or is one of M-59.
     pub(super) fn mark_unsupported(&mut self, link: LinkId) -> Option<BotId> {
         let entry = self
             .links
             .get(link)
-            .filter(|entry| entry.link().is_none())?;
+            .filter(|entry| entry.link().is_none() && entry.purpose == LinkPurpose::General)?;
         let peer = entry.dialled?;
         debug!(%peer, "no transport for the addresses of peer");
         let history = self.dial_history.entry(peer).or_default();

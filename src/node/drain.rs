@@ -18,7 +18,7 @@ use crate::identity::BotId;
 use crate::ids::LinkId;
 use crate::macros::debug;
 use crate::protocol::link::CloseCode;
-use crate::protocol::link_table::RestrictedLink;
+use crate::protocol::link_table::{LinkPurpose, RestrictedLink};
 use crate::storage::StorageItem;
 use crate::time::{Instant, Now};
 
@@ -35,8 +35,8 @@ enum NodeTimer {
     Machine(MachineId),
     /// The timer for handshake timeouts, keepalives, link rate limits and redials.
     Links,
-    /// The timer for dialling all validators while the ledger makes no progress (M-58).
-    DirectLinks,
+    /// The timer for opening and closing consensus links (M-59).
+    ConsensusLinks,
     /// The timer that fires when a [`Node::publish`] call that was rejected by the rate limit can
     /// be retried.
     PublishRateLimit,
@@ -50,7 +50,7 @@ impl NodeTimer {
     fn all() -> impl Iterator<Item = Self> {
         MachineId::ALL.iter().copied().map(Self::Machine).chain([
             Self::Links,
-            Self::DirectLinks,
+            Self::ConsensusLinks,
             Self::PublishRateLimit,
             Self::DeferredWork,
             Self::Requests,
@@ -113,6 +113,16 @@ impl Outbox {
         self.push(Action::Notify(event));
     }
 
+    /// Queues an event about a link with this `purpose`. The links of M-58 and M-59 come and go
+    /// routinely, so they cause no [`api::Event`](crate::api::Event) and complete no request.
+    pub(super) fn notify_link(&mut self, purpose: LinkPurpose, event: Event) {
+        if purpose == LinkPurpose::General {
+            self.notify(event);
+        } else {
+            self.push(Action::Notify(event));
+        }
+    }
+
     /// Removes the oldest event that has not been matched against the requests yet.
     pub(super) fn pop_unhandled(&mut self) -> Option<Event> {
         self.unhandled.pop_front()
@@ -163,7 +173,7 @@ impl Node {
                 NodeTimer::Machine(id) => self.dispatch_timeout(self.clocks(now), id),
                 NodeTimer::Links => self.run_link_timers(now),
                 NodeTimer::Requests => self.run_request_timers(now),
-                NodeTimer::DirectLinks => self.dial_validators(now),
+                NodeTimer::ConsensusLinks => self.run_consensus_timers(now),
                 // `settle` handles both of these.
                 NodeTimer::PublishRateLimit | NodeTimer::DeferredWork => {}
             }
@@ -469,7 +479,7 @@ impl Node {
                 Some(self.machines.get(id)?.wake_at(clocks)?.max(earliest))
             }
             NodeTimer::Links => self.links.wake_at(),
-            NodeTimer::DirectLinks => self.dial_validators_at(),
+            NodeTimer::ConsensusLinks => self.consensus_timers_at(),
             NodeTimer::PublishRateLimit if self.publish_refused => {
                 self.machines.broadcast.rate_limited_until(self.now)
             }

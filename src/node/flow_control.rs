@@ -32,8 +32,9 @@ impl Node {
                 overflowing.push(id);
             }
             // P-9, P-12: pause a link that is over its rate limit, and all while storage lags.
-            let pause =
-                entry.is_open() && (is_storage_behind || entry.rate_limited_until.is_some());
+            // M-58: that lag is caused by posts, which a consensus link does not carry.
+            let is_held_up = is_storage_behind && !entry.is_consensus_link();
+            let pause = entry.is_open() && (is_held_up || entry.rate_limited_until.is_some());
             // L-49: a link that is paused or has a backlog must not time out.
             let suspend_keepalive = pause || entry.send_queue.has_backlog();
             if let Some(link) = entry.link_mut() {
@@ -112,7 +113,7 @@ impl Node {
             _ => None,
         };
         debug!(link = ?id, ?peer, %reason, ?retry_at, "link closed");
-        self.outbox.notify(Event::LinkDown {
+        self.outbox.notify_link(entry.purpose, Event::LinkDown {
             link: id,
             peer,
             reason,

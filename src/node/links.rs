@@ -21,7 +21,7 @@ use crate::protocol::link::{
     ChannelBinding, CloseCode, CloseReason, Link, LinkKind, LinkStep, PeerError, Side,
 };
 use crate::protocol::link_table::{
-    AcceptError, DialError, LinkEntry, LinkInfo, LinkStage, OutputQueueFull, RestrictedLink,
+    AcceptError, DialError, LinkEntry, LinkInfo, LinkPurpose, LinkStage, OutputQueueFull, RestrictedLink,
 };
 use crate::protocol::membership::{LinkAccess, MemberStatus};
 use crate::time::Instant;
@@ -92,9 +92,14 @@ impl Node {
         let (LinkStage::Dialling { .. }, Some(peer)) = (&entry.stage, entry.dialled) else {
             return;
         };
-        let kind = self.outbound_link_kind(&peer);
-        // The peer may have connected to us while the dial was in progress. L-18: restricted links
-        // do not count as duplicates.
+        let purpose = entry.purpose;
+        let kind = match purpose {
+            LinkPurpose::General => self.outbound_link_kind(&peer),
+            LinkPurpose::Consensus(_) => LinkKind::Consensus,
+            LinkPurpose::LedgerCheck => LinkKind::Restricted,
+        };
+        // The peer may have connected to us while the dial was in progress. L-18, M-58: only member
+        // links count as duplicates.
         if kind == LinkKind::Member
             && let Some((existing, _)) = self.links.find_duplicate(id, peer)
         {
@@ -104,7 +109,7 @@ impl Node {
             return;
         }
         let timeouts = self.limits.link_timeouts;
-        if kind == LinkKind::Member && !self.members.contains(&peer) {
+        if kind != LinkKind::Restricted && !self.members.contains(&peer) {
             // M-46: the peer or this bot was removed while the dial was in progress.
             self.terminate_link(now, id, CloseReason::Local(CloseCode::UnknownMember));
             self.settle(now);
@@ -112,7 +117,7 @@ impl Node {
         }
         let restricted = (kind == LinkKind::Restricted).then(|| RestrictedLink::new(now));
         let seed = *self.random.secret();
-        let config = self.handshake_config_for(kind, &peer);
+        let config = self.handshake_config_for(kind, purpose, &peer);
         let challenges = &mut self.sent_challenges;
         let link = Link::dial(config, now, seed, binding, kind, peer, challenges, timeouts);
         let Some(entry) = self.links.touch(id) else {
@@ -301,6 +306,7 @@ impl Node {
             side: entry.side(),
             open_since: entry.opened_at,
             is_eager: entry.is_open() && self.machines.broadcast.is_eager(id),
+            is_consensus: entry.is_consensus_link(),
         })
     }
 
@@ -441,9 +447,13 @@ impl Node {
         let Some(peer) = self.links.get(id).and_then(LinkEntry::peer) else {
             return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
         };
-        if proof.kind != LinkKind::Member {
-            let credentials = proof.params.credentials.clone();
-            return self.decide_restricted_admission(now, id, peer, &credentials);
+        let credentials = proof.params.credentials.clone();
+        match proof.kind {
+            LinkKind::Member => {}
+            LinkKind::Restricted => {
+                return self.decide_restricted_admission(now, id, peer, &credentials);
+            }
+            LinkKind::Consensus => return self.decide_consensus_admission(id, peer, &credentials),
         }
         if !self.members.contains(&peer) {
             return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
@@ -474,6 +484,27 @@ impl Node {
                 AdmissionDecision::Refuse(CloseCode::Full, FULL_RETRY_AFTER)
             }
             None => AdmissionDecision::Admit { replaces: None },
+        }
+    }
+
+    /// Decides whether to accept a consensus link. Nothing but the two bots' status in the ledger
+    /// matters, so no third party can cause a refusal (M-58.2).
+    fn decide_consensus_admission(
+        &mut self,
+        id: LinkId,
+        peer: BotId,
+        credentials: &[u8],
+    ) -> AdmissionDecision {
+        let (Some(slot), Some(entry)) = (Self::consensus_slot(credentials), self.links.get_mut(id))
+        else {
+            return AdmissionDecision::Drop(PeerError::BadFrame);
+        };
+        entry.purpose = LinkPurpose::Consensus(slot);
+        if !self.members.contains(&peer) || !self.has_reserved_slot(&peer) {
+            return AdmissionDecision::Refuse(CloseCode::UnknownMember, Duration::ZERO);
+        }
+        AdmissionDecision::Admit {
+            replaces: self.inbound_consensus_link(peer, slot),
         }
     }
 
@@ -530,7 +561,7 @@ impl Node {
             return;
         };
         let peer = proof.peer;
-        let is_member_link = entry.restricted.is_none();
+        let (is_member_link, purpose, side) = (entry.is_member_link(), entry.purpose, proof.side);
         debug!(link = ?id, %peer, kind = ?proof.kind, side = ?proof.side, "link open");
         let opened = Event::LinkUp {
             link: id,
@@ -544,29 +575,39 @@ impl Node {
         entry.opened_at = Some(now);
         entry.authenticated = Some(peer);
         self.links.bind_target(id);
-        // L-18: a restricted link never replaces a member link, even with the same peer.
+        // L-18, M-58: a link of another kind never replaces a member link with the same peer.
         if is_member_link {
-            // A dial to this peer that is still in progress is now redundant.
-            if let Some(redundant) = self.links.dialling(peer) {
-                self.terminate_link(
-                    now,
-                    redundant,
-                    CloseReason::Local(CloseCode::AlreadyConnected),
-                );
-            }
-            // `decide_admission` and `handle_dialled` have already resolved any duplicate.
-            invariant!(
-                self.links.find_duplicate(id, peer).is_none(),
-                "there is at most one member link per peer"
-            );
+            self.close_duplicates(now, id, peer, side);
         }
         self.completed_handshakes += 1;
-        self.outbox.notify(opened);
+        self.outbox.notify_link(purpose, opened);
         self.notify_link_up(now, id);
     }
 
+    /// Closes the other member links with `peer`, now that the link `id` has opened with this bot on
+    /// `side` (L-54).
+    fn close_duplicates(&mut self, now: Instant, id: LinkId, peer: BotId, side: Side) {
+        // Only a dial of the lower id can open while there is another open link, which it replaces.
+        if let Some((loser, _)) = self.links.find_duplicate(id, peer) {
+            self.close_link(now, loser, CloseCode::Replaced);
+        }
+        // The peer may already have admitted such a dial, and closed this link in its favour.
+        let may_win = |dial: &LinkEntry| {
+            side == Side::Server && self.id() < peer && dial.link().is_some()
+        };
+        let is_redundant = |entry: &LinkEntry| {
+            entry.is_member_link()
+                && entry.dialled == Some(peer)
+                && !entry.is_open()
+                && !may_win(entry)
+        };
+        for dial in self.links.ids_where(is_redundant) {
+            self.terminate_link(now, dial, CloseReason::Local(CloseCode::AlreadyConnected));
+        }
+    }
+
     /// Notifies the state machines of an open link. A restricted link is announced only to the
-    /// membership state machine.
+    /// membership state machine, and a consensus link also to HEAD gossip.
     fn notify_link_up(&mut self, now: Instant, id: LinkId) {
         let clocks = self.clocks(now);
         let Some(entry) = self.links.get(id) else {
@@ -585,9 +626,15 @@ impl Node {
             is_pinned: self.links.targets.contains_key(&proof.peer),
             round_trip: link.round_trip(),
         };
-        if entry.restricted.is_none() {
+        let is_consensus_link = entry.is_consensus_link();
+        if entry.is_member_link() {
             self.machines
                 .notify_all(|machine| machine.handle_link_up(clocks, &link));
+        } else if is_consensus_link && let Some(membership) = &mut self.machines.membership {
+            membership.handle_link_up(clocks, id, link.peer, LinkAccess::Member);
+            let heads = &mut self.machines.heads;
+            heads.handle_link_up(clocks, id, link.peer, link.is_outbound);
+            heads.set_eager(clocks, id, false);
         } else if let Some(membership) = &mut self.machines.membership {
             membership.handle_link_up(clocks, id, link.peer, LinkAccess::Restricted);
             self.send_fallbacks(now, id);
@@ -606,6 +653,10 @@ impl Node {
         let clocks = self.clocks(now);
         self.machines
             .notify_all(|machine| machine.handle_link_down(clocks, id));
+        if entry.purpose != LinkPurpose::General {
+            // M-58: the link has no bearing on the overlay, on dial targets or on their backoff.
+            return self.follow_up_refusal(now, entry, reason);
+        }
         if let Some(peer) = entry.authenticated.filter(|_| entry.opened_at.is_some()) {
             self.note_departure(peer, reason);
         }
@@ -651,11 +702,14 @@ impl Node {
                 .peer()
                 .is_some_and(|peer| self.members.contains(&peer));
         let was_member = !is_member && entry.restricted.as_ref().is_none_or(|link| link.is_demoted);
-        let dialled = entry.dialled;
+        let dialled = entry.dialled.filter(|_| entry.restricted.is_some());
+        let is_member_link = entry.is_member_link();
         let is_allowed = |kind| match kind {
             MessageKind::BlockSync => true,
             MessageKind::Join => !is_member,
-            _ => is_member,
+            MessageKind::MembershipGossip | MessageKind::Head => is_member,
+            // M-58: a consensus link carries nothing else.
+            _ => is_member && is_member_link,
         };
         let kind = MessageKind::of(bytes);
         let result = match kind {

@@ -14,7 +14,7 @@
 //! | `links.rs` | Accepting, dialling, admitting peers, and reading from links |
 //! | `addresses.rs` | The choice of the addresses at which a peer is dialled |
 //! | `restricted.rs` | Links with applicants and former members |
-//! | `direct_links.rs` | Links between validators while the ledger makes no progress |
+//! | `consensus_links.rs`, `voter_addresses.rs` | Links with the validators that bypass the overlay, and their addresses |
 //! | `flow_control.rs` | Backpressure, link timers, and closing links |
 //! | `router.rs` | Passes messages to the state machines and executes their actions |
 //! | `propagate.rs` | Passes state, such as the member list, from one state machine to another |
@@ -48,7 +48,7 @@ mod open;
 
 mod addresses;
 mod config;
-mod direct_links;
+mod consensus_links;
 mod drain;
 mod flow_control;
 mod io;
@@ -63,6 +63,7 @@ mod router;
 mod start;
 #[cfg(all(test, feature = "sim"))]
 mod tests;
+mod voter_addresses;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -79,6 +80,7 @@ pub use crate::protocol::link_table::{
 pub use crate::storage::{RestoreError, StorageItem};
 use addresses::DialHistory;
 pub use config::Config;
+use consensus_links::ConsensusTimers;
 use drain::{Outbox, PendingWork};
 pub use io::{Action, DialAddress, Event, Input, Output, PersistId, Stats};
 use machines::{MachineId, Machines};
@@ -88,6 +90,7 @@ use requests::Requests;
 #[cfg(feature = "internals")]
 pub use requests::Roster;
 pub use requests::Settings;
+use voter_addresses::VoterAddresses;
 
 use crate::crypto::{HpkeSealer, Random};
 use crate::identity::{BotId, CommunityId};
@@ -238,9 +241,8 @@ pub struct Node {
     /// The members that this bot dials while it is applying, if its inviter is unreachable. The
     /// first is the next to try.
     fallbacks: VecDeque<Contact>,
-    /// The time at which this bot last dialled all validators (M-58), or else the time of its
-    /// start.
-    validators_dialled_at: Instant,
+    consensus_timers: ConsensusTimers,
+    voter_addresses: VoterAddresses,
     /// The metadata (version, addresses, features) that this bot advertises, as supplied by the
     /// host and before the names of registered commands are added.
     info: BotInfo,

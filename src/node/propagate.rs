@@ -7,6 +7,7 @@
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::Node;
 use super::machines::Machines;
@@ -50,6 +51,8 @@ impl Node {
         let clocks = self.clocks(now);
         let mut epoch = self.adopt_ledger_state().unwrap_or_default();
         self.disconnect_non_members(now);
+        self.demote_consensus_links(now);
+        self.update_voter_addresses();
         let mut members = (*self.members).clone();
         let is_fixed = !self.has_ledger();
         if is_fixed {
@@ -126,8 +129,8 @@ impl Node {
             .targets
             .retain(|peer, _| members.contains(peer) || Some(*peer) == restricted_target);
         let links = self.links.ids_where(|entry| {
-            let is_member_link = entry.restricted.is_none() && entry.link().is_some();
-            is_member_link && entry.peer().is_some_and(|peer| !members.contains(&peer))
+            let needs_membership = entry.restricted.is_none() && entry.link().is_some();
+            needs_membership && entry.peer().is_some_and(|peer| !members.contains(&peer))
         });
         for id in links {
             // M-48: the peer may still need the block that has removed it or this bot.
@@ -152,8 +155,8 @@ impl Node {
         }
     }
 
-    /// Returns the members that have a [recent HEAD](Self::has_recent_head) which refers to a block
-    /// of this bot's ledger.
+    /// Returns the members that have a recent HEAD which refers to a block of this bot's ledger
+    /// (M-39).
     pub(super) fn present_members(&self) -> BTreeSet<BotId> {
         let Some(ledger) = self.ledger() else {
             return BTreeSet::new();
@@ -163,9 +166,15 @@ impl Node {
             ledger.checkpoint_at(epoch.height.into()).map(epoch_of) == Some(epoch)
                 && !ledger.is_before_recovery(epoch.height.into())
         };
+        // The first relay of a HEAD can overstate its age, but not change its signing time.
+        let wall = self.wall_clock.at(self.now);
+        let is_recent = |entry: &HeadEntry| {
+            let offset = Duration::from_millis(wall.0.abs_diff(entry.head.time().0));
+            self.has_recent_head(entry) || offset < Freshness::MAX_FRESH_AGE && !self.has_departed(entry)
+        };
         let heads = self.machines.heads.iter();
         heads
-            .filter(|entry| self.has_recent_head(entry) && is_on_ledger(entry))
+            .filter(|entry| is_recent(entry) && is_on_ledger(entry))
             .map(|entry| entry.head.author())
             .collect()
     }
@@ -235,6 +244,7 @@ impl Node {
     /// Handles a member's updated metadata: passes the member's addresses to the overlay, and its
     /// command names to the state machine for remote commands.
     pub(super) fn propagate_member_info(&mut self, now: Instant, member: &BotId) {
+        self.store_voter_addresses(member);
         self.adopt_signed_addresses(now, member);
         let Machines {
             heads, commands, ..

@@ -21,7 +21,7 @@ use crate::macros::debug;
 use crate::protocol::link::{
     CloseCode, CloseReason, HandshakeConfig, Link, LinkKind, PeerError, PeerParams,
 };
-use crate::protocol::link_table::{DialState, DialTarget, LinkEntry, RestrictedLink};
+use crate::protocol::link_table::{DialState, DialTarget, LinkEntry, LinkPurpose, RestrictedLink};
 use crate::protocol::membership::SlotPriority;
 use crate::protocol::overlay::{Contact, MAX_CONTACTS, Origin, OverlayMessage};
 use crate::storage;
@@ -59,7 +59,8 @@ impl Node {
         let linked = self
             .links
             .iter()
-            .find(|(_, entry)| entry.is_open() && entry.peer() == Some(peer));
+            .filter(|(_, entry)| entry.purpose == LinkPurpose::General)
+.find(|(_, entry)| entry.is_open() && entry.peer() == Some(peer));
         let state = linked.map_or(DialState::Waiting(now), |(id, _)| DialState::Linked(id));
         self.links
             .targets
@@ -228,23 +229,26 @@ impl Node {
     }
 
     /// Returns the handshake configuration for an outbound link with `peer`. An applicant includes
-    /// the hash of its invitation token as a credential.
+    /// the hash of its invitation token as a credential, and a consensus link its slot (M-58.2).
     pub(super) fn handshake_config_for(
         &self,
         kind: LinkKind,
+        purpose: LinkPurpose,
         peer: &BotId,
     ) -> Arc<HandshakeConfig> {
-        match &self.machines.membership {
-            Some(membership) if kind == LinkKind::Restricted => {
-                let params = PeerParams {
-                    credentials: membership.credentials_for(peer),
-                    ..self.handshake_config.params().clone()
-                };
-                let config = self.handshake_config.with_params(params);
-                Arc::new(config.expect("a token hash fits the credentials"))
+        let credentials = match (purpose, &self.machines.membership) {
+            (LinkPurpose::Consensus(slot), _) => Bytes::copy_from_slice(&[slot]),
+            (_, Some(membership)) if kind == LinkKind::Restricted => {
+                membership.credentials_for(peer)
             }
-            _ => self.handshake_config.clone(),
-        }
+            _ => return self.handshake_config.clone(),
+        };
+        let params = PeerParams {
+            credentials,
+            ..self.handshake_config.params().clone()
+        };
+        let config = self.handshake_config.with_params(params);
+        Arc::new(config.expect("a token hash or a slot fits the credentials"))
     }
 
     /// Finds a slot for the inbound restricted link `id`, by closing another such link if necessary

@@ -9,10 +9,12 @@ use zeroize::Zeroizing;
 
 use super::Node;
 use super::config::Config;
+use super::consensus_links::ConsensusTimers;
 use super::drain::{Outbox, PendingWork};
 use super::io::Event;
 use super::machines::Machines;
 use super::requests::Requests;
+use super::voter_addresses::VoterAddresses;
 use crate::crypto::{CryptoProviders, HpkeSealer, Random};
 use crate::identity::Identity;
 use crate::protocol::data::mailbox::Mailbox;
@@ -210,7 +212,8 @@ impl Node {
             departed: BTreeMap::new(),
             restricted_target: None,
             fallbacks: super::restricted::restore_fallbacks(&mut start),
-            validators_dialled_at: now,
+            consensus_timers: ConsensusTimers::new(now),
+ voter_addresses: VoterAddresses::restore(&mut start),
             info: config.info,
             machines,
             work: PendingWork::default(),

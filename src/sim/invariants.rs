@@ -16,6 +16,7 @@ use super::voting_invariants::{check_agreement, check_removal_proofs, check_revo
 use crate::identity::BotId;
 use crate::node::Event;
 use crate::protocol::broadcast::{Post, PostId};
+use crate::protocol::link::LinkKind;
 use crate::time::Instant;
 
 /// A safety or liveness property that the simulator checks at every honest bot.
@@ -35,7 +36,7 @@ pub enum Invariant {
     /// Every delivered post has a known author. If the author is honest, the delivered body is the
     /// one that it published.
     Authentic,
-    /// Each link opens and closes at most once, two bots have at most one open link, and a link
+    /// Each link opens and closes at most once, two bots have at most one open member link, and a link
     /// that stays open loses no post of an honest author.
     LinkConsistency,
     /// No link delivers more posts than its message rate limit allows.
@@ -298,7 +299,12 @@ fn check_link_events(net: &Network, bot: BotRef) -> Finding {
                 Event::LinkUp { link, .. } if closed.contains(link) => {
                     format!("{link:?} opened after it closed")
                 }
-                Event::LinkUp { link, peer, .. } => {
+                Event::LinkUp {
+                    link,
+                    peer,
+                    kind: LinkKind::Member,
+                    ..
+                } => {
                     if open.values().any(|other| other == peer) {
                         format!("{link:?} is a second link with {peer:?}")
                     } else {
@@ -430,7 +436,7 @@ fn open_since(net: &Network, bot: BotRef) -> BTreeMap<BotId, Instant> {
     let mut open: BTreeMap<BotId, Instant> = BTreeMap::new();
     for (at, event) in net.incarnations(bot).last().unwrap_or(&[]) {
         match event {
-            Event::LinkUp { peer, .. } => {
+            Event::LinkUp { peer, kind: LinkKind::Member, .. } => {
                 open.insert(*peer, *at);
             }
             Event::LinkDown {

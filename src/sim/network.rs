@@ -190,6 +190,19 @@ impl Network {
         self.set_latency_distribution(PathConfig::fixed(latency).latency);
     }
 
+    /// Sets a fixed latency for both directions of one link of `bot`, as a forwarder on its path
+    /// can. Does nothing if the link is closed.
+    #[cfg(feature = "internals")]
+    pub fn set_link_latency(&mut self, bot: BotRef, link: LinkId, latency: Duration) {
+        if let Some((index, _)) = self.hosts[bot.0].streams.get(link)
+            && let Some(stream) = &mut self.streams[index]
+        {
+            for pipe in &mut stream.pipes {
+                pipe.path.latency = PathConfig::fixed(latency).latency;
+            }
+        }
+    }
+
     pub(super) fn set_latency_distribution(&mut self, latency: Latency) {
         self.default_path.latency = latency;
         for stream in self.streams.iter_mut().flatten() {
@@ -683,6 +696,13 @@ impl Network {
         self.schedule(until, SimEvent::write_done(bot.0));
     }
 
+    /// Deletes the storage items of `bot` whose keys start with `prefix`.
+    #[cfg(feature = "internals")]
+    pub fn erase_items(&mut self, bot: BotRef, prefix: &[u8]) {
+        let disk = &mut self.hosts[bot.0].cold.disk;
+        disk.retain(|key, _| !key.starts_with(prefix));
+    }
+
     /// Takes a backup of the stored state of `bot` for [`replace_disk`](Self::replace_disk).
     pub fn back_up_disk(&mut self, bot: BotRef) {
         let cold = &mut self.hosts[bot.0].cold;
@@ -798,13 +818,13 @@ impl Network {
         posts.collect()
     }
 
-    /// Returns the peers that `bot` has an open link with.
+    /// Returns the peers that `bot` has an open link with, other than a consensus link.
     #[must_use]
     pub fn peers(&self, bot: BotRef) -> Vec<BotId> {
         match &self.hosts[bot.0].actor {
             Some(Actor::Node(node)) => node
                 .links()
-                .filter(|link| link.open_since.is_some())
+                .filter(|link| link.open_since.is_some() && !link.is_consensus)
                 .filter_map(|link| link.peer)
                 .collect(),
             Some(Actor::Adversary(adversary)) => adversary.links().map(|(_, peer)| peer).collect(),

@@ -108,7 +108,7 @@ pub(super) fn check_revocation(net: &Network, bot: BotRef) -> Finding {
                 },
                 Event::LinkUp {
                     peer,
-                    kind: LinkKind::Member,
+                    kind: LinkKind::Member | LinkKind::Consensus,
                     ..
                 } if removed_at.contains_key(peer) => {
                     return Some((*at, format!("opened a member link with removed {peer:?}")));

@@ -79,7 +79,7 @@ impl Node {
             && !self
                 .links
                 .iter()
-                .any(|(_, entry)| entry.restricted.is_none() && entry.peer() == Some(peer))
+                .any(|(_, entry)| entry.is_member_link() && entry.peer() == Some(peer))
             && self.has_address(&peer)
     }
 

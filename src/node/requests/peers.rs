@@ -73,7 +73,7 @@ impl Node {
     /// Returns `true` if this bot has an open member link with `peer`.
     pub(in crate::node) fn is_linked(&self, peer: &BotId) -> bool {
         self.links.iter().any(|(_, entry)| {
-            entry.is_open() && entry.restricted.is_none() && entry.peer() == Some(*peer)
+            entry.is_open() && entry.is_member_link() && entry.peer() == Some(*peer)
         })
     }
 
@@ -86,6 +86,7 @@ impl Node {
                 bot: self.named(entry.peer()?),
                 state: match (open, &entry.restricted) {
                     (None, _) => LinkState::Connecting,
+                    (Some(_), None) if entry.is_consensus_link() => LinkState::Consensus,
                     (Some(_), None) => LinkState::Open,
                     (Some(_), Some(_)) => LinkState::Restricted,
                 },

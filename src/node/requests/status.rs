@@ -176,7 +176,7 @@ impl Node {
             links: self
                 .links
                 .iter()
-                .filter(|(_, entry)| entry.is_open())
+                .filter(|(_, entry)| entry.is_open() && !entry.is_consensus_link())
                 .count() as u64,
             height: self.ledger().map(|ledger| ledger.tip().height),
             data: self.sync_status(None),

@@ -171,13 +171,18 @@ pub struct HeadEntry {
     pub via: Option<BotId>,
 }
 
+impl Freshness {
+    /// The age at which a HEAD ceases to be [`Fresh`](Self::Fresh).
+    pub(crate) const MAX_FRESH_AGE: Duration = Duration::from_secs(600);
+}
+
 impl HeadEntry {
     /// Classifies the member's liveness by the age of its HEAD.
     #[must_use]
     pub fn freshness(&self) -> Freshness {
         match self.age.as_secs() {
-            0..600 => Freshness::Fresh,
-            600..3_600 => Freshness::Stale,
+            _ if self.age < Freshness::MAX_FRESH_AGE => Freshness::Fresh,
+            ..3_600 => Freshness::Stale,
             _ => Freshness::Silent,
         }
     }

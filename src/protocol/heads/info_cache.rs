@@ -47,6 +47,11 @@ impl InfoCache {
         self.known.get(hash)
     }
 
+    /// Returns `true` if a stored HEAD has this hash, and the bot info has not arrived.
+    pub(super) fn is_pending(&self, hash: &BotInfoHash) -> bool {
+        self.pending.contains_key(hash)
+    }
+
     pub(super) fn insert(&mut self, info: Bytes) {
         self.known.insert(BotInfoHash::of(&info), info);
     }

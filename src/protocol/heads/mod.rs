@@ -145,12 +145,17 @@ impl Heads {
                 .index_of(&member)
                 .filter(|index| self.table.get(*index).is_some())
         });
+        // H-12.5: other peers may have used up the attempts by withholding the peer's bot info.
+        let info_hash = self.get(&peer).map(|entry| entry.head.state().info_hash);
         let mut peer = HeadPeer::new(peer, dialled, self.now.instant);
         for index in both.into_iter().flatten() {
             peer.due.insert(index);
             self.links_with_output.insert(link);
         }
         self.peers.insert(link, peer);
+        if let Some(hash) = info_hash.filter(|hash| self.info_cache.is_pending(hash)) {
+            self.send(link, HeadMessage::GetInfo([hash].into()));
+        }
         self.run_due_tasks();
     }
 

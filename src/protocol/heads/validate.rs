@@ -250,8 +250,11 @@ impl Heads {
                 self.notify(HeadEvent::InfoAvailable { member });
             }
         }
+        // H-12.5: a relay that is always first could otherwise withhold the bot info.
+        let direct = self.peers.iter().find(|(_, peer)| peer.id == member);
+        let source = direct.map_or(from, |(link, _)| *link);
         self.info_cache
-            .request(self.now.instant, state.info_hash, from, member);
+            .request(self.now.instant, state.info_hash, source, member);
         let local_epoch = self.local.state.epoch;
         let disagrees =
             state.epoch.height == local_epoch.height && state.epoch.id != local_epoch.id;

@@ -24,7 +24,7 @@ pub(super) const TAG_LEN: usize = 16;
 /// Length in bytes of the cleartext part of the server's handshake response (CONNECT+ACK).
 const CONNECT_ACK_HEADER_LEN: usize = 66;
 
-/// Whether a client connects as a member of the community or as a bot that is applying to join.
+/// The kind of link that a client asks for, which determines the messages that the link carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
@@ -35,6 +35,9 @@ pub enum LinkKind {
     /// The client may not be a member. The link carries only an application for membership and
     /// blocks of the membership ledger (rule L-18).
     Restricted = 1,
+    /// The client is a voter. The link carries only the messages that consensus needs, and is
+    /// independent of any other link between the two bots (rule M-58).
+    Consensus = 2,
 }
 
 /// Bit flags that a bot advertises in the handshake. Unknown bits are preserved and ignored.
@@ -162,10 +165,11 @@ impl ConnectHeader {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, PeerError> {
         let parse = |mut r: FixedReader<'_>| {
             let versions = (r.u8()?, r.u8()?);
-            let kind = if r.bool()? {
-                LinkKind::Restricted
-            } else {
-                LinkKind::Member
+            let kind = match r.u8()? {
+                0 => LinkKind::Member,
+                1 => LinkKind::Restricted,
+                2 => LinkKind::Consensus,
+                _ => return Err(DecodeError),
             };
             let count = usize::from(r.u8()?);
             let suites = r.bytes(count)?.to_vec();
@@ -341,7 +345,7 @@ mod tests {
             changed[index] = value;
             ConnectHeader::decode(&changed)
         };
-        for (index, value) in [(0, 2), (2, 2), (3, 0), (3, 5), (3, 1), (5, 1)] {
+        for (index, value) in [(0, 2), (2, 3), (3, 0), (3, 5), (3, 1), (5, 1)] {
             assert_eq!(
                 with(index, value),
                 Err(PeerError::BadFrame),

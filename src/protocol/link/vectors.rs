@@ -802,7 +802,7 @@ fn refused_connect_headers() -> Vec<Value> {
             "lowest version above the highest",
             head((2, 1), 0, 2, &[1, 2]),
         ),
-        ("kind 2", head((1, 1), 2, 2, &[1, 2])),
+        ("kind 3", head((1, 1), 3, 2, &[1, 2])),
         ("kind 255", head((1, 1), 255, 2, &[1, 2])),
         ("no suite", head((1, 1), 0, 0, &[])),
         ("five suites", head((1, 1), 0, 5, &[1, 2, 3, 4, 5])),

@@ -32,9 +32,21 @@ pub(crate) enum LinkStage {
     Connected(Link),
 }
 
+/// The reason why a link exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LinkPurpose {
+    /// The overlay, the host or an application for membership needs the link.
+    General,
+    /// The link is a consensus link in the slot with this number (M-58).
+    Consensus(u8),
+    /// This bot has dialled a restricted link to compare its ledger with a validator's (M-59).
+    LedgerCheck,
+}
+
 /// A link together with its send queue, rate limit and peer information.
 pub(crate) struct LinkEntry {
     pub(crate) stage: LinkStage,
+    pub(crate) purpose: LinkPurpose,
     pub(crate) send_queue: SendQueue,
     /// The token bucket for inbound messages (rule P-9).
     pub(crate) rate_limit: TokenBucket,
@@ -117,6 +129,7 @@ impl LinkEntry {
     ) -> Self {
         Self {
             stage,
+            purpose: LinkPurpose::General,
             send_queue: SendQueue::new(limits, random),
             rate_limit: TokenBucket::new(limits.link_message_rate, now),
             rate_limited_until: None,
@@ -160,6 +173,18 @@ impl LinkEntry {
         let reported = self.path.as_ref().and_then(|path| path.address.as_ref());
         let connected = self.addresses.iter().find(|one| Some(*one) == reported);
         connected.or(self.addresses.first()).map(String::as_str)
+    }
+
+    /// Returns `true` unless this is a restricted link or a consensus link. The link need not be
+    /// open.
+    pub(crate) fn is_member_link(&self) -> bool {
+        self.restricted.is_none() && self.purpose == LinkPurpose::General
+    }
+
+    /// Returns `true` if this is a consensus link that has not been restricted. The link need not be
+    /// open.
+    pub(crate) fn is_consensus_link(&self) -> bool {
+        self.restricted.is_none() && matches!(self.purpose, LinkPurpose::Consensus(_))
     }
 
     /// Returns `true` if this is an inbound stream whose handshake has not completed.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{DialState, DialTarget, Limits, LinkEntry, LinkStage, LinkTable, RestrictedLink};
+use super::{DialState, DialTarget, Limits, LinkEntry, LinkPurpose, LinkStage, LinkTable, RestrictedLink};
 use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::ids::LinkId;
@@ -85,9 +85,10 @@ impl LinkTable {
         if self.targets.len() >= limits.max_dial_targets {
             return Err(DialError::TooManyTargets(limits.max_dial_targets));
         }
-        // The overlay may already have a link to this peer, or be dialling it.
+        // The overlay may already have a link to this peer. A dial that has not opened may lead to
+        // another address, and must not delay this one.
         let is_to_peer = |entry: &LinkEntry| {
-            entry.dialled == Some(peer) || entry.is_open() && entry.peer() == Some(peer)
+            entry.is_open() && entry.peer() == Some(peer) && satisfies_target(entry)
         };
         let linked = self.iter().find(|(_, entry)| is_to_peer(entry));
         let state = linked.map_or(DialState::Waiting(now), |(id, _)| DialState::Linked(id));
@@ -115,10 +116,7 @@ impl LinkTable {
     ///
     /// A previous link to the peer can then close without causing a redial.
     pub(crate) fn bind_target(&mut self, id: LinkId) {
-        // An inbound restricted link does not satisfy a dial target.
-        let entry = self
-            .get(id)
-            .filter(|entry| entry.restricted.is_none() || entry.dialled.is_some());
+        let entry = self.get(id).filter(|entry| satisfies_target(entry));
         if let Some(target) = entry
             .and_then(LinkEntry::peer)
             .and_then(|peer| self.targets.get_mut(&peer))
@@ -191,13 +189,13 @@ impl LinkTable {
         let entry = self.remove(id)?;
         // L-61: penalise a member that relayed an invalid signature.
         if let Some(member) = entry.authenticated
-            && entry.restricted.is_none()
+            && entry.is_member_link()
             && *reason == PeerError::BadSignature.into()
         {
             warn!(link = ?id, %member, "penalising member for an invalid signature");
             self.penalties.penalize(now, member);
         }
-        let Some(peer) = entry.peer() else {
+        let Some(peer) = entry.peer().filter(|_| entry.purpose == LinkPurpose::General) else {
             return Some((entry, false));
         };
         let mut will_redial = false;
@@ -223,4 +221,10 @@ impl LinkTable {
         }
         Some((entry, will_redial))
     }
+}
+
+/// Returns `true` if this link makes it unnecessary to dial its peer as a target. Inbound restricted
+/// links and the links of M-58 and M-59 do not.
+fn satisfies_target(entry: &LinkEntry) -> bool {
+    entry.purpose == LinkPurpose::General && (entry.restricted.is_none() || entry.dialled.is_some())
 }

@@ -17,7 +17,7 @@ use crate::util::token_bucket::Rate;
 pub struct Limits {
     /// Maximum number of inbound streams that are still in the handshake. Defaults to 256.
     ///
-    /// At the limit, a new stream evicts the oldest one that has not sent CONNECT, or else the
+    /// At the limit, a new stream evicts the oldest one in the older half that has not sent CONNECT, or else the
     /// oldest one. Each buffers at most one handshake frame of 2 KiB.
     pub max_pending_handshakes: usize,
     /// Maximum number of open inbound links. Defaults to 32.
@@ -39,10 +39,11 @@ pub struct Limits {
     pub max_restricted_links: usize,
     /// Maximum number of peers to which the host can ask the node to keep a link. Defaults to 64.
     pub max_dial_targets: usize,
-    /// Rate limit on inbound handshakes. Defaults to 200 per second with a burst of 400.
+    /// Rate limit on inbound handshakes. Defaults to 400 per second with a burst of 800.
     ///
     /// Each costs a key exchange and a signature. Further clients are refused with
-    /// [`CloseCode::Full`](crate::link::CloseCode::Full).
+    /// [`CloseCode::Full`](crate::link::CloseCode::Full), even voters. The host should
+    /// therefore pass on fewer streams than this, and share them fairly among their sources.
     pub handshake_rate: Rate,
     /// The handshake deadlines and keepalive settings for all links.
     pub link_timeouts: LinkTimeouts,
@@ -132,8 +133,8 @@ impl Default for Limits {
             max_restricted_links: 8,
             max_dial_targets: 64,
             handshake_rate: Rate {
-                per_second: 200,
-                burst: 400,
+                per_second: 400,
+                burst: 800,
             },
             link_timeouts: LinkTimeouts::default(),
             dial_timeout: Duration::from_secs(30),

@@ -19,7 +19,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-pub(crate) use entry::{LinkEntry, LinkStage, RestrictedLink};
+pub(crate) use entry::{LinkEntry, LinkPurpose, LinkStage, RestrictedLink};
 pub use lifecycle::{AcceptError, DialError, OutputQueueFull};
 pub use limits::Limits;
 pub use path::LinkPath;
@@ -49,6 +49,9 @@ pub struct LinkInfo {
     /// `true` if this is an eager Plumtree link, on which posts are pushed in full. `false` for a
     /// lazy link, which carries only message ids until a post is requested.
     pub is_eager: bool,
+    /// `true` if this is a consensus link, which carries neither posts nor shared data, and exists in
+    /// addition to any other link with the peer (rule M-58).
+    pub is_consensus: bool,
 }
 
 /// The links that were modified since the node last updated flow control.
@@ -147,7 +150,7 @@ impl LinkTable {
     fn open_member_links(&self) -> impl Iterator<Item = &LinkEntry> {
         self.iter()
             .map(|(_, entry)| entry)
-            .filter(|entry| entry.is_open() && entry.restricted.is_none())
+            .filter(|entry| entry.is_open() && entry.is_member_link())
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = LinkId> {
@@ -214,7 +217,7 @@ impl LinkTable {
     /// Returns the number of open inbound links from members.
     pub(crate) fn inbound_links(&self) -> usize {
         let is_inbound = |entry: &LinkEntry| {
-            entry.dialled.is_none() && entry.restricted.is_none() && entry.is_open()
+            entry.dialled.is_none() && entry.is_member_link() && entry.is_open()
         };
         self.slots
             .iter()
@@ -222,42 +225,31 @@ impl LinkTable {
             .count()
     }
 
-    /// Selects the unfinished inbound handshake to evict when there are too many: the oldest whose
-    /// client has not sent a complete first message, or else the oldest overall.
-    pub(crate) fn oldest_pending_handshake(&self) -> Option<LinkId> {
-        self.iter()
-            .find(|(_, entry)| entry.link().is_some_and(Link::is_waiting_for_connect))
-            .or_else(|| self.iter().find(|(_, entry)| entry.is_pending_handshake()))
-            .map(|(id, _)| id)
-    }
-
-    /// Looks for a duplicate connection: a link to the member `peer` other than `of`. Also returns
-    /// whether this bot is that link's client or server (rules L-54 and L-55).
+    /// Selects the unfinished inbound handshake to evict when there are too many: the oldest in the
+    /// older half whose client has not sent a complete first message, or else the oldest overall.
     ///
-    /// An open inbound link takes precedence over an outbound link whose stream is connected.
-    pub(crate) fn find_duplicate(&self, of: LinkId, peer: BotId) -> Option<(LinkId, Side)> {
-        let is_duplicate =
-            |entry: &LinkEntry| entry.restricted.is_none() && entry.peer() == Some(peer);
-        let others = || {
-            self.iter()
-                .filter(|(id, entry)| *id != of && is_duplicate(entry))
-        };
-        let accepted = others().find(|(_, entry)| entry.dialled.is_none() && entry.is_open());
-        let dialled =
-            || others().find(|(_, entry)| entry.dialled.is_some() && entry.link().is_some());
-        accepted
-            .or_else(dialled)
-            .map(|(id, entry)| (id, entry.side()))
+    /// The newer half is exempt, or stalled handshakes would make each new stream evict the previous
+    /// one before its first message can arrive.
+    pub(crate) fn oldest_pending_handshake(&self) -> Option<LinkId> {
+        let pending = || self.iter().filter(|(_, entry)| entry.is_pending_handshake());
+        pending()
+            .take(self.pending_handshakes().div_ceil(2))
+            .find(|(_, entry)| entry.link().is_some_and(Link::is_waiting_for_connect))
+            .or_else(|| pending().next())
+            .map(|(id, _)| id)
     }
 
-    /// Returns an outbound link to `peer` whose stream is not connected yet.
-    pub(crate) fn dialling(&self, peer: BotId) -> Option<LinkId> {
-        let is_dialling = |entry: &LinkEntry| {
-            entry.dialled == Some(peer) && matches!(entry.stage, LinkStage::Dialling { .. })
+    /// Returns the open member link with `peer` other than `of`, and whether this bot is its client
+    /// or server (rules L-54 and L-55).
+    ///
+    /// A dial that has not opened does not count, because anyone can have accepted its stream.
+    pub(crate) fn find_duplicate(&self, of: LinkId, peer: BotId) -> Option<(LinkId, Side)> {
+        let is_duplicate = |entry: &LinkEntry| {
+            entry.is_member_link() && entry.is_open() && entry.peer() == Some(peer)
         };
         self.iter()
-            .find(|(_, entry)| is_dialling(entry))
-            .map(|(id, _)| id)
+            .find(|(id, entry)| *id != of && is_duplicate(entry))
+            .map(|(id, entry)| (id, entry.side()))
     }
 
     fn index_of(&self, id: LinkId) -> Option<usize> {

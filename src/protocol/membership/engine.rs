@@ -41,7 +41,7 @@ use crate::time::{Instant, Now};
 /// How long a bot must have been in contact with a quorum before it signs, unless it has heard from
 /// every validator (M-33).
 const STARTUP_DELAY: Duration = Duration::from_secs(5);
-/// How long a bot waits for a block before it dials the validators (M-58). Like the timeouts of
+/// How long a bot waits for a block before it dials the validators (M-59). Like the timeouts of
 /// consensus, it is stretched in a large community.
 const STALL_DELAY: Duration = Duration::from_secs(30);
 /// The number of proposal slots that automatic removal proposals may occupy (M-42).
@@ -132,7 +132,7 @@ pub(super) struct Engine {
     /// The members that are reachable, including this bot.
     pub(super) reachable: BTreeSet<BotId>,
     startup: Startup,
-    /// The time since which this bot has been waiting for the next block, if it is (M-58).
+    /// The time since which this bot has been waiting for the next block, if it is (M-59).
     waiting_since: Option<Instant>,
     /// The storage keys of the consensus log's entries.
     log_keys: Vec<Bytes>,
@@ -557,7 +557,7 @@ impl Engine {
     }
 
     /// Returns `true` if the next block depends on messages of other validators: the height has
-    /// started, or a voting period is over or cannot run for lack of a quorum (M-58).
+    /// started, or a voting period is over or cannot run for lack of a quorum (M-59).
     fn is_waiting(&self) -> bool {
         self.driver.started_at().is_some()
             || self.state().proposal_slots().any(|proposal| {
@@ -567,7 +567,7 @@ impl Engine {
             })
     }
 
-    /// Returns the time from which this bot is stalled, or `None` if it waits for no block (M-58).
+    /// Returns the time from which this bot is stalled, or `None` if it waits for no block (M-59).
     pub(super) fn stalled_at(&self) -> Option<Instant> {
         Some(self.waiting_since? + STALL_DELAY * timeout_factor(self.state().validators().len()))
     }

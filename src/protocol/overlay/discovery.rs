@@ -1,7 +1,6 @@
 //! Dials members to fill the neighbour set (N-3, N-4), and opens short-lived discovery links to
 //! random members to merge partitions (N-6).
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
@@ -70,9 +69,6 @@ pub(super) struct Discovery {
     /// Round-robin counter that selects which of the members without a status report in the last
     /// hour is dialled next.
     silent_rotation: usize,
-    /// The members whose discovery links are not closed before `held_until` (N-6.1).
-    held: BTreeSet<BotId>,
-    held_until: Instant,
 }
 
 impl Discovery {
@@ -90,22 +86,6 @@ impl Discovery {
             failures: 0,
             dials: 0,
             silent_rotation,
-            held: BTreeSet::new(),
-            held_until: now,
-        }
-    }
-
-    /// Postpones the closing of the discovery links with `peers` until the time `until`.
-    pub(super) fn hold(&mut self, peers: BTreeSet<BotId>, until: Instant) {
-        (self.held, self.held_until) = (peers, until);
-    }
-
-    /// Returns the earliest time at which a discovery link with `peer` may be closed.
-    fn release_at(&self, peer: &BotId) -> Instant {
-        if self.held.contains(peer) {
-            self.held_until
-        } else {
-            Instant::ZERO
         }
     }
 
@@ -182,9 +162,6 @@ impl Overlay {
     pub(super) fn close_discovery_links(&mut self) {
         let now = self.now;
         for state in self.links.iter_mut().filter(|state| !state.is_neighbour()) {
-            if now < self.discovery.release_at(&state.peer) {
-                continue;
-            }
             let is_expired = now >= state.since + DISCOVERY_LINK_TIMEOUT;
             if is_expired && !state.is_outbound && !state.has_contacts && state.position.is_none() {
                 // N-6.2: the peer does not implement the overlay, but still needs broadcasts.
@@ -345,7 +322,7 @@ impl Overlay {
             .links
             .iter()
             .filter(|state| !state.is_neighbour())
-            .map(|state| end(state).max(self.discovery.release_at(&state.peer)));
+            .map(end);
         let dials = self.discovery.dialling.iter().map(|(_, until)| *until);
         let retry = if self.dials_needed() > 0 {
             self.address_book.next_dial_at(self.now)

@@ -492,14 +492,6 @@ impl Overlay {
         self.run_due_tasks();
     }
 
-    /// Keeps the discovery links with `peers` open until the time `until`, including those that
-    /// open later (N-6.1). The call replaces any earlier one.
-    pub(crate) fn hold_links(&mut self, now: Instant, peers: BTreeSet<BotId>, until: Instant) {
-        self.advance_time(now);
-        self.discovery.hold(peers, until);
-        self.run_due_tasks();
-    }
-
     /// Returns the addresses that the address book has for `peer` and their origin, or `None` if it
     /// has none.
     #[must_use]

@@ -283,6 +283,50 @@ fn of_two_duplicate_links_the_one_dialled_by_higher_bot_id_is_closed() {
     );
 }
 
+/// Rule L-54: anyone can accept the stream of a dial, so it does not count before it has opened.
+#[test]
+fn stalled_dial_does_not_keep_out_the_link_of_a_peer_with_a_higher_id() {
+    let peer = (2..20).find(|seed| id(*seed) > id(1));
+    let peer = peer.expect("one of the ids is higher");
+    let mut node = started(config(&[1, peer]), 1, 9);
+    node.dial(T0, id(peer), "tarpit")
+        .expect("the bot is a member");
+    let Output::Do(Action::Dial { link: stalled, .. }) = node.poll() else {
+        panic!("the node dials")
+    };
+    node.handle_dialled(T0, stalled, ChannelBinding::None);
+    let inbound = connect(&mut node, peer);
+    node.handle_disconnected(T0, stalled);
+    drain(&mut node, T0);
+    node.handle_timeout(at(5_000));
+    assert!(node.links().map(|info| info.link).eq([inbound.id]));
+}
+
+#[test]
+fn new_connection_survives_127_later_ones_while_stalled_handshakes_fill_all_slots() {
+    let mut node = node();
+    let recorded = dial_as(3, LinkKind::Member, 1).take_output();
+    let flood = |node: &mut Node, count| {
+        for _ in 0..count {
+            let link = node
+                .handle_accepted(T0, ChannelBinding::None)
+                .expect("a handshake is evicted");
+            node.handle_bytes(T0, link, &recorded)
+                .expect("the output queue has room");
+            drain(node, T0);
+        }
+    };
+    flood(&mut node, 256);
+    let mut member = ScriptedPeer {
+        link: dial_as(2, LinkKind::Member, 2),
+        id: node
+            .handle_accepted(T0, ChannelBinding::None)
+            .expect("a handshake is evicted"),
+    };
+    flood(&mut node, 127);
+    assert!(has_opened(&exchange(&mut node, &mut member, T0).1));
+}
+
 #[test]
 fn inbound_link_over_limit_is_refused_as_full() {
     let mut node = node_with(|config| config.limits.max_inbound_links = 1);

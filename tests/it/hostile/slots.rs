@@ -1,4 +1,4 @@
-//! Peers that occupy the inbound slots of a node whose members are decided by vote (M-57).
+//! Peers that occupy the inbound slots of a node whose members are decided by vote (M-57, M-58).
 
 use interbot::bytes::Bytes;
 use interbot::membership::{Genesis, Invitation, InvitationOptions, Rules};
@@ -40,10 +40,14 @@ fn accept(
     kind: LinkKind,
     invitation: Option<&Invitation>,
 ) -> ScriptedPeer {
+    let hash = invitation.map(|invitation| invitation.token().hash().0);
+    accept_with(node, seed, kind, hash.as_ref().map_or(&[], |hash| hash))
+}
+
+/// Works like [`accept`], with arbitrary handshake `credentials`.
+fn accept_with(node: &mut Node, seed: u8, kind: LinkKind, credentials: &[u8]) -> ScriptedPeer {
     let mut params = PeerParams::default();
-    if let Some(invitation) = invitation {
-        params.credentials = Bytes::copy_from_slice(&invitation.token().hash().0);
-    }
+    params.credentials = Bytes::copy_from_slice(credentials);
     let community = node
         .ledger()
         .expect("the node has a ledger")
@@ -151,4 +155,66 @@ fn handshake_of_an_applicant_survives_a_hundred_later_ones() {
             .expect("the output queue has room");
         assert_eq!(drain(&mut node, T0).closed, []);
     }
+}
+
+/// Runs the handshake of a consensus link from the key `seed`. Returns the peer, and the links that
+/// `node` closes as a result, with the reasons.
+fn open_consensus(node: &mut Node, seed: u8, credentials: &[u8]) -> (ScriptedPeer, Drained) {
+    let mut peer = accept_with(node, seed, LinkKind::Consensus, credentials);
+    let (drained, _) = exchange(node, &mut peer, T0);
+    (peer, drained)
+}
+
+#[test]
+fn consensus_link_replaces_only_the_one_in_the_same_slot_of_the_same_voter() {
+    let mut node = linked_founder();
+    let mut links = Vec::new();
+    for (seed, slot) in (0..8).flat_map(|slot| [(2, slot), (3, slot)]) {
+        let (peer, drained) = open_consensus(&mut node, seed, &[slot]);
+        assert_eq!(drained.closed, []);
+        links.push(peer.id);
+    }
+    for _ in 0..20 {
+        let (peer, drained) = open_consensus(&mut node, 2, &[7]);
+        assert_eq!(drained.closed, [links[14]]);
+        links[14] = peer.id;
+    }
+    assert_eq!(node.links().count(), 3 + 16);
+}
+
+#[test]
+fn consensus_link_of_a_non_voter_or_without_a_valid_slot_is_refused() {
+    let unknown = CloseReason::Local(CloseCode::UnknownMember);
+    for (seed, credentials, reason) in [
+        (10, &[0][..], unknown),
+        (2, &[8], PeerError::BadFrame.into()),
+        (2, &[], PeerError::BadFrame.into()),
+        (2, &[0, 0], PeerError::BadFrame.into()),
+    ] {
+        let (_, drained) = open_consensus(&mut founder(), seed, credentials);
+        assert_eq!(drained.reasons(), [reason]);
+    }
+}
+
+#[test]
+fn post_on_a_consensus_link_closes_it() {
+    let mut node = founder();
+    let (mut peer, _) = open_consensus(&mut node, 2, &[0]);
+    let post = author(2, 1).sign(crate::POST_TIME, "", b"");
+    assert!(peer.link.send(T0, &encoded(&post)));
+    let (drained, _) = exchange(&mut node, &mut peer, T0);
+    assert_eq!(drained.reasons(), [PeerError::BadMessage.into()]);
+}
+
+#[test]
+fn penalty_for_a_forged_post_does_not_apply_to_consensus_links() {
+    let mut node = founder();
+    let mut peer = accept(&mut node, 2, LinkKind::Member, None);
+    exchange(&mut node, &mut peer, T0);
+    // The post is signed for another community.
+    let post = author(2, 1).sign(crate::POST_TIME, "", b"");
+    assert!(peer.link.send(T0, &encoded(&post)));
+    let (drained, _) = exchange(&mut node, &mut peer, T0);
+    assert_eq!(drained.reasons(), [PeerError::BadSignature.into()]);
+    assert_eq!(open_consensus(&mut node, 2, &[0]).1.closed, []);
 }

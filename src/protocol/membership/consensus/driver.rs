@@ -42,7 +42,7 @@ const MAX_PROPOSALS_PER_ROUND: usize = 2;
 ///
 /// In a large community a message takes more hops, and a round that times out wastes traffic that
 /// is quadratic in the number of validators.
-pub(in super::super) const fn timeout_factor(validators: usize) -> u32 {
+pub(crate) const fn timeout_factor(validators: usize) -> u32 {
     validators.div_ceil(20) as u32
 }
 

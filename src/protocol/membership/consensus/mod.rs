@@ -9,7 +9,8 @@ mod driver;
 mod message;
 mod tendermint;
 
-pub(super) use driver::{Driver, DriverOutput, timeout_factor};
+pub(crate) use driver::timeout_factor;
+pub(super) use driver::{Driver, DriverOutput};
 pub use message::{BlockProposal, ConsensusMessage, ConsensusVote, Polka, Statement};
 pub use tendermint::{
     ConsensusInput, ConsensusOutput, ConsensusParams, RoundStep, Tendermint, VoteKind,

@@ -317,6 +317,29 @@ fn standby_parent_immediately_replaces_lost_spanning_tree_parent() {
 }
 
 #[test]
+fn neighbour_with_an_empty_path_does_not_replace_a_lost_parent() {
+    let mut ann = machine(9, Topology::Hub, &members(10), 0);
+    let root = (0..9).min_by_key(|index| id(*index)).unwrap();
+    let heartbeat = RootHeartbeat::new(id(root), 5);
+    let position = Position {
+        heartbeat,
+        ..alone(root, 3)
+    };
+    ann.handle_link_up(secs(1), BOB, id(root), true, false);
+    ann.handle_message(secs(1), BOB, OverlayMessage::Position(position.clone()));
+    assert_eq!(ann.parent(), Some(id(root)));
+    let forged = Position {
+        path: Vec::new(),
+        ..position
+    };
+    ann.handle_link_up(secs(2), LinkId(2), id((root + 1) % 9), false, false);
+    ann.handle_message(secs(2), LinkId(2), OverlayMessage::Role(Role::Standby));
+    ann.handle_message(secs(2), LinkId(2), OverlayMessage::Position(forged));
+    ann.handle_link_down(secs(3), BOB);
+    assert_eq!(ann.parent(), None);
+}
+
+#[test]
 fn bot_without_links_backs_off_with_jitter_up_to_30_seconds() {
     let dials = |seed: u64| {
         let mut ann = machine(0, Topology::PeerToPeer, &members(3), seed);

@@ -1,5 +1,5 @@
 //! A malicious validator that makes itself the only neighbour of all others, and relays everything
-//! except membership messages (M-58).
+//! except membership messages (M-58, M-59).
 
 use interbot::protocol::link::Capabilities;
 use interbot::protocol::overlay::{
@@ -162,9 +162,8 @@ fn voting_period_among_validators_whose_only_neighbour_is_malicious_ends() {
         community.outcome(index, proposal) == Some(ProposalOutcome::Rejected)
     });
 
-    // The direct links end once nothing is pending.
-    eclipse.run(2 * MINUTE);
-    eclipse.wait(|community, index| community.net.peers(bot(index)).len() == 1);
+    // The consensus links end once nothing is pending.
+    eclipse.wait(|community, index| community.node(index).links().count() == 1);
 }
 
 #[test]
@@ -189,4 +188,39 @@ fn client_only_validator_whose_only_neighbour_is_malicious_completes_quorum() {
         .quorum;
     assert_eq!(quorum, eclipse.honest.len());
     eclipse.pass(eclipse.community.removal(eclipse.attacker));
+}
+
+#[test]
+fn learner_whose_only_neighbour_is_malicious_learns_of_a_removal() {
+    let mut eclipse = Eclipse::new(|_, _| {});
+    let learner = eclipse.honest[3];
+    let demotion = eclipse.propose(admission(learner, MemberRole::Learner));
+    let community = &mut eclipse.community;
+    community.vote(&eclipse.honest[1..], demotion, Choice::Yes);
+    eclipse
+        .wait(|community, index| community.status(index, learner) == Some(MemberStatus::Learner));
+    eclipse.run(15 * MINUTE);
+    eclipse.isolate();
+
+    let leaver = eclipse.honest.remove(2);
+    let community = &mut eclipse.community;
+    community
+        .act(leaver, Node::leave)
+        .expect("the bot may leave");
+    eclipse.wait(|community, index| community.status(index, leaver).is_none());
+}
+
+#[test]
+fn blocks_after_the_first_are_not_delayed_by_a_malicious_only_neighbour() {
+    let mut eclipse = Eclipse::new(|_, _| {});
+    let [first, second] = [0, 1].map(|variant| {
+        eclipse.run(3 * MINUTE);
+        let started = eclipse.community.net.now();
+        eclipse
+            .community
+            .propose(eclipse.honest[0], amendment(variant));
+        eclipse.community.net.now().since(started)
+    });
+    assert!(first > 30 * SECOND, "{first:?}");
+    assert!(second < 10 * SECOND, "{second:?}");
 }

@@ -1,0 +1,108 @@
+//! The addresses that voters and candidates have signed, in storage (rule M-60).
+//!
+//! HEADs are not stored, and other members can evict or replace entries of the overlay's address
+//! book. After a restart, these are the only addresses of the validators that no third member has
+//! had a chance to influence.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use bytes::{BufMut, Bytes};
+
+use super::Node;
+use super::start::StartContext;
+use crate::identity::BotId;
+use crate::protocol::heads::HeadVersion;
+use crate::storage;
+use crate::util::address_list::AddressList;
+use crate::wire::FixedReader;
+
+/// Prefix of the keys of the storage items, of which there is one per voter.
+const KEY_PREFIX: &str = "voters/addresses/";
+/// Number of bytes of a voter's id in its storage key, which has room for no more than 23.
+const KEY_ID_LEN: usize = 16;
+
+/// The addresses of each voter and candidate, with the version of the HEAD that announced them.
+pub(super) struct VoterAddresses(BTreeMap<BotId, (HeadVersion, AddressList)>);
+
+impl VoterAddresses {
+    /// Restores the addresses from storage. A corrupted item is treated as missing.
+    pub(super) fn restore(start: &mut StartContext<'_>) -> Self {
+        let local_id = start.identity.id();
+        let items = start.stored.take(KEY_PREFIX.as_bytes()).into_iter();
+        let bodies = items.flat_map(|(key, value)| storage::decode_item(&local_id, &key, &value));
+        Self(bodies.filter_map(|body| decode(&body)).collect())
+    }
+
+    /// Returns the addresses that `voter` has signed last, or `None` if none are known.
+    pub(super) fn get(&self, voter: &BotId) -> Option<&AddressList> {
+        self.0.get(voter).map(|(_, addresses)| addresses)
+    }
+}
+
+impl Node {
+    /// Stores the addresses in the bot info of `member`, if it is a voter or candidate.
+    pub(super) fn store_voter_addresses(&mut self, member: &BotId) {
+        if *member == self.id() || !self.has_reserved_slot(member) {
+            return;
+        }
+        let (Some(contact), Some(entry)) = (self.contact(member), self.machines.heads.get(member))
+        else {
+            return;
+        };
+        let (version, addresses) = (entry.head.version(), contact.addresses);
+        // After a restart of this bot, a third member can replay an older HEAD. The author itself
+        // can have gone back to a lower version, by losing its storage.
+        let is_current = |stored: &HeadVersion| *stored < version || entry.via == Some(*member);
+        match self.voter_addresses.0.get(member) {
+            Some((stored, old)) if *old == addresses || !is_current(stored) => return,
+            _ => {}
+        }
+        let key = item_key(member);
+        let value = storage::encode_item(&self.id(), &key, &encode(member, version, &addresses));
+        self.persist(key, value);
+        self.voter_addresses.0.insert(*member, (version, addresses));
+    }
+
+    /// Deletes the addresses of bots that are no longer voters or candidates, and stores those of new
+    /// ones.
+    pub(super) fn update_voter_addresses(&mut self) {
+        let Some(ledger) = self.ledger() else {
+            return;
+        };
+        let members = ledger.state().members().map(|(key, _)| key);
+        let (known, new): (Vec<BotId>, Vec<BotId>) = members
+            .filter(|key| self.has_reserved_slot(key))
+            .partition(|key| self.voter_addresses.0.contains_key(key));
+        let stored = self.voter_addresses.0.keys().copied();
+        for former in stored.filter(|key| !known.contains(key)).collect::<Vec<_>>() {
+            self.voter_addresses.0.remove(&former);
+            self.persist(item_key(&former), Bytes::new());
+        }
+        for voter in new {
+            self.store_voter_addresses(&voter);
+        }
+    }
+}
+
+fn item_key(voter: &BotId) -> Bytes {
+    storage::item_key(KEY_PREFIX, &voter.as_bytes()[..KEY_ID_LEN])
+}
+
+fn encode(voter: &BotId, version: HeadVersion, addresses: &AddressList) -> Vec<u8> {
+    let mut body = voter.as_bytes().to_vec();
+    body.put_u64(version.incarnation);
+    body.put_u32(version.seq);
+    body.put_slice(addresses.as_bytes());
+    body
+}
+
+fn decode(body: &[u8]) -> Option<(BotId, (HeadVersion, AddressList))> {
+    let mut reader = FixedReader::new(body);
+    let voter = BotId::from_bytes_unchecked(*reader.array().ok()?);
+    let version = HeadVersion {
+        incarnation: reader.u64().ok()?,
+        seq: reader.u32().ok()?,
+    };
+    Some((voter, (version, AddressList::decode(reader.rest())?)))
+}
