@@ -277,7 +277,8 @@ api_types! {
         pub yes: Vec<NamedBot>,
         /// The voters that voted no.
         pub no: Vec<NamedBot>,
-        /// This bot's vote, or `None` if it has not voted.
+        /// This bot's vote, or `None` if it has not voted. While the proposal is open, this
+        /// includes a vote that is not committed yet, and so is missing from `yes` and `no`.
         pub own_vote: Option<Choice>,
         /// The number of voters, and the yes votes that the proposal needs.
         pub thresholds: Thresholds,

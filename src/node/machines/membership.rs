@@ -140,6 +140,11 @@ impl Node {
             .voting_time_left(self.now, number)
     }
 
+    /// Returns this bot's latest vote on an open proposal, even if it is not committed yet.
+    pub(crate) fn own_vote(&self, proposal: ProposalId) -> Option<Choice> {
+        self.machines.membership.as_ref()?.own_vote(proposal)
+    }
+
     /// Votes on an open proposal. A vote can be changed twice while the proposal is open.
     ///
     /// The result is reported as for [`Node::propose`].

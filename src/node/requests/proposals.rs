@@ -167,8 +167,9 @@ impl Node {
         let remaining = self
             .voting_time_left(proposal.id.number)
             .unwrap_or(ledger.state().rules().voting_period);
+        let committed = proposal.votes.get(&self.id()).map(|vote| vote.choice);
         api::Proposal {
-            own_vote: proposal.votes.get(&self.id()).map(|vote| vote.choice),
+            own_vote: self.own_vote(proposal.id).or(committed),
             remaining_ms: decision.is_none().then(|| millis(remaining)),
             ..ledger.describe_proposal(proposal, decision)
         }

@@ -306,6 +306,15 @@ impl Membership {
         engine.observer.time_left(now, engine.state(), number)
     }
 
+    /// Returns this bot's latest vote on an open proposal, even if it is not committed yet (M-49).
+    pub(crate) fn own_vote(&self, proposal: ProposalId) -> Option<Choice> {
+        let engine = self.engine.as_ref()?;
+        let (_, choice) = engine
+            .submissions
+            .latest_vote(engine.state(), &self.key.id, proposal)?;
+        Some(choice)
+    }
+
     /// Returns the join requests that learners have forwarded and no voter has proposed yet.
     pub fn join_requests(&self, wall: UnixMillis) -> impl Iterator<Item = &JoinRequest> {
         self.engine

@@ -118,8 +118,14 @@ pub(crate) fn proposal(proposal: &Proposal, status: Option<MemberStatus>) -> Str
     let remaining = text::duration(Duration::from_millis(
         proposal.remaining_ms.unwrap_or_default(),
     ));
+    // A new proposal has no votes, since even its author's follows in a later block (M-49).
+    let progress = if proposal.yes.is_empty() && proposal.no.is_empty() {
+        format!("Voting ends in {remaining}")
+    } else {
+        format!("So far {tally}, {remaining} left")
+    };
     format!(
-        "Proposal {number}: {summary}. {} So far {tally}, {remaining} left.{advice}",
+        "Proposal {number}: {summary}. {} {progress}.{advice}",
         origin(proposal)
     )
 }

@@ -82,10 +82,6 @@ impl Chat {
     ) -> Result<(), Error> {
         while let Some(event) = events.next().await {
             let (topic, text) = match event {
-                // The author's yes vote follows one block later (M-49).
-                Ok(Event::Proposed { proposal }) if proposal.author.id == self.bot().id() => {
-                    (Topic::Proposals, describe::proposal(&proposal, None))
-                }
                 Ok(Event::Proposed { proposal }) => (
                     Topic::Proposals,
                     describe::proposal(&proposal, self.bot().status().await?.status),

@@ -31,13 +31,13 @@ fn owners_are_asked_to_vote_and_the_confirmation_repeats_the_subject() {
         for expected in [
             &format!("Proposal 1: {summary}."),
             "\"too loud\"",
-            "`vote 1 yes` or `vote 1 no`",
+            "Voting ends in 7d. To vote, send `vote 1 yes` or `vote 1 no`",
         ] {
             assert_contains(&notice, expected);
         }
-        assert!(
-            !teabot.notices().join(" ").contains("To vote"),
-            "the proposer votes yes by itself"
+        assert_contains(
+            teabot.notices().join(" "),
+            "Voting ends in 7d. This bot voted yes.",
         );
         assert_contains(mugbot.command("vote 1 YES").await, &summary);
         assert_contains(

@@ -83,8 +83,7 @@ async fn vote_prompt(bot: &Bot, event: &Event) -> Option<String> {
     let (Event::Proposed { proposal } | Event::Reminder { proposal }) = event else {
         return None;
     };
-    // The author's own vote follows in a later block (M-49).
-    let is_due = proposal.author.id != bot.id() && views::is_voter(&bot.status().await.ok()?);
+    let is_due = proposal.own_vote.is_none() && views::is_voter(&bot.status().await.ok()?);
     is_due.then(|| {
         format!(
             " Vote with `interbot vote {} yes` or `no`.",
