@@ -43,7 +43,8 @@ json_types! {
         /// `true` if the factoid must be unlocked before it can be changed.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub locked: bool,
-        /// The chat user who has since restored, locked or unlocked the text.
+        /// The chat user who last restored, locked or unlocked this factoid without writing its
+        /// text, or `None` if the last change was the one by `by`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub editor: Option<String>,
     }

@@ -216,8 +216,9 @@ impl Chat {
     ///
     /// # Errors
     ///
-    /// Returns [`ErrorKind::InvalidArgument`] if the mask is malformed, cannot be checked by any
-    /// bot, or matches nearly all users, an owner or this bot.
+    /// Returns [`ErrorKind::InvalidArgument`] if the mask is malformed, or matches nearly all
+    /// users, an owner or this bot. It also does for an extban such as `$~a` or `$j:#channel`,
+    /// whose users cannot be determined from the mask.
     pub async fn ban(&self, request: BanRequest) -> Result<Ban, Error> {
         let result = self.ban_store().endorse(request).await;
         self.state().wake_bans.raise();

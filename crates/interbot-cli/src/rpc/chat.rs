@@ -378,8 +378,9 @@ parameters! {
     /// Lists all bans that a member has endorsed, oldest first.
     ChatListBans in session {}
 
-    /// Endorses a ban. It fails if the mask is malformed, cannot be checked by any bot, or matches
-    /// nearly all users, an owner or this bot.
+    /// Endorses a ban. It fails if the mask is malformed, or matches nearly all users, an owner or
+    /// this bot. It also fails for an extban such as `$~a` or `$j:#channel`, whose users cannot be
+    /// determined from the mask.
     ChatAddBan in session {
         /// The ban.
         ban: BanRequest,
