@@ -115,7 +115,7 @@ pub struct Bot {
     sender: UnboundedSender<DriverMessage>,
     /// Resolves when the host has closed the driver.
     outcome: Shared<oneshot::Receiver<Result<(), Error>>>,
-    /// `None` in the handles of the client's own tasks, which must not keep the bot running.
+    /// `None` in a [detached](Self::detached) handle.
     _keep_alive: Option<Arc<StopOnDrop>>,
 }
 
@@ -299,8 +299,10 @@ impl Bot {
             .unwrap_or_else(|_| Err(driver::dropped()))
     }
 
-    /// Returns a handle that does not keep the bot running.
-    fn detached(&self) -> Self {
+    /// Returns a handle that does not keep the bot running, for a background task that should end
+    /// with the application's last handle. Its clones do not keep it running either.
+    #[must_use]
+    pub fn detached(&self) -> Self {
         Self {
             _keep_alive: None,
             ..self.clone()

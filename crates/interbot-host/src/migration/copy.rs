@@ -4,17 +4,14 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use interbot::api::{self, BatchEntry, Entry, Error, ErrorKind, MergeKind, WriteMode};
 use interbot::client::Bot;
 use serde::{Deserialize, Serialize};
 
-/// The map in the new community that records how much of each counter has been carried over.
-const COUNTER_JOURNAL: &str = "migrated-counters";
-/// How long the journal prevents a counter from being added twice.
-const COUNTER_JOURNAL_TTL: Duration = Duration::from_secs(90 * 86_400);
+use super::counters;
+
 /// Number of keys of each kind that the text of a report lists.
 const MAX_LISTED_KEYS: usize = 10;
 
@@ -123,7 +120,7 @@ pub(super) async fn copy_values(source: &Bot, target: &Bot) -> Result<MigrationR
         };
         match kind {
             MergeKind::Counter => copier.copy_counters(&community).await?,
-            _ if namespace == COUNTER_JOURNAL => {}
+            _ if namespace == counters::JOURNAL => {}
             _ => copier.copy_entries().await?,
         }
     }
@@ -248,17 +245,18 @@ impl Copier<'_> {
 
     /// Adds the totals of the counters. `community` is the id of the old community.
     async fn copy_counters(&mut self, community: &str) -> Result<(), Error> {
-        let counters = self
+        let totals = self
             .source
             .counter(self.namespace)
             .scan("")
             .collect_valid()
             .await?;
-        // Concurrent requests share a flush of the disk.
-        for chunk in counters.chunks(100) {
+        for chunk in totals.chunks(counters::BATCH_LEN) {
             let additions: Vec<_> = chunk
                 .iter()
-                .map(|counter| self.add_once(community, counter))
+                .map(|counter| {
+                    counters::carry_over(self.target, community, self.namespace, counter)
+                })
                 .collect();
             for (counter, result) in chunk.iter().zip(join_all(additions).await) {
                 match result {
@@ -276,44 +274,6 @@ impl Copier<'_> {
             }
         }
         Ok(())
-    }
-
-    /// Adds the part of a counter's total that the journal does not list as carried over.
-    async fn add_once(&self, community: &str, counter: &api::CounterEntry) -> Result<(), Error> {
-        let name = format!("{community}/{}/{}", self.namespace, counter.key);
-        let key = blake3::hash(name.as_bytes()).to_hex()[..32].to_owned();
-        let journal = self.target.map::<i64>(COUNTER_JOURNAL);
-        let carried = journal.get(&key).await.ok().flatten().unwrap_or(0);
-        if counter.total == carried {
-            return Ok(());
-        }
-        // The two requests are sent together, so that they are written in one batch.
-        let added = self
-            .target
-            .counter(self.namespace)
-            .add(&counter.key, counter.total.saturating_sub(carried));
-        let recorded = journal
-            .put(&key, &counter.total)
-            .ttl(COUNTER_JOURNAL_TTL)
-            .await;
-        if let Err(error) = added.await {
-            // Restore the journal, or a repeated migration would skip this counter. If that fails
-            // too, the first error is the one to report.
-            if recorded.is_ok() && carried == 0 {
-                let _ = journal.delete(&key).await;
-            } else if recorded.is_ok() {
-                let _ = journal.put(&key, &carried).ttl(COUNTER_JOURNAL_TTL).await;
-            }
-            return Err(error);
-        }
-        // A full quota matters only if it has prevented the addition.
-        recorded.or_else(|error| {
-            if error.kind == ErrorKind::QuotaExceeded {
-                Ok(())
-            } else {
-                Err(error)
-            }
-        })
     }
 
     fn drop_value(&mut self, key: String, error: Error) {

@@ -1,6 +1,7 @@
 //! Moves a bot and its data to another community.
 
 mod copy;
+pub(crate) mod counters;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -144,9 +145,8 @@ impl Migration {
     /// | This bot's own value in a per-author namespace | It is written. |
     /// | Another member's value in a per-author namespace | It is dropped, because only its author can write it. |
     ///
-    /// If several bots make the same move within 90 days, a counter is added only once, provided
-    /// that they move one after another and each has synchronised with the writes of the previous
-    /// one. Concurrent moves can each add the total.
+    /// If several bots make the same move, a counter is added only once. If they move at the same
+    /// time, it is too high until they are running again and have synchronised.
     ///
     /// If the old community has other members, the bot leaves it. The old state is kept in the data
     /// directory.

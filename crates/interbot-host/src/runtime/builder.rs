@@ -339,6 +339,7 @@ impl Builder {
 
         // The directory comes before the port: if a bot is started twice, it is the better clue.
         let may_create = !matches!(options.start, Start::Resume);
+        let may_have_moved = matches!(location, Location::Dir(_));
         let (identity, mut storage) = unblock(move || location.open(may_create)).await?;
         let advertised = plan.advertised.clone();
         let builtin = plan.open()?;
@@ -398,6 +399,9 @@ impl Builder {
         if let Err(error) = futures_util::future::try_join_all(registrations).await {
             let _ = bot.stop().await;
             return Err(error);
+        }
+        if may_have_moved {
+            tokio::spawn(crate::migration::counters::reconcile(bot.detached()));
         }
         Ok(bot)
     }

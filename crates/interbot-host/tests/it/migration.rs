@@ -153,6 +153,44 @@ async fn two_members_that_make_the_same_move_leave_and_add_each_counter_once() {
 }
 
 #[tokio::test]
+async fn counter_that_two_members_carry_over_concurrently_is_corrected() {
+    let dirs = Dirs::new();
+    let [ann, bob] = dirs.pair().await;
+    let friend = dirs.create("friend").await;
+    ann.counter("karma").add("rust", 5).await.unwrap();
+    assert_karma(&bob, 5).await;
+    let mut migrations = Vec::new();
+    for (name, bot) in [("ann", &ann), ("bob", &bob)] {
+        let invitation = invite_learner(&friend).await;
+        let migration = Migration::start(dirs.path(name), bot, &invitation, |builder| builder)
+            .await
+            .unwrap();
+        soon(migration.admitted()).await.unwrap();
+        migrations.push(migration);
+    }
+    // The applicants do not listen, so neither can see what the other writes.
+    let friend_address = address(&friend).await;
+    friend.stop().await.unwrap();
+    ann.leave().await.unwrap();
+    wait_for_members(&bob, 1).await;
+    for migration in migrations {
+        soon(migration.finish()).await.unwrap();
+    }
+
+    let friend = start(dirs.bot("friend").listen(friend_address)).await;
+    let moved = [start(dirs.bot("ann")).await, start(dirs.bot("bob")).await];
+    for bot in &moved {
+        bot.counter("karma").add("rust", 100).await.unwrap();
+    }
+    let journal = friend.per_author::<serde::de::IgnoredAny>("migrated-counters");
+    eventually(async || (journal.scan("").collect_valid().await.unwrap().len() == 2).then_some(()))
+        .await;
+    for bot in moved.iter().chain([&friend]) {
+        assert_karma(bot, 205).await;
+    }
+}
+
+#[tokio::test]
 async fn crash_during_the_switch_ends_in_the_new_community() {
     let dirs = Dirs::new();
     let (ann, friend) = (dirs.create("ann").await, dirs.create("friend").await);
