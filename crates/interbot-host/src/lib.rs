@@ -80,7 +80,7 @@ pub use data_dir::DataDir;
 pub use interbot;
 pub use key_file::{read_key, write_key};
 #[cfg(feature = "tokio")]
-pub use migration::{DroppedValue, Migration, MigrationReport, ValueKey};
+pub use migration::{DroppedValue, InheritedValue, Migration, MigrationReport, ValueKey};
 #[cfg(feature = "tokio")]
 pub use runtime::{Builder, shutdown_signal};
 /// The `rustls` crate, whose types appear in [`TlsConfig`].

@@ -3,6 +3,7 @@
 mod channel;
 mod glob;
 mod host;
+mod inherited;
 mod mask;
 mod store;
 
@@ -73,7 +74,7 @@ json_types! {
         pub expires_at: Option<UnixMillis>,
         /// The reason why this bot does not set the ban even if it is active.
         pub objection: Option<Objection>,
-        /// The endorsements: those of voters first, and then by age. There is at least one.
+        /// The endorsements: those that count first, and then by age. There is at least one.
         pub endorsements: Vec<Endorsement>,
     }
 
@@ -83,8 +84,11 @@ json_types! {
     pub struct Endorsement {
         /// The member.
         pub bot: NamedBot,
-        /// `true` if the member is a voter. Only then does the endorsement count.
+        /// `true` if the member is a voter. The endorsement then counts on every bot.
         pub is_voter: bool,
+        /// `true` if the endorsement counts on this bot, because the ban was active in the
+        /// community that this bot has moved from.
+        pub is_inherited: bool,
         /// The reason: at most 160 bytes without control characters.
         pub reason: String,
         /// The chat user who asked for the ban. It may be empty.
@@ -149,6 +153,13 @@ impl BanRequest {
             scope: Scope::default(),
             expires_at: None,
         }
+    }
+}
+
+impl Endorsement {
+    /// Returns `true` if this bot counts the endorsement towards the threshold.
+    pub(crate) const fn counts(&self) -> bool {
+        self.is_voter || self.is_inherited
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
-use interbot::api::{self, Entry, Error, ErrorKind};
+use interbot::api::{self, Entry, Error, ErrorKind, NamedBot};
 use interbot::client::{Bot, PerAuthor, ScanStream};
 use interbot::{BotId, UnixMillis};
 use serde::{Deserialize, Serialize};
@@ -34,7 +34,7 @@ const MAX_LIFETIME_MS: u64 = 100 * 365 * 86_400_000;
 
 /// The stored form of an endorsement. Its expiry is that of the entry.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-struct Record {
+pub(super) struct Record {
     mask: Mask,
     #[serde(default)]
     scope: Scope,
@@ -48,12 +48,29 @@ struct Record {
     mirror_of: Option<String>,
 }
 
+/// An endorsement, with the mask and scope as its author has spelt them.
+type Endorsed = (Mask, Scope, Endorsement);
+
 impl Record {
     /// Returns `None` if the record, which is stored under `key`, breaks the rules.
     fn validated(self, key: &str) -> Option<Self> {
         self.sanitised()
             .ok()
             .filter(|record| ban_id(&record.mask, &record.scope) == key)
+    }
+
+    /// Returns the endorsement that the record stands for, which does not count yet.
+    fn endorsement(self, bot: NamedBot, expires_at: Option<UnixMillis>) -> Endorsed {
+        let endorsement = Endorsement {
+            bot,
+            is_voter: false,
+            is_inherited: false,
+            reason: self.reason,
+            by: self.by,
+            created_at: self.created_at,
+            expires_at,
+        };
+        (self.mask, self.scope, endorsement)
     }
 
     fn sanitised(self) -> Result<Self, Error> {
@@ -111,35 +128,31 @@ impl BanStore {
     pub(crate) async fn load(&self, prefix: &str) -> Result<Vec<Ban>, Error> {
         let (voters, now) = (voters(&self.bot).await?, self.bot.now().await?.wall);
         let exemptions = self.own(self.exemptions().scan(prefix)).await?;
-        let mut groups: BTreeMap<String, Vec<(Mask, Scope, Endorsement)>> = BTreeMap::new();
+        let mut groups = BTreeMap::<String, Vec<Endorsed>>::new();
         let mut entries = well_typed(self.records().scan(prefix));
         while let Some(entry) = entries.try_next().await? {
-            if let Some(Record {
-                mask,
-                scope,
-                reason,
-                by,
-                created_at,
-                ..
-            }) = entry.value.validated(&entry.key)
-            {
-                let (is_voter, expires_at) = (
-                    voters.contains(&entry.author.id),
-                    bounded(entry.expires_at, now),
-                );
-                let endorsement = Endorsement {
-                    bot: entry.author,
-                    is_voter,
-                    reason,
-                    by,
-                    created_at,
-                    expires_at,
-                };
-                groups
-                    .entry(entry.key)
-                    .or_default()
-                    .push((mask, scope, endorsement));
+            if let Some(record) = entry.value.validated(&entry.key) {
+                let mut endorsed = record.endorsement(entry.author, bounded(entry.expires_at, now));
+                endorsed.2.is_voter = voters.contains(&endorsed.2.bot.id);
+                groups.entry(entry.key).or_default().push(endorsed);
             }
+        }
+        let mut inherited = BTreeMap::<String, Vec<Endorsed>>::new();
+        for Entry {
+            value: copy,
+            expires_at,
+            ..
+        } in self.inherited(prefix).await?.into_values()
+        {
+            if copy.was_voter
+                && let Some(record) = copy.value.validated(&copy.key)
+            {
+                let endorsed = record.endorsement(copy.author, bounded(expires_at, now));
+                inherited.entry(copy.key).or_default().push(endorsed);
+            }
+        }
+        for (id, copies) in inherited {
+            self.add_inherited(groups.entry(id).or_default(), copies);
         }
         let mut bans: Vec<Ban> = groups
             .into_iter()
@@ -151,17 +164,36 @@ impl BanStore {
         Ok(bans)
     }
 
-    fn tally(
-        &self,
-        mut group: Vec<(Mask, Scope, Endorsement)>,
-        exemption: Option<UnixMillis>,
-    ) -> Option<Ban> {
-        group.sort_by_key(|(.., endorsement)| (!endorsement.is_voter, endorsement.created_at));
+    /// Adds the inherited `copies` to the endorsements in `group`, if they reach the threshold with
+    /// this bot's own. An author's current endorsement takes the place of its copy.
+    fn add_inherited(&self, group: &mut Vec<Endorsed>, copies: Vec<Endorsed>) {
+        let mut authors: BTreeSet<BotId> = copies.iter().map(|(.., it)| it.bot.id).collect();
+        authors.extend(
+            group
+                .iter()
+                .map(|(.., it)| it.bot.id)
+                .find(|id| *id == self.bot.id()),
+        );
+        if authors.len() < self.config.limits.ban_threshold as usize {
+            return;
+        }
+        for copy in copies {
+            if group.iter().all(|(.., it)| it.bot.id != copy.2.bot.id) {
+                group.push(copy);
+            }
+        }
+        for (.., endorsement) in group {
+            endorsement.is_inherited = authors.contains(&endorsement.bot.id);
+        }
+    }
+
+    fn tally(&self, mut group: Vec<Endorsed>, exemption: Option<UnixMillis>) -> Option<Ban> {
+        group.sort_by_key(|(.., endorsement)| (!endorsement.counts(), endorsement.created_at));
         let (mask, scope, first) = group.first()?.clone();
         let endorsements: Vec<Endorsement> = group.into_iter().map(|(.., it)| it).collect();
         let mut ends: Vec<_> = endorsements
             .iter()
-            .filter(|it| it.is_voter)
+            .filter(|it| it.counts())
             .map(|it| it.expires_at)
             .collect();
         ends.sort_by_key(|end| std::cmp::Reverse((end.is_none(), *end)));
@@ -207,8 +239,8 @@ impl BanStore {
             .ok_or_else(|| invalid("the ban has already expired"))
     }
 
-    /// Withdraws this bot's endorsements of `mask`, and exempts the bans that remain active.
-    /// Returns the bans that remain.
+    /// Deletes this bot's own and inherited endorsements of `mask`, and exempts the bans that
+    /// remain active. Returns the bans that remain.
     pub(crate) async fn remove(
         &self,
         mask: &Mask,
@@ -231,6 +263,7 @@ impl BanStore {
         let mut remaining = Vec::new();
         for id in ids {
             self.records().delete(&id).await?;
+            self.disinherit(&id).await?;
             for mut ban in self.load(&id).await? {
                 let voters = ban.endorsements.iter().filter(|it| it.is_voter);
                 if let Some(newest) = voters.map(|it| it.created_at).max().filter(|_| ban.active) {
@@ -292,8 +325,10 @@ impl BanStore {
         Ok(report)
     }
 
-    /// Deletes the exemptions whose bans have ended.
-    pub(crate) async fn prune_exemptions(&self) -> Result<(), Error> {
+    /// Deletes the inherited endorsements that were withdrawn, and the exemptions whose bans have
+    /// ended.
+    pub(crate) async fn prune(&self) -> Result<(), Error> {
+        self.prune_inherited().await?;
         for id in self.own(self.exemptions().scan("")).await?.keys() {
             let is_in_use = self
                 .load(id)
@@ -354,7 +389,7 @@ impl BanStore {
     }
 
     /// Returns this bot's entries by key.
-    async fn own<T>(
+    pub(super) async fn own<T>(
         &self,
         scan: ScanStream<Entry<T>>,
     ) -> Result<BTreeMap<String, Entry<T>>, Error> {
@@ -364,7 +399,7 @@ impl BanStore {
             .await
     }
 
-    fn records(&self) -> PerAuthor<Record> {
+    pub(super) fn records(&self) -> PerAuthor<Record> {
         self.bot.per_author(NAMESPACE)
     }
 

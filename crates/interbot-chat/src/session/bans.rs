@@ -47,15 +47,21 @@ impl Chat {
         let mut refused = BTreeSet::new();
         let mut announcer = Some(changes);
         loop {
-            let voters = bans::voters(self.bot()).await?;
+            let mut voters = bans::voters(self.bot()).await?;
+            if let Err(error) = self.ban_store().prune().await {
+                tracing::debug!(%error, "cannot delete an exemption or inherited endorsement");
+            }
             let bans = self.reload_bans().await?;
+            let endorsements = bans.iter().flat_map(|ban| &ban.endorsements);
+            voters.extend(
+                endorsements
+                    .filter(|it| it.is_inherited)
+                    .map(|it| it.bot.id),
+            );
             self.report_refusals(&bans, &mut refused).await?;
             match announcer.take() {
                 Some(changes) => self.spawn(self.clone().announce_bans(bans, changes)),
                 None => wake_announcer.raise(),
-            }
-            if let Err(error) = self.ban_store().prune_exemptions().await {
-                tracing::debug!(%error, "cannot delete an exemption");
             }
             // Writes of other members do not count, so they cannot keep this bot busy.
             let is_relevant = |event: &Option<Event>| match event {

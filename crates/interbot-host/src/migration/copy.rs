@@ -2,6 +2,7 @@
 //!
 //! Copying is idempotent, so that an interrupted migration can be repeated.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -10,7 +11,7 @@ use interbot::api::{self, BatchEntry, Entry, Error, ErrorKind, MergeKind, WriteM
 use interbot::client::Bot;
 use serde::{Deserialize, Serialize};
 
-use super::counters;
+use super::{InheritedValue, counters};
 
 /// Number of keys of each kind that the text of a report lists.
 const MAX_LISTED_KEYS: usize = 10;
@@ -22,6 +23,8 @@ const MAX_LISTED_KEYS: usize = 10;
 pub struct MigrationReport {
     /// The number of values and counters that are now in effect in the new community.
     pub taken: u64,
+    /// The number of other members' per-author values that the bot keeps as [`InheritedValue`]s.
+    pub inherited: u64,
     /// The keys for which the new community has kept its own value, or its own deletion.
     pub kept: Vec<ValueKey>,
     /// The values that could not be written in the new community.
@@ -66,6 +69,13 @@ impl fmt::Display for DroppedValue {
 impl fmt::Display for MigrationReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "The bot has moved. Values taken along: {}.", self.taken)?;
+        if self.inherited > 0 {
+            write!(
+                f,
+                "\nOther members' own values, such as their bans, which now count only on this bot: {}.",
+                self.inherited
+            )?;
+        }
         write_list(
             f,
             "Keys where the new community's version was kept",
@@ -107,24 +117,108 @@ fn write_list(f: &mut fmt::Formatter<'_>, title: &str, items: &[impl fmt::Displa
 /// Copies all values that `source` reads to `target`, which has the same key in another community.
 pub(super) async fn copy_values(source: &Bot, target: &Bot) -> Result<MigrationReport, Error> {
     let (community, mut report) = (source.status().await?.community, MigrationReport::default());
+    let namespaces = source.request(api::ListNamespaces {}).await?;
+    let namespaces = namespaces
+        .iter()
+        .filter(|it| it.namespace != counters::JOURNAL);
     for api::NamespaceInfo {
         namespace, kind, ..
-    } in source.request(api::ListNamespaces {}).await?
+    } in namespaces.clone()
     {
         let mut copier = Copier {
             source,
             target,
-            namespace: &namespace,
-            kind,
+            namespace,
+            kind: *kind,
             report: &mut report,
         };
         match kind {
             MergeKind::Counter => copier.copy_counters(&community).await?,
-            _ if namespace == counters::JOURNAL => {}
             _ => copier.copy_entries().await?,
         }
     }
+    // These come last, so that they cannot take the quota that the other values need.
+    for info in namespaces {
+        if info.kind == MergeKind::PerAuthor && info.namespace != InheritedValue::NAMESPACE {
+            inherit(source, target, &info.namespace, &mut report).await?;
+        }
+    }
     Ok(report)
+}
+
+/// Keeps the other members' values in a per-author `namespace` as [`InheritedValue`]s.
+async fn inherit(
+    source: &Bot,
+    target: &Bot,
+    namespace: &str,
+    report: &mut MigrationReport,
+) -> Result<(), Error> {
+    let members = source.members().await?.into_iter();
+    let voters: BTreeSet<_> = members
+        .filter(|member| member.status.is_none_or(api::MemberStatus::is_voter))
+        .map(|member| member.id)
+        .collect();
+    let mut pages = Pages::new(namespace, MergeKind::PerAuthor);
+    while let Some(page) = pages.next(source).await? {
+        let mut batch = api::PutBatch {
+            namespace: InheritedValue::NAMESPACE.into(),
+            kind: MergeKind::PerAuthor,
+            ..api::PutBatch::default()
+        };
+        for entry in page {
+            if entry.author.id != target.id() && entry.written_at.is_some() {
+                let was_voter = voters.contains(&entry.author.id);
+                let location = ValueKey {
+                    namespace: namespace.into(),
+                    key: entry.key.clone(),
+                };
+                match InheritedValue::copy_of(namespace, entry, was_voter) {
+                    Ok(copy) => batch.entries.push(copy),
+                    Err(error) => report.dropped.push(DroppedValue {
+                        value: location,
+                        error,
+                    }),
+                }
+            }
+        }
+        let result = target.request(batch).await?;
+        report.inherited += result.written;
+        report
+            .dropped
+            .extend(result.rejected.into_iter().map(|rejected| DroppedValue {
+                value: ValueKey {
+                    namespace: InheritedValue::NAMESPACE.into(),
+                    key: rejected.key,
+                },
+                error: rejected.error,
+            }));
+    }
+    Ok(())
+}
+
+/// The request for the next page of a scan, or `None` after the last.
+struct Pages(Option<api::Scan>);
+
+impl Pages {
+    fn new(namespace: &str, kind: MergeKind) -> Self {
+        Self(Some(api::Scan {
+            namespace: namespace.into(),
+            kind,
+            ..api::Scan::default()
+        }))
+    }
+
+    async fn next(&mut self, bot: &Bot) -> Result<Option<Vec<Entry>>, Error> {
+        let Some(scan) = self.0.take() else {
+            return Ok(None);
+        };
+        let page = bot.request(scan.clone()).await?;
+        self.0 = page.next.is_some().then_some(api::Scan {
+            cursor: page.next,
+            ..scan
+        });
+        Ok(Some(page.items))
+    }
 }
 
 /// Copies one namespace.
@@ -138,21 +232,13 @@ struct Copier<'a> {
 
 impl Copier<'_> {
     async fn copy_entries(&mut self) -> Result<(), Error> {
-        let mut scan = api::Scan {
-            namespace: self.namespace.into(),
-            kind: self.kind,
-            ..api::Scan::default()
-        };
-        loop {
-            let page = self.source.request(scan.clone()).await?;
+        let mut pages = Pages::new(self.namespace, self.kind);
+        while let Some(page) = pages.next(self.source).await? {
             let mut batch = Vec::new();
-            for entry in page.items {
-                if self.kind == MergeKind::PerAuthor && entry.author.id != self.target.id() {
-                    let message = format!("only {} can write this value", entry.author);
-                    self.drop_value(entry.key, Error::new(ErrorKind::PermissionDenied, message));
-                } else if entry.written_at.is_none() {
+            for entry in page {
+                if entry.written_at.is_none() {
                     self.copy_override(entry).await?;
-                } else {
+                } else if self.kind != MergeKind::PerAuthor || entry.author.id == self.target.id() {
                     let Entry {
                         key,
                         value,
@@ -167,11 +253,8 @@ impl Copier<'_> {
                 }
             }
             self.write_new(batch).await?;
-            if page.next.is_none() {
-                return Ok(());
-            }
-            scan.cursor = page.next;
         }
+        Ok(())
     }
 
     /// A local override stays local.

@@ -2,6 +2,7 @@
 
 mod copy;
 pub(crate) mod counters;
+mod inherited;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use interbot::api::{Error, ErrorKind, Event};
 use interbot::client::Bot;
 
 pub use self::copy::{DroppedValue, MigrationReport, ValueKey};
+pub use self::inherited::InheritedValue;
 use crate::data_dir::{KEY, NEXT_STATE, install_next_state};
 use crate::files::{self, DirLock};
 use crate::runtime::{parse_invitation, unblock};
@@ -143,7 +145,7 @@ impl Migration {
     /// | A value in a map, by any author | It is written by this bot, unless the key has a value or was deleted there. |
     /// | The total of a counter | It is added. |
     /// | This bot's own value in a per-author namespace | It is written. |
-    /// | Another member's value in a per-author namespace | It is dropped, because only its author can write it. |
+    /// | Another member's value in a per-author namespace | This bot keeps it as an [`InheritedValue`]. `interbot-chat` uses these to keep shared bans in effect on this bot. |
     ///
     /// If several bots make the same move, a counter is added only once. If they move at the same
     /// time, it is too high until they are running again and have synchronised.

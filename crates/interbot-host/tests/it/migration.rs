@@ -5,7 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use interbot::prelude::*;
-use interbot_host::{Migration, MigrationReport};
+use interbot_host::{InheritedValue, Migration, MigrationReport};
 
 use crate::support::*;
 
@@ -59,8 +59,8 @@ async fn migration_carries_all_values_in_effect_and_reports_the_rest() {
         report.to_string(),
         format!(
             "The bot has moved. Values taken along: 5.\n\
+             Other members' own values, such as their bans, which now count only on this bot: 1.\n\
              Keys where the new community's version was kept: 2 (facts/conflict, facts/deleted there).\n\
-             Values dropped: 1 (moods/today: only bob can write this value).\n\
              The previous data is in {}.",
             previous.display()
         )
@@ -86,6 +86,15 @@ async fn migration_carries_all_values_in_effect_and_reports_the_rest() {
             (None, None)
         );
     }
+    let copies = moved.per_author::<InheritedValue<String>>(InheritedValue::NAMESPACE);
+    let [copy] = &copies.scan("moods/today/").collect_valid().await.unwrap()[..] else {
+        panic!("one other member had a mood");
+    };
+    let copy = &copy.value;
+    assert_eq!(
+        (&*copy.key, &*copy.value, copy.author.id, copy.was_voter),
+        ("today", "fine", bob.id(), false)
+    );
     let brief = moved
         .map::<String>("facts")
         .entry("brief")

@@ -146,10 +146,13 @@ fn chat_claim_is_answered_once_and_ends_with_its_session() {
 }
 
 #[test]
-fn join_in_chat_moves_the_facts_and_reports_to_the_owner() {
+fn join_in_chat_moves_the_facts_and_bans_and_reports_to_the_owner() {
     let (bot, friend) = (TestBot::create("teabot"), TestBot::create("friend"));
     let mut session = Session::open(&bot);
     session.ask("learn Tea = hot");
+    let voter = bot.admit("mugbot", "voter");
+    Session::open(&voter).ask("ban add troll permanent spam");
+    wait_until(|| session.ask("bans").as_str().unwrap().contains("is active"));
     session.ask(&format!("join {}", bot.run("invite").trim()));
     session.wait_for_notice("stays in its current community");
 
@@ -164,6 +167,10 @@ fn join_in_chat_moves_the_facts_and_reports_to_the_owner() {
     session.wait_for_notice(report.lines().next().unwrap());
     assert!(!bot.path("bot/last-migration.unread").exists());
     assert_eq!(session.ask("what tea"), "Tea = hot");
+    assert_eq!(
+        session.ask("bans"),
+        "The ban of troll is active (permanent). Endorsed by mugbot (ann: \"spam\", before the move)."
+    );
     wait_until(|| friend.try_run("get chat-facts tea").is_some());
 }
 
