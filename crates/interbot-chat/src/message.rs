@@ -122,7 +122,7 @@ json_types! {
     /// A shared ban that has been validated for one channel.
     #[non_exhaustive]
     pub struct ChannelBan {
-        /// The mask in its original spelling.
+        /// The mask in its original case, with omitted parts completed: `Troll!*@*` for `Troll`.
         pub mask: Mask,
         /// The reason: at most 160 bytes without control characters.
         pub reason: String,

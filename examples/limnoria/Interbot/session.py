@@ -1,7 +1,6 @@
 """Translates between one IRC network and its chat session."""
 
 import json
-import re
 import threading
 import time
 from pathlib import Path
@@ -195,6 +194,4 @@ class ManagedBans:
 
     @staticmethod
     def _key(channel, mask):
-        # Servers complete a mask such as `troll` to `troll!*@*`.
-        short_mask = re.sub(r"^\*!(\*@)?|(!\*)?@\*$", "", mask)
-        return ircutils.toLower(f"{channel} {short_mask}")
+        return ircutils.toLower(f"{channel} {mask}")

@@ -108,7 +108,7 @@ impl BanList {
                 && ban.scope.includes_channel(&self.channel.name, mapping)
             {
                 let new = ChannelBan {
-                    mask: ban.mask.clone(),
+                    mask: ban.mask.completed(),
                     reason: ban.reason().into(),
                     expires_at: ban.expires_at,
                 };
@@ -158,6 +158,13 @@ impl BanList {
         let is_new = is_full && !self.is_overflow_reported;
         self.is_overflow_reported = is_full || self.is_overflow_reported && overflow > 0;
         is_new.then_some(overflow)
+    }
+
+    /// Returns `true` if `mask` was requested, and has not been in a report since.
+    pub(crate) fn is_unconfirmed(&self, mask: &Mask) -> bool {
+        self.listed
+            .get(mask.canonical())
+            .is_some_and(|it| !it.is_confirmed)
     }
 
     pub(crate) fn has_changes(&self) -> bool {

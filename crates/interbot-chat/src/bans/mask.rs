@@ -12,8 +12,12 @@ use serde::{Deserialize, Serialize};
 use super::glob::{self, CaseMapping};
 use super::host::Host;
 
-/// The maximum length of a [`Mask`] in bytes.
-pub const MAX_MASK_LEN: usize = 128;
+/// The maximum length of a [`Mask`] in bytes, also after omitted parts have been completed. Servers
+/// truncate longer masks, which changes the users that they match.
+pub const MAX_MASK_LEN: usize = 120;
+
+/// The shortest lengths to which servers truncate the nickname, user name and host in a mask.
+const TRUNCATED_LENS: [usize; 3] = [9, 9, 63];
 
 /// A pattern with fewer letters and digits than this, and a wildcard, counts as matching all users.
 const MIN_LITERALS: usize = 3;
@@ -93,8 +97,30 @@ const PARAMETERISED_EXTBANS: &[&str] = &["~f", "~forward", "~t", "~time", "d", "
 )]
 pub struct Mask {
     spelling: String,
-    canonical: String,
+    forms: Forms,
     target: Target,
+}
+
+/// A mask with omitted parts completed, and adjacent stars merged.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Forms {
+    /// In the original case.
+    completed: String,
+    /// In lower case, apart from the names of extbans.
+    canonical: String,
+}
+
+impl Forms {
+    fn push_exact(&mut self, text: &str) {
+        self.completed.push_str(text);
+        self.canonical.push_str(text);
+    }
+
+    fn push(&mut self, text: &str) {
+        let text = merge_stars(text);
+        self.completed.push_str(&text);
+        self.canonical.push_str(&text.to_ascii_lowercase());
+    }
 }
 
 /// The users that a mask selects.
@@ -248,7 +274,7 @@ impl Mask {
             else {
                 return false;
             };
-            let text = &a.canonical;
+            let text = a.canonical();
             !glob::has_wildcard(name)
                 && text.match_indices(name.as_str()).any(|(at, _)| {
                     !text[..at].ends_with(char::is_alphanumeric)
@@ -295,7 +321,34 @@ impl Mask {
 
     /// Returns the text that equal masks have in common.
     pub(crate) fn canonical(&self) -> &str {
-        &self.canonical
+        &self.forms.canonical
+    }
+
+    /// Returns an equal mask in the spelling that all servers read alike. They differ in how they
+    /// complete `ann@host` or `host.example`.
+    pub(super) fn completed(&self) -> Self {
+        Self {
+            spelling: self.forms.completed.clone(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a mask that includes all users who match this one after a server has truncated its
+    /// parts. Truncation widens a part if the rest ends with a wildcard.
+    pub(super) fn after_truncation(&self) -> Self {
+        let mut mask = self.clone();
+        if let Target::Hostmask { nick, user, host } = &mut mask.target {
+            for (part, len) in [nick, user, &mut host.pattern]
+                .into_iter()
+                .zip(TRUNCATED_LENS)
+            {
+                let start = crate::text::truncate(part, len);
+                if start.len() < part.len() && glob::has_wildcard(start) {
+                    *part = format!("{start}*");
+                }
+            }
+        }
+        mask
     }
 }
 
@@ -314,24 +367,27 @@ impl FromStr for Mask {
         // Solanum cuts a mask at the first `$` after its first character.
         let dollar = text.match_indices('$').find(|(at, _)| *at > 0);
         let (mask, forward) = text.split_at(dollar.map_or(text.len(), |(at, _)| at));
-        let mut canonical = String::new();
-        let mut target = parse_target(mask, &mut canonical)?;
+        let mut forms = Forms::default();
+        let mut target = parse_target(mask, &mut forms)?;
         // Other servers read the whole text, which is harmless only if the rest is a channel name.
         let is_channel = forward.starts_with("$#") && !forward.contains(['!', '@', ':', '*', '?']);
         if !forward.is_empty() && !is_channel {
             target = Target::Unknown;
         }
-        canonical.push_str(&forward.to_ascii_lowercase());
+        forms.push(forward);
+        if forms.completed.len() > MAX_MASK_LEN {
+            return Err(InvalidMask::TooLong(forms.completed.len()));
+        }
         Ok(Self {
             spelling: text.to_owned(),
-            canonical,
+            forms,
             target,
         })
     }
 }
 
-/// Parses a mask without a `$#channel` suffix, and appends its canonical form to `canonical`.
-fn parse_target(text: &str, canonical: &mut String) -> Result<Target, InvalidMask> {
+/// Parses a mask without a `$#channel` suffix, and appends it to `forms`.
+fn parse_target(text: &str, forms: &mut Forms) -> Result<Target, InvalidMask> {
     let is_address = |text: &str| {
         text.split('/')
             .next()
@@ -341,9 +397,8 @@ fn parse_target(text: &str, canonical: &mut String) -> Result<Target, InvalidMas
         .strip_prefix('@')
         .is_some_and(|id| id.contains(':') && !id.contains(['!', '@']))
     {
-        let id = normalise(text)?;
-        canonical.push_str(&id);
-        return Ok(Target::MatrixUser(id));
+        forms.push(text);
+        return Ok(Target::MatrixUser(normalise(text)?));
     }
     let (name, argument) = text.split_once(':').unwrap_or((text, ""));
     let letters = name.strip_prefix(['~', '!']).unwrap_or(name);
@@ -352,16 +407,14 @@ fn parse_target(text: &str, canonical: &mut String) -> Result<Target, InvalidMas
             && letters.chars().all(|c| c.is_ascii_alphabetic() || c == '-')
             && !is_address(text);
     if !is_extban {
-        return parse_hostmask(text, canonical);
+        return parse_hostmask(text, forms);
     }
-    canonical.push_str(name);
-    canonical.push(':');
+    forms.push_exact(&format!("{name}:"));
     let target = match (name, argument.split_once(':')) {
-        _ if ACTING_EXTBANS.contains(&name) => return parse_target(argument, canonical),
+        _ if ACTING_EXTBANS.contains(&name) => return parse_target(argument, forms),
         (_, Some((parameter, mask))) if PARAMETERISED_EXTBANS.contains(&name) => {
-            canonical.push_str(&parameter.to_ascii_lowercase());
-            canonical.push(':');
-            return parse_target(mask, canonical);
+            forms.push(&format!("{parameter}:"));
+            return parse_target(mask, forms);
         }
         ("$a", _) if argument.is_empty() => Target::Account("*".into()),
         // In UnrealIRCd this is every user who is not logged in.
@@ -372,16 +425,16 @@ fn parse_target(text: &str, canonical: &mut String) -> Result<Target, InvalidMas
             Target::RealName(normalise(argument)?.replace('_', "?"))
         }
         _ => {
-            canonical.push_str(argument);
+            forms.push_exact(argument);
             return Ok(Target::Unknown);
         }
     };
-    canonical.push_str(&argument.to_ascii_lowercase());
+    forms.push(argument);
     Ok(target)
 }
 
-/// Completes a partial hostmask with stars, as servers do.
-fn parse_hostmask(text: &str, canonical: &mut String) -> Result<Target, InvalidMask> {
+/// Completes a partial hostmask with stars, as Solanum does.
+fn parse_hostmask(text: &str, forms: &mut Forms) -> Result<Target, InvalidMask> {
     let (nick, user, host) = match (text.split_once('!'), text.split_once('@')) {
         (Some((nick, rest)), _) => {
             let (user, host) = rest.split_once('@').unwrap_or((rest, "*"));
@@ -397,25 +450,29 @@ fn parse_hostmask(text: &str, canonical: &mut String) -> Result<Target, InvalidM
     {
         return Err(InvalidMask::Malformed);
     }
+    forms.push(&format!("{nick}!{user}@{host}"));
     let (nick, user, host) = (normalise(nick)?, normalise(user)?, normalise(host)?);
-    canonical.push_str(&format!("{nick}!{user}@{host}"));
     let host = Host::parse(&host).ok_or(InvalidMask::InvalidRange)?;
     Ok(Target::Hostmask { nick, user, host })
 }
 
 /// Lower-cases ASCII letters, which every case mapping does, and merges adjacent stars.
 fn normalise(pattern: &str) -> Result<String, InvalidMask> {
-    let mut chars: Vec<char> = pattern.to_ascii_lowercase().chars().collect();
-    chars.dedup_by(|a, b| *a == '*' && *b == '*');
-    if chars.is_empty() {
+    if pattern.is_empty() {
         return Err(InvalidMask::Malformed);
     }
-    Ok(chars.into_iter().collect())
+    Ok(merge_stars(pattern).to_ascii_lowercase())
+}
+
+fn merge_stars(pattern: &str) -> String {
+    let mut chars: Vec<char> = pattern.chars().collect();
+    chars.dedup_by(|a, b| *a == '*' && *b == '*');
+    chars.into_iter().collect()
 }
 
 impl PartialEq for Mask {
     fn eq(&self, other: &Self) -> bool {
-        self.canonical == other.canonical
+        self.canonical() == other.canonical()
     }
 }
 
@@ -584,10 +641,26 @@ mod tests {
         ] {
             assert!(text.parse::<Mask>().is_err(), "{text:?}");
         }
-        assert_eq!(
-            "a".repeat(129).parse::<Mask>(),
-            Err(InvalidMask::TooLong(129))
-        );
+        for (len, completed_len) in [(121, 121), (118, 122)] {
+            assert_eq!(
+                "a".repeat(len).parse::<Mask>(),
+                Err(InvalidMask::TooLong(completed_len))
+            );
+        }
+    }
+
+    #[test]
+    fn completed_mask_has_all_parts_and_keeps_its_case() {
+        for (text, completed) in [
+            ("****Troll", "*Troll!*@*"),
+            ("ann@Home.example", "*!ann@Home.example"),
+            ("spam.example$#Tea", "*!*@spam.example$#Tea"),
+            ("~time:5:N:Troll", "~time:5:N:Troll!*@*"),
+            ("$a:Troll**", "$a:Troll*"),
+        ] {
+            assert_eq!(mask(text).completed().as_str(), completed);
+            assert_eq!(mask(text), mask(completed));
+        }
     }
 
     proptest! {

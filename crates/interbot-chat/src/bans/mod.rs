@@ -214,6 +214,7 @@ impl fmt::Display for Objection {
 
 /// Decides whether the bot with this `config` may set a ban.
 fn objection(mask: &Mask, scope: &Scope, config: &Config) -> Option<Objection> {
+    let mask = &mask.after_truncation();
     let protocol = match mask.kind() {
         _ if mask.is_too_broad() => return Some(Objection::TooBroad),
         MaskKind::Unknown => return Some(Objection::UnknownExtban),
@@ -319,6 +320,8 @@ mod tests {
                 ("mute:*!*@192.0.2.0/28", Some(Objection::MatchesBot)),
                 ("R:tea*", Some(Objection::MatchesBot)),
                 ("~r:*tea_bot", Some(Objection::MatchesBot)),
+                ("*?*?*?*?*troll", Some(Objection::TooBroad)),
+                ("*!*?*?*?*?*troll@user/ann", Some(Objection::MatchesOwner)),
                 ("$~a", Some(Objection::UnknownExtban)),
                 ("@2001:db8:*", Some(Objection::OtherNetwork)),
             ],

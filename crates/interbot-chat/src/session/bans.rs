@@ -15,6 +15,7 @@ use super::notices::Topic;
 use super::{Chat, Signal};
 use crate::bans::{self, Ban, Objection};
 use crate::commands::describe;
+use crate::message::ChannelBan;
 use crate::text;
 
 /// Changes of the store are collected for this long before the bans are read again.
@@ -25,6 +26,8 @@ const QUIET_PERIOD: Duration = Duration::from_secs(3);
 const MAX_QUIET_ROUNDS: usize = 10;
 /// The minimum time between two announcements of bans in a channel.
 const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(20);
+/// The owners are told about a ban that a channel's list lacks this long after its request.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(300);
 /// More changes than this are summarised in one line.
 const MAX_ITEMISED: usize = 3;
 
@@ -132,6 +135,30 @@ impl Chat {
                     refused.insert(ban.id());
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Tells the owners if the server does not list the `bans` that have just been requested.
+    pub(super) async fn check_confirmation(
+        self,
+        channel: String,
+        mut bans: Vec<ChannelBan>,
+    ) -> Result<(), Error> {
+        self.bot().sleep(CONFIRMATION_TIMEOUT).await?;
+        {
+            let state = self.state();
+            let list = state
+                .channels
+                .get(&state.config.case_mapping.fold(&channel));
+            bans.retain(|ban| list.is_some_and(|list| list.is_unconfirmed(&ban.mask)));
+        }
+        if !bans.is_empty() {
+            let masks = text::list(bans.iter().map(|ban| ban.mask.to_string()), 3, ", ");
+            let text = format!(
+                "The ban list of {channel} lacks {masks}, although this bot has set that. The server may not support such a mask."
+            );
+            self.notice(self.now().await?, Topic::RefusedBans, &text);
         }
         Ok(())
     }

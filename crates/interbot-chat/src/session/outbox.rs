@@ -199,7 +199,15 @@ impl Chat {
                 }
                 let next = chat.state().next_output(now);
                 match next {
-                    Next::Event(event) => return Some((event, (chat, signals))),
+                    Next::Event(event) => {
+                        if let Event::Ban { channel, bans } = &event {
+                            chat.spawn(
+                                chat.clone()
+                                    .check_confirmation(channel.clone(), bans.clone()),
+                            );
+                        }
+                        return Some((event, (chat, signals)));
+                    }
                     Next::Idle => signals.next().await?,
                     Next::Wait(delay) => match chat.bot().timeout(delay, signals.next()).await {
                         Err(error) if error.kind != ErrorKind::Timeout => return None,

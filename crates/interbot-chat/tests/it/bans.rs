@@ -125,6 +125,28 @@ fn mask_keeps_its_spelling() {
 }
 
 #[test]
+fn mask_is_completed_and_reported_if_the_server_does_not_list_it() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot"]).await;
+        endorse(
+            &sim,
+            &bots,
+            &[&format!("{}Troll", "*".repeat(100)), "ann@home.example"],
+        )
+        .await;
+        assert_eq!(bots[0].banned(), ["*!ann@home.example", "*Troll!*@*"]);
+        report_list(&bots[0], &[("*!ann@home.example", true)], None);
+        sim.sleep(seconds(300)).await;
+        assert_eq!(
+            bots[0].notices(),
+            [
+                "The ban list of #tea lacks *Troll!*@*, although this bot has set that. The server may not support such a mask."
+            ]
+        );
+    });
+}
+
+#[test]
 fn mask_for_all_users_is_refused_even_if_voters_write_it_into_the_store() {
     Sim::run(1, async |sim| {
         let bots = community(&sim, NAMES).await;
@@ -453,7 +475,7 @@ fn full_ban_list_is_reported_once_and_filled_when_there_is_room() {
         let bots = community(&sim, ["teabot", "mugbot"]).await;
         report_list(&bots[0], &[("local!*@*", false)], Some(2));
         endorse(&sim, &bots, &["older", "newer"]).await;
-        assert_eq!(bots[0].banned(), ["newer"]);
+        assert_eq!(bots[0].banned(), ["newer!*@*"]);
         assert_eq!(
             bots[0].notices(),
             [
@@ -467,7 +489,7 @@ fn full_ban_list_is_reported_once_and_filled_when_there_is_room() {
             .chat
             .handle_ban_list_full(CHANNEL, Some(&"older!*@*".parse().unwrap()));
         sim.sleep(seconds(30)).await;
-        assert_eq!(bots[0].banned(), ["newer", "older"]);
+        assert_eq!(bots[0].banned(), ["newer!*@*", "older!*@*"]);
         assert_eq!((bots[0].notices().len(), bots[1].notices().len()), (1, 1));
     });
 }
