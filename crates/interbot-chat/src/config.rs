@@ -104,7 +104,7 @@ json_types! {
         #[serde(default)]
         pub apply_bans: bool,
         /// The channel's current ban list. A shared ban that an operator removes from it is not set
-        /// again until its expiry changes or the bot rejoins.
+        /// again, even after a restart, unless an owner endorses it again.
         #[serde(default)]
         pub bans: Vec<ListedBan>,
         /// The capacity of the ban list: the server's `MAXLIST`. By default it is unlimited.

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use interbot::UnixMillis;
 
-use super::{Ban, CaseMapping, Mask};
-use crate::config::Channel;
+use super::{Ban, Lift, Mask};
+use crate::config::{Channel, Config};
 use crate::message::{ChannelBan, Event};
 
 /// The maximum total length of the masks in one event, so that its `MODE` command fits a line.
@@ -22,13 +22,23 @@ pub(crate) struct BanList {
     listed: BTreeMap<String, Listed>,
     /// The number of entries in the report that are not in `listed`: duplicate or malformed masks.
     other_entries: usize,
-    /// The shared bans to be set here, with their rank by age.
-    wanted: BTreeMap<String, (usize, ChannelBan)>,
-    /// The shared bans that an operator has removed, with the expiry that they had.
-    lifted: BTreeMap<String, Option<UnixMillis>>,
+    /// The shared bans that apply here.
+    wanted: BTreeMap<String, Wanted>,
+    /// The lifts that are not in the store yet.
+    pub(crate) unsaved_lifts: Vec<Lift>,
     /// The number of entries at which the server has refused another.
     observed_capacity: Option<usize>,
     is_overflow_reported: bool,
+}
+
+#[derive(Debug)]
+struct Wanted {
+    ban: ChannelBan,
+    /// The rank by age.
+    rank: usize,
+    /// The lifts that would exempt this channel from the bans of the mask, and are not in effect.
+    /// If there are none, an operator has removed the mask, and it is not set again.
+    possible_lifts: Vec<Lift>,
 }
 
 #[derive(Debug)]
@@ -49,7 +59,7 @@ impl BanList {
             listed: BTreeMap::new(),
             other_entries: 0,
             wanted: BTreeMap::new(),
-            lifted: BTreeMap::new(),
+            unsaved_lifts: Vec::new(),
             observed_capacity: None,
             is_overflow_reported: false,
         }
@@ -84,28 +94,35 @@ impl BanList {
         {
             if !missing.is_confirmed {
                 self.listed.insert(key, missing);
-            } else if let Some((_, ban)) = self.wanted.get(&key) {
-                self.lifted.insert(key, ban.expires_at);
+            } else if let Some(wanted) = self.wanted.get_mut(&key) {
+                self.unsaved_lifts.append(&mut wanted.possible_lifts);
             }
         }
         self.channel = channel;
     }
 
     /// Accepts the server's refusal of `mask` because the list is full. Without a mask, all
-    /// unconfirmed bans count as refused.
-    pub(crate) fn handle_list_full(&mut self, mask: Option<&Mask>) {
+    /// unconfirmed bans count as refused. Returns `true` if the capacity was not known.
+    pub(crate) fn handle_list_full(&mut self, mask: Option<&Mask>) -> bool {
         self.listed
             .retain(|_, it| it.is_confirmed || mask.is_some_and(|mask| *mask != it.mask));
-        self.observed_capacity = Some(self.len());
+        self.observed_capacity.replace(self.len()).is_none()
+    }
+
+    pub(crate) fn forget_capacity(&mut self) {
+        self.observed_capacity = None;
     }
 
     /// Selects this channel's bans from all shared bans, which are ordered by age.
-    pub(crate) fn set_shared(&mut self, bans: &[Ban], mapping: CaseMapping) {
+    pub(crate) fn set_shared(&mut self, bans: &[Ban], config: &Config) {
         self.wanted.clear();
+        let unsaved = std::mem::take(&mut self.unsaved_lifts);
         for (rank, ban) in bans.iter().enumerate() {
             if ban.active
                 && ban.objection.is_none()
-                && ban.scope.includes_channel(&self.channel.name, mapping)
+                && ban
+                    .scope
+                    .includes_channel(&self.channel.name, config.case_mapping)
             {
                 let new = ChannelBan {
                     mask: ban.mask.completed(),
@@ -113,18 +130,27 @@ impl BanList {
                     expires_at: ban.expires_at,
                 };
                 // Bans with different scopes can have the same mask. The longest one counts.
-                let (_, merged) = self
+                let wanted = self
                     .wanted
                     .entry(ban.mask.canonical().into())
-                    .or_insert((rank, new));
-                merged.expires_at = merged.expires_at.zip(ban.expires_at).map(|(a, b)| a.max(b));
+                    .or_insert(Wanted {
+                        ban: new,
+                        rank,
+                        possible_lifts: Vec::new(),
+                    });
+                wanted.ban.expires_at = wanted
+                    .ban
+                    .expires_at
+                    .zip(ban.expires_at)
+                    .map(|(a, b)| a.max(b));
+                let lift = Lift::new(ban, &self.channel.name, config);
+                if unsaved.iter().any(|it| it.key == lift.key) {
+                    self.unsaved_lifts.push(lift);
+                } else if !ban.lifts.contains(&lift.key) {
+                    wanted.possible_lifts.push(lift);
+                }
             }
         }
-        self.lifted.retain(|key, expiry| {
-            self.wanted
-                .get(key)
-                .is_some_and(|(_, ban)| ban.expires_at == *expiry)
-        });
     }
 
     /// Returns an event for each ban whose expiry the integration does not know yet.
@@ -135,7 +161,7 @@ impl BanList {
             .iter_mut()
             .filter(|(_, it)| it.is_managed && self.channel.apply_bans)
         {
-            if let Some((_, ban)) = self.wanted.get(key)
+            if let Some(Wanted { ban, .. }) = self.wanted.get(key)
                 && listed.announced_expiry.replace(ban.expires_at) != Some(ban.expires_at)
             {
                 let ban = ChannelBan {
@@ -156,7 +182,8 @@ impl BanList {
         let overflow = self.missing().count();
         let is_full = overflow > 0 && self.room() == 0 && self.obsolete().next().is_none();
         let is_new = is_full && !self.is_overflow_reported;
-        self.is_overflow_reported = is_full || self.is_overflow_reported && overflow > 0;
+        let is_settled = overflow == 0 && self.listed.values().all(|it| it.is_confirmed);
+        self.is_overflow_reported = is_full || self.is_overflow_reported && !is_settled;
         is_new.then_some(overflow)
     }
 
@@ -183,9 +210,9 @@ impl BanList {
             return Some(Event::Unban { channel, masks });
         }
         let mut missing: Vec<_> = self.missing().collect();
-        missing.sort_by_key(|(rank, _)| std::cmp::Reverse(*rank));
+        missing.sort_by_key(|wanted| std::cmp::Reverse(wanted.rank));
         let bans = one_line(
-            missing.into_iter().map(|(_, ban)| ban.clone()),
+            missing.into_iter().map(|wanted| wanted.ban.clone()),
             max_masks.min(self.room()),
             |ban| &ban.mask,
         );
@@ -208,11 +235,11 @@ impl BanList {
             .map(|(_, it)| &it.mask)
     }
 
-    fn missing(&self) -> impl Iterator<Item = &(usize, ChannelBan)> {
+    fn missing(&self) -> impl Iterator<Item = &Wanted> {
         let wanted = self.wanted.iter().take_while(|_| self.channel.apply_bans);
         wanted
-            .filter(|(key, _)| !self.listed.contains_key(*key) && !self.lifted.contains_key(*key))
-            .map(|(_, ban)| ban)
+            .filter(|(key, it)| !self.listed.contains_key(*key) && !it.possible_lifts.is_empty())
+            .map(|(_, it)| it)
     }
 
     fn len(&self) -> usize {

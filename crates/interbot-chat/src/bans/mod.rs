@@ -17,7 +17,7 @@ pub(crate) use channel::BanList;
 pub use glob::CaseMapping;
 use mask::MaskKind;
 pub use mask::{InvalidMask, MAX_MASK_LEN, Mask};
-pub(crate) use store::{BanStore, NAMESPACE, voters};
+pub(crate) use store::{BanStore, Lift, NAMESPACE, voters};
 
 use crate::config::{Config, Protocol};
 use crate::import::Rejection;
@@ -76,6 +76,9 @@ json_types! {
         pub objection: Option<Objection>,
         /// The endorsements: those that count first, and then by age. There is at least one.
         pub endorsements: Vec<Endorsement>,
+        /// The keys of the exemptions of single channels in which an operator has lifted the ban.
+        #[serde(skip)]
+        pub(crate) lifts: Vec<String>,
     }
 
     "ChatBanEndorsement":
@@ -175,6 +178,12 @@ impl Ban {
     /// Returns the key that all endorsements of this ban share.
     pub(crate) fn id(&self) -> String {
         store::ban_id(&self.mask, &self.scope)
+    }
+
+    /// Returns the creation time of the newest endorsement that counts.
+    fn last_endorsed_at(&self) -> Option<UnixMillis> {
+        let counting = self.endorsements.iter().filter(|it| it.counts());
+        counting.map(|it| it.created_at).max()
     }
 
     /// Returns the mask followed by the scope, such as `troll!*@* in #tea on libera`.

@@ -23,7 +23,8 @@ use crate::import::Rejection;
 use crate::{invalid, text, well_typed};
 
 pub(crate) const NAMESPACE: &str = "chat-bans";
-/// Maps the id of a ban to the creation time of its newest endorsement when it was exempted.
+/// Maps the id of a ban, or the key of a [`Lift`], to the creation time of the ban's newest
+/// endorsement when it was exempted.
 const EXEMPTIONS: &str = "chat-ban-exemptions";
 
 /// Keeps a record small enough to travel inside its entry.
@@ -108,6 +109,28 @@ fn bounded(expires_at: Option<UnixMillis>, now: UnixMillis) -> Option<UnixMillis
     expires_at.filter(|time| time.0.saturating_sub(now.0) <= MAX_LIFETIME_MS)
 }
 
+/// The exemption of one channel from a ban that an operator has removed there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Lift {
+    /// The ban's id, `/`, and a hash that keeps the names of secret channels out of the store.
+    pub(super) key: String,
+    last_endorsed_at: UnixMillis,
+}
+
+impl Lift {
+    pub(super) fn new(ban: &Ban, channel: &str, config: &Config) -> Self {
+        let place = CaseMapping::Rfc1459.fold(&format!("{} {channel}", config.network));
+        Self {
+            key: format!(
+                "{}/{}",
+                ban.id(),
+                &blake3::hash(place.as_bytes()).to_hex()[..16]
+            ),
+            last_endorsed_at: ban.last_endorsed_at().unwrap_or(UnixMillis(0)),
+        }
+    }
+}
+
 /// Returns the members whose endorsements count. With a fixed member list, that is all of them.
 pub(crate) async fn voters(bot: &Bot) -> Result<BTreeSet<BotId>, Error> {
     let members = bot.members().await?.into_iter();
@@ -156,9 +179,7 @@ impl BanStore {
         }
         let mut bans: Vec<Ban> = groups
             .into_iter()
-            .filter_map(|(id, group)| {
-                self.tally(group, exemptions.get(&id).map(|entry| entry.value))
-            })
+            .filter_map(|(id, group)| self.tally(&id, group, &exemptions))
             .collect();
         bans.sort_by_key(|ban| ban.endorsements.first().map(|first| first.created_at));
         Ok(bans)
@@ -187,7 +208,12 @@ impl BanStore {
         }
     }
 
-    fn tally(&self, mut group: Vec<Endorsed>, exemption: Option<UnixMillis>) -> Option<Ban> {
+    fn tally(
+        &self,
+        id: &str,
+        mut group: Vec<Endorsed>,
+        exemptions: &BTreeMap<String, Entry<UnixMillis>>,
+    ) -> Option<Ban> {
         group.sort_by_key(|(.., endorsement)| (!endorsement.counts(), endorsement.created_at));
         let (mask, scope, first) = group.first()?.clone();
         let endorsements: Vec<Endorsement> = group.into_iter().map(|(.., it)| it).collect();
@@ -201,8 +227,16 @@ impl BanStore {
         let end = ends.get(threshold as usize - 1);
         // If all endorsements are newer than the exemption, this is another ban: the exempted one
         // has ended while this bot was offline.
-        let is_exempt = end.is_some() && exemption.is_some_and(|time| first.created_at <= time);
+        let mut lifts: Vec<String> = exemptions
+            .range(id.to_owned()..)
+            .take_while(|(key, _)| key.starts_with(id))
+            .filter(|(_, exemption)| end.is_some() && first.created_at <= exemption.value)
+            .map(|(key, _)| key.clone())
+            .collect();
+        let is_exempt = lifts.iter().any(|key| key == id);
+        lifts.retain(|key| key != id);
         Some(Ban {
+            lifts,
             active: end.is_some(),
             endorsements_needed: threshold.saturating_sub(ends.len() as u32),
             expires_at: *end.or(ends.first()).unwrap_or(&first.expires_at),
@@ -217,7 +251,7 @@ impl BanStore {
         })
     }
 
-    /// Endorses a ban in place of an earlier endorsement, and ends its exemption.
+    /// Endorses a ban in place of an earlier endorsement, and ends its exemptions.
     pub(crate) async fn endorse(&self, request: BanRequest) -> Result<Ban, Error> {
         let (record, expires_at) = self.prepare(request, self.bot.now().await?.wall)?;
         let id = ban_id(&record.mask, &record.scope);
@@ -232,7 +266,9 @@ impl BanStore {
             expires_at,
         )
         .await?;
-        self.exemptions().delete(&id).await?;
+        for key in self.own(self.exemptions().scan(&id)).await?.keys() {
+            self.exemptions().delete(key).await?;
+        }
         self.load(&id)
             .await?
             .pop()
@@ -265,8 +301,7 @@ impl BanStore {
             self.records().delete(&id).await?;
             self.disinherit(&id).await?;
             for mut ban in self.load(&id).await? {
-                let voters = ban.endorsements.iter().filter(|it| it.is_voter);
-                if let Some(newest) = voters.map(|it| it.created_at).max().filter(|_| ban.active) {
+                if let Some(newest) = ban.last_endorsed_at().filter(|_| ban.active) {
                     self.exemptions().put(&id, &newest).await?;
                     ban.objection = Some(Objection::Exempt);
                 }
@@ -325,19 +360,29 @@ impl BanStore {
         Ok(report)
     }
 
+    pub(crate) async fn save_lift(&self, lift: &Lift) -> Result<(), Error> {
+        self.exemptions()
+            .put(&lift.key, &lift.last_endorsed_at)
+            .await
+    }
+
     /// Deletes the inherited endorsements that were withdrawn, and the exemptions whose bans have
     /// ended.
     pub(crate) async fn prune(&self) -> Result<(), Error> {
         self.prune_inherited().await?;
-        for id in self.own(self.exemptions().scan("")).await?.keys() {
-            let is_in_use = self
-                .load(id)
-                .await?
-                .iter()
-                .any(|ban| ban.objection == Some(Objection::Exempt));
+        for key in self.own(self.exemptions().scan("")).await?.keys() {
+            let lifted = key.split_once('/').map(|(id, _)| id);
+            let is_in_use =
+                self.load(lifted.unwrap_or(key))
+                    .await?
+                    .iter()
+                    .any(|ban| match lifted {
+                        Some(_) => ban.lifts.contains(key),
+                        None => ban.objection == Some(Objection::Exempt),
+                    });
             // A bot that is still downloading the data may have the exemption before the ban.
             if !is_in_use && self.bot.status().await?.is_ready {
-                self.exemptions().delete(id).await?;
+                self.exemptions().delete(key).await?;
             }
         }
         Ok(())

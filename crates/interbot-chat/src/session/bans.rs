@@ -28,6 +28,7 @@ const MAX_QUIET_ROUNDS: usize = 10;
 const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(20);
 /// The owners are told about a ban that a channel's list lacks this long after its request.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(300);
+const FULL_LIST_RETRY_DELAY: Duration = Duration::from_secs(1_800);
 /// More changes than this are summarised in one line.
 const MAX_ITEMISED: usize = 3;
 
@@ -80,9 +81,44 @@ impl Chat {
                 Some(_) => false,
             };
             while !is_relevant(&events.next().await.ok_or_else(Error::stopped)?) {}
+            self.save_lifts().await;
             self.bot().sleep(RELOAD_DELAY).await?;
             drain(&mut events);
+            self.save_lifts().await;
         }
+    }
+
+    /// Stores the lifts of all channels. One that cannot be stored stays in effect in memory.
+    async fn save_lifts(&self) {
+        let lifts: Vec<_> = self
+            .state()
+            .channels
+            .values()
+            .flat_map(|list| list.unsaved_lifts.clone())
+            .collect();
+        for lift in lifts {
+            if let Err(error) = self.ban_store().save_lift(&lift).await {
+                return tracing::debug!(%error, "cannot store a lifted ban");
+            }
+            for list in self.state().channels.values_mut() {
+                list.unsaved_lifts.retain(|it| *it != lift);
+            }
+        }
+    }
+
+    /// Tries a full ban list again later. Mutes and exceptions can share its capacity, and the
+    /// session does not see when they are removed.
+    pub(super) async fn retry_full_list(self, channel: String) -> Result<(), Error> {
+        self.bot().sleep(FULL_LIST_RETRY_DELAY).await?;
+        let state = &mut *self.state();
+        if let Some(list) = state
+            .channels
+            .get_mut(&state.config.case_mapping.fold(&channel))
+        {
+            list.forget_capacity();
+            state.wake_output.raise();
+        }
+        Ok(())
     }
 
     /// Reads the active bans, and passes them to the channels.
@@ -98,7 +134,7 @@ impl Chat {
         // If the settings have changed meanwhile, a signal is pending.
         if Arc::ptr_eq(&state.config, &store.config) {
             for list in state.channels.values_mut() {
-                list.set_shared(&bans, store.config.case_mapping);
+                list.set_shared(&bans, &store.config);
             }
             state.bans = Some(bans.clone());
             state.wake_output.raise();

@@ -157,10 +157,13 @@ impl Chat {
             .entry(mapping.fold(&channel.name))
             .or_insert_with(|| {
                 let mut list = BanList::new(&channel.name);
-                list.set_shared(state.bans.as_deref().unwrap_or_default(), mapping);
+                list.set_shared(state.bans.as_deref().unwrap_or_default(), &state.config);
                 list
             });
         list.update(channel);
+        if !list.unsaved_lifts.is_empty() {
+            state.wake_bans.raise();
+        }
         state.wake_output.raise();
     }
 
@@ -181,7 +184,9 @@ impl Chat {
             .channels
             .get_mut(&state.config.case_mapping.fold(channel))
         {
-            list.handle_list_full(mask);
+            if list.handle_list_full(mask) {
+                self.spawn(self.clone().retry_full_list(channel.to_owned()));
+            }
             state.wake_output.raise();
         }
     }
@@ -212,7 +217,8 @@ impl Chat {
         self.ban_store().load("").await
     }
 
-    /// Endorses a ban, in place of this bot's earlier endorsement of the same mask and scope.
+    /// Endorses a ban, in place of this bot's earlier endorsement of the same mask and scope. This
+    /// also ends the bot's exemption from it, and sets it again where an operator has removed it.
     ///
     /// # Errors
     ///

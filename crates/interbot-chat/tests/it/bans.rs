@@ -495,6 +495,60 @@ fn full_ban_list_is_reported_once_and_filled_when_there_is_room() {
 }
 
 #[test]
+fn full_ban_list_is_tried_again_without_a_second_notice() {
+    Sim::run(1, async |sim| {
+        let bots = community(&sim, ["teabot", "mugbot"]).await;
+        endorse(&sim, &bots, &["troll"]).await;
+        for attempts in [2, 3] {
+            bots[0].chat.handle_ban_list_full(CHANNEL, None);
+            sim.sleep(seconds(1)).await;
+            sim.fast_forward(seconds(1_800)).await;
+            sim.sleep(seconds(10)).await;
+            let events = bots[0].events().into_iter();
+            assert_eq!(
+                events
+                    .filter(|(_, event)| matches!(event, Event::Ban { .. }))
+                    .count(),
+                attempts
+            );
+        }
+        assert_eq!(
+            bots[0]
+                .notices()
+                .iter()
+                .filter(|it| it.contains("is full"))
+                .count(),
+            1
+        );
+    });
+}
+
+#[test]
+fn lifted_ban_stays_lifted_after_a_restart_until_the_owner_repeats_it_or_it_ends() {
+    Sim::run(1, async |sim| {
+        let mut bots = community(&sim, NAMES).await;
+        let masks = ["ended!*@*", "repeated!*@*"];
+        endorse(&sim, &bots[1..], &masks).await;
+        report_list(&bots[0], &masks.map(|mask| (mask, true)), None);
+        report_list(&bots[0], &[], None);
+        bots[1].command("ban add ended 29d a new expiry").await;
+        bots[0] = ChatBot::open(&sim, &sim.restart(&bots[0].bot).await, "teabot");
+        bots[0].chat.update_channel(moderated("#coffee"));
+        sim.sleep(seconds(30)).await;
+        assert_eq!(
+            (bots[0].banned().len(), bots[0].ban_list("#coffee").len()),
+            (0, 2)
+        );
+
+        endorse(&sim, &bots[..1], &masks[1..]).await;
+        assert_eq!(bots[0].banned(), masks[1..]);
+        bots[1].command("ban remove ended").await;
+        endorse(&sim, &bots[1..2], &masks[..1]).await;
+        assert_eq!(bots[0].banned(), masks);
+    });
+}
+
+#[test]
 fn only_managed_bans_are_removed_and_operators_are_not_fought() {
     Sim::run(1, async |sim| {
         let bots = community(&sim, ["teabot", "mugbot"]).await;
