@@ -24,7 +24,8 @@ namespace eval interbot {
     default prefix !
     # Users with this global flag may invite, vote and ban in this bot's name.
     default owner-flag n
-    # Masks that no shared ban may match, besides the owners' hosts. For example: {$a:ann}.
+    # Masks that no shared ban may match, besides the owners' hosts. Each has the form HANDLE=MASK,
+    # as in {ann=$a:ann}.
     default protected {}
     # What to do with shared bans: apply, announce or ignore.
     default bans announce
@@ -234,11 +235,17 @@ proc interbot::synchronise {args} {
 
 proc interbot::config {} {
     variable session_network; variable account
-    set owners $::interbot(protected)
+    set owners {}
+    foreach item $::interbot(protected) {
+        if {![regexp {^([^=!@:]+)=(.+)$} $item -> handle mask]} { set handle [set mask $item] }
+        dict lappend owners [string tolower $handle] [json_string $mask]
+    }
     foreach handle [userlist $::interbot(owner-flag)] {
         foreach mask [getuser $handle HOSTS] {
             # Hosts that start with -telnet! are for the party line.
-            if {[regexp {^[^-!@,][^!@,]*![^!@,]+@[^!@,]+$} $mask]} { lappend owners $mask }
+            if {[regexp {^[^-!@,][^!@,]*![^!@,]+@[^!@,]+$} $mask]} {
+                dict lappend owners [string tolower $handle] [json_string $mask]
+            }
         }
     }
     set mapping [isupport CASEMAPPING]
@@ -249,7 +256,7 @@ proc interbot::config {} {
         hostmask [expr {[string match ?*!?*@?* $::botname] ? [json_string $::botname] : "null"}] \
         account [json_string [expr {$account ne "" ? $account : $::nick}]] \
         real_name [json_string $::realname] \
-        owners [json_array [lmap mask $owners { json_string $mask }]] \
+        owners [json_array [lmap masks [dict values $owners] { json_array $masks }]] \
         case_mapping [json_string $mapping] \
         prefix [json_string $::interbot(prefix)]]
 }

@@ -101,7 +101,7 @@ async def main(args):
         client.add_event_callback(matrix.on_invite, nio.InviteMemberEvent)
         await client.sync(full_state=True)  # Messages from before the start are not answered.
         client.add_event_callback(matrix.on_message, nio.RoomMessageText)
-        identity = {"nick": name, "account": client.user_id, "owners": args.owner}
+        identity = {"nick": name, "account": client.user_id, "owners": [args.owner]}
         config = ChatConfig(network=NETWORK, protocol="matrix", **identity)
         events = await bot.api.chat_open(config=config)
         print(f"{client.user_id} is running.", flush=True)

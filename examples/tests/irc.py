@@ -215,7 +215,7 @@ class IrcServer:
             tls = false
             nickname = "{name}"
             channels = ["{CHANNEL}"]
-            owners = ["{OWNER_MASK}"]
+            owners = [["{OWNER_MASK}"]]
             listen = "{self.testbed.address(name)}"
             bans = "{bans}"
             data_dir = "{self.testbed.data_dir(name)}"

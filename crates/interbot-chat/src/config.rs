@@ -24,14 +24,16 @@ json_types! {
         pub account: Option<String>,
         /// The bot's IRC real name. Bans by real name are not set unless it is known.
         pub real_name: Option<String>,
-        /// The users that no ban may match: the bot's owners, as hostmasks, accounts (`$a:ann`) or
-        /// Matrix user ids. Add the IP address behind a cloak too, because servers match both.
+        /// The users that no ban may match, such as the bot's owners. Each is a list of that user's
+        /// hostmasks, accounts (`$a:ann`), real names (`$r:Ann`) or Matrix user ids. Add the IP
+        /// address behind a cloak too, because servers match both.
         ///
         /// A wildcard protects every user that it matches, so `*!*@home.example` rules out all bans
-        /// by nickname. Unless the list is empty, bans by account need an account in it, bans by
-        /// host a hostmask, and bans by real name a real name (`$r:Ann`).
+        /// by nickname. Bans by host are set only if each list has a hostmask, bans by account only
+        /// if each has an account, and bans by real name only if each has a real name. An empty
+        /// list is ignored.
         #[serde(default)]
-        pub owners: Vec<Mask>,
+        pub owners: Vec<Vec<Mask>>,
         /// The server's `CASEMAPPING`. Defaults to `rfc1459`.
         #[serde(default)]
         pub case_mapping: CaseMapping,

@@ -31,7 +31,7 @@ pub struct Settings {
     channels: Vec<String>,
     server_password: Option<String>,
     nickserv_password: Option<String>,
-    pub owners: Vec<Mask>,
+    pub owners: Vec<Vec<Mask>>,
     pub listen: String,
     pub advertise: Option<String>,
     #[serde(default)]
@@ -53,10 +53,15 @@ impl Settings {
             .map_err(|error| format!("cannot read {name}: {error}; `irc_bot init` creates it"))?;
         let mut settings: Self =
             toml::from_str(&text).map_err(|error| format!("{name}: {error}"))?;
-        if settings.owners.is_empty() {
+        if settings.owners.iter().all(Vec::is_empty) {
             return Err(format!("{name}: add your account or hostmask to `owners`"));
         }
-        if let Some(mask) = settings.owners.iter().find(|mask| !is_specific(mask)) {
+        if let Some(mask) = settings
+            .owners
+            .iter()
+            .flatten()
+            .find(|mask| !is_specific(mask))
+        {
             return Err(format!(
                 "{name}: any user could match the owner `{mask}`; give a host or an account"
             ));
@@ -92,11 +97,19 @@ impl Settings {
         }
     }
 
-    /// Returns `true` if the user with this `nick!user@host` and services account is an owner.
-    pub fn is_owner(&self, hostmask: &str, account: Option<&str>, mapping: CaseMapping) -> bool {
+    /// Returns the index in `owners` of the user with this `nick!user@host` and services account.
+    pub fn find_owner(
+        &self,
+        hostmask: &str,
+        account: Option<&str>,
+        mapping: CaseMapping,
+    ) -> Option<usize> {
         let account = account.map(|name| format!("$a:{name}"));
-        let mut identities = account.as_deref().into_iter().chain([hostmask]);
-        identities.any(|user| self.owners.iter().any(|owner| owner.matches(user, mapping)))
+        let identities = || account.as_deref().into_iter().chain([hostmask]);
+        let is_match = |mask: &Mask| identities().any(|user| mask.matches(user, mapping));
+        self.owners
+            .iter()
+            .position(|masks| masks.iter().any(is_match))
     }
 }
 

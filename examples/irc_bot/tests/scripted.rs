@@ -9,7 +9,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const OWNERS: &str = r#"owners = ["$a:ann", "*!*@ann.example", "*!*@2001:db8:1:*"]"#;
+const OWNERS: &str = r#"owners = [["$a:ann", "*!*@ann.example"], ["*!*@2001:db8:1:*"]]"#;
 
 struct Bot {
     process: Child,
@@ -204,8 +204,8 @@ fn wrong_server_password_is_reported() {
 fn owner_without_host_is_rejected() {
     for (owners, expected) in [
         ("[]", "add your account"),
-        ("['ann']", "any user could match"),
-        ("['$a:*']", "any user could match"),
+        ("[['ann']]", "any user could match"),
+        ("[['$a:*']]", "any user could match"),
     ] {
         let message = Bot::start(&format!("owners = {owners}")).first_log_line();
         assert!(message.contains(expected), "{message}");

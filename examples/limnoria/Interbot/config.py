@@ -38,7 +38,7 @@ conf.registerGlobalValue(
     Interbot,
     "protected",
     registry.SpaceSeparatedListOfStrings(
-        [], "Masks that no shared ban may match, besides the owners' hostmasks, such as $a:ann."
+        [], "Further masks that no shared ban may match, each as USER=MASK, such as ann=$a:ann."
     ),
 )
 conf.registerChannelValue(

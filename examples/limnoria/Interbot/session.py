@@ -1,6 +1,7 @@
 """Translates between one IRC network and its chat session."""
 
 import json
+import re
 import threading
 import time
 from pathlib import Path
@@ -100,11 +101,15 @@ class Session:
         return self._submit(method, network=self._network, **params)
 
     def _config(self):
-        irc, owners = self._irc, list(self._plugin.registryValue("protected"))
+        irc, owners = self._irc, {}
+        for item in self._plugin.registryValue("protected"):
+            name, mask = re.fullmatch(r"(?:([^=!@:]+)=)?(.+)", item).groups()
+            owners.setdefault((name or mask).lower(), []).append(mask)
         capabilities = {"owner", self._plugin.registryValue("capability")}
         for _, user in ircdb.users.items():
             if capabilities & set(user.capabilities):
-                owners += [*user.hostmasks, *(hostmask for _, hostmask in user.auth)]
+                masks = owners.setdefault(user.name.lower(), [])
+                masks += [*user.hostmasks, *(hostmask for _, hostmask in user.auth)]
         mapping = irc.state.supported.get("casemapping")
         return interbot.types.ChatConfig(
             network=self._network,
@@ -112,7 +117,7 @@ class Session:
             hostmask=irc.prefix if "unset.domain" not in irc.prefix else None,
             account=irc.state.nicksToAccounts.get(irc.nick) or conf.supybot.nick(),
             real_name=irc.user,
-            owners=owners,
+            owners=list(owners.values()),
             case_mapping=mapping if mapping in CASE_MAPPINGS else "rfc1459",
             # Limnoria decides which messages address the bot.
             prefix="",

@@ -264,26 +264,6 @@ impl Mask {
         literals < MIN_LITERALS && parts.iter().all(|part| glob::has_wildcard(part))
     }
 
-    /// Returns `true` if two masks of protected users are taken to describe the same user: the
-    /// nickname, account or real name in one is a whole word in the other.
-    pub(super) fn shares_name_with(&self, other: &Self) -> bool {
-        let mentions = |a: &Self, b: &Self| {
-            let (Target::Hostmask { nick: name, .. }
-            | Target::Account(name)
-            | Target::RealName(name)) = &b.target
-            else {
-                return false;
-            };
-            let text = a.canonical();
-            !glob::has_wildcard(name)
-                && text.match_indices(name.as_str()).any(|(at, _)| {
-                    !text[..at].ends_with(char::is_alphanumeric)
-                        && !text[at + name.len()..].starts_with(char::is_alphanumeric)
-                })
-        };
-        mentions(self, other) || mentions(other, self)
-    }
-
     /// Returns `true` if this is a hostmask whose host is an IP address, or a range of them.
     pub(super) fn has_address(&self) -> bool {
         matches!(&self.target, Target::Hostmask { host, .. } if host.is_address())

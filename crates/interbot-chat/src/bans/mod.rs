@@ -250,30 +250,35 @@ fn objection(mask: &Mask, scope: &Scope, config: &Config) -> Option<Objection> {
 /// Returns `true` if `mask` is a wide address range that can include an owner or the bot whose
 /// address is unknown. Servers match a ban against the address behind a cloak or host name too.
 fn can_match_hidden_address(mask: &Mask, config: &Config) -> bool {
-    let protected = || config.owners.iter().chain(&config.hostmask);
-    protected().any(|user| {
-        !user.has_address()
-            && mask.can_match_by_address(user, config.case_mapping)
-            && !protected().any(|other| other.has_address() && other.shares_name_with(user))
-    })
+    let mapping = config.case_mapping;
+    let (located, hidden): (Vec<_>, Vec<_>) = config
+        .owners
+        .iter()
+        .partition(|masks| masks.iter().any(Mask::has_address));
+    // A protected user who matches the bot's hostmask gives the bot's address too.
+    let hidden_bot = config.hostmask.iter().filter(|own| {
+        let mut masks = located.iter().copied().flatten();
+        !own.has_address() && !masks.any(|mask| mask.intersects(own, mapping) == Some(true))
+    });
+    let mut users = hidden.into_iter().flatten().chain(hidden_bot);
+    users.any(|user| mask.can_match_by_address(user, mapping))
 }
 
 /// Returns `None` if `mask` matches no owner's mask, but tests an attribute that the bot does not
 /// know of some owner.
 fn matches_owner(mask: &Mask, config: &Config) -> Option<bool> {
-    let (comparable, others): (Vec<_>, Vec<_>) = config
+    let intersects = |owner: &Mask| mask.intersects(owner, config.case_mapping);
+    if config
         .owners
         .iter()
-        .partition(|owner| owner.kind() == mask.kind());
-    if comparable
-        .iter()
-        .any(|owner| mask.intersects(owner, config.case_mapping) == Some(true))
+        .flatten()
+        .any(|owner| intersects(owner) == Some(true))
     {
         return Some(true);
     }
-    others
-        .iter()
-        .all(|owner| comparable.iter().any(|it| it.shares_name_with(owner)))
+    let mut owners = config.owners.iter().filter(|masks| !masks.is_empty());
+    owners
+        .all(|masks| masks.iter().any(|owner| owner.kind() == mask.kind()))
         .then_some(false)
 }
 
@@ -312,12 +317,8 @@ mod tests {
 
     #[test]
     fn ban_is_checked_against_each_known_attribute() {
-        let mut config = Config::new("libera", "teabot");
-        config.hostmask = "teabot!~tea@192.0.2.1".parse().ok();
+        let mut config = config_with_owners(&["ann!*@user/ann $a:ann $r:Ann"]);
         (config.account, config.real_name) = (Some("TeaBot".into()), Some("The tea bot".into()));
-        config.owners = ["ann!*@user/ann", "$a:ann", "$r:Ann"]
-            .map(|mask| mask.parse().unwrap())
-            .into();
         check(
             &config,
             &[
@@ -340,7 +341,7 @@ mod tests {
     #[test]
     fn ban_on_unknown_attribute_is_unverifiable() {
         let mut config = Config::new("libera", "teabot");
-        config.owners = vec!["ann!*@user/ann".parse().unwrap()];
+        config.owners = vec![vec!["ann!*@user/ann".parse().unwrap()]];
         let unverifiable = Some(Objection::Unverifiable);
         check(
             &config,
@@ -353,17 +354,21 @@ mod tests {
         );
     }
 
+    /// Each item has the masks of one owner, separated by spaces.
     fn config_with_owners(owners: &[&str]) -> Config {
         let mut config = Config::new("libera", "teabot");
         config.hostmask = "teabot!~tea@192.0.2.1".parse().ok();
-        config.owners = owners.iter().map(|mask| mask.parse().unwrap()).collect();
+        config.owners = owners
+            .iter()
+            .map(|masks| masks.split(' ').map(|mask| mask.parse().unwrap()).collect())
+            .collect();
         config
     }
 
     #[test]
     fn ban_on_attribute_unknown_for_one_owner_is_unverifiable() {
         let unverifiable = Some(Objection::Unverifiable);
-        for other in ["$a:bob", "$a:an", "$a:*"] {
+        for other in ["$a:bob", "$a:ann"] {
             check(
                 &config_with_owners(&["ann!*@user/ann", other]),
                 &[
@@ -372,9 +377,9 @@ mod tests {
                 ],
             );
         }
-        let mut owners = vec!["ann!*@user/ann", "$a:Bob"];
+        let owners = ["ann!*@user/ann", "$a:Bob"];
         check(&config_with_owners(&owners), &[("$a:troll", unverifiable)]);
-        owners.extend(["$a:ann", "*!*@user/bob"]);
+        let owners = ["ann!*@user/ann $a:teapot", "$a:Bob *!robert@home.example"];
         check(
             &config_with_owners(&owners),
             &[("$a:troll", None), ("*!*@spam.example", None)],
@@ -386,11 +391,17 @@ mod tests {
         let mut cloaked_bot = config_with_owners(&[]);
         cloaked_bot.hostmask = "teabot!~tea@bots/tea".parse().ok();
         let cloaked_owner = config_with_owners(&["ann!*@user/ann"]);
-        let known = config_with_owners(&["ann!*@user/ann", "ann!*@198.51.100.7"]);
+        let other_user = config_with_owners(&["ann!*@user/ann", "ann!*@198.51.100.7"]);
+        let mut known = config_with_owners(&[
+            "ann!*@user/ann ann!*@198.51.100.7",
+            "teabot!*@bots/tea teabot!*@192.0.2.1",
+        ]);
+        known.hostmask.clone_from(&cloaked_bot.hostmask);
         let unverifiable = Some(Objection::Unverifiable);
         for (config, wide) in [
             (cloaked_bot, unverifiable),
             (cloaked_owner, unverifiable),
+            (other_user, unverifiable),
             (known, None),
         ] {
             check(

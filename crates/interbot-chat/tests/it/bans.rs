@@ -189,7 +189,7 @@ fn ban_that_can_match_an_owner_is_not_set_or_is_removed() {
         let bots = community(&sim, NAMES).await;
         let set_owners = |masks: &[&str]| {
             bots[0].reconfigure(|config| {
-                config.owners = masks.iter().map(|mask| mask.parse().unwrap()).collect()
+                config.owners = vec![masks.iter().map(|mask| mask.parse().unwrap()).collect()]
             })
         };
         set_owners(&["*!*@192.0.2.77", "ann[m]!*@home.example"]);

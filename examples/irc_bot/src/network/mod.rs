@@ -51,13 +51,10 @@ impl<'a> Network<'a> {
     /// Returns the current settings of the chat session.
     pub fn config(&self) -> Config {
         let mut config = self.config.clone();
-        config.owners = self
-            .settings
-            .owners
-            .iter()
-            .chain(self.owners.hostmasks())
-            .cloned()
-            .collect();
+        config.owners.clone_from(&self.settings.owners);
+        for (owner, mask) in self.owners.hostmasks() {
+            config.owners[*owner].push(mask.clone());
+        }
         config
     }
 
@@ -195,13 +192,14 @@ impl<'a> Network<'a> {
         let Some((nick, _)) = hostmask.split_once('!') else {
             return false;
         };
-        let is_owner = self
+        let owner = self
             .settings
-            .is_owner(hostmask, account, self.config.case_mapping);
-        if is_owner {
-            self.owners.set_online(self.connection, nick, hostmask);
+            .find_owner(hostmask, account, self.config.case_mapping);
+        if let Some(owner) = owner {
+            self.owners
+                .set_online(self.connection, owner, nick, hostmask);
         }
-        is_owner
+        owner.is_some()
     }
 
     fn is_own(&self, nick: &str) -> bool {

@@ -13,27 +13,34 @@ const MAX_HOSTMASKS: usize = 16;
 #[derive(Default)]
 pub(super) struct Owners {
     online: BTreeSet<String>,
-    /// The hostmasks that owners have had most recently.
-    hostmasks: VecDeque<Mask>,
+    /// The hostmasks that owners have had most recently, each with the owner's index in the
+    /// settings.
+    hostmasks: VecDeque<(usize, Mask)>,
     pending: VecDeque<String>,
 }
 
 impl Owners {
     /// Returns the hostmasks to protect from bans. An owner who is configured only by account
     /// would otherwise have none.
-    pub(super) fn hostmasks(&self) -> impl Iterator<Item = &Mask> {
+    pub(super) fn hostmasks(&self) -> impl Iterator<Item = &(usize, Mask)> {
         self.hostmasks.iter()
     }
 
-    pub(super) fn set_online(&mut self, connection: &Connection, nick: &str, hostmask: &str) {
+    pub(super) fn set_online(
+        &mut self,
+        connection: &Connection,
+        owner: usize,
+        nick: &str,
+        hostmask: &str,
+    ) {
         self.online.insert(nick.to_owned());
         for text in self.pending.drain(..) {
             connection.send_in_background(Command::NOTICE(nick.to_owned(), text));
         }
-        if let Ok(mask) = hostmask.parse()
-            && !self.hostmasks.contains(&mask)
+        if let Ok(seen) = hostmask.parse().map(|mask| (owner, mask))
+            && !self.hostmasks.contains(&seen)
         {
-            self.hostmasks.push_front(mask);
+            self.hostmasks.push_front(seen);
             self.hostmasks.truncate(MAX_HOSTMASKS);
         }
     }
