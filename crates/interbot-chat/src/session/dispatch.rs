@@ -8,7 +8,7 @@ use interbot::api::{Error, ErrorKind};
 
 use super::Chat;
 use super::claim::{Claim, Task, TaskKey};
-use super::outbox::Priority;
+use super::outbox::{Item, Priority};
 use super::visitors::{Cost, VisitorId};
 use crate::commands::{self, Command, Invocation, Reply, ReplyStyle, describe};
 use crate::config::Config;
@@ -18,8 +18,8 @@ use crate::text;
 
 pub(super) const MAX_CHANNEL_LINES: usize = 4;
 pub(super) const MAX_PRIVATE_LINES: usize = 12;
-/// Beyond this number of commands that are running or whose answers are queued, only those of
-/// owners are accepted.
+/// The maximum number of commands of visitors that are running or whose answers are queued. Trusted
+/// users have the same limit, and owners none.
 const MAX_BACKLOG: usize = 64;
 /// Longer messages are not commands.
 const MAX_MESSAGE_LEN: usize = 8_192;
@@ -42,18 +42,19 @@ impl Chat {
             return true;
         }
         let mut state = self.state();
-        if message.role < Role::Owner
-            && state.running_commands + state.outbox.len(Priority::Answer) >= MAX_BACKLOG
-        {
+        let role = message.role;
+        let backlog =
+            state.running_commands[role as usize] + state.outbox.len(Priority::of_answer(role));
+        if role < Role::Owner && backlog >= MAX_BACKLOG {
             tracing::debug!("ignoring a chat command: too many are waiting");
             return true;
         }
-        state.running_commands += 1;
+        state.running_commands[role as usize] += 1;
         drop(state);
         let chat = self.clone();
         self.spawn(async move {
             let result = chat.run(message, invocation).await;
-            chat.state().running_commands -= 1;
+            chat.state().running_commands[role as usize] -= 1;
             result
         });
         true
@@ -95,7 +96,12 @@ impl Chat {
             .then(|| self.message_task(now, &message, &invocation.text))
             .flatten();
         let visitor = VisitorId::of(&message);
-        if message.role == Role::Visitor && !self.state().visitors.admit_command(now, visitor) {
+        let is_flooding = || {
+            let mut state = self.state();
+            !state.visitors.admit_command(now, visitor)
+                || state.outbox.lines_for(visitor) >= MAX_PRIVATE_LINES
+        };
+        if message.role == Role::Visitor && is_flooding() {
             tracing::debug!("ignoring a chat command: the sender is flooding");
             return Ok(());
         }
@@ -267,14 +273,14 @@ impl Responder {
             .map(Event::Say)
             .collect();
         events.extend(reply.event);
+        let sender = Some(VisitorId::of(&message));
         chat.enqueue(
-            if message.role == Role::Owner {
-                Priority::OwnerAnswer
-            } else {
-                Priority::Answer
+            Priority::of_answer(message.role),
+            Item {
+                events,
+                claim,
+                sender,
             },
-            events,
-            claim,
         );
     }
 }

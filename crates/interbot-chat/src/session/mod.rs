@@ -30,7 +30,7 @@ use crate::bans::{Ban, BanList, BanRequest, BanStore, Mask, Scope, ShareReport};
 use crate::config::{Channel, Config};
 use crate::message::Event;
 use crate::text;
-use outbox::Priority;
+use outbox::{Item, Priority};
 
 /// A bot's session on one chat network. Clones refer to the same session.
 ///
@@ -56,8 +56,8 @@ struct State {
     occurrences: claim::Occurrences,
     visitors: visitors::Visitors,
     notices: notices::NoticeLimits,
-    /// The number of commands that are waiting for a claim or running.
-    running_commands: usize,
+    /// The number of commands that are waiting for a claim or running, indexed by `Role`.
+    running_commands: [usize; 3],
     wake_output: Signal,
     wake_bans: Signal,
 }
@@ -96,7 +96,7 @@ impl Chat {
             occurrences: claim::Occurrences::default(),
             visitors: visitors::Visitors::default(),
             notices: notices::NoticeLimits::default(),
-            running_commands: 0,
+            running_commands: [0; 3],
             wake_output,
             wake_bans,
         });
@@ -201,10 +201,13 @@ impl Chat {
     /// are waiting, it is dropped.
     pub fn notify_owners(&self, text: &str) {
         let lines = text::wrap(text, dispatch::MAX_PRIVATE_LINES).into_iter();
+        let events = lines.map(|text| Event::NotifyOwners { text }).collect();
         self.enqueue(
             Priority::Notice,
-            lines.map(|text| Event::NotifyOwners { text }).collect(),
-            None,
+            Item {
+                events,
+                ..Item::default()
+            },
         );
     }
 

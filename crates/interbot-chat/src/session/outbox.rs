@@ -10,8 +10,9 @@ use interbot::api::ErrorKind;
 use super::claim::Claim;
 use super::dispatch::MAX_CHANNEL_LINES;
 use super::notices::Topic;
+use super::visitors::VisitorId;
 use super::{Chat, State};
-use crate::message::{Event, Line};
+use crate::message::{Event, Line, Role};
 use crate::rate::{Limiter, Rate};
 use crate::text;
 
@@ -20,38 +21,64 @@ const MAX_QUEUED: usize = 128;
 /// After this many lines in a row, a change of a ban list goes first. A flood of questions can then
 /// not hold back the ban that would end it.
 const MAX_LINES_BEFORE_BAN: u32 = 3;
+/// After this many lines in a row, a notice goes before all answers except those to owners.
+const MAX_LINES_BEFORE_NOTICE: u32 = 3;
 
 /// Changes of ban lists rank between notices and announcements.
 #[derive(Clone, Copy)]
 pub(super) enum Priority {
     OwnerAnswer,
-    Answer,
+    TrustedAnswer,
+    VisitorAnswer,
     Notice,
     Announcement,
 }
 
+impl Priority {
+    pub(super) const fn of_answer(role: Role) -> Self {
+        match role {
+            Role::Owner => Self::OwnerAnswer,
+            Role::Trusted => Self::TrustedAnswer,
+            Role::Visitor => Self::VisitorAnswer,
+        }
+    }
+}
+
 /// The events of one answer, notice or announcement.
-struct Item {
-    events: VecDeque<Event>,
-    claim: Option<Claim>,
+#[derive(Default)]
+pub(super) struct Item {
+    pub(super) events: VecDeque<Event>,
+    pub(super) claim: Option<Claim>,
+    /// The user whom the item answers. The users of one priority take turns, line by line.
+    pub(super) sender: Option<VisitorId>,
 }
 
 #[derive(Default)]
 pub(super) struct Outbox {
     /// Indexed by [`Priority`].
-    queues: [VecDeque<Item>; 4],
+    queues: [VecDeque<Item>; 5],
     /// Events that cause no chat traffic.
     unpaced: VecDeque<Event>,
     /// The claim whose last line the integration is sending.
     sending: Option<Claim>,
     pace: Limiter,
     lines_since_ban: u32,
+    lines_since_notice: u32,
     is_closed: bool,
 }
 
 impl Outbox {
     pub(super) fn len(&self, priority: Priority) -> usize {
         self.queues[priority as usize].len()
+    }
+
+    /// Returns the number of lines that are queued for a visitor.
+    pub(super) fn lines_for(&self, visitor: VisitorId) -> usize {
+        let items = self.queues[Priority::VisitorAnswer as usize].iter();
+        items
+            .filter(|item| item.sender == Some(visitor))
+            .map(|item| item.events.len())
+            .sum()
     }
 
     /// Releases all claims on unsent output.
@@ -81,10 +108,17 @@ impl Outbox {
             queue.pop_front();
         }
         let item = queue.front_mut()?;
-        let event = item.events.pop_front();
+        let (event, sender) = (item.events.pop_front(), item.sender);
         if item.events.is_empty() {
             self.sending = queue.pop_front()?.claim;
         }
+        queue
+            .make_contiguous()
+            .sort_by_key(|item| item.sender == sender);
+        self.lines_since_notice = match priority {
+            Priority::Notice => 0,
+            _ => self.lines_since_notice.saturating_add(1),
+        };
         self.lines_since_ban = self.lines_since_ban.saturating_add(1);
         event
     }
@@ -125,7 +159,15 @@ impl State {
         }
         let mut event = None;
         if !has_ban_changes || self.outbox.lines_since_ban < MAX_LINES_BEFORE_BAN {
-            let urgent = [Priority::OwnerAnswer, Priority::Answer, Priority::Notice];
+            let mut urgent = [
+                Priority::OwnerAnswer,
+                Priority::TrustedAnswer,
+                Priority::VisitorAnswer,
+                Priority::Notice,
+            ];
+            if self.outbox.lines_since_notice >= MAX_LINES_BEFORE_NOTICE {
+                urgent[1..].rotate_right(1);
+            }
             event = urgent
                 .into_iter()
                 .find_map(|priority| self.outbox.pop(priority));
@@ -155,34 +197,33 @@ impl State {
 }
 
 impl Chat {
-    /// Queues the events of one item. If the queue is full, the claim passes to another bot.
-    pub(super) fn enqueue(
-        &self,
-        priority: Priority,
-        events: VecDeque<Event>,
-        claim: Option<Claim>,
-    ) {
+    /// Queues an item. If the queue is full, its claim passes to another bot.
+    pub(super) fn enqueue(&self, priority: Priority, item: Item) {
         let mut state = self.state();
-        if events.is_empty() {
-            if let Some(claim) = claim {
+        if item.events.is_empty() {
+            if let Some(claim) = item.claim {
                 claim.complete();
             }
         } else if state.outbox.is_closed || state.outbox.len(priority) >= MAX_QUEUED {
             tracing::debug!("dropping chat output: the queue is full or closed");
         } else {
-            state.outbox.queues[priority as usize].push_back(Item { events, claim });
+            state.outbox.queues[priority as usize].push_back(item);
             state.wake_output.raise();
         }
     }
 
     pub(super) fn queue_announcement(&self, channel: &str, text: &str, claim: Option<Claim>) {
         let lines = text::wrap(text, MAX_CHANNEL_LINES).into_iter();
+        let events = lines
+            .map(|text| Event::Say(Line::new(channel, text)))
+            .collect();
         self.enqueue(
             Priority::Announcement,
-            lines
-                .map(|text| Event::Say(Line::new(channel, text)))
-                .collect(),
-            claim,
+            Item {
+                events,
+                claim,
+                sender: None,
+            },
         );
     }
 

@@ -1,7 +1,8 @@
 //! Limits what one chat user, and all of them together, can do.
 //!
-//! Every bot in a channel counts every command, whether or not it answers. A visitor therefore gets
-//! the limit once, and not once per bot.
+//! Every bot in a channel counts every command there, whether or not it answers, so more bots do
+//! not raise the limit. A command that is private, or addressed to one bot, counts only on that
+//! bot.
 
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;

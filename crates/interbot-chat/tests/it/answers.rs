@@ -230,3 +230,27 @@ fn flooding_visitor_is_ignored_and_delays_no_owner() {
         );
     });
 }
+
+#[test]
+fn visitor_who_asks_for_long_answers_delays_no_other_user_or_notice() {
+    Sim::run(1, async |sim| {
+        let [bot] = bots_that_know_tea(&sim, ["teabot"]).await;
+        for version in 0..12 {
+            let facts = Facts::new(&bot.bot);
+            facts
+                .learn(&"x".parse().unwrap(), &version.to_string(), "eve")
+                .await
+                .unwrap();
+        }
+        for _ in 0..100 {
+            bot.chat
+                .handle_message(Message::private("eve", "history x"));
+            sim.sleep(seconds(3)).await;
+        }
+        bot.chat.handle_message(Message::private("ann", "what tea"));
+        bot.chat.notify_owners("vote");
+        sim.sleep(seconds(8)).await;
+        assert!(bot.texts().contains(&"tea = hot".to_owned()));
+        assert_eq!(bot.notices(), ["vote"]);
+    });
+}
