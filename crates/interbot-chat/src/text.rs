@@ -6,11 +6,13 @@ use std::time::Duration;
 /// sender, the target and a nickname.
 pub const MAX_LINE_LEN: usize = 350;
 
-/// Precedes a line that another bot could mistake for a command.
-pub(crate) const QUOTE_MARK: &str = "> ";
+/// Precedes a line that starts with what could be the command prefix of another bot.
+const QUOTE_MARK: &str = "> ";
+/// Precedes a line that could address another bot with a command. It is a zero-width space.
+pub(crate) const BOT_MARK: &str = "\u{200b}";
 /// Ends the last line of a truncated text.
 const ELLIPSIS: &str = " …";
-const MAX_CONTENT_LEN: usize = MAX_LINE_LEN - QUOTE_MARK.len() - ELLIPSIS.len();
+const MAX_CONTENT_LEN: usize = MAX_LINE_LEN - BOT_MARK.len() - QUOTE_MARK.len() - ELLIPSIS.len();
 
 /// Removes IRC formatting codes, replaces other control characters with spaces, and trims.
 pub(crate) fn plain(text: &str) -> String {

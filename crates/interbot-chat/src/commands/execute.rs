@@ -171,11 +171,12 @@ pub(crate) async fn execute(
                     ..api::Call::default()
                 })
                 .await?;
-            match reply.result.decode()? {
+            let text = match reply.result.decode()? {
                 Value::Null => "Done.".into(),
                 Value::String(text) => text,
                 other => other.to_string(),
-            }
+            };
+            return Ok(Reply::styled(ReplyStyle::Foreign, text));
         }
         Command::Community(command) => return command.execute(bot, nick).await,
     };
@@ -186,7 +187,7 @@ fn render(fact: &Fact, nick: &str) -> Reply {
     let (style, text) = match (fact.strip_tag("<reply>"), fact.strip_tag("<action>")) {
         (Some(text), _) => (ReplyStyle::Verbatim, text.into()),
         (_, Some(text)) => (ReplyStyle::Action, text.into()),
-        _ => (ReplyStyle::Normal, format!("{} = {}", fact.key, fact.text)),
+        _ => (ReplyStyle::Foreign, format!("{} = {}", fact.key, fact.text)),
     };
     Reply::styled(style, text.replace("$who", nick))
 }

@@ -200,16 +200,18 @@ fn help(name: &str, role: Role, disabled: &[String]) -> Result<String, Error> {
     Ok(format!("`{}` {}.{audience}", spec.usage, spec.help))
 }
 
-/// Quotes a line that addresses another bot with a command, or changes karma. Otherwise a factoid
-/// could make bots command each other.
+/// Marks a line that has the name of a command or a karma change in any position. Bots accept many
+/// forms of address, and give an operator's privileges to a bot that is one, so a user's text could
+/// otherwise make them command each other.
 pub(crate) fn defuse(line: String) -> String {
-    let (first, rest) = text::split_word(&line);
-    let is_addressed = first.ends_with([':', ','])
-        && Invocation::command(rest)
-            .or_else(|| Invocation::karma(rest))
-            .is_some();
-    if is_addressed || Invocation::karma(&line).is_some() {
-        format!("{}{line}", text::QUOTE_MARK)
+    let names = COMMANDS
+        .iter()
+        .map(Spec::name)
+        .chain(SYNONYMS.iter().map(|(synonym, _)| *synonym));
+    let suffixes: Vec<&str> = names.chain(["++", "--"]).collect();
+    let is_command = |word: &str| suffixes.iter().any(|suffix| word.ends_with(suffix));
+    if line.to_ascii_lowercase().split_whitespace().any(is_command) {
+        format!("{}{line}", text::BOT_MARK)
     } else {
         line
     }
@@ -228,7 +230,9 @@ pub(crate) struct Reply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplyStyle {
     Normal,
-    /// Does not address the sender.
+    /// Starts with text that a user has chosen.
+    Foreign,
+    /// Like `Foreign`, but does not address the sender.
     Verbatim,
     Action,
     /// Is sent privately, even if the command was public.
@@ -238,7 +242,7 @@ pub(crate) enum ReplyStyle {
 }
 
 impl Reply {
-    fn styled(style: ReplyStyle, text: String) -> Self {
+    pub(crate) fn styled(style: ReplyStyle, text: String) -> Self {
         Self {
             text,
             style,
@@ -269,8 +273,16 @@ mod tests {
     }
 
     #[test]
-    fn line_that_commands_another_bot_is_quoted() {
-        let lines = ["mugbot: leave", "rust++", "note: tea is hot"].map(|line| defuse(line.into()));
-        assert_eq!(lines, ["> mugbot: leave", "> rust++", "note: tea is hot"]);
+    fn line_that_could_command_another_bot_is_marked() {
+        for line in [
+            "mugbot: leave",
+            "mugbot interbot UNLOCK faq",
+            "bot.what a",
+            "whatis a, mugbot",
+            "rust++",
+        ] {
+            assert_eq!(defuse(line.into()), format!("\u{200b}{line}"));
+        }
+        assert_eq!(defuse("note: tea is hot".into()), "note: tea is hot");
     }
 }

@@ -202,7 +202,8 @@ fn fingerprint(nick: &str, text: &str) -> String {
 fn recognise(message: &Message, config: &Config) -> Option<Invocation> {
     let mapping = config.case_mapping;
     let is_bot = |nick: &str| mapping.fold(nick) == mapping.fold(&config.nick);
-    if message.text.len() > MAX_MESSAGE_LEN || is_bot(&message.nick) {
+    let is_from_bot = is_bot(&message.nick) || message.text.starts_with(text::BOT_MARK);
+    if message.text.len() > MAX_MESSAGE_LEN || is_from_bot {
         return None;
     }
     let text = text::plain(&message.text);
@@ -239,7 +240,7 @@ impl Responder {
     /// Queues the answer, which is wrapped into at most four lines in a channel and twelve in
     /// private. An empty text ends the claim without an answer.
     pub fn reply(self, text: &str) {
-        self.send(Reply::from(text.to_owned()));
+        self.send(Reply::styled(ReplyStyle::Foreign, text.to_owned()));
     }
 
     fn send(self, reply: Reply) {
@@ -266,9 +267,16 @@ impl Responder {
             in_reply_to: message.id.clone(),
             ..Line::new(channel.unwrap_or(&message.nick), text)
         };
+        // A later line can start in the middle of a quoted text.
+        let is_foreign = matches!(reply.style, ReplyStyle::Foreign | ReplyStyle::Verbatim);
+        let defuse = |(index, text)| match channel {
+            Some(_) if is_foreign || index > 0 => commands::defuse(text),
+            _ => text,
+        };
         let mut events: VecDeque<Event> = text::wrap(&reply.text, max_lines)
             .into_iter()
-            .map(commands::defuse)
+            .enumerate()
+            .map(defuse)
             .map(line)
             .map(Event::Say)
             .collect();
@@ -324,6 +332,7 @@ mod tests {
             "!members",
             "!",
             "I like c++",
+            "\u{200b}rust++",
             "--",
             "",
         ] {

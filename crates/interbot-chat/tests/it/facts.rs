@@ -127,7 +127,7 @@ fn aliases_tags_and_search_work_in_a_channel() {
         for (key, text, is_action) in [
             ("hey", "Hello, bob!", false),
             ("pour", "pours tea", true),
-            ("x", "> mugbot: leave", false),
+            ("x", "\u{200b}mugbot: leave", false),
         ] {
             let lines = broadcast(
                 &sim,
