@@ -33,9 +33,11 @@ namespace eval interbot {
     default share-bans 1
     # The channels in which shared bans are announced and applied. If empty, all channels.
     default channels {}
-    # Procedures that all users of all bots may run with `call BOT PROCEDURE [TEXT]`. Each takes
-    # the text, and returns the answer.
+    # Procedures that all bots may run with `call BOT PROCEDURE [TEXT]`. Each takes the text, and
+    # returns the answer.
     default commands {}
+    # The commands of any bot that this bot's users may run with `call`. Owners may run all.
+    default public-commands {}
 
     # A rehash reads this file again, and must keep the state.
     if {![info exists pipe]} {
@@ -257,6 +259,7 @@ proc interbot::config {} {
         account [json_string [expr {$account ne "" ? $account : $::nick}]] \
         real_name [json_string $::realname] \
         owners [json_array [lmap masks [dict values $owners] { json_array $masks }]] \
+        public_commands [json_array [lmap name $::interbot(public-commands) { json_string $name }]] \
         case_mapping [json_string $mapping] \
         prefix [json_string $::interbot(prefix)]]
 }

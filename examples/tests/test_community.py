@@ -11,8 +11,8 @@ from testbed import EXAMPLES, QUIET_PERIOD, count_voters, until
 def test_new_bots_of_all_kinds_form_one_community(testbed, server):
     ann, bots = server.ann, ["egg", "lim", "tea"]
     weather = 'set interbot(commands) weather; proc weather {place} { return "rain in $place" }'
-    server.eggdrop("egg", more=weather)
-    server.limnoria("lim")
+    server.eggdrop("egg", more=f"{weather}; set interbot(public-commands) weather")
+    server.limnoria("lim", more={"plugins.Interbot.publicCommands": "weather"})
     server.irc_bot("tea")
     server.await_bots(*bots)
     for bot in bots:
@@ -35,6 +35,8 @@ def test_new_bots_of_all_kinds_form_one_community(testbed, server):
     impostor = User(server.port, "ann_", user="eve")
     for bot in bots:
         impostor.ask(bot, "!vote 1 yes", "only for this bot's owners")
+    for bot, answer in [("egg", "rain"), ("lim", "rain"), ("tea", "Only this bot's owners")]:
+        impostor.ask(bot, "!call egg weather Rome", answer)
     assert impostor.answers("rust++") == ["ann_: `rust` now has karma 1."]
     ann.ask("egg", "!learn wave = <action>waves at $who", "Learned")
     assert impostor.answers("!what wave") == ["\x01ACTION waves at ann_\x01"]

@@ -45,6 +45,10 @@ json_types! {
         /// Disabling `karma` also disables `name++`.
         #[serde(default)]
         pub disabled_commands: Vec<String>,
+        /// The names of the members' commands that all users may run with `call`. The others are
+        /// only for owners, because the member that runs a command sees this bot as its caller.
+        #[serde(default)]
+        pub public_commands: Vec<String>,
         /// Thresholds and rate limits.
         #[serde(default)]
         pub limits: Limits,
@@ -144,6 +148,7 @@ impl Config {
             case_mapping: CaseMapping::default(),
             prefix: default_prefix(),
             disabled_commands: Vec::new(),
+            public_commands: Vec::new(),
             limits: Limits::default(),
         }
     }

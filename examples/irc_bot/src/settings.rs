@@ -37,6 +37,8 @@ pub struct Settings {
     #[serde(default)]
     pub bans: BanMode,
     pub prefix: Option<String>,
+    #[serde(default)]
+    pub public_commands: Vec<String>,
     #[serde(default = "default_data_dir")]
     pub data_dir: PathBuf,
 }

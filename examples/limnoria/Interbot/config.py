@@ -41,6 +41,13 @@ conf.registerGlobalValue(
         [], "Further masks that no shared ban may match, each as USER=MASK, such as ann=$a:ann."
     ),
 )
+conf.registerGlobalValue(
+    Interbot,
+    "publicCommands",
+    registry.SpaceSeparatedListOfStrings(
+        [], "The commands of other bots that all users may run with `call`. Owners may run all."
+    ),
+)
 conf.registerChannelValue(
     Interbot,
     "bans",

@@ -118,6 +118,7 @@ class Session:
             account=irc.state.nicksToAccounts.get(irc.nick) or conf.supybot.nick(),
             real_name=irc.user,
             owners=list(owners.values()),
+            public_commands=list(self._plugin.registryValue("publicCommands")),
             case_mapping=mapping if mapping in CASE_MAPPINGS else "rfc1459",
             # Limnoria decides which messages address the bot.
             prefix="",

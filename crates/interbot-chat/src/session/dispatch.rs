@@ -106,6 +106,16 @@ impl Chat {
             return Ok(());
         }
         let mut command = invocation.parse(&message);
+        if let Ok(Command::Call { command: name, .. }) = &command
+            && message.role < Role::Owner
+            && !self.state().config.public_commands.contains(name)
+        {
+            let error = Error::new(
+                ErrorKind::PermissionDenied,
+                format!("only this bot's owners may call `{name}`"),
+            );
+            command = Err(error.with_hint("they can add it to the bot's public commands"));
+        }
         if let Ok(accepted) = &command
             && message.role == Role::Visitor
         {
@@ -117,10 +127,16 @@ impl Chat {
                     "the daily limit for such changes is reached",
                 );
                 command = Err(error.with_hint("try again later, or ask a channel operator"));
-                if task.is_some() {
-                    self.bot().sleep(REFUSAL_DELAY).await?;
-                }
             }
+        }
+        let is_refusal = |error: &Error| {
+            matches!(
+                error.kind,
+                ErrorKind::QuotaExceeded | ErrorKind::PermissionDenied
+            )
+        };
+        if task.is_some() && command.as_ref().is_err_and(is_refusal) {
+            self.bot().sleep(REFUSAL_DELAY).await?;
         }
         let mut claim = None;
         if let Some(task) = task {

@@ -152,7 +152,7 @@ fn mistakes_are_answered_with_the_next_step() {
 }
 
 #[test]
-fn call_in_a_channel_runs_once() {
+fn call_in_a_channel_runs_once_if_a_bot_lists_it_as_public() {
     Sim::run(1, async |sim| {
         let bots = community(&sim, ["teabot", "mugbot", "potbot"]).await;
         let calls = bots[2].bot.counter("calls");
@@ -166,6 +166,13 @@ fn call_in_a_channel_runs_once() {
             .await
             .unwrap();
         sim.sleep(seconds(10)).await;
+        assert_eq!(
+            say(&sim, &bots, "ann", "!call potbot echo hi").await,
+            [
+                "Only this bot's owners may call `echo`. They can add it to the bot's public commands."
+            ]
+        );
+        bots[1].reconfigure(|config| config.public_commands = vec!["echo".into()]);
         for expected in ["hello you 1", "hello you 2"] {
             assert_eq!(
                 say(&sim, &bots, "ann", "!call potbot echo hello you").await,

@@ -35,6 +35,7 @@ impl<'a> Network<'a> {
     pub fn new(settings: &'a Settings, connection: &'a Connection) -> Self {
         let mut config = Config::new(DEFAULT_NETWORK, &settings.nickname);
         config.prefix = settings.prefix.clone().unwrap_or(config.prefix);
+        config.public_commands.clone_from(&settings.public_commands);
         config.real_name = Some(REAL_NAME.into());
         // Until the server names the account, protect the most likely one.
         config.account = Some(settings.nickname.clone());
