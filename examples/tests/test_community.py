@@ -66,6 +66,8 @@ def test_one_bot_answers_with_any_nickname_and_reply_format(testbed, server):
     # The same question twice is two questions.
     for _ in range(2):
         assert server.ann.answers("!what tea") in (["ann: tea = hot"], ["tea = hot"])
+    for nick in ["egg_", "lim_"]:
+        server.ann.expect(server.ann.say(CHANNEL, f"{nick}: what tea"), "tea = hot", nick=nick)
     # The remaining bot takes over from one that has stopped and one that has died.
     testbed.processes["tea"].send_signal(signal.SIGTERM)
     server.ann.expect(nick="tea_", command="QUIT")

@@ -28,7 +28,8 @@ json_types! {
         /// IRC, where not every bot receives `msgid`: messages are then identified by their
         /// content.
         pub id: Option<String>,
-        /// `true` if the integration has already removed a prefix or the bot's name from `text`.
+        /// `true` if the integration has already removed a command prefix from `text`. Leave the
+        /// bot's name in the text, as `NICK: COMMAND`, because no other bot answers such a message.
         #[serde(default)]
         pub addressed: bool,
     }

@@ -60,6 +60,10 @@ class Session:
         """Returns a future that is true if `text` is a command. It may run on any thread."""
         state = self._irc.state.channels.get(msg.channel or "")
         role = "trusted" if state and state.isOp(msg.nick) else "visitor"
+        # Limnoria has removed the bot's name, which shows that no other bot answers.
+        address = msg.args[1].replace(text, "", 1)
+        if addressed and msg.channel and self._irc.nick.lower() in address.lower():
+            text = f"{self._irc.nick}: {text}"
         message = interbot.types.ChatMessage(
             channel=msg.channel,
             nick=msg.nick,

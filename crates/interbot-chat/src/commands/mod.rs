@@ -102,6 +102,8 @@ pub(crate) struct Invocation {
     pub(crate) text: String,
     /// The role that the command requires.
     pub(crate) role: Role,
+    /// `true` if the message addresses this bot by name, so that no other bot handles it.
+    pub(crate) is_for_this_bot: bool,
     spec: &'static Spec,
     is_karma_change: bool,
 }
@@ -114,6 +116,7 @@ impl Invocation {
             text: text.trim().into(),
             role: spec.role,
             spec,
+            is_for_this_bot: false,
             is_karma_change: false,
         })
     }
@@ -125,6 +128,7 @@ impl Invocation {
             text: text.trim().into(),
             role: Role::Visitor,
             spec: Spec::find("karma")?,
+            is_for_this_bot: false,
             is_karma_change: true,
         })
     }

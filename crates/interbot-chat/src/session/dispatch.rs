@@ -91,8 +91,10 @@ impl Chat {
 
     async fn run(&self, message: Message, invocation: Invocation) -> Result<(), Error> {
         let now = self.now().await?;
-        // Each bot executes its own owner's commands.
-        let task = (invocation.role < Role::Owner)
+        // Each bot executes its own owner's commands. Where messages have ids, as on Matrix, two
+        // bots can have the same name.
+        let is_shared = !invocation.is_for_this_bot || message.id.is_some();
+        let task = (invocation.role < Role::Owner && is_shared)
             .then(|| self.message_task(now, &message, &invocation.text))
             .flatten();
         let visitor = VisitorId::of(&message);
@@ -224,19 +226,21 @@ fn recognise(message: &Message, config: &Config) -> Option<Invocation> {
     }
     let text = text::plain(&message.text);
     let (first, rest) = text::split_word(&text);
+    let is_named = first.strip_suffix([':', ',']).is_some_and(is_bot);
     let marked = match text
         .strip_prefix(&config.prefix)
         .filter(|_| !config.prefix.is_empty())
     {
         Some(command) => Some(command),
-        None if first.strip_suffix([':', ',']).is_some_and(is_bot) => Some(rest),
+        None if is_named => Some(rest),
         None => message.addressed.then_some(&*text),
     };
     let is_private = message.channel.is_none();
     let command = marked
         .or(is_private.then_some(&text))
         .and_then(Invocation::command);
-    let invocation = command.or_else(|| Invocation::karma(marked.unwrap_or(&text)))?;
+    let mut invocation = command.or_else(|| Invocation::karma(marked.unwrap_or(&text)))?;
+    invocation.is_for_this_bot = is_named;
     (!config
         .disabled_commands
         .iter()

@@ -133,6 +133,16 @@ fn repeated_question_is_answered_each_time() {
 }
 
 #[test]
+fn same_question_to_each_bot_by_name_is_answered_by_each() {
+    Sim::run(1, async |sim| {
+        let bots = bots_that_know_tea(&sim, ["teabot", "mugbot"]).await;
+        for text in ["teabot: what tea", "mugbot: what tea", "!what tea"] {
+            assert_eq!(say(&sim, &bots, "ann", text).await, ["tea = hot"]);
+        }
+    });
+}
+
+#[test]
 fn bot_that_receives_a_message_late_stays_silent() {
     Sim::run(1, async |sim| {
         let bots = bots_that_know_tea(&sim, ["teabot", "mugbot"]).await;
