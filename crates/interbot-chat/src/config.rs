@@ -89,7 +89,8 @@ json_types! {
         pub line_interval_ms: u64,
         /// The number of changes to factoids that a visitor may make per day. Defaults to 30.
         pub edits_per_day: u32,
-        /// How many of those may overwrite or forget another user's text. Defaults to 10.
+        /// How many of those may overwrite or forget a text, other than the visitor's own of the
+        /// last day. Defaults to 10.
         pub removals_per_day: u32,
         /// The number of karma changes that a visitor may make per day. Defaults to 30.
         pub karma_per_day: u32,

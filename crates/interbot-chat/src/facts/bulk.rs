@@ -116,7 +116,8 @@ impl Facts {
                 .any(|name| fold(name) == user)
         };
         let is_unwanted = |version: &FactVersion| {
-            version.written_at >= since
+            let fact = version.fact.as_ref();
+            fact.map_or(Some(version.written_at), |fact| fact.changed_at) >= Some(since)
                 && (fold(&version.user) == user || version.fact.as_ref().is_some_and(involves_user))
         };
         let mut reverted = Vec::new();
@@ -126,16 +127,32 @@ impl Facts {
                 .value
                 .validated(&entry.key)
                 .filter(|fact| !fact.locked && involves_user(fact));
-            let Some(current) = current.filter(|_| entry.written_at >= Some(since)) else {
+            let Some(current) = current.filter(|fact| fact.changed_at >= Some(since)) else {
                 continue;
             };
             let key: Key = current.key.parse()?;
-            let earlier = self
-                .history(&key)
-                .await?
-                .into_iter()
-                .find(|version| !is_unwanted(version));
-            let earlier = earlier.and_then(|version| version.fact);
+            let mut history = self.history(&key).await?.into_iter();
+            let mut earlier = None;
+            while let Some(version) = history.next() {
+                if !is_unwanted(&version) {
+                    earlier = version.fact;
+                    break;
+                }
+                // If the user's text was restored, the versions since it was written have been
+                // rejected, and must not return.
+                let is_original = |it: &FactVersion| {
+                    let pair = it.fact.as_ref().zip(version.fact.as_ref());
+                    pair.is_some_and(|(old, new)| {
+                        fold(&new.by) == user
+                            && new.editor.is_some()
+                            && old.editor.is_none()
+                            && (&old.text, &old.by) == (&new.text, &new.by)
+                    })
+                };
+                if let Some(distance) = history.as_slice().iter().position(is_original) {
+                    history.by_ref().take(distance).for_each(drop);
+                }
+            }
             if earlier.as_ref().map_or("", |fact| &fact.text) != current.text {
                 self.restore(&key, earlier, by).await?;
                 reverted.push(key);

@@ -47,6 +47,10 @@ json_types! {
         /// text, or `None` if the last change was the one by `by`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub editor: Option<String>,
+        /// When a chat user last wrote or restored the text, or `None` if it came from another
+        /// bot's database. Imports and moves to another community keep this time.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub changed_at: Option<UnixMillis>,
     }
 
     "ChatFactVersion":
@@ -73,6 +77,7 @@ impl Fact {
             by: by.into(),
             locked: false,
             editor: None,
+            changed_at: None,
         }
     }
 
@@ -98,6 +103,7 @@ impl Fact {
             text,
             by: text::excerpt(&self.by, MAX_NICK_LEN),
             locked: self.locked,
+            changed_at: self.changed_at,
             editor: self
                 .editor
                 .map(|editor| text::excerpt(&editor, MAX_NICK_LEN)),
@@ -304,7 +310,8 @@ impl Facts {
                 format!("`{key}` is locked"),
             ));
         }
-        self.write(fact).await?;
+        let changed_at = Some(self.bot.now().await?.wall);
+        self.write(Fact { changed_at, ..fact }).await?;
         Ok(old)
     }
 

@@ -12,7 +12,7 @@ use super::outbox::{Item, Priority};
 use super::visitors::{Cost, VisitorId};
 use crate::commands::{self, Command, Invocation, Reply, ReplyStyle, describe};
 use crate::config::Config;
-use crate::facts::{Facts, fold};
+use crate::facts::{Fact, Facts, fold};
 use crate::message::{Event, Line, Message, Role};
 use crate::text;
 
@@ -25,6 +25,8 @@ const MAX_BACKLOG: usize = 64;
 const MAX_MESSAGE_LEN: usize = 8_192;
 /// A bot that would refuse a command waits this long for one that would not.
 const REFUSAL_DELAY: Duration = Duration::from_secs(2);
+/// For this long, changing one's own factoid does not count as a removal.
+const OWN_TEXT_PERIOD_MS: u64 = 86_400_000;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Chat {
@@ -190,10 +192,16 @@ impl Chat {
             Command::AddKarma { .. } => &[Cost::Karma],
             Command::Undo { .. } => &[Cost::Edit, Cost::Removal],
             Command::Learn { key, .. } | Command::Alias { key, .. } | Command::Forget(key) => {
+                // Any user can take the nickname of an absent one, so it counts only for a day.
+                let now = self.bot().now().await.map_or(u64::MAX, |now| now.wall.0);
+                let is_own = |old: &Fact| {
+                    fold(&old.by) == fold(&message.nick)
+                        && old
+                            .changed_at
+                            .is_some_and(|time| now.saturating_sub(time.0) < OWN_TEXT_PERIOD_MS)
+                };
                 match Facts::new(self.bot()).get(key).await {
-                    Ok(Some(old)) if fold(&old.by) != fold(&message.nick) => {
-                        &[Cost::Edit, Cost::Removal]
-                    }
+                    Ok(Some(old)) if !is_own(&old) => &[Cost::Edit, Cost::Removal],
                     _ => &[Cost::Edit],
                 }
             }

@@ -210,6 +210,34 @@ fn visitor_cannot_erase_or_fill_the_collection_and_is_reverted() {
 }
 
 #[test]
+fn revert_spares_imported_facts_and_sees_through_two_nicknames() {
+    Sim::run(1, async |sim| {
+        let [bot] = community(&sim, ["teabot"]).await;
+        let imported = ["tea", "milk"].map(|key| Fact::new(key, "good", "ann"));
+        Facts::new(&bot.bot)
+            .import(imported.into(), ImportOptions::default())
+            .await
+            .unwrap();
+        for nick in ["ann", "eve"] {
+            bot.ask(nick, &format!("learn tea = spam by {nick}")).await;
+        }
+        for nick in ["eve", "ann"] {
+            assert_contains(
+                bot.ask_as("olga", Role::Trusted, &format!("revert {nick}"))
+                    .await,
+                "Reverted 1 factoid ",
+            );
+        }
+        for key in ["tea", "milk"] {
+            assert_eq!(
+                bot.ask("bob", &format!("what {key}")).await,
+                format!("{key} = good")
+            );
+        }
+    });
+}
+
+#[test]
 fn karma_counts_once_per_message_and_survives_a_partition() {
     Sim::run(1, async |sim| {
         let bots = community(&sim, ["teabot", "mugbot"]).await;
