@@ -82,10 +82,16 @@ pub(crate) async fn execute(
                 _ => format!("Found {} and more.", keys.join(", ")),
             }
         }
-        Command::Lock(key) => facts
-            .set_locked(&key, true, nick)
-            .await
-            .map(|()| format!("Locked `{key}`."))?,
+        Command::Lock(key) => {
+            facts.set_locked(&key, true, nick).await?;
+            match facts.resolve(&key).await {
+                Ok(Some(target)) if !target.locked => format!(
+                    "Locked `{key}`. It is an alias of `{0}`, whose text can still change until you send `lock {0}`.",
+                    target.key
+                ),
+                _ => format!("Locked `{key}`."),
+            }
+        }
         Command::Unlock(key) => facts
             .set_locked(&key, false, nick)
             .await
@@ -202,8 +208,14 @@ fn quote(fact: &Fact) -> String {
 }
 
 fn replaced(old: Option<Fact>) -> String {
-    old.map(|old| format!(" It was {}; `undo {}` restores that.", quote(&old), old.key))
-        .unwrap_or_default()
+    let Some(old) = old else { return String::new() };
+    // Without a version, `undo` would take the end of a key such as `issue #7` for one.
+    let version = if old.key.contains(" #") { " #2" } else { "" };
+    format!(
+        " It was {}; `undo {}{version}` restores that.",
+        quote(&old),
+        old.key
+    )
 }
 
 /// Returns how many items of one line each fit into the reply, with a line for the rest.

@@ -112,6 +112,27 @@ fn locked_fact_changes_only_after_a_trusted_user_unlocks_it() {
 }
 
 #[test]
+fn advice_names_the_right_key_for_a_numbered_key_or_an_alias() {
+    Sim::run(1, async |sim| {
+        let [bot] = community(&sim, ["teabot"]).await;
+        bot.ask("ann", "learn issue #7 = open").await;
+        assert_contains(
+            bot.ask("bob", "learn issue #7 = closed").await,
+            "`undo issue #7 #2`",
+        );
+        assert_eq!(
+            bot.ask("ann", "undo issue #7 #2").await,
+            "Restored `issue #7` to \"open\" by ann."
+        );
+        bot.ask("ann", "alias bug = issue #7").await;
+        assert_contains(
+            bot.ask_as("olga", Role::Trusted, "lock bug").await,
+            "`lock issue #7`",
+        );
+    });
+}
+
+#[test]
 fn aliases_tags_and_search_work_in_a_channel() {
     Sim::run(1, async |sim| {
         let bots = community(&sim, ["teabot", "mugbot"]).await;
