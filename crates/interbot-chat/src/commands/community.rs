@@ -4,14 +4,18 @@ use interbot::api::{
     self, Checkpoint, Choice, Error, InvitedRole, MemberRole, Presence, ProposedChange,
 };
 use interbot::client::Bot;
+use interbot::membership::ParseCodeError;
 use interbot::{BotId, Invitation, UnixMillis};
 
 use super::parse::parse_duration;
 use super::{Reply, ReplyStyle, describe};
 use crate::message::Event;
+use crate::session::Chat;
 use crate::{invalid, text};
 
 const MAX_LISTED_MEMBERS: usize = 20;
+/// The length at which the parts of an invitation are discarded. No valid one is as long.
+const MAX_INVITATION_LEN: usize = 4_096;
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum CommunityCommand {
@@ -44,7 +48,8 @@ pub(crate) enum CommunityCommand {
 }
 
 impl CommunityCommand {
-    pub(super) async fn execute(self, bot: &Bot, nick: &str) -> Result<Reply, Error> {
+    pub(super) async fn execute(self, chat: &Chat, nick: &str) -> Result<Reply, Error> {
+        let bot = chat.bot();
         let text = match self {
             Self::Status => status(bot).await?,
             Self::Health => bot.health().await?.summary,
@@ -67,8 +72,14 @@ impl CommunityCommand {
                         ..api::Invite::default()
                     })
                     .await?;
+                let parts = match text::wrap(&invitation.to_string(), usize::MAX).len() {
+                    1 => String::new(),
+                    lines => {
+                        format!(" It has {lines} lines. In a chat, send each in turn after `join`.")
+                    }
+                };
                 let text = format!(
-                    "Send this invitation privately to the other bot's owner. It works once.\n{invitation}"
+                    "Send this invitation privately to the other bot's owner. It works once.{parts}\n{invitation}"
                 );
                 return Ok(Reply::styled(ReplyStyle::Secret, text));
             }
@@ -80,7 +91,7 @@ impl CommunityCommand {
                 bot.connect(&member, &address).await?;
                 format!("This bot is now linked with {member} at {address}.")
             }
-            Self::Join(invitation) => return join(bot, &invitation, nick).await,
+            Self::Join(invitation) => return join(chat, &invitation, nick).await,
             Self::Resign => bot.resign().await?.message,
             Self::Leave => bot.leave().await?.message,
             Self::Recover { voters, height } => {
@@ -273,9 +284,30 @@ fn cutoff(text: &str, now: UnixMillis) -> Result<UnixMillis, Error> {
     ))
 }
 
-async fn join(bot: &Bot, text: &str, nick: &str) -> Result<Reply, Error> {
-    let invitation: Invitation = text.parse().map_err(invalid)?;
-    if invitation.expires_at() <= bot.now().await?.wall {
+/// Handles an invitation, or a part of one that is too long for a message.
+async fn join(chat: &Chat, part: &str, nick: &str) -> Result<Reply, Error> {
+    let earlier = chat.replace_partial_invitation(String::new());
+    let (text, parsed) = match part.parse::<Invitation>() {
+        Err(ParseCodeError::WrongPrefix(_)) => {
+            let text = earlier + part;
+            let parsed = text.parse();
+            (text, parsed)
+        }
+        parsed => (part.to_owned(), parsed),
+    };
+    if matches!(parsed, Err(ParseCodeError::InvalidChecksum)) && text.len() < MAX_INVITATION_LEN {
+        let end: String = text
+            .chars()
+            .skip(text.chars().count().saturating_sub(8))
+            .collect();
+        chat.replace_partial_invitation(text);
+        let error = invalid(format!(
+            "the invitation is incomplete or mistyped, and ends with `{end}` so far"
+        ));
+        return Err(error.with_hint("send `join` with its next part, or start again"));
+    }
+    let invitation = parsed.map_err(invalid)?;
+    if invitation.expires_at() <= chat.bot().now().await?.wall {
         return Err(invalid("the invitation has expired").with_hint("ask for a new one"));
     }
     Ok(Reply {

@@ -184,7 +184,7 @@ pub(crate) async fn execute(
             };
             return Ok(Reply::styled(ReplyStyle::Foreign, text));
         }
-        Command::Community(command) => return command.execute(bot, nick).await,
+        Command::Community(command) => return command.execute(chat, nick).await,
     };
     Ok(text.into())
 }

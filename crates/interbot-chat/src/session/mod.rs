@@ -58,6 +58,8 @@ struct State {
     notices: notices::NoticeLimits,
     /// The number of commands that are waiting for a claim or running, indexed by `Role`.
     running_commands: [usize; 3],
+    /// The parts of an invitation that an owner has sent so far.
+    partial_invitation: String,
     wake_output: Signal,
     wake_bans: Signal,
 }
@@ -97,6 +99,7 @@ impl Chat {
             visitors: visitors::Visitors::default(),
             notices: notices::NoticeLimits::default(),
             running_commands: [0; 3],
+            partial_invitation: String::new(),
             wake_output,
             wake_bans,
         });
@@ -259,6 +262,11 @@ impl Chat {
 
     pub(crate) fn bot(&self) -> &Bot {
         &self.0.bot
+    }
+
+    /// Stores the start of an invitation, and returns the one that was stored before.
+    pub(crate) fn replace_partial_invitation(&self, text: String) -> String {
+        std::mem::replace(&mut self.state().partial_invitation, text)
     }
 
     fn ban_store(&self) -> BanStore {

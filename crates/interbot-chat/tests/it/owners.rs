@@ -255,7 +255,7 @@ fn recovery_follows_the_recommended_commands() {
 }
 
 #[test]
-fn join_hands_the_invitation_to_the_host_and_changes_nothing() {
+fn join_in_parts_hands_the_invitation_to_the_host_and_changes_nothing() {
     Sim::run(1, async |sim| {
         let [bot] = community(&sim, ["teabot"]).await;
         let invitation = sim
@@ -266,8 +266,16 @@ fn join_hands_the_invitation_to_the_host_and_changes_nothing() {
             .unwrap()
             .invitation;
         bot.ask("ann", "learn tea = hot").await;
+        for part in [&invitation[..50], &invitation[..40], &invitation[40..80]] {
+            let end = &part[part.len() - 8..];
+            assert_contains(
+                bot.command(&format!("join {part}")).await,
+                &format!("ends with `{end}` so far"),
+            );
+        }
         assert_contains(
-            bot.command(&format!("join \x0304{invitation}\x03")).await,
+            bot.command(&format!("join \x0304{}\x03", &invitation[80..]))
+                .await,
             "It stays in this one until it is admitted",
         );
         assert_eq!(
