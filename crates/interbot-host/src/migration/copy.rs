@@ -2,17 +2,20 @@
 //!
 //! Copying is idempotent, so that an interrupted migration can be repeated.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 
 use futures_util::future::join_all;
+use interbot::BotId;
 use interbot::api::{self, BatchEntry, Entry, Error, ErrorKind, MergeKind, WriteMode};
 use interbot::client::Bot;
 use serde::{Deserialize, Serialize};
 
 use super::{InheritedValue, counters};
 
+/// A value of this many bytes takes about as much of the default quota as one more entry.
+const BYTES_PER_ENTRY: usize = 2_048;
 /// Number of keys of each kind that the text of a report lists.
 const MAX_LISTED_KEYS: usize = 10;
 
@@ -117,83 +120,78 @@ fn write_list(f: &mut fmt::Formatter<'_>, title: &str, items: &[impl fmt::Displa
 /// Copies all values that `source` reads to `target`, which has the same key in another community.
 pub(super) async fn copy_values(source: &Bot, target: &Bot) -> Result<MigrationReport, Error> {
     let (community, mut report) = (source.status().await?.community, MigrationReport::default());
-    let namespaces = source.request(api::ListNamespaces {}).await?;
-    let namespaces = namespaces
-        .iter()
-        .filter(|it| it.namespace != counters::JOURNAL);
-    for api::NamespaceInfo {
-        namespace, kind, ..
-    } in namespaces.clone()
-    {
-        let mut copier = Copier {
-            source,
-            target,
-            namespace,
-            kind: *kind,
-            report: &mut report,
-        };
-        match kind {
-            MergeKind::Counter => copier.copy_counters(&community).await?,
-            _ => copier.copy_entries().await?,
-        }
-    }
-    // These come last, so that they cannot take the quota that the other values need.
-    for info in namespaces {
-        if info.kind == MergeKind::PerAuthor && info.namespace != InheritedValue::NAMESPACE {
-            inherit(source, target, &info.namespace, &mut report).await?;
+    let members = source.members().await?.into_iter();
+    let voters = members
+        .filter(|member| member.status.is_none_or(api::MemberStatus::is_voter))
+        .map(|member| member.id)
+        .collect();
+    let mut namespaces = source.request(api::ListNamespaces {}).await?;
+    namespaces.retain(|info| info.namespace != counters::JOURNAL);
+    for origins in plan_passes(source, &namespaces).await? {
+        for api::NamespaceInfo {
+            namespace, kind, ..
+        } in &namespaces
+        {
+            let mut copier = Copier {
+                source,
+                target,
+                namespace,
+                kind: *kind,
+                report: &mut report,
+            };
+            if *kind != MergeKind::Counter {
+                copier.copy_entries(&origins, &voters).await?;
+            } else if origins.contains(&Origin::Counters) {
+                copier.copy_counters(&community).await?;
+            }
         }
     }
     Ok(report)
 }
 
-/// Keeps the other members' values in a per-author `namespace` as [`InheritedValue`]s.
-async fn inherit(
+/// A part of the old community's data.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Origin {
+    Author(BotId),
+    /// All counters, whose totals have no single author.
+    Counters,
+}
+
+/// Groups the data into passes: first the bot's own values, and then the others by the order of
+/// magnitude of their size. All of it must fit one quota, so this keeps one member's bulk from
+/// displacing the rest.
+async fn plan_passes(
     source: &Bot,
-    target: &Bot,
-    namespace: &str,
-    report: &mut MigrationReport,
-) -> Result<(), Error> {
-    let members = source.members().await?.into_iter();
-    let voters: BTreeSet<_> = members
-        .filter(|member| member.status.is_none_or(api::MemberStatus::is_voter))
-        .map(|member| member.id)
-        .collect();
-    let mut pages = Pages::new(namespace, MergeKind::PerAuthor);
-    while let Some(page) = pages.next(source).await? {
-        let mut batch = api::PutBatch {
-            namespace: InheritedValue::NAMESPACE.into(),
-            kind: MergeKind::PerAuthor,
-            ..api::PutBatch::default()
-        };
-        for entry in page {
-            if entry.author.id != target.id() && entry.written_at.is_some() {
-                let was_voter = voters.contains(&entry.author.id);
-                let location = ValueKey {
-                    namespace: namespace.into(),
-                    key: entry.key.clone(),
-                };
-                match InheritedValue::copy_of(namespace, entry, was_voter) {
-                    Ok(copy) => batch.entries.push(copy),
-                    Err(error) => report.dropped.push(DroppedValue {
-                        value: location,
-                        error,
-                    }),
-                }
+    namespaces: &[api::NamespaceInfo],
+) -> Result<Vec<BTreeSet<Origin>>, Error> {
+    let mut sizes = BTreeMap::<Origin, usize>::new();
+    for info in namespaces {
+        if info.kind == MergeKind::Counter {
+            let totals = source
+                .counter(&info.namespace)
+                .scan("")
+                .collect_valid()
+                .await?;
+            // Each counter also needs a record in the journal.
+            *sizes.entry(Origin::Counters).or_default() += 2 * totals.len();
+            continue;
+        }
+        let mut pages = Pages::new(&info.namespace, info.kind);
+        while let Some(page) = pages.next(source).await? {
+            for entry in page {
+                *sizes.entry(Origin::Author(entry.author.id)).or_default() +=
+                    1 + entry.value.as_bytes().len() / BYTES_PER_ENTRY;
             }
         }
-        let result = target.request(batch).await?;
-        report.inherited += result.written;
-        report
-            .dropped
-            .extend(result.rejected.into_iter().map(|rejected| DroppedValue {
-                value: ValueKey {
-                    namespace: InheritedValue::NAMESPACE.into(),
-                    key: rejected.key,
-                },
-                error: rejected.error,
-            }));
     }
-    Ok(())
+    let mut passes = BTreeMap::<_, BTreeSet<_>>::new();
+    for (origin, size) in sizes {
+        let magnitude = size
+            .checked_ilog(4)
+            .filter(|_| origin != Origin::Author(source.id()));
+        passes.entry(magnitude).or_default().insert(origin);
+    }
+    Ok(passes.into_values().collect())
 }
 
 /// The request for the next page of a scan, or `None` after the last.
@@ -231,28 +229,61 @@ struct Copier<'a> {
 }
 
 impl Copier<'_> {
-    async fn copy_entries(&mut self) -> Result<(), Error> {
+    /// Copies the values of the authors in `origins`. `voters` are those of the old community.
+    async fn copy_entries(
+        &mut self,
+        origins: &BTreeSet<Origin>,
+        voters: &BTreeSet<BotId>,
+    ) -> Result<(), Error> {
         let mut pages = Pages::new(self.namespace, self.kind);
         while let Some(page) = pages.next(self.source).await? {
-            let mut batch = Vec::new();
+            let (mut batch, mut copies) = (Vec::new(), Vec::new());
             for entry in page {
+                let author = entry.author.id;
+                if !origins.contains(&Origin::Author(author)) {
+                    continue;
+                }
                 if entry.written_at.is_none() {
                     self.copy_override(entry).await?;
-                } else if self.kind != MergeKind::PerAuthor || entry.author.id == self.target.id() {
-                    let Entry {
-                        key,
-                        value,
-                        expires_at,
-                        ..
-                    } = entry;
+                } else if self.kind != MergeKind::PerAuthor || author == self.target.id() {
                     batch.push(BatchEntry {
-                        key,
-                        value,
-                        expires_at,
+                        key: entry.key,
+                        value: entry.value,
+                        expires_at: entry.expires_at,
                     });
+                } else if self.namespace != InheritedValue::NAMESPACE {
+                    copies.push(InheritedValue::copy_of(
+                        self.namespace,
+                        entry,
+                        voters.contains(&author),
+                    )?);
                 }
             }
             self.write_new(batch).await?;
+            self.write_inherited(copies).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_inherited(&mut self, entries: Vec<BatchEntry>) -> Result<(), Error> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let namespace = InheritedValue::NAMESPACE.to_owned();
+        let batch = api::PutBatch {
+            namespace: namespace.clone(),
+            kind: MergeKind::PerAuthor,
+            entries,
+            ..api::PutBatch::default()
+        };
+        let result = self.target.request(batch).await?;
+        self.report.inherited += result.written;
+        for api::RejectedEntry { key, error, .. } in result.rejected {
+            let value = ValueKey {
+                namespace: namespace.clone(),
+                key,
+            };
+            self.report.dropped.push(DroppedValue { value, error });
         }
         Ok(())
     }

@@ -105,6 +105,29 @@ async fn migration_carries_all_values_in_effect_and_reports_the_rest() {
 }
 
 #[tokio::test]
+async fn migration_that_exceeds_the_quota_drops_the_largest_authors_values() {
+    let dirs = Dirs::new();
+    let [ann, bob] = dirs.pair().await;
+    put(&ann, "tea", "hot").await;
+    ann.counter("karma").add("rust", 1).await.unwrap();
+    let junk = (0..30).map(|number| (number.to_string(), ()));
+    bob.map("aaa").put_many(junk).await.unwrap();
+    put(&bob, "last", "junk").await;
+    assert_replicated(&ann, "last", "junk").await;
+    let mut rules = interbot::api::Rules::default();
+    rules.max_entries = 20;
+    let friend = start(dirs.bot("friend").rules(rules).create()).await;
+    bob.leave().await.unwrap();
+    wait_for_members(&ann, 1).await;
+
+    let report = migrate(&dirs, "ann", &ann, &invite(&friend).await).await;
+    assert_eq!((report.taken, report.dropped.len()), (19, 14));
+    let moved = start(dirs.bot("ann")).await;
+    assert_eq!(get(&moved, "tea").await.unwrap(), "hot");
+    assert_karma(&moved, 1).await;
+}
+
+#[tokio::test]
 async fn migration_that_is_never_admitted_changes_nothing_and_can_be_resumed() {
     let dirs = Dirs::new();
     let (ann, friend) = (dirs.create("ann").await, dirs.create("friend").await);
