@@ -441,7 +441,9 @@ proc interbot::stored_masks {channel} {
 
 proc interbot::add_ban {channel ban} {
     set mask [dict get $ban mask]
-    if {[is_extban $mask]} {
+    # Storing the ban would overwrite an operator's record of the same mask.
+    set record [lsearch -exact -nocase -inline -index 0 [banlist $channel] $mask]
+    if {[is_extban $mask] || ($record ne "" && [lindex $record 5] ne "interbot")} {
         pushmode $channel +b $mask
         return
     }

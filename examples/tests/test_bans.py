@@ -33,9 +33,9 @@ class Voters:
         self._bots[0].api.chat_unban(network="other", mask=mask)
 
 
-def start_as_operator(server, kind):
+def start_as_operator(server, kind, **options):
     since = len(server.ann.lines)
-    getattr(server, kind)("bot", bans="apply")
+    getattr(server, kind)("bot", bans="apply", **options)
     server.await_bots("bot", since=since)
     server.ann.send(f"MODE {CHANNEL} +o bot")
 

@@ -2,6 +2,8 @@
 
 import signal
 
+from irc import CHANNEL
+from test_bans import Voters, start_as_operator
 from testbed import until
 
 from interbot.types import ChatConfig
@@ -29,6 +31,24 @@ def test_long_bans_in_own_list_are_shared_with_their_expiry(testbed, server):
         until(lambda: is_permanent_by_mask() == expected)
         server.ann.say("egg", "pardon")
         until(lambda: is_permanent_by_mask() == {"*!*@forever.example": True})
+
+
+def test_operators_stored_ban_outlasts_a_shared_ban_of_the_same_mask(testbed, server):
+    ann, voters, mask = server.ann, Voters(testbed), "*!*@spam.example"
+    stored = f"""
+        utimer 1 {{ newchanban {CHANNEL} {mask} ann spam 0 }}
+        bind msg n creators creators
+        proc creators {{nick args}} {{
+            putserv "NOTICE $nick :by [lmap ban [banlist {CHANNEL}] {{ lindex $ban 5 }}]"
+        }}
+    """
+    start_as_operator(server, "eggdrop", more=stored)
+    voters.ban(mask)
+    until(lambda: ann.bans() == {mask})
+    ann.expect(contains="New shared ban")
+    voters.unban(mask)
+    ann.expect(contains="has ended")
+    assert ann.ask("bot", "creators", "by") == "by ann"
 
 
 def test_rehash_loads_the_script_and_then_keeps_the_program(testbed, server):
