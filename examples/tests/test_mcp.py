@@ -35,8 +35,8 @@ def test_two_models_share_data_messages_commands_and_claims(testbed):
 
     async def scenario():
         async with client(testbed.data_dir("ann")) as ann, client(testbed.data_dir("bob")) as bob:
-            await use(ann, "write_note", key="plan", text="boil water")
-            assert await eventually(bob, "read_notes") == {"plan": "boil water"}
+            await use(ann, "learn_fact", key="plan", text="boil water")
+            assert await eventually(bob, "search_facts", query="plan") == {"plan": "boil water"}
             assert await eventually(ann, "search_facts", query="HOT") == {"tea": "hot"}
 
             for text in ["first", "second"]:
