@@ -291,12 +291,15 @@ fn karma_counts_once_per_message_and_survives_a_partition() {
 fn imported_facts_are_found_in_any_case() {
     Sim::run(1, async |sim| {
         let [bot] = community(&sim, ["teabot"]).await;
-        let pack = import::limnoria(include_bytes!("../data/Factoids.db")).unwrap();
+        let pack = import::infobot(
+            "OpenTea => a free recipe, or süß 🍵\nFAQ => see the wiki\nquestions => <alias>FAQ"
+                .as_bytes(),
+        );
         let report = Facts::new(&bot.bot)
             .import(pack.facts, ImportOptions::default())
             .await
             .unwrap();
-        assert_eq!((report.written, report.rejected), (154, vec![]));
+        assert_eq!((report.written, report.rejected), (3, vec![]));
         for key in ["OpenTea", "opentea", "OPENTEA"] {
             assert_eq!(
                 bot.ask("ann", &format!("what {key}")).await,

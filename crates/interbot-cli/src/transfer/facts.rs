@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::format::{Format, Row};
 use super::import::Report;
+use super::limnoria;
 use crate::error::{Context, Result, invalid};
 use crate::session::Session;
 
@@ -89,8 +90,8 @@ impl ImportFactsArgs {
 
     fn parse(&self, file: &[u8], report: &mut Report) -> Result<Vec<Fact>> {
         let pack = match (self.format, Format::of_file(&self.file)) {
-            (Some(FactFormat::Limnoria), _) => import::limnoria(file).map_err(invalid)?,
-            (None, _) if import::is_sqlite(file) => import::limnoria(file).map_err(invalid)?,
+            (Some(FactFormat::Limnoria), _) => return limnoria::read(file).map_err(invalid),
+            (None, _) if limnoria::is_sqlite(file) => return limnoria::read(file).map_err(invalid),
             (Some(FactFormat::Infobot), _) | (None, None) => import::infobot(file),
             (Some(FactFormat::Json), _) => return from_rows(Format::Json, file, report),
             (Some(FactFormat::Jsonl), _) => return from_rows(Format::Jsonl, file, report),

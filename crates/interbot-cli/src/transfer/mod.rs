@@ -3,6 +3,7 @@
 mod facts;
 mod format;
 mod import;
+mod limnoria;
 
 use std::fs::File;
 use std::io::Write;

@@ -177,7 +177,7 @@ fn join_in_chat_moves_the_facts_and_bans_and_reports_to_the_owner() {
 #[test]
 fn imported_facts_are_found_in_any_case_and_later_edits_are_kept() {
     let bot = TestBot::create("teabot");
-    let database = format!("import-facts '{ROOT}/crates/interbot-chat/tests/data/Factoids.db'");
+    let database = format!("import-facts '{ROOT}/crates/interbot-cli/tests/data/Factoids.db'");
     assert!(
         bot.run(&database)
             .starts_with("154 written, 0 skipped, 0 rejected")

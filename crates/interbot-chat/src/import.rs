@@ -1,0 +1,112 @@
+//! Reads the factoids of other bots. [`Facts::import`](crate::Facts::import) stores them.
+//!
+//! ```
+//! let factpack = interbot_chat::import::infobot(b"tea => <reply>Boil the water first.\n");
+//! assert_eq!(factpack.facts[0].key, "tea");
+//! ```
+
+use serde::{Deserialize, Serialize};
+
+use crate::facts::Fact;
+
+/// The factoids of a file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Factpack {
+    /// The factoids in the order of the file. Their keys and texts are not validated yet.
+    pub facts: Vec<Fact>,
+    /// The parts of the file that are not factoids.
+    pub rejected: Vec<Rejection>,
+}
+
+/// An item that cannot be imported.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(
+    feature = "schemars",
+    derive(schemars::JsonSchema),
+    schemars(rename = "ChatRejection")
+)]
+pub struct Rejection {
+    /// The key, the mask or the position in the file.
+    pub item: String,
+    /// The reason, in English.
+    pub message: String,
+}
+
+impl Rejection {
+    pub(crate) fn new(item: &str, message: impl ToString) -> Self {
+        Self {
+            item: crate::text::excerpt(item, 140),
+            message: message.to_string(),
+        }
+    }
+}
+
+/// Reads an infobot factpack, which has one `KEY => TEXT` per line.
+///
+/// The separators `=is=>` and `=are=>` of infobot's dumps are accepted too. Lines are UTF-8, or
+/// else Latin-1. Empty lines and comments, which start with `#` and have no separator, are skipped.
+/// `<reply>`, `<action>` and `$who` keep their meaning.
+#[must_use]
+pub fn infobot(file: &[u8]) -> Factpack {
+    let file = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
+    let mut pack = Factpack::default();
+    for (index, line) in file.split(|&byte| byte == b'\n').enumerate() {
+        let line = decode(line);
+        let line = line.trim();
+        let first = |separators: &[&str]| {
+            let splits = separators
+                .iter()
+                .filter_map(|separator| line.split_once(separator));
+            splits.min_by_key(|(key, _)| key.len())
+        };
+        // A separator with spaces takes precedence, so that a key can be `<=>`.
+        match first(&[" => ", " =is=> ", " =are=> "]).or_else(|| first(&["=>", "=is=>", "=are=>"]))
+        {
+            Some((key, text)) => pack.facts.push(Fact::new(key.trim(), text.trim(), "")),
+            None if line.is_empty() || line.starts_with('#') => {}
+            None => pack.rejected.push(Rejection::new(
+                &format!("line {}", index + 1),
+                "expected `KEY => TEXT`",
+            )),
+        }
+    }
+    pack
+}
+
+/// Decodes UTF-8, and falls back to Latin-1 as IRC clients do.
+#[must_use]
+pub fn decode(bytes: &[u8]) -> String {
+    str::from_utf8(bytes).map_or_else(
+        |_| bytes.iter().copied().map(char::from).collect(),
+        str::to_owned,
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn factpack_yields_facts_and_rejected_lines() {
+        let pack = infobot(b"\xef\xbb\xbf# drinks\r\ntea => hot => very\r\n\n<=> => spaceship\ncaf\xe9=>x\ncats =are=> a => b\nnonsense\n");
+        let facts: Vec<_> = pack
+            .facts
+            .iter()
+            .map(|fact| (&*fact.key, &*fact.text))
+            .collect();
+        assert_eq!(
+            facts,
+            [
+                ("tea", "hot => very"),
+                ("<=>", "spaceship"),
+                ("café", "x"),
+                ("cats", "a => b")
+            ]
+        );
+        assert_eq!(
+            pack.rejected,
+            [Rejection::new("line 7", "expected `KEY => TEXT`")]
+        );
+    }
+}
