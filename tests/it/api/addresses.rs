@@ -207,11 +207,15 @@ fn pinned_member_that_has_moved_is_dialled_at_its_signed_address() {
 }
 
 #[test]
-fn link_is_back_within_25_s_of_an_address_change_at_either_end() {
+fn link_is_back_within_23_s_of_an_address_change_at_either_end() {
     for (mover, is_pinned, idle_s) in [ANN, BOB].into_iter().flat_map(|mover| {
         (0..10).flat_map(move |idle_s| [(mover, false, idle_s), (mover, true, idle_s)])
     }) {
         let mut hosts = Hosts::fixed(2);
+        // Each restart gives the mover other random delays.
+        for _ in 0..idle_s {
+            hosts.start(mover, Start::Resume);
+        }
         if is_pinned {
             let (member, address) = ("ann".into(), "ann".into());
             hosts.ok(BOB, api::Connect { member, address });
@@ -221,9 +225,9 @@ fn link_is_back_within_25_s_of_an_address_change_at_either_end() {
         hosts.routes.insert(named(mover).name, Route::Refused);
         hosts.routes.insert("moved".into(), Route::To(mover));
         set_addresses(&mut hosts, mover, &["moved"]);
-        hosts.run(25 * SECOND);
+        hosts.run(23 * SECOND);
         let links = open_links(&mut hosts, mover);
-        let is_new = |link: &api::Peer| link.open_ms < Some(25_000);
+        let is_new = |link: &api::Peer| link.open_ms < Some(23_000);
         assert!(
             links.iter().any(is_new),
             "{mover} {is_pinned} {idle_s}: {links:?}"
