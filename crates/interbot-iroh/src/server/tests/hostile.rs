@@ -87,25 +87,22 @@ async fn relay_with_another_certificate_is_reported_and_not_used() {
 
 #[tokio::test]
 async fn relay_of_a_member_at_a_local_or_private_address_is_never_contacted() {
-    let (bots, victim) = (
-        Bots::new(),
-        std::net::TcpListener::bind("0.0.0.0:0").unwrap(),
-    );
+    let victim = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
     victim.set_nonblocking(true).unwrap();
     let port = victim.local_addr().unwrap().port();
-    let ann = bots.with_tcp("ann", IrohConfig::new());
-    let ann = ready(ann.listen("127.0.0.1:0").create()).await;
-    let hosts = ["127.0.0.1", "localhost", "192.168.1.1", "169.254.169.254"];
-    for (number, host) in hosts.into_iter().enumerate() {
-        let config = serving(0).advertise_relay(host, port);
-        let member = bots.with_tcp(&format!("bot{number}"), config);
-        let member = member.join(invite(&ann, None).await).start().await.unwrap();
-        let relay = relays(&member).await.remove(0);
-        let message = warning(&ann, &relay).await;
+    for host in ["127.0.0.1", "localhost", "192.168.1.1", "169.254.169.254"] {
+        let bots = Bots::new();
+        let ann = bots.with_tcp("ann", IrohConfig::new());
+        let ann = ready(ann.listen("127.0.0.1:0").create()).await;
+        let bob = bots.with_tcp("bob", serving(0).advertise_relay(host, port));
+        let bob = bob.join(invite(&ann, None).await).start().await.unwrap();
+        let message = warning(&ann, &relays(&bob).await[0]).await;
         assert!(message.contains("local or private"), "{message}");
-        member.stop().await.unwrap();
+        assert_eq!(relays(&ann).await, []);
+        for bot in [bob, ann] {
+            bot.stop().await.unwrap();
+        }
     }
-    assert_eq!(relays(&ann).await, []);
     assert_eq!(
         victim.accept().unwrap_err().kind(),
         io::ErrorKind::WouldBlock
