@@ -14,6 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Finding, Outcome};
+use crate::config::TransportName;
 use crate::error::{Result, invalid};
 use crate::output::count;
 use crate::run::{Network, relay};
@@ -45,7 +46,8 @@ pub(crate) struct Reachability {
     proxy: Option<String>,
     /// One result for each advertised address.
     addresses: Vec<AddressCheck>,
-    /// One result for each configured relay to which the bot is not connected.
+    /// The configured relays to which the bot is not connected. If it has no relay at all, a relay
+    /// that another member advertises takes their place.
     unused_relays: Vec<AddressCheck>,
 }
 
@@ -90,8 +92,21 @@ pub(crate) async fn check(bot: &Bot, network: &Network) -> Result<Reachability> 
         !(status.addresses.iter()).any(|address| address.parse().ok() == relay)
     };
     let unused_relays = network.settings.relay.iter().filter(is_unused).cloned();
+    let mut unused_relays = join_all(unused_relays.map(probe)).await;
+    let has_relay = status.addresses.iter().any(|one| relay::is_relay(one));
+    if network.settings.uses(TransportName::Iroh) && !has_relay && unused_relays.is_empty() {
+        // Another member has supplied this address, so it is not dialled.
+        let members = bot.members().await?.into_iter();
+        let mut addresses = members.flat_map(|member| member.addresses);
+        let known = addresses.find(|one| relay::is_relay(one) && one.parse::<Address>().is_ok());
+        unused_relays.extend(known.map(|address| AddressCheck {
+            address,
+            is_dialled: false,
+            error: Some("this bot is not connected to this relay; see the bot's log".into()),
+        }));
+    }
     Ok(Reachability {
-        unused_relays: join_all(unused_relays.map(probe)).await,
+        unused_relays,
         listeners: network.listen.iter().map(ToString::to_string).collect(),
         proxy: network.proxy.as_ref().map(ToString::to_string),
         addresses: join_all(status.addresses.into_iter().map(probe)).await,
