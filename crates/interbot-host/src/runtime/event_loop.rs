@@ -68,6 +68,8 @@ impl Network {
     }
 }
 
+type DialResult = Result<(Connection, LinkPath), DialError>;
+
 pub(super) struct EventLoop {
     node: Node,
     driver: Driver,
@@ -79,7 +81,7 @@ pub(super) struct EventLoop {
     listeners: JoinSet<()>,
     accepted: mpsc::Receiver<Connection>,
     from_transports: mpsc::Receiver<HandleMessage>,
-    dials: JoinSet<(LinkId, Result<(Connection, LinkPath), DialError>)>,
+    dials: JoinSet<(LinkId, DialResult)>,
     /// The dials that the node is still waiting for.
     pending_dials: HashMap<LinkId, AbortHandle>,
     /// The streams of closed links that are delivering their last bytes.
