@@ -36,6 +36,18 @@ jobs:
           sudo apt-get install -y --no-install-recommends eggdrop libssl-dev ngircd pkg-config
       - run: bash .ci/run
 
+  nat:
+    name: NATs, relays and proxies
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: dtolnay/rust-toolchain@stable
+        with:
+          components: clippy
+      # Network namespaces need root.
+      - run: sudo env "PATH=$PATH" "HOME=$HOME" bash .ci/run nat
+
   msrv:
     name: Minimum supported Rust version
     runs-on: ubuntu-latest

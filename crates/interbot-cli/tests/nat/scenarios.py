@@ -4,6 +4,8 @@ Times are reported next to their goals. A scenario fails only if an event does n
 because a busy computer can delay any process.
 """
 
+import os
+import re
 import sys
 import time
 from pathlib import Path
@@ -14,6 +16,7 @@ sys.path.append(str(Path(__file__).resolve().parent.parent / "e2e"))
 import bots
 from bots import execute, until
 
+ROOT = Path(__file__).resolve().parents[4]
 NGINX_CONFIG = """
 daemon off;
 master_process off;
@@ -22,13 +25,10 @@ events {{}}
 http {{
     access_log off;
     server {{
-        listen 80;
-        location /bot {{
-            proxy_pass http://{upstream};
-            proxy_http_version 1.1;
-            proxy_set_header Upgrade $http_upgrade;
-            proxy_set_header Connection upgrade;
-        }}
+        listen 443 ssl;
+        ssl_certificate cert.pem;
+        ssl_certificate_key key.pem;
+        {location}
     }}
 }}
 """
@@ -203,8 +203,8 @@ def address_of_a_home_changes():
     exchange(members)
     until(lambda: alice.is_direct(bob))
     network.renumber(alice.host.router)
-    seconds = seconds_until(lambda: bob.calls(alice) and server.calls(alice))
-    print(f"reachable after {seconds:.0f} s (goal: 30 s)")
+    seconds = seconds_until(lambda: hears_from(bob, alice) and hears_from(server, alice))
+    print(f"linked after {seconds:.0f} s (goal: 30 s)")
     exchange(members)
     until(lambda: alice.is_direct(bob))
 
@@ -230,30 +230,49 @@ def network_appears_after_the_start():
     exchange(members)
 
 
-def mixed_transports():
-    hosts = [network.public_host(name) for name in ("hub", "spare", "tcp", "nginx")]
-    hub_host, spare_host, tcp_host, web_host = hosts
-    members = [create("hub", hub_host, *relay_options(hub_host))]
-    hub = members[0]
-    join(members, "spare", spare_host, *relay_options(spare_host))
-    tcp = join(members, "tcp", tcp_host, "--transports", "tcp")
-    members.sort(key=lambda bot: bot is hub)
-    quic = join(members, "quic", network.home("quic"), "--transports", "iroh")
+def behind_nginx(host):
+    """Starts nginx as in the manual, and returns the options of the bot behind it.
 
-    Path("nginx.conf").write_text(NGINX_CONFIG.format(upstream="127.0.0.1:7702"))
-    bots.background(
-        [*web_host.prefix, "nginx", "-p", Path.cwd(), "-c", "nginx.conf", "-e", "stderr"]
+    Bots that start later trust its certificate.
+    """
+    host.run(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem "
+        f"-out cert.pem -subj /CN=test -addext subjectAltName=IP:{host.ip} "
+        "-addext basicConstraints=critical,CA:FALSE 2>&1"
     )
-    # This bot cannot dial any other, so it has to be reached through nginx. Only its application
-    # needs TCP.
-    web = join(members := sorted(members, key=lambda bot: bot is hub), "web", web_host)
-    web.stop()
-    options = "--listen", "ws://127.0.0.1:7702/bot", "--advertise", f"ws://{web_host.ip}/bot"
-    web = Bot("web", web_host, "run", *options)
-    until(lambda: all_know_address(members[:-1], web, "ws://"))
-    web.stop()
-    web = members[-1] = Bot("web", web_host, "run", "--transports", "ws", *options).serve()
+    os.environ["SSL_CERT_FILE"] = os.path.abspath("cert.pem")
+    manual = (ROOT / "src/manual/deployment.md").read_text()
+    location = re.search("```nginx(.*?)```", manual, re.DOTALL)[1]
+    Path("nginx.conf").write_text(NGINX_CONFIG.format(location=location))
+    bots.background([*host.prefix, "nginx", "-p", Path.cwd(), "-c", "nginx.conf", "-e", "stderr"])
+    return "--listen", "ws://127.0.0.1:7702", "--advertise", f"wss://{host.ip}/bot"
 
+
+def join_through_nginx():
+    host = network.public_host("web")
+    members = [create("web", host, *behind_nginx(host))]
+    guest = join(members, "guest", network.home("guest", "no_udp"))
+    decide(members)
+    exchange(members)
+    assert guest.host.destinations() == {(host.ip, 443)}, guest.host.destinations()
+
+
+def mixed_transports():
+    hosts = [network.public_host(name) for name in ("hub", "spare", "tcp", "web")]
+    hub_host, spare_host, tcp_host, web_host = hosts
+    web_options = "--transports", "ws", *behind_nginx(web_host)
+    # Only the hub listens for WebSocket. Without it, `web` has to be dialled through nginx.
+    listeners = "--listen", "0.0.0.0:7700", "--listen", "ws://0.0.0.0:7702"
+    members = [hub := create("hub", hub_host, *listeners, *relay_options(hub_host))]
+
+    def admit(*arguments):
+        members.sort(key=lambda bot: bot is hub)
+        return join(members, *arguments)
+
+    admit("spare", spare_host, *relay_options(spare_host))
+    tcp = admit("tcp", tcp_host, "--transports", "tcp")
+    quic = admit("quic", network.home("quic"), "--transports", "iroh")
+    web = admit("web", web_host, *web_options)
     decide(members)
     exchange(members)
     hub.kill()
@@ -261,11 +280,6 @@ def mixed_transports():
     for bot, transport in (tcp, "tcp"), (quic, "iroh"), (web, "ws"):
         links = [link for link in bot.json("peers") if link["state"] == "open"]
         assert {link["transport"] for link in links} == {transport}, links
-
-
-def all_know_address(members, bot, prefix):
-    entries = [m for member in members for m in member.json("members") if m["id"] == bot.id]
-    return all(any(a.startswith(prefix) for a in entry["addresses"]) for entry in entries)
 
 
 def proxied_bot_contacts_only_its_proxy():
