@@ -63,14 +63,14 @@ impl Node {
     }
 
     /// Returns the addresses of `peer` that the owner has given and those that the peer has
-    /// advertised. Returns hearsay only if there are neither (N-9.1).
+    /// advertised. Returns second-hand addresses only if there are neither (N-9.1).
     pub(super) fn known_addresses(&self, peer: &BotId) -> Vec<DialAddress> {
         let target = self.links.targets.get(peer).map(|target| &target.addresses);
         let given: AddressList = (target.into_iter().flat_map(AddressList::iter))
             .chain(self.owner_addresses(peer))
             .collect();
         let signed = (self.contact(peer).map(|contact| contact.addresses))
-.or_else(|| self.voter_addresses.get(peer).cloned());
+            .or_else(|| self.voter_addresses.get(peer).cloned());
         let stored = self
             .overlay()
             .and_then(|overlay| overlay.addresses_of(peer));
@@ -154,7 +154,7 @@ impl Node {
                     },
                     Origin::Member,
                 ),
-                None => (contact, Origin::Hearsay),
+                None => (contact, Origin::SecondHand),
             })
             .filter(|(contact, _)| self.is_diallable(contact))
             .collect();

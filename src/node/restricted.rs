@@ -60,7 +60,7 @@ impl Node {
             .links
             .iter()
             .filter(|(_, entry)| entry.purpose == LinkPurpose::General)
-.find(|(_, entry)| entry.is_open() && entry.peer() == Some(peer));
+            .find(|(_, entry)| entry.is_open() && entry.peer() == Some(peer));
         let state = linked.map_or(DialState::Waiting(now), |(id, _)| DialState::Linked(id));
         self.links
             .targets
@@ -83,7 +83,7 @@ impl Node {
             self.persist(Bytes::from_static(FALLBACKS_KEY), Bytes::new());
         }
         for contact in fallbacks {
-            self.add_contact(now, contact, Origin::Hearsay);
+            self.add_contact(now, contact, Origin::SecondHand);
         }
         for id in self
             .links

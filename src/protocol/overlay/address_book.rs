@@ -41,7 +41,7 @@ pub(super) const STORAGE_KEY: &[u8] = b"overlay/addresses";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     /// Another member, which may lie.
-    Hearsay,
+    SecondHand,
     /// This bot's owner, directly or with an invitation.
     Owner,
     /// The member itself, in its signed bot info or on an authenticated link.
@@ -50,7 +50,7 @@ pub enum Origin {
 
 impl Origin {
     /// All origins, indexed by their number in storage.
-    const ALL: [Self; 3] = [Self::Hearsay, Self::Owner, Self::Member];
+    const ALL: [Self; 3] = [Self::SecondHand, Self::Owner, Self::Member];
 }
 
 /// One member's addresses and dial history. To save memory, only a prefix of the member's id is
@@ -97,11 +97,11 @@ impl AddressEntry {
             return is_promoted;
         }
         match (self.origin, origin) {
-            // Hearsay does not end the backoff, so that a liar cannot make this bot dial at will.
-            (Origin::Hearsay, Origin::Hearsay) if self.failures > 0 && !self.is_verified => {
+            // The backoff continues, so that a liar cannot make this bot dial at will.
+            (Origin::SecondHand, Origin::SecondHand) if self.failures > 0 && !self.is_verified => {
                 self.addresses = new.addresses;
             }
-            (_, Origin::Hearsay) => return false,
+            (_, Origin::SecondHand) => return false,
             // The node keeps the owner's addresses itself, and dials them in addition.
             (Origin::Member, Origin::Owner) => {
                 (self.failures, self.dial_at) = (0, Instant::ZERO);
@@ -138,8 +138,8 @@ impl AddressBook {
     ///
     /// In a full address book, a new contact replaces an unreachable entry if there is one.
     /// Otherwise it replaces a random entry with a probability of at most one half, so that a peer
-    /// cannot choose which entries to evict. Verified entries stay, and hearsay evicts only
-    /// hearsay.
+    /// cannot choose which entries to evict. Verified entries stay, and a second-hand contact
+    /// evicts only a second-hand entry.
     pub(super) fn insert(&mut self, new: Contact, origin: Origin, random: &mut Random) {
         if let Some(entry) = self.entry(&new.id) {
             let has_changed = entry.update(new, origin);
@@ -151,7 +151,8 @@ impl AddressBook {
             self.entries.push(AddressEntry::new(new, origin));
         } else {
             let may_evict = |entry: &AddressEntry| {
-                !entry.is_verified && (origin > Origin::Hearsay || entry.origin == Origin::Hearsay)
+                !entry.is_verified
+                    && (origin > Origin::SecondHand || entry.origin == Origin::SecondHand)
             };
             let unreachable = self
                 .entries

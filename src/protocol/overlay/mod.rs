@@ -413,7 +413,7 @@ impl Overlay {
             OverlayMessage::Role(role) => self.handle_role(index, role),
             OverlayMessage::Refuse => self.handle_refuse(index),
             OverlayMessage::Contacts(contacts) => {
-                let contacts = contacts.into_iter().map(|one| (one, Origin::Hearsay));
+                let contacts = contacts.into_iter().map(|one| (one, Origin::SecondHand));
                 return self.handle_contacts(now, link, contacts);
             }
         }

@@ -2,8 +2,8 @@
 
 mod convergence;
 mod eclipse;
-mod hearsay;
 mod network;
+mod second_hand;
 mod steps;
 mod wire;
 

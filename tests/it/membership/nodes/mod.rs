@@ -2,7 +2,7 @@
 
 mod connectivity;
 mod eclipse;
-mod hearsay;
+mod false_addresses;
 mod joining;
 mod recovery;
 mod revocation;

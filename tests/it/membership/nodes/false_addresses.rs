@@ -21,7 +21,10 @@ impl Monitor for Dials {
         }) = output
             && *peer == id(OFFLINE)
         {
-            self.0.lock().unwrap().push(addresses.clone());
+            self.0
+                .lock()
+                .expect("no test has panicked")
+                .push(addresses.clone());
         }
     }
 }
@@ -31,7 +34,7 @@ fn false_addresses_of_an_offline_validator_are_never_dialled() {
     let dials = Arc::new(Dials::default());
     let mut community = Community::with(OFFLINE + 1, Some(ATTACKER), Some(dials.clone()));
     community.net.stop(bot(OFFLINE));
-    dials.0.lock().unwrap().clear();
+    dials.0.lock().expect("no test has panicked").clear();
     for round in 0..300 {
         if round == 150 {
             // No HEAD survives this, so only the stored address books know the true address.
@@ -59,7 +62,7 @@ fn false_addresses_of_an_offline_validator_are_never_dialled() {
             });
         community.run(SECOND);
     }
-    let dials = dials.0.lock().unwrap();
+    let dials = dials.0.lock().expect("no test has panicked");
     // Three bots dial with backoff. Without it, each would dial once per report.
     assert!((6..100).contains(&dials.len()), "{} dials", dials.len());
     for addresses in dials.iter() {

@@ -28,7 +28,8 @@ fn address(ann: &Overlay, member: usize) -> Option<&str> {
 }
 
 #[test]
-fn hearsay_neither_replaces_nor_evicts_unreachable_first_hand_addresses_after_a_restart() {
+fn second_hand_address_neither_replaces_nor_evicts_unreachable_first_hand_addresses_after_a_restart()
+ {
     let mut before = linked_with_liar();
     before.add_contact(secs(1), contact(2, 1), Origin::Member);
     before.add_contact(secs(1), contact(3, 1), Origin::Owner);
@@ -48,7 +49,7 @@ fn hearsay_neither_replaces_nor_evicts_unreachable_first_hand_addresses_after_a_
 }
 
 #[test]
-fn hearsay_replaces_failed_hearsay_without_ending_its_backoff() {
+fn second_hand_address_replaces_a_failed_one_without_ending_its_backoff() {
     let mut ann = linked_with_liar();
     report(&mut ann, LIAR, 2, "first");
     report(&mut ann, LIAR, 2, "second");
