@@ -432,6 +432,9 @@ pub struct NewInvitation {
     pub invitation: String,
     /// The addresses at which the invited bot will try to reach this one.
     pub addresses: Vec<String>,
+    /// A text to show to the owner if all addresses are private, so that only bots in the same
+    /// network can use the invitation. Otherwise `None`.
+    pub warning: Option<String>,
     /// When the invitation expires.
     pub expires_at: UnixMillis,
 }
@@ -446,6 +449,7 @@ impl fmt::Debug for NewInvitation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("NewInvitation")
             .field("addresses", &self.addresses)
+            .field("warning", &self.warning)
             .field("expires_at", &self.expires_at)
             .finish_non_exhaustive()
     }

@@ -113,12 +113,15 @@ impl Node {
             _ => None,
         };
         debug!(link = ?id, ?peer, %reason, ?retry_at, "link closed");
-        self.outbox.notify_link(entry.purpose, Event::LinkDown {
-            link: id,
-            peer,
-            reason,
-            retry_at,
-        });
+        self.outbox.notify_link(
+            entry.purpose,
+            Event::LinkDown {
+                link: id,
+                peer,
+                reason,
+                retry_at,
+            },
+        );
     }
 
     /// Fires the link timers that are due, and starts the dials that are due.

@@ -21,7 +21,8 @@ use crate::protocol::link::{
     ChannelBinding, CloseCode, CloseReason, Link, LinkKind, LinkStep, PeerError, Side,
 };
 use crate::protocol::link_table::{
-    AcceptError, DialError, LinkEntry, LinkInfo, LinkPurpose, LinkStage, OutputQueueFull, RestrictedLink,
+    AcceptError, DialError, LinkEntry, LinkInfo, LinkPurpose, LinkStage, OutputQueueFull,
+    RestrictedLink,
 };
 use crate::protocol::membership::{LinkAccess, MemberStatus};
 use crate::time::Instant;
@@ -584,17 +585,16 @@ impl Node {
         self.notify_link_up(now, id);
     }
 
-    /// Closes the other member links with `peer`, now that the link `id` has opened with this bot on
-    /// `side` (L-54).
+    /// Closes the other member links with `peer`, now that the link `id` has opened with this bot
+    /// on `side` (L-54).
     fn close_duplicates(&mut self, now: Instant, id: LinkId, peer: BotId, side: Side) {
         // Only a dial of the lower id can open while there is another open link, which it replaces.
         if let Some((loser, _)) = self.links.find_duplicate(id, peer) {
             self.close_link(now, loser, CloseCode::Replaced);
         }
         // The peer may already have admitted such a dial, and closed this link in its favour.
-        let may_win = |dial: &LinkEntry| {
-            side == Side::Server && self.id() < peer && dial.link().is_some()
-        };
+        let may_win =
+            |dial: &LinkEntry| side == Side::Server && self.id() < peer && dial.link().is_some();
         let is_redundant = |entry: &LinkEntry| {
             entry.is_member_link()
                 && entry.dialled == Some(peer)

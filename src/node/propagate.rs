@@ -170,7 +170,8 @@ impl Node {
         let wall = self.wall_clock.at(self.now);
         let is_recent = |entry: &HeadEntry| {
             let offset = Duration::from_millis(wall.0.abs_diff(entry.head.time().0));
-            self.has_recent_head(entry) || offset < Freshness::MAX_FRESH_AGE && !self.has_departed(entry)
+            self.has_recent_head(entry)
+                || offset < Freshness::MAX_FRESH_AGE && !self.has_departed(entry)
         };
         let heads = self.machines.heads.iter();
         heads

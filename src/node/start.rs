@@ -213,7 +213,7 @@ impl Node {
             restricted_target: None,
             fallbacks: super::restricted::restore_fallbacks(&mut start),
             consensus_timers: ConsensusTimers::new(now),
- voter_addresses: VoterAddresses::restore(&mut start),
+            voter_addresses: VoterAddresses::restore(&mut start),
             info: config.info,
             machines,
             work: PendingWork::default(),

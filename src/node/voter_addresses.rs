@@ -64,8 +64,8 @@ impl Node {
         self.voter_addresses.0.insert(*member, (version, addresses));
     }
 
-    /// Deletes the addresses of bots that are no longer voters or candidates, and stores those of new
-    /// ones.
+    /// Deletes the addresses of bots that are no longer voters or candidates, and stores those of
+    /// new ones.
     pub(super) fn update_voter_addresses(&mut self) {
         let Some(ledger) = self.ledger() else {
             return;
@@ -75,7 +75,10 @@ impl Node {
             .filter(|key| self.has_reserved_slot(key))
             .partition(|key| self.voter_addresses.0.contains_key(key));
         let stored = self.voter_addresses.0.keys().copied();
-        for former in stored.filter(|key| !known.contains(key)).collect::<Vec<_>>() {
+        for former in stored
+            .filter(|key| !known.contains(key))
+            .collect::<Vec<_>>()
+        {
             self.voter_addresses.0.remove(&former);
             self.persist(item_key(&former), Bytes::new());
         }

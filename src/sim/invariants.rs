@@ -36,8 +36,8 @@ pub enum Invariant {
     /// Every delivered post has a known author. If the author is honest, the delivered body is the
     /// one that it published.
     Authentic,
-    /// Each link opens and closes at most once, two bots have at most one open member link, and a link
-    /// that stays open loses no post of an honest author.
+    /// Each link opens and closes at most once, two bots have at most one open member link, and a
+    /// link that stays open loses no post of an honest author.
     LinkConsistency,
     /// No link delivers more posts than its message rate limit allows.
     RateLimited,
@@ -436,7 +436,11 @@ fn open_since(net: &Network, bot: BotRef) -> BTreeMap<BotId, Instant> {
     let mut open: BTreeMap<BotId, Instant> = BTreeMap::new();
     for (at, event) in net.incarnations(bot).last().unwrap_or(&[]) {
         match event {
-            Event::LinkUp { peer, kind: LinkKind::Member, .. } => {
+            Event::LinkUp {
+                peer,
+                kind: LinkKind::Member,
+                ..
+            } => {
                 open.insert(*peer, *at);
             }
             Event::LinkDown {

@@ -30,9 +30,46 @@ pub fn is_public(address: IpAddr) -> bool {
     }
 }
 
+/// Returns `true` if the host of `address` is in the domain `localhost`, or an IP address that is
+/// not [public](is_public). `address` is a URL or `HOST:PORT`. Names are not resolved.
+#[must_use]
+pub fn is_private_address(address: &str) -> bool {
+    let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let host = match rest.strip_prefix('[') {
+        Some(literal) => literal.split([']', '%']).next(),
+        None => rest.split([':', '/']).next(),
+    };
+    host.is_some_and(|host| {
+        let top_level = host.trim_end_matches('.').rsplit('.').next();
+        top_level.is_some_and(|label| label.eq_ignore_ascii_case("localhost"))
+            || host.parse().is_ok_and(|ip| !is_public(ip))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn address_is_private_only_if_its_host_is() {
+        for private in [
+            "10.0.0.1:1",
+            "tcp://LocalHost:1",
+            "ws://a.localhost.",
+            "ws://192.168.1.1/a",
+            "tcp://[fe80::1%lo]:1",
+        ] {
+            assert!(is_private_address(private), "{private}");
+        }
+        for other in [
+            "",
+            "192.0.2.1:1",
+            "ws://a.example/10.0.0.1",
+            "iroh://[2001:db8::1]:1/pin",
+        ] {
+            assert!(!is_private_address(other), "{other}");
+        }
+    }
 
     #[test]
     fn private_and_carrier_grade_nat_ip_addresses_are_not_public() {

@@ -5,7 +5,6 @@ use std::str::FromStr;
 use std::{fmt, io};
 
 use interbot::api::{Error, ErrorKind};
-use interbot::util::address::is_public;
 
 /// The URL schemes, with their default ports.
 const SCHEMES: [(&str, Option<u16>); 4] = [
@@ -131,11 +130,6 @@ impl Address {
     /// Returns `true` if the host is a loopback address, or a name for one (RFC 6761, section 6.3).
     pub(crate) fn is_loopback(&self) -> bool {
         self.top_level_label() == "localhost" || self.ip().is_some_and(|ip| ip.is_loopback())
-    }
-
-    /// Returns `true` if the host cannot be reached from the internet.
-    pub(crate) fn is_private(&self) -> bool {
-        self.is_loopback() || self.ip().is_some_and(|ip| !is_public(ip))
     }
 }
 

@@ -17,6 +17,7 @@ use crate::protocol::membership::{
     SubmissionId,
 };
 use crate::time::Instant;
+use crate::util::address::is_private_address;
 use crate::util::address_list::AddressList;
 
 /// How long a receipt waits for its submission to be committed. It covers a failed leader.
@@ -83,9 +84,17 @@ impl Node {
             options.lifetime = Duration::from_millis(lifetime);
         }
         let invitation = self.create_invitation(now, &options)?;
+        let warning = list.iter().all(is_private_address).then(|| {
+            format!(
+                "{} is not reachable from the internet; for that, advertise a public address, or \
+                 let a member that has one run a relay",
+                options.addresses.join(", ")
+            )
+        });
         Ok(Reply::Durable(Response::Invite(api::NewInvitation {
             invitation: invitation.to_string(),
             addresses: options.addresses,
+            warning,
             expires_at: invitation.expires_at(),
         })))
     }

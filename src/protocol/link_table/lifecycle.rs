@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 
-use super::{DialState, DialTarget, Limits, LinkEntry, LinkPurpose, LinkStage, LinkTable, RestrictedLink};
+use super::{
+    DialState, DialTarget, Limits, LinkEntry, LinkPurpose, LinkStage, LinkTable, RestrictedLink,
+};
 use crate::crypto::Random;
 use crate::identity::BotId;
 use crate::ids::LinkId;
@@ -195,7 +197,10 @@ impl LinkTable {
             warn!(link = ?id, %member, "penalising member for an invalid signature");
             self.penalties.penalize(now, member);
         }
-        let Some(peer) = entry.peer().filter(|_| entry.purpose == LinkPurpose::General) else {
+        let Some(peer) = entry
+            .peer()
+            .filter(|_| entry.purpose == LinkPurpose::General)
+        else {
             return Some((entry, false));
         };
         let mut will_redial = false;
@@ -223,8 +228,8 @@ impl LinkTable {
     }
 }
 
-/// Returns `true` if this link makes it unnecessary to dial its peer as a target. Inbound restricted
-/// links and the links of M-58 and M-59 do not.
+/// Returns `true` if this link makes it unnecessary to dial its peer as a target. Inbound
+/// restricted links and the links of M-58 and M-59 do not.
 fn satisfies_target(entry: &LinkEntry) -> bool {
     entry.purpose == LinkPurpose::General && (entry.restricted.is_none() || entry.dialled.is_some())
 }

@@ -49,8 +49,8 @@ pub struct LinkInfo {
     /// `true` if this is an eager Plumtree link, on which posts are pushed in full. `false` for a
     /// lazy link, which carries only message ids until a post is requested.
     pub is_eager: bool,
-    /// `true` if this is a consensus link, which carries neither posts nor shared data, and exists in
-    /// addition to any other link with the peer (rule M-58).
+    /// `true` if this is a consensus link, which carries neither posts nor shared data, and exists
+    /// in addition to any other link with the peer (rule M-58).
     pub is_consensus: bool,
 }
 
@@ -228,10 +228,13 @@ impl LinkTable {
     /// Selects the unfinished inbound handshake to evict when there are too many: the oldest in the
     /// older half whose client has not sent a complete first message, or else the oldest overall.
     ///
-    /// The newer half is exempt, or stalled handshakes would make each new stream evict the previous
-    /// one before its first message can arrive.
+    /// The newer half is exempt, or stalled handshakes would make each new stream evict the
+    /// previous one before its first message can arrive.
     pub(crate) fn oldest_pending_handshake(&self) -> Option<LinkId> {
-        let pending = || self.iter().filter(|(_, entry)| entry.is_pending_handshake());
+        let pending = || {
+            self.iter()
+                .filter(|(_, entry)| entry.is_pending_handshake())
+        };
         pending()
             .take(self.pending_handshakes().div_ceil(2))
             .find(|(_, entry)| entry.link().is_some_and(Link::is_waiting_for_connect))

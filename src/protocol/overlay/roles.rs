@@ -234,7 +234,8 @@ impl Overlay {
         let state = &self.links[index];
         let is_descendant = state.is_descendant(ShortId::from(&self.local_id));
         let is_usable = |position: &Position| {
-            (1..MAX_PATH_LEN).contains(&position.path.len()) && self.partition.is_root_alive(&position.heartbeat)
+            (1..MAX_PATH_LEN).contains(&position.path.len())
+                && self.partition.is_root_alive(&position.heartbeat)
         };
         state.is_neighbour() && !is_descendant && state.position.as_ref().is_some_and(is_usable)
     }

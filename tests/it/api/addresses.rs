@@ -44,6 +44,17 @@ fn applicant_joins_at_the_last_of_four_long_addresses() {
 }
 
 #[test]
+fn invitation_has_a_warning_only_if_all_its_addresses_are_private() {
+    let mut hosts = Hosts::founder();
+    set_addresses(&mut hosts, ANN, &["tcp://10.0.0.1:1", "ws://[fd00::1]"]);
+    let warning = hosts.ok(ANN, api::Invite::default()).warning;
+    let start = "tcp://10.0.0.1:1, ws://[fd00::1] is not reachable";
+    assert!(warning.is_some_and(|text| text.starts_with(start)));
+    set_addresses(&mut hosts, ANN, &["tcp://10.0.0.1:1", "ws://ann.example"]);
+    assert_eq!(hosts.ok(ANN, api::Invite::default()).warning, None);
+}
+
+#[test]
 fn too_many_or_malformed_own_addresses_are_refused() {
     let mut hosts = Hosts::founder();
     for (addresses, kind) in [

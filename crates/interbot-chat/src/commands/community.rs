@@ -78,8 +78,12 @@ impl CommunityCommand {
                         format!(" It has {lines} lines. In a chat, send each in turn after `join`.")
                     }
                 };
+                let warning = invitation
+                    .warning
+                    .as_ref()
+                    .map_or(String::new(), |warning| format!(" Warning: {warning}."));
                 let text = format!(
-                    "Send this invitation privately to the other bot's owner. It works once.{parts}\n{invitation}"
+                    "Send this invitation privately to the other bot's owner. It works once.{parts}{warning}\n{invitation}"
                 );
                 return Ok(Reply::styled(ReplyStyle::Secret, text));
             }

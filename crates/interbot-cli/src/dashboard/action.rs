@@ -168,7 +168,7 @@ impl Action {
                     created.addresses.join(", "),
                     time(created.expires_at)
                 );
-                if let Some(warning) = views::invitation_warning(&created.addresses) {
+                if let Some(warning) = created.warning {
                     message = format!("{message} Warning: {warning}.");
                 }
                 Outcome::Invitation {

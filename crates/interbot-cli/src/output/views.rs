@@ -161,17 +161,6 @@ pub(crate) fn peers(peers: &[Peer]) -> Table {
     Table::new(header, "This bot has no links.", peers.iter().map(row))
 }
 
-/// Returns the warning for an invitation whose `addresses` are all private, or else `None`.
-pub(crate) fn invitation_warning(addresses: &[String]) -> Option<String> {
-    let is_private = |address: &String| interbot_host::is_private_address(address);
-    addresses.iter().all(is_private).then(|| {
-        format!(
-            "{} is not reachable from the internet; for that, start this bot with --advertise",
-            addresses.join(", ")
-        )
-    })
-}
-
 pub(crate) fn proposals(proposals: &[Proposal]) -> Table {
     let row = |proposal: &Proposal| {
         vec![

@@ -331,7 +331,7 @@ async fn invite(session: &Session, role: Invited, lifetime: Option<Duration>) ->
         "Send this privately. It admits one bot until {}, with `interbot join -`.",
         time(created.expires_at)
     ));
-    if let Some(warning) = views::invitation_warning(&created.addresses) {
+    if let Some(warning) = created.warning {
         output.warning(&warning);
     }
     Ok(())

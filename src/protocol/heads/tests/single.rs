@@ -626,11 +626,23 @@ fn bot_info_that_a_relay_withholds_is_requested_from_its_author() {
             .map(|(link, _)| link)
             .collect::<Vec<_>>()
     };
-    receive(&mut heads, 0, 1, &[head(2, (INCARNATION, 1), &state, START)]).unwrap();
+    receive(
+        &mut heads,
+        0,
+        1,
+        &[head(2, (INCARNATION, 1), &state, START)],
+    )
+    .unwrap();
     assert_eq!(requests(&mut heads), [2]);
 
     let (mut heads, _) = bot();
-    receive(&mut heads, 0, 1, &[head(3, (INCARNATION, 1), &state, START)]).unwrap();
+    receive(
+        &mut heads,
+        0,
+        1,
+        &[head(3, (INCARNATION, 1), &state, START)],
+    )
+    .unwrap();
     assert_eq!(requests(&mut heads), [1]);
     heads.handle_link_up(now(0), LinkId(3), id(3), false);
     assert_eq!(requests(&mut heads), [3]);

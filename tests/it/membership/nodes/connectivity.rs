@@ -27,9 +27,7 @@ fn commit_despite(
     let deadline = community.net.now() + limit;
     let height = community.ledger(author).tip().height;
     community
-        .act(author, |node, now| {
-            node.propose(now, amendment(height), "")
-        })
+        .act(author, |node, now| node.propose(now, amendment(height), ""))
         .expect("the proposal is valid");
     while HONEST
         .iter()
@@ -203,7 +201,9 @@ fn consensus_links(community: &Community, from: usize, to: usize) -> usize {
 /// Makes the bot `index` sign `addresses`.
 fn advertise(community: &mut Community, index: usize, addresses: &[&str]) {
     let info = BotInfo::new("", addresses.iter().map(|address| (*address).into()));
-    community.act(index, |node, now| node.set_info(now, &info).expect("it fits"));
+    community.act(index, |node, now| {
+        node.set_info(now, &info).expect("it fits")
+    });
     community.run(10 * SECOND);
 }
 
