@@ -97,7 +97,7 @@ impl AddressEntry {
             return is_promoted;
         }
         match (self.origin, origin) {
-            // The backoff continues, so that a liar cannot make this bot dial at will.
+            // The backoff continues, so that a malicious member cannot make this bot dial at will.
             (Origin::SecondHand, Origin::SecondHand) if self.failures > 0 && !self.is_verified => {
                 self.addresses = new.addresses;
             }

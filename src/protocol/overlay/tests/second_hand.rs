@@ -2,12 +2,12 @@
 
 use super::*;
 
-const LIAR: LinkId = LinkId(1);
+const ATTACKER: LinkId = LinkId(1);
 
-/// Returns the overlay of member 0, which member 1 has dialled on the link [`LIAR`].
-fn linked_with_liar() -> Overlay {
+/// Returns the overlay of member 0, which member 1 has dialled on the link [`ATTACKER`].
+fn linked_with_attacker() -> Overlay {
     let mut ann = machine(0, Topology::PeerToPeer, &members(250), 0);
-    ann.handle_link_up(secs(1), LIAR, id(1), false, false);
+    ann.handle_link_up(secs(1), ATTACKER, id(1), false, false);
     ann
 }
 
@@ -30,17 +30,17 @@ fn address(ann: &Overlay, member: usize) -> Option<&str> {
 #[test]
 fn second_hand_address_neither_replaces_nor_evicts_unreachable_first_hand_addresses_after_a_restart()
  {
-    let mut before = linked_with_liar();
+    let mut before = linked_with_attacker();
     before.add_contact(secs(1), contact(2, 1), Origin::Member);
     before.add_contact(secs(1), contact(3, 1), Origin::Owner);
     let (key, value) = before.storage_item();
-    let mut ann = linked_with_liar();
+    let mut ann = linked_with_attacker();
     ann.restore(&key, &value);
     for member in [2, 3].repeat(20) {
         ann.handle_dial_failed(secs(1), id(member));
     }
     for member in (2..250).cycle().take(1_000) {
-        report(&mut ann, LIAR, member, "false");
+        report(&mut ann, ATTACKER, member, "false");
     }
     assert_eq!(
         [2, 3].map(|member| address(&ann, member)),
@@ -50,27 +50,27 @@ fn second_hand_address_neither_replaces_nor_evicts_unreachable_first_hand_addres
 
 #[test]
 fn second_hand_address_replaces_a_failed_one_without_ending_its_backoff() {
-    let mut ann = linked_with_liar();
-    report(&mut ann, LIAR, 2, "first");
-    report(&mut ann, LIAR, 2, "second");
+    let mut ann = linked_with_attacker();
+    report(&mut ann, ATTACKER, 2, "first");
+    report(&mut ann, ATTACKER, 2, "second");
     assert_eq!(address(&ann, 2), Some("first"));
     for _ in 0..5 {
         ann.handle_dial_failed(secs(1), id(2));
     }
     while ann.poll().is_some() {}
-    report(&mut ann, LIAR, 2, "second");
+    report(&mut ann, ATTACKER, 2, "second");
     assert_eq!(ann.poll(), None);
     assert_eq!(address(&ann, 2), Some("second"));
 }
 
 #[test]
 fn false_address_that_forwards_to_the_member_yields_to_its_own_report() {
-    let mut ann = linked_with_liar();
-    report(&mut ann, LIAR, 2, "forwarder");
+    let mut ann = linked_with_attacker();
+    report(&mut ann, ATTACKER, 2, "forwarder");
     ann.handle_link_up(secs(1), LinkId(2), id(2), true, false);
     report(&mut ann, LinkId(2), 2, "true");
     ann.handle_link_down(secs(1), LinkId(2));
     ann.handle_dial_failed(secs(1), id(2));
-    report(&mut ann, LIAR, 2, "forwarder");
+    report(&mut ann, ATTACKER, 2, "forwarder");
     assert_eq!(address(&ann, 2), Some("true"));
 }
