@@ -28,40 +28,37 @@ pub fn is_private_address(address: &str) -> bool {
     interbot::util::address::is_private_address(address)
 }
 
-/// Returns the IP address from which this computer currently reaches other networks, preferring
-/// IPv4, or `None` if it has no such route. No packet is sent.
-#[must_use]
-pub fn local_ip() -> Option<IpAddr> {
-    // The destinations are documentation addresses (RFC 5737, RFC 3849), so they take the default
-    // route.
-    let source = |local: IpAddr, remote: IpAddr| {
-        let socket = UdpSocket::bind((local, 0)).ok()?;
-        socket.connect((remote, 9)).ok()?;
-        Some(socket.local_addr().ok()?.ip())
-    };
-    source(
-        Ipv4Addr::UNSPECIFIED.into(),
-        Ipv4Addr::new(192, 0, 2, 1).into(),
-    )
-    .or_else(|| {
-        source(
-            Ipv6Addr::UNSPECIFIED.into(),
-            Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
-        )
-    })
+/// Returns the IP address from which this computer currently reaches `remote`. No packet is sent.
+fn source_ip(unspecified: impl Into<IpAddr>, remote: impl Into<IpAddr>) -> Option<IpAddr> {
+    let socket = UdpSocket::bind((unspecified.into(), 0)).ok()?;
+    socket.connect((remote.into(), 9)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }
 
-/// Returns the address at which other bots can reach a listener that is bound to `local`.
+/// Returns the addresses at which other bots can reach a listener that is bound to `local`.
 ///
-/// If `local` is unspecified, such as `0.0.0.0:7700`, this is the [`local_ip`]. Returns `None` if
-/// the computer has no address that the listener serves.
+/// For `0.0.0.0`, that is the IPv4 address from which this computer currently reaches other
+/// networks. For `[::]`, its IPv6 address follows, and the listener must have `IPV6_V6ONLY` off. An
+/// address family without a route to other networks is omitted.
+#[must_use]
+pub fn reachable_addresses(local: SocketAddr) -> Vec<SocketAddr> {
+    if !local.ip().is_unspecified() {
+        return vec![local];
+    }
+    // The destinations are documentation addresses (RFC 5737, RFC 3849), so they take the default
+    // route.
+    let v4 = source_ip(Ipv4Addr::UNSPECIFIED, [192, 0, 2, 1]);
+    // A router can announce a route without a prefix, which leaves only a link-local address.
+    let v6 = source_ip(Ipv6Addr::UNSPECIFIED, [0x2001, 0xdb8, 0, 0, 0, 0, 0, 1])
+        .filter(|ip| local.is_ipv6() && AddressFilter::Untrusted.permits(*ip));
+    let ips = v4.into_iter().chain(v6);
+    ips.map(|ip| SocketAddr::new(ip, local.port())).collect()
+}
+
+/// Returns the first of the [`reachable_addresses`], for a caller that can announce only one.
 #[must_use]
 pub fn reachable_address(local: SocketAddr) -> Option<SocketAddr> {
-    if !local.ip().is_unspecified() {
-        return Some(local);
-    }
-    let ip = local_ip().filter(|ip| ip.is_ipv4() || local.is_ipv6())?;
-    Some(SocketAddr::new(ip, local.port()))
+    reachable_addresses(local).into_iter().next()
 }
 
 /// The IP addresses that a dial may connect to.

@@ -108,6 +108,7 @@ impl Builder {
 
     /// Adds a listener on a [`ListenAddress`](crate::ListenAddress), such as `0.0.0.0:7700`, or
     /// `ws://127.0.0.1:7702` behind a reverse proxy. WebSocket needs the feature `websocket`.
+    /// `[::]` serves IPv4 as well as IPv6.
     ///
     /// A bot that does not listen can be a full member, but cannot invite others.
     pub fn listen(mut self, address: impl Into<String>) -> Self {

@@ -12,7 +12,7 @@ use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 
 use super::{CONNECT_TIMEOUT, Connection, DialTarget, HandshakeLimiter, Proxy, race};
 use crate::runtime::io_error;
-use crate::{Address, ListenAddress, reachable_address};
+use crate::{Address, ListenAddress, reachable_addresses};
 
 /// Maximum number of unsent bytes in the kernel. More would defeat the node's backpressure.
 const MAX_UNSENT_BYTES: u32 = 64 * 1024;
@@ -41,6 +41,10 @@ impl Listener {
         let listener = socket(address.socket).and_then(|socket| {
             // On Windows this option would let a second process take over the port.
             socket.set_reuseaddr(cfg!(unix))?;
+            if address.socket.is_ipv6() {
+                // The default differs between systems. If one refuses, only IPv6 is advertised.
+                let _ = SockRef::from(&socket).set_only_v6(false);
+            }
             socket.bind(address.socket)?;
             Self::new(socket.listen(BACKLOG)?, address.scheme, &address.path)
         });
@@ -88,14 +92,25 @@ impl Listener {
         Ok((stream, source.ip()))
     }
 
-    /// Returns the URL with this computer's current IP address, if that is to be advertised.
-    pub(super) fn url(&self) -> Option<String> {
-        let local = self.is_advertised.then_some(self.address.socket)?;
-        let address = ListenAddress {
-            socket: reachable_address(local)?,
-            ..self.address.clone()
+    /// Returns the URLs with this computer's current IP addresses, if those are to be advertised.
+    pub(super) fn urls(&self) -> Vec<String> {
+        if !self.is_advertised {
+            return Vec::new();
+        }
+        let is_only_v6 =
+            self.address.socket.is_ipv6() && SockRef::from(&self.socket).only_v6().unwrap_or(true);
+        let url = |socket| {
+            ListenAddress {
+                socket,
+                ..self.address.clone()
+            }
+            .to_string()
         };
-        Some(address.to_string())
+        reachable_addresses(self.address.socket)
+            .into_iter()
+            .filter(|socket| socket.is_ipv6() || !is_only_v6)
+            .map(url)
+            .collect()
     }
 }
 

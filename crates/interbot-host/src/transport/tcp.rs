@@ -102,7 +102,7 @@ impl Transport for TcpTransport {
     }
 
     fn addresses(&self) -> Vec<String> {
-        self.listener.iter().filter_map(Listener::url).collect()
+        self.listener.iter().flat_map(Listener::urls).collect()
     }
 
     fn connect_timeout(&self) -> Duration {

@@ -157,6 +157,34 @@ async fn invitation_has_the_address_that_the_computer_has_now() {
 }
 
 #[tokio::test]
+async fn ipv6_wildcard_serves_and_advertises_both_families_whatever_the_default() {
+    if child_argument().is_none() {
+        // As on Windows, IPv6 sockets do not serve IPv4 by default.
+        return rerun_isolated(
+            "echo 1 >/proc/sys/net/ipv6/bindv6only; \
+             ip address add 100.64.0.5/32 dev lo; ip route add default dev lo src 100.64.0.5; \
+             ip address add 2001:db8::5/128 dev lo nodad; ip -6 route add default dev lo",
+        );
+    }
+    let only_v6 = std::net::TcpListener::bind("[::]:3").unwrap();
+    let ann = Builder::new("ann").listener(only_v6);
+    let ann = start(ann.listen("[::]:1").listen("0.0.0.0:2").create()).await;
+    let expected = [
+        "[2001:db8::5]:3",
+        "100.64.0.5:1",
+        "[2001:db8::5]:1",
+        "100.64.0.5:2",
+    ];
+    assert_eq!(
+        ann.status().await.unwrap().addresses,
+        expected.map(|address| format!("tcp://{address}"))
+    );
+    for address in expected {
+        TcpStream::connect(address).await.expect(address);
+    }
+}
+
+#[tokio::test]
 async fn no_name_reaches_dns_with_a_proxy_and_no_onion_name_without_one() {
     if child_argument().is_none() {
         return rerun_isolated(

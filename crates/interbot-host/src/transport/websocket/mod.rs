@@ -119,7 +119,7 @@ impl Transport for WebSocketTransport {
     }
 
     fn addresses(&self) -> Vec<String> {
-        self.listener.iter().filter_map(Listener::url).collect()
+        self.listener.iter().flat_map(Listener::urls).collect()
     }
 
     fn connect_timeout(&self) -> Duration {
