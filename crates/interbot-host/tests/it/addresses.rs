@@ -1,5 +1,7 @@
 //! Names with several addresses, addresses that change, and what an observer learns from TLS.
 
+use std::io::Write;
+
 use interbot::prelude::*;
 use interbot_host::{Builder, TlsConfig};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -79,7 +81,7 @@ async fn running_bot_can_be_told_a_new_address() {
 }
 
 /// Re-runs the current test in new mount and network namespaces, after the shell commands `setup`.
-/// Skips it if this user cannot create them.
+/// If this user cannot create them, it skips the test and says so.
 fn rerun_isolated(setup: &str) {
     let unshare = ["unshare", "--map-root-user", "--mount", "--net"];
     let probe = std::process::Command::new("env")
@@ -87,7 +89,10 @@ fn rerun_isolated(setup: &str) {
         .args(["ip", "link", "set", "lo", "up"])
         .output();
     if !probe.is_ok_and(|output| output.status.success()) {
-        return eprintln!("skipped: this test needs `unshare`, `ip` and user namespaces");
+        let test = std::thread::current().name().unwrap().to_owned();
+        let note = format!("\nSKIP: {test} needs `unshare`, `ip` and user namespaces\n");
+        // The harness would capture `eprintln!`, and discard it because the test passes.
+        return std::io::stderr().write_all(note.as_bytes()).unwrap();
     }
     let dirs = Dirs::new();
     let setup = format!("cd \"$INTERBOT_TEST_CHILD\"; ip link set lo up; {setup}");
