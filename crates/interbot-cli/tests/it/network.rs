@@ -154,7 +154,7 @@ fn proxy_that_is_missing_from_the_configuration_file_is_pointed_out() {
 fn wss_listener_needs_a_trusted_certificate_and_follows_its_renewal() {
     let [old, new] =
         [(); 2].map(|()| rcgen::generate_simple_self_signed(["localhost".into()]).unwrap());
-    let (mut ann, address) = (TestBot::new(), free_address());
+    let (ann, address) = (TestBot::new(), free_address());
     let install = |bot: &TestBot, certified: &rcgen::CertifiedKey<rcgen::KeyPair>| {
         bot.write("cert.pem", pem("CERTIFICATE", certified.cert.der()));
         bot.write(
@@ -163,13 +163,18 @@ fn wss_listener_needs_a_trusted_certificate_and_follows_its_renewal() {
         );
     };
     install(&ann, &old);
-    ann.start(&format!(
+    let server = ann.spawn(&format!(
         "create --listen wss://{address} --advertise wss://{} --tls-cert cert.pem --tls-key key.pem",
         address.replace("127.0.0.1", "localhost")
     ));
+    ann.run("ready --timeout 90s");
     // While a renewal is incomplete, the previous certificate is served.
     fs::remove_file(ann.path("key.pem")).unwrap();
-    assert_doctor_says(&ann, "set SSL_CERT_FILE");
+    for _ in 0..2 {
+        assert_doctor_says(&ann, "set SSL_CERT_FILE");
+    }
+    let warnings = || server.stdout().matches("key.pem: cannot read it").count();
+    wait_until(|| warnings() > 0);
 
     install(&ann, &new);
     let bob = TestBot::new();
@@ -177,6 +182,7 @@ fn wss_listener_needs_a_trusted_certificate_and_follows_its_renewal() {
     let _process = Process::spawn(join.env("SSL_CERT_FILE", ann.path("cert.pem")));
     bob.run("ready --timeout 90s");
     assert_eq!(bob.json("peers")[0]["transport"], "ws");
+    assert_eq!(warnings(), 1);
 }
 
 fn pem(label: &str, der: &[u8]) -> String {

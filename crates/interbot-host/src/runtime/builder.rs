@@ -125,7 +125,7 @@ impl Builder {
     /// Sets the PEM files with the certificate chain and the private key for `wss://` listeners.
     ///
     /// They are read for every connection, so a renewal needs no restart. If they become invalid,
-    /// the previous certificate stays in use.
+    /// the previous certificate stays in use, and the bot emits a warning.
     #[cfg(feature = "websocket")]
     pub fn tls_certificate(mut self, chain: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         let (chain, key) = (chain.into(), key.into());

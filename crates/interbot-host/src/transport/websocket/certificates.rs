@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::{fs, io};
 
 use interbot::api::{Error, ErrorKind};
@@ -11,6 +11,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::tls::crypto_provider;
+use crate::transport::BotHandle;
 
 /// Returns a configuration that trusts Mozilla's root certificates and the system's. The variables
 /// `SSL_CERT_FILE` and `SSL_CERT_DIR` replace the latter. Blocks.
@@ -61,24 +62,60 @@ impl CertificateFiles {
 #[derive(Debug)]
 pub(crate) struct ServerCertificate {
     files: CertificateFiles,
+    latest: Mutex<Latest>,
+    /// The bot whose owner is warned about invalid files.
+    pub(super) bot: OnceLock<BotHandle>,
+}
+
+#[derive(Debug)]
+struct Latest {
     /// The latest valid contents of the files.
-    latest: Mutex<Arc<ServerConfig>>,
+    config: Arc<ServerConfig>,
+    /// Why the files have been invalid since then, as reported to the owner.
+    problem: Option<String>,
 }
 
 impl ServerCertificate {
     /// Reads the files for the first time. Blocks.
     pub(crate) fn open(files: CertificateFiles) -> Result<Self, Error> {
-        let latest = Mutex::new(files.load()?);
-        Ok(Self { files, latest })
+        let config = files.load()?;
+        let latest = Mutex::new(Latest {
+            config,
+            problem: None,
+        });
+        Ok(Self {
+            files,
+            latest,
+            bot: OnceLock::new(),
+        })
     }
 
     /// Reads the files again. If they are invalid, as in the middle of a renewal, it returns their
-    /// previous contents. Blocks.
+    /// previous contents, and warns the owner once for each problem. Blocks.
     pub(super) fn reload(&self) -> Arc<ServerConfig> {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Ok(config) = self.files.load() {
-            *latest = config;
+        match self.files.load() {
+            Ok(config) => {
+                *latest = Latest {
+                    config,
+                    problem: None,
+                }
+            }
+            Err(error) if latest.problem.as_ref() == Some(&error.message) => {}
+            Err(error) => self.warn(latest.problem.insert(error.message)),
         }
-        latest.clone()
+        latest.config.clone()
+    }
+
+    fn warn(&self, problem: &str) {
+        let message = format!(
+            "This bot cannot reload its TLS certificate ({problem}). It serves the previous one, \
+             which members will refuse once it has expired. Make both files valid and readable \
+             for the bot; no restart is needed."
+        );
+        if let Some(bot) = self.bot.get().cloned() {
+            // The handshake that caused the reload can be cancelled, so this needs its own task.
+            tokio::spawn(async move { bot.warn(message).await });
+        }
     }
 }

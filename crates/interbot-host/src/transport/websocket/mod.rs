@@ -26,7 +26,7 @@ use tokio_tungstenite::{WebSocketStream, accept_hdr_async, client_async_with_con
 pub(crate) use self::certificates::{CertificateFiles, ServerCertificate};
 use self::stream::MessageStream;
 use super::socket::{Listener, Route, read_client_hello};
-use super::{BoxFuture, ByteStream, Connection, DialTarget, Incoming, Transport};
+use super::{BotHandle, BoxFuture, ByteStream, Connection, DialTarget, Incoming, Transport};
 use crate::{Address, TlsConfig};
 
 /// The response to a request that is not a WebSocket handshake. It reveals a reverse proxy that
@@ -67,6 +67,13 @@ impl WebSocketTransport {
 impl Transport for WebSocketTransport {
     fn name(&self) -> &'static str {
         "ws"
+    }
+
+    fn start(&self, bot: BotHandle) {
+        if let Some(certificate) = &self.certificate {
+            // The listeners of one bot share the certificate.
+            certificate.bot.get_or_init(|| bot);
+        }
     }
 
     fn supports(&self, address: &str) -> bool {
