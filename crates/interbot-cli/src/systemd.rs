@@ -64,7 +64,8 @@ pub(crate) fn print_unit(config: &Config, args: &UnitArgs, output: Output) -> Re
     let listeners = config.settings.listen()?.into_iter();
     let ports = listeners
         .map(|address| address.socket)
-        .chain(config.settings.metrics);
+        .chain(config.settings.metrics)
+        .chain(config.settings.serve_relay);
     let is_privileged = ports
         .map(|address| address.port())
         .any(|port| (1..1024).contains(&port));

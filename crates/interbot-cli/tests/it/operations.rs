@@ -64,6 +64,23 @@ fn doctor_finds_readable_key_lost_quorum_and_stopped_bot() {
 }
 
 #[test]
+fn systemd_unit_grants_a_capability_only_for_a_privileged_port() {
+    let bot = TestBot::new();
+    bot.run("-d state keygen");
+    for (setting, expected) in [
+        ("serve-relay = '0.0.0.0:443'", "CAP_NET_BIND_SERVICE"),
+        ("serve-relay = '0.0.0.0:7701'", ""),
+    ] {
+        bot.write("state/config.toml", setting);
+        let unit = bot.run("-d state systemd-unit --user nobody");
+        assert!(
+            unit.contains(&format!("\nAmbientCapabilities={expected}\n")),
+            "{unit}"
+        );
+    }
+}
+
+#[test]
 fn systemd_unit_escapes_or_rejects_its_inputs() {
     let bot = TestBot::new();
     bot.fails("systemd-unit", 2, "holds no key");
