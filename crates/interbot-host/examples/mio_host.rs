@@ -51,7 +51,8 @@ pub(crate) fn run(
     let (mut cx, mut events) = (Context::from_waker(&waker), Events::with_capacity(64));
     let mut streams = TlsStreams::new(TlsConfig::generate()?);
 
-    options.addresses = Vec::from_iter(reachable_address(local).map(|at| format!("tcp://{at}")));
+    let advertised = Vec::from_iter(reachable_address(local).map(|at| format!("tcp://{at}")));
+    options.addresses.clone_from(&advertised);
     let items = storage.load()?;
     let mut node = Node::open(options, dir.identity(), random_seed(), clock.now(), items)?;
     let (bot, mut driver) = client::channel(&node);
@@ -92,7 +93,7 @@ pub(crate) fn run(
                         address,
                         is_untrusted,
                     } = choose(&addresses);
-                    let filter = AddressFilter::for_dial(*is_untrusted, Some(local));
+                    let filter = AddressFilter::for_dial(*is_untrusted, &[local], &advertised);
                     match dial(&registry, address, filter) {
                         Ok(socket) => streams.connect(link, address, socket)?,
                         Err(e) => {

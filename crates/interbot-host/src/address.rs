@@ -79,13 +79,23 @@ pub enum AddressFilter {
 
 impl AddressFilter {
     /// Returns the filter for an [`Action::Dial`](interbot::Action::Dial) with this
-    /// `is_untrusted` flag, on a bot whose listener is bound to `listener`.
+    /// `is_untrusted` flag, on a bot that is bound to `listeners` and currently has the
+    /// `advertised` addresses.
+    ///
+    /// Untrusted loopback addresses are permitted only if both lists consist of loopback addresses
+    /// and are not empty. A bot behind a reverse proxy, an onion service or a relay may listen on
+    /// loopback too, but has remote peers.
     #[must_use]
-    pub fn for_dial(is_untrusted: bool, listener: Option<SocketAddr>) -> Self {
-        match (is_untrusted, listener) {
+    pub fn for_dial(is_untrusted: bool, listeners: &[SocketAddr], advertised: &[String]) -> Self {
+        let is_loopback = |url: &String| Address::parse(url).is_some_and(|url| url.is_loopback());
+        let is_local = !listeners.is_empty()
+            && !advertised.is_empty()
+            && listeners.iter().all(|local| local.ip().is_loopback())
+            && advertised.iter().all(is_loopback);
+        match (is_untrusted, is_local) {
             (false, _) => Self::Trusted,
-            (true, Some(local)) if local.ip().is_loopback() => Self::UntrustedLocal,
-            (true, _) => Self::Untrusted,
+            (true, true) => Self::UntrustedLocal,
+            (true, false) => Self::Untrusted,
         }
     }
 
@@ -165,6 +175,34 @@ fn not_permitted() -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_bot_that_is_reachable_just_on_loopback_dials_untrusted_loopback() {
+        use AddressFilter::{Trusted, Untrusted, UntrustedLocal};
+        for (listen, advertised, expected) in [
+            (
+                "127.0.0.1:1",
+                "tcp://127.0.0.1:1 localhost:1",
+                UntrustedLocal,
+            ),
+            ("127.0.0.1:1", "wss://example.org", Untrusted),
+            ("127.0.0.1:1", "a.onion:1", Untrusted),
+            ("127.0.0.1:1", "127.0.0.1:1 iroh://192.0.2.1", Untrusted),
+            ("127.0.0.1:1", "", Untrusted),
+            ("127.0.0.1:1 0.0.0.0:2", "localhost:1", Untrusted),
+            ("", "localhost:1", Untrusted),
+        ] {
+            let listeners = Vec::from_iter(listen.split_whitespace().map(|it| it.parse().unwrap()));
+            let addresses = Vec::from_iter(advertised.split_whitespace().map(String::from));
+            let filter =
+                |is_untrusted| AddressFilter::for_dial(is_untrusted, &listeners, &addresses);
+            assert_eq!(
+                [true, false].map(filter),
+                [expected, Trusted],
+                "{listen}; {advertised}"
+            );
+        }
+    }
 
     #[test]
     fn untrusted_filter_refuses_local_hosts_before_a_proxy_resolves_them() {

@@ -250,10 +250,13 @@ impl Host {
     }
 
     fn dial(&mut self, link: LinkId, peer: BotId, address: SocketAddr) -> AbortHandle {
-        let relay = self.cluster.relay_address();
         // Every address but the relay's comes from a peer. Loopback addresses are legitimate only
         // if the whole network is on this computer.
-        let filter = AddressFilter::for_dial(relay != Some(address), relay);
+        let filter = match self.cluster.relay_address() {
+            Some(relay) if relay == address => AddressFilter::Trusted,
+            Some(relay) if relay.ip().is_loopback() => AddressFilter::UntrustedLocal,
+            _ => AddressFilter::Untrusted,
+        };
         let (transport, inputs) = (self.transport.clone(), self.input_sender.clone());
         // The state machine cancels a dial that takes too long.
         self.tasks.spawn(async move {

@@ -355,7 +355,7 @@ impl Builder {
         transports.extend(builtin.transports);
         let mut network = Network {
             transports: transports.into(),
-            untrusted_filter: builtin.untrusted_filter,
+            listeners: builtin.listeners,
             advertised,
             addresses: Vec::new(),
         };

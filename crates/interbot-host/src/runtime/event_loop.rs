@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -36,8 +37,8 @@ const ACCEPT_QUEUE_LEN: usize = 64;
 /// The transports of a bot, and what it knows about its own addresses.
 pub(super) struct Network {
     pub(super) transports: Arc<[Arc<dyn Transport>]>,
-    /// The filter for addresses that other members supply.
-    pub(super) untrusted_filter: AddressFilter,
+    /// The addresses to which the built-in listeners are bound.
+    pub(super) listeners: Vec<SocketAddr>,
     /// The addresses that the owner chose to advertise. They come before those of the transports.
     pub(super) advertised: Vec<String>,
     /// The addresses of all transports when they were last checked.
@@ -327,11 +328,12 @@ impl EventLoop {
                 addresses,
             } => {
                 let targets = addresses.into_iter().map(|one| {
-                    let filter = if one.is_untrusted {
-                        self.network.untrusted_filter
-                    } else {
-                        AddressFilter::Trusted
-                    };
+                    let Network {
+                        listeners,
+                        addresses,
+                        ..
+                    } = &self.network;
+                    let filter = AddressFilter::for_dial(one.is_untrusted, listeners, addresses);
                     DialTarget::new(peer, one.address, filter)
                 });
                 let dial = transport::dial(self.network.transports.clone(), targets.collect());

@@ -1,5 +1,6 @@
 //! The network settings of a [`Builder`](super::Builder), and the transports that they yield.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use interbot::api::{Error, ErrorKind};
@@ -8,7 +9,7 @@ use crate::transport::socket::{Listener, Route};
 #[cfg(feature = "websocket")]
 use crate::transport::websocket::{CertificateFiles, ServerCertificate, WebSocketTransport};
 use crate::transport::{BuiltinTransport, Proxy, TcpTransport, Transport};
-use crate::{Address, AddressFilter, ListenAddress};
+use crate::{Address, ListenAddress};
 
 /// The settings of the built-in transports.
 #[derive(Debug, Default)]
@@ -126,8 +127,8 @@ pub(super) struct BuiltinTransports {
     pub(super) transports: Vec<Arc<dyn Transport>>,
     /// `true` if other bots can learn of a listener.
     pub(super) is_reachable: bool,
-    /// The filter for addresses that other members supply.
-    pub(super) untrusted_filter: AddressFilter,
+    /// The addresses to which the listeners are bound.
+    pub(super) listeners: Vec<SocketAddr>,
 }
 
 impl NetworkPlan {
@@ -141,13 +142,7 @@ impl NetworkPlan {
             listener.is_advertised = advertises_ip;
         }
         let is_reachable = !listeners.is_empty() && (advertises_ip || !self.advertised.is_empty());
-        // A bot behind a reverse proxy or Tor also listens on loopback, but has remote peers.
-        let is_local = is_reachable
-            && listeners
-                .iter()
-                .all(|one| one.address.socket.ip().is_loopback())
-            && (self.advertised.iter())
-                .all(|url| Address::parse(url).is_some_and(|address| address.is_loopback()));
+        let sockets = listeners.iter().map(|one| one.address.socket).collect();
 
         let route = Route::new(self.settings.proxy.clone());
         let (tcp, websocket) = listeners
@@ -178,36 +173,7 @@ impl NetworkPlan {
         Ok(BuiltinTransports {
             transports,
             is_reachable,
-            untrusted_filter: if is_local {
-                AddressFilter::UntrustedLocal
-            } else {
-                AddressFilter::Untrusted
-            },
+            listeners: sockets,
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn only_a_bot_that_is_reachable_just_on_loopback_dials_untrusted_loopback() {
-        use AddressFilter::{Untrusted, UntrustedLocal};
-        for (listen, advertised, expected) in [
-            ("127.0.0.1:0", None, UntrustedLocal),
-            ("127.0.0.1:0", Some("localhost:1"), UntrustedLocal),
-            ("127.0.0.1:0", Some("example.org:1"), Untrusted),
-            ("127.0.0.1:0", Some("a.onion:1"), Untrusted),
-            ("0.0.0.0:0", None, Untrusted),
-        ] {
-            let settings = NetworkSettings {
-                listen: vec![listen.into()],
-                ..NetworkSettings::default()
-            };
-            let plan = settings.check(Vec::from_iter(advertised.map(String::from)), false);
-            let filter = plan.unwrap().open().unwrap().untrusted_filter;
-            assert_eq!(filter, expected, "{listen} {advertised:?}");
-        }
     }
 }
