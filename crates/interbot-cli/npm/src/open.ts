@@ -20,6 +20,20 @@ export interface OpenOptions extends ConnectOptions {
   /** The addresses at which other members reach the bot, if they differ from `listen`. */
   advertise?: string | string[];
   /**
+   * A SOCKS5 proxy for all outbound connections, such as `"socks5://127.0.0.1:9050"`. It cannot be
+   * combined with relays.
+   */
+  proxy?: string;
+  /** The `iroh://` addresses of relays to prefer to those of the members. */
+  relay?: string | string[];
+  /**
+   * The TCP and UDP port on which the bot runs a relay for the members behind NAT, such as
+   * `"0.0.0.0:7701"`.
+   */
+  serveRelay?: string;
+  /** If `true`, the bot uses the public relays of iroh's makers, a third party. */
+  publicRelays?: boolean;
+  /**
    * A member's invitation. If it is to another community than the one in the data directory, the
    * bot migrates there once it is admitted.
    */
@@ -42,17 +56,24 @@ export interface OpenOptions extends ConnectOptions {
  */
 export async function open(dataDir: string, options: OpenOptions = {}): Promise<Bot> {
   const { name, listen, advertise = [], invitation, create = true, wait = true, config } = options;
+  const { proxy, relay = [], serveRelay, publicRelays } = options;
   const args = [
     "--rpc",
     `--data-dir=${resolve(dataDir)}`,
     listen ? `--listen=${listen}` : "--no-listen",
     ...[advertise].flat().map((address) => `--advertise=${address}`),
+    ...[relay].flat().map((address) => `--relay=${address}`),
+    ...(serveRelay ? [`--serve-relay=${serveRelay}`] : []),
+    ...(publicRelays ? ["--public-relays"] : []),
     ...(config ? [`--config=${resolve(config)}`] : []),
   ];
   const verb = invitation ? "join" : create ? "create" : "run";
   const first = [verb, ...args, ...(name && verb !== "run" ? [`--name=${name}`] : [])];
-  const reopen = () => spawnProgram(["run", ...args]);
-  const bot = await establish(await spawnProgram(first, invitation), reopen, options);
+  // An empty proxy is an error, so that a mistake does not make the bot dial directly.
+  const secrets: NodeJS.ProcessEnv = proxy === undefined ? {} : { INTERBOT_PROXY: proxy };
+  const firstSecrets = invitation ? { ...secrets, INTERBOT_INVITATION: invitation } : secrets;
+  const reopen = () => spawnProgram(["run", ...args], secrets);
+  const bot = await establish(await spawnProgram(first, firstSecrets), reopen, options);
   try {
     if (wait) await bot.ready();
     return bot;

@@ -42,13 +42,16 @@ export function program(): string {
   }
 }
 
-/** Starts the program. It stops when its input ends, so it cannot outlive this process. */
-export async function spawnProgram(args: string[], invitation?: string): Promise<Transport> {
+/**
+ * Starts the program. It stops when its input ends, so it cannot outlive this process.
+ *
+ * `secrets` are environment variables, which unlike arguments are not visible to other users.
+ */
+export async function spawnProgram(args: string[], secrets: NodeJS.ProcessEnv): Promise<Transport> {
   const path = program();
   const child = spawn(path, args, {
     stdio: ["pipe", "pipe", "inherit"],
-    // Unlike an argument, the environment is not visible to other users.
-    env: invitation ? { ...process.env, INTERBOT_INVITATION: invitation } : process.env,
+    env: { ...process.env, ...secrets },
     // Ctrl-C then reaches only this process, which can still use the bot to clean up.
     detached: true,
     windowsHide: true,

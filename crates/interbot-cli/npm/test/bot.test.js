@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { renameSync } from "node:fs";
+import { devNull } from "node:os";
 import { test } from "node:test";
 import * as interbot from "../dist/index.js";
 import { collect, first, openBot, temporaryDirectory } from "./support.js";
@@ -45,6 +46,28 @@ test("a failure rejects with the class of its kind", async (t) => {
   const signal = AbortSignal.timeout(10);
   const sleep = bot.api.sleep({ duration_ms: AN_HOUR_MS }, { signal });
   await assert.rejects(sleep, interbot.CancelledError);
+});
+
+test("the proxy outlasts a restart", async (t) => {
+  // With a configuration file, the program saves no options.
+  const bot = await openBot(t, "ann", { proxy: "socks5://a:secret@127.0.0.1:1", config: devNull });
+  const pending = bot.api.sleep({ duration_ms: AN_HOUR_MS });
+  assert.equal((await bot.api.checkReachability()).proxy, "socks5://127.0.0.1:1");
+  process.kill(bot.pid, "SIGKILL");
+  await assert.rejects(pending, interbot.StoppedError);
+  assert.equal((await bot.api.checkReachability()).proxy, "socks5://127.0.0.1:1");
+});
+
+test("an empty proxy and relays beside a proxy are refused", async (t) => {
+  await assert.rejects(openBot(t, "ann", { proxy: "" }), interbot.InvalidArgumentError);
+  for (const [options, expected] of [
+    [{ relay: ["iroh://a.example"] }, /--relay needs iroh/],
+    [{ serveRelay: "127.0.0.1:0" }, /--serve-relay needs iroh/],
+    [{ publicRelays: true }, /--public-relays needs iroh/],
+  ]) {
+    const proxy = "socks5://127.0.0.1:1";
+    await assert.rejects(openBot(t, "ann", { proxy, ...options }), expected);
+  }
 });
 
 test("two members exchange posts, messages and calls", async (t) => {

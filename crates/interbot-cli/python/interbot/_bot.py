@@ -31,6 +31,10 @@ def open(
     name: str | None = None,
     listen: str | None = None,
     advertise: str | Sequence[str] = (),
+    proxy: str | None = None,
+    relay: str | Sequence[str] = (),
+    serve_relay: str | None = None,
+    public_relays: bool = False,
     invitation: str | None = None,
     create: bool = True,
     wait: bool = True,
@@ -49,6 +53,12 @@ def open(
         listen: The address on which it accepts links, such as `"0.0.0.0:7700"`. A bot that does not
             listen only dials, and cannot invite.
         advertise: The addresses at which other members reach it, if they differ from `listen`.
+        proxy: A SOCKS5 proxy for all outbound connections, such as `"socks5://127.0.0.1:9050"`. It
+            cannot be combined with relays.
+        relay: The `iroh://` addresses of relays to prefer to those of the members.
+        serve_relay: The TCP and UDP port on which it runs a relay for the members behind NAT, such
+            as `"0.0.0.0:7701"`.
+        public_relays: If `True`, it uses the public relays of iroh's makers, a third party.
         invitation: A member's invitation. If it is to another community than the one in
             `data_dir`, the bot migrates there once it is admitted.
         create: If `False`, an empty directory without an invitation is a `NoCommunityError`.
@@ -57,13 +67,19 @@ def open(
     """
     options = ["--rpc", f"--data-dir={Path(data_dir).absolute()}"]
     options.append(f"--listen={listen}" if listen else "--no-listen")
-    options += [
-        f"--advertise={a}" for a in ([advertise] if isinstance(advertise, str) else advertise)
-    ]
+    for option, values in {"advertise": advertise, "relay": relay}.items():
+        options += [f"--{option}={v}" for v in ([values] if isinstance(values, str) else values)]
+    options += [f"--serve-relay={serve_relay}"] if serve_relay else []
+    options += ["--public-relays"] if public_relays else []
     options += [f"--config={Path(config).absolute()}"] if config else []
     verb = "join" if invitation else "create" if create else "run"
     first = [verb, *options] + ([f"--name={name}"] if name and verb != "run" else [])
-    return Opening(lambda: spawn(first, invitation), lambda: spawn(["run", *options]), wait)
+    # An empty proxy is an error, so that a mistake does not make the bot dial directly.
+    secrets = {} if proxy is None else {"INTERBOT_PROXY": proxy}
+    first_secrets = secrets | ({"INTERBOT_INVITATION": invitation} if invitation else {})
+    return Opening(
+        lambda: spawn(first, first_secrets), lambda: spawn(["run", *options], secrets), wait
+    )
 
 
 def connect(data_dir: str | os.PathLike[str]) -> Opening:

@@ -54,10 +54,11 @@ def program() -> Path:
     )
 
 
-async def spawn(arguments: list[str], invitation: str | None = None) -> Transport:
-    """Starts the program. It stops when its input ends, so it cannot outlive this process."""
-    # Unlike an argument, the environment is not visible to other users.
-    environment = os.environ | ({"INTERBOT_INVITATION": invitation} if invitation else {})
+async def spawn(arguments: list[str], secrets: dict[str, str]) -> Transport:
+    """Starts the program. It stops when its input ends, so it cannot outlive this process.
+
+    `secrets` are environment variables, which unlike arguments are not visible to other users.
+    """
     path = program()
     try:
         process = await asyncio.create_subprocess_exec(
@@ -65,7 +66,7 @@ async def spawn(arguments: list[str], invitation: str | None = None) -> Transpor
             *arguments,
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
-            env=environment,
+            env=os.environ | secrets,
             limit=MAX_LINE_LENGTH,
             # Ctrl-C then reaches only this process, which can still use the bot to clean up.
             start_new_session=True,

@@ -36,6 +36,30 @@ class Lifecycle(BotTest):
         self.assertEqual((await first(changes)).key, "new")
         self.assertEqual(gaps, [interbot.types.LaggedEvent(count=0)])
 
+    async def test_proxy_outlasts_a_restart(self) -> None:
+        config = self.directory / "empty.toml"  # With this file, the program saves no options.
+        config.touch()
+        bot = await self.open("ann", proxy="socks5://ann:secret@127.0.0.1:1", config=config)
+        pending = asyncio.create_task(bot.api.sleep(duration_ms=3_600_000))
+        self.assertEqual((await bot.api.check_reachability()).proxy, "socks5://127.0.0.1:1")
+        with self.assertLogs("interbot"):
+            kill(bot)
+            with self.assertRaises(interbot.StoppedError):
+                await pending
+            self.assertEqual((await bot.api.check_reachability()).proxy, "socks5://127.0.0.1:1")
+
+    async def test_empty_proxy_and_relays_beside_a_proxy_are_refused(self) -> None:
+        with self.assertRaises(interbot.InvalidArgumentError):
+            await self.open("ann", proxy="")
+        for option, value in [
+            ("relay", ["iroh://a.example"]),
+            ("serve_relay", "127.0.0.1:0"),
+            ("public_relays", True),
+        ]:
+            expected = f"--{option.replace('_', '-')} needs iroh"
+            with self.assertRaisesRegex(interbot.InvalidArgumentError, expected):
+                await self.open("ann", proxy="socks5://127.0.0.1:1", **{option: value})
+
     async def test_child_that_cannot_restart_fails_everything_with_the_cause(self) -> None:
         with mock.patch("interbot._client.RETRY_DELAYS", (0, 0)), self.assertLogs("interbot"):
             bot = await self.open("ann")
