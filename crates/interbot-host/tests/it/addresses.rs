@@ -51,12 +51,12 @@ async fn applicant_reports_an_unreachable_inviter_with_its_address() {
 #[tokio::test]
 async fn applicant_joins_although_the_first_addresses_lead_nowhere_or_to_another_bot() {
     let (dirs, silent) = (Dirs::new(), TcpListener::bind(LOOPBACK).await.unwrap());
-    let (ann, stranger) = (dirs.create("ann").await, dirs.create("stranger").await);
+    let (ann, other) = (dirs.create("ann").await, dirs.create("other").await);
     let right = address(&ann).await;
     let addresses = vec![
         "gopher://ann.example.org".into(),
         silent.local_addr().unwrap().to_string(),
-        address(&stranger).await,
+        address(&other).await,
         right.clone(),
     ];
     ann.request(api::SetAddresses { addresses }).await.unwrap();
