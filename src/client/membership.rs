@@ -38,6 +38,9 @@ impl Bot {
     ///
     /// When the invited bot connects, this bot proposes its admission and votes yes.
     ///
+    /// If this bot has only private addresses, the invitation works only within its network, and
+    /// [`NewInvitation::warning`] has a text to show to the owner.
+    ///
     /// # Errors
     ///
     /// Returns an error if the invitation would not work: this bot has no address or is not a
