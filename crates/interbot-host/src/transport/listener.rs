@@ -1,6 +1,7 @@
 //! Admission control: bounds what unauthenticated peers can cost before the node sees them.
 
 use std::collections::HashMap;
+use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Interval, MissedTickBehavior, interval, sleep, timeout};
 
-use super::{Connection, Transport};
+use super::{Connection, Incoming, Transport};
 
 /// Minimum time between the starts of two handshakes. It limits them to a few percent of a core.
 const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(10);
@@ -57,10 +58,35 @@ impl HandshakeLimiter {
 /// It applies the limits in the [module documentation](super), and never returns. Call it only if
 /// you use a transport without a [`Builder`](crate::Builder).
 pub async fn serve(transport: Arc<dyn Transport>, accepted: mpsc::Sender<Connection>) {
+    let name = transport.name();
+    let deliver = move |source, connection| async move {
+        let connection = Connection {
+            source,
+            transport: name,
+            ..connection
+        };
+        let _ = accepted.send(connection).await;
+    };
+    serve_with(|| transport.accept(), transport.connect_timeout(), deliver).await;
+}
+
+/// Applies the limits of [`serve`] to a listener that is not a transport, such as a relay's.
+///
+/// Calls `accept` for each connection, and runs its handshake for at most `time_limit`. If that
+/// succeeds, passes the connection's source and the result to `deliver`. Never returns.
+pub async fn serve_with<T, A, D>(
+    mut accept: impl FnMut() -> A,
+    time_limit: Duration,
+    deliver: impl FnOnce(Option<IpAddr>, T) -> D + Clone + Send + 'static,
+) where
+    T: Send + 'static,
+    A: Future<Output = io::Result<Incoming<T>>>,
+    D: Future<Output = ()> + Send,
+{
     let (limiter, mut tasks) = (HandshakeLimiter::new(), JoinSet::new());
     let mut pending: Vec<(Option<IpAddr>, ForwardedFor, AbortHandle)> = Vec::new();
     loop {
-        let Ok(incoming) = transport.accept().await else {
+        let Ok(incoming) = accept().await else {
             sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
@@ -80,18 +106,11 @@ pub async fn serve(transport: Arc<dyn Transport>, accepted: mpsc::Sender<Connect
             slots: limiter.slots.clone(),
             forwarded_for: forwarded_for.clone(),
         });
-        let handshake = timeout(transport.connect_timeout(), handshake);
-        let (accepted, source) = (accepted.clone(), incoming.source);
-        let transport = transport.name();
+        let handshake = timeout(time_limit, handshake);
+        let (deliver, source) = (deliver.clone(), incoming.source);
         let task = tasks.spawn(async move {
-            if let Ok(Ok(connection)) = handshake.await {
-                let _ = accepted
-                    .send(Connection {
-                        source,
-                        transport,
-                        ..connection
-                    })
-                    .await;
+            if let Ok(Ok(result)) = handshake.await {
+                deliver(source, result).await;
             }
         });
         pending.push((source, forwarded_for, task));

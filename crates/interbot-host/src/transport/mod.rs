@@ -35,7 +35,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 pub(crate) use self::dial::{DialError, dial, race};
 pub use self::handle::BotHandle;
-pub use self::listener::{HandshakeLimiter, serve};
+pub use self::listener::{HandshakeLimiter, serve, serve_with};
 pub(crate) use self::path::PathSource;
 pub use self::path::PathStatus;
 pub use self::probe::probe;
@@ -216,16 +216,15 @@ impl fmt::Debug for Connection {
     }
 }
 
-type Handshake =
-    Box<dyn FnOnce(HandshakeLimiter) -> BoxFuture<'static, io::Result<Connection>> + Send>;
+type Handshake<T> = Box<dyn FnOnce(HandshakeLimiter) -> BoxFuture<'static, io::Result<T>> + Send>;
 
-/// An inbound connection whose handshake has not started.
-pub struct Incoming {
+/// An inbound connection whose handshake has not started. `T` is the result of that handshake.
+pub struct Incoming<T = Connection> {
     source: Option<IpAddr>,
-    handshake: Handshake,
+    handshake: Handshake<T>,
 }
 
-impl Incoming {
+impl<T> Incoming<T> {
     /// Describes a connection from the IP address `source`. Pass `None` if it is unknown; all such
     /// connections then count as one source.
     ///
@@ -236,7 +235,7 @@ impl Incoming {
         handshake: impl FnOnce(HandshakeLimiter) -> F + Send + 'static,
     ) -> Self
     where
-        F: Future<Output = io::Result<Connection>> + Send + 'static,
+        F: Future<Output = io::Result<T>> + Send + 'static,
     {
         Self {
             source,
@@ -245,7 +244,7 @@ impl Incoming {
     }
 }
 
-impl fmt::Debug for Incoming {
+impl<T> fmt::Debug for Incoming<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Incoming")
             .field("source", &self.source)
