@@ -43,6 +43,14 @@ impl Node {
         }
     }
 
+    /// Returns the token hashes of this bot's invitations that are neither used nor expired.
+    #[must_use]
+    pub fn unused_invitations(&self, wall: UnixMillis) -> Vec<[u8; 32]> {
+        let membership = self.machines.membership.iter();
+        let hashes = membership.flat_map(|membership| membership.unused_invitations(wall));
+        hashes.map(|hash| hash.0).collect()
+    }
+
     /// Returns `true` if `peer` is a member, has an open application, or presents the `credential`
     /// of an unused invitation of this bot (M-57). A bot that is not a member expects only its
     /// inviter, or the source of a checkpoint.

@@ -198,6 +198,12 @@ impl Invitations {
             .is_some_and(|issued| issued.request.is_none() && wall < issued.expires_at)
     }
 
+    /// Returns the hashes of the tokens that have neither been used nor expired.
+    pub(super) fn redeemable(&self, wall: UnixMillis) -> impl Iterator<Item = TokenHash> {
+        let tokens = self.0.keys().copied();
+        tokens.filter(move |token| self.is_redeemable(wall, token))
+    }
+
     /// Binds an unused invitation to the first applicant that presents it (M-52). Returns the new
     /// request, or `None` if the token is not redeemable or the applicant is a member.
     pub(super) fn redeem(

@@ -603,6 +603,12 @@ impl Membership {
         Some(as_applicant.max(as_member.unwrap_or(SlotPriority::Unknown)))
     }
 
+    /// Returns the token hashes of this bot's invitations that are neither used nor expired.
+    pub fn unused_invitations(&self, wall: UnixMillis) -> impl Iterator<Item = TokenHash> {
+        let engine = self.engine.iter();
+        engine.flat_map(move |engine| engine.invitations.redeemable(wall))
+    }
+
     /// Returns `true` if this bot has a ledger and can reach a quorum of its validators.
     #[must_use]
     pub fn has_quorum(&self) -> bool {
@@ -618,8 +624,8 @@ impl Membership {
         self.engine.as_ref()?.stalled_at()
     }
 
-    /// Returns `true` if the peer on `link` has announced a tip other than this bot's, and its ledger
-    /// is not known to conflict. One of the two then has blocks to fetch (M-59.3).
+    /// Returns `true` if the peer on `link` has announced a tip other than this bot's, and its
+    /// ledger is not known to conflict. One of the two then has blocks to fetch (M-59.3).
     #[must_use]
     pub fn is_syncing(&self, link: LinkId) -> bool {
         self.peers.get(&link).is_some_and(|peer| {

@@ -57,6 +57,12 @@ impl BotHandle {
         self.query(check).await.unwrap_or(false)
     }
 
+    /// Returns the credentials of this bot's invitations that are neither used nor expired.
+    pub async fn unused_invitations(&self) -> Vec<[u8; 32]> {
+        let query = self.query(|node, now| node.unused_invitations(now.wall));
+        query.await.unwrap_or_default()
+    }
+
     /// Emits a warning of the kind [`WarningKind::Network`]. `message` consists of sentences for
     /// the bot's owner.
     pub async fn warn(&self, message: String) {
