@@ -35,6 +35,11 @@ impl RelayPin {
         Self(pin)
     }
 
+    /// Returns the hash of the pin, to which the credentials of applicants are bound.
+    pub(crate) fn digest(&self) -> [u8; 32] {
+        blake3::hash(&self.0).into()
+    }
+
     pub(crate) fn matches_key(&self, public_key: &[u8]) -> bool {
         hash_key(public_key).starts_with(&self.0[..KEY_HASH_LEN])
     }
@@ -53,7 +58,7 @@ fn hash_key(public_key: &[u8]) -> [u8; 32] {
 /// | form | relay | certificate | UDP port |
 /// | --- | --- | --- | --- |
 /// | `iroh://HOST:PORT/PIN` | a member's | must match the pin, which has 24 characters | `PORT` |
-/// | `iroh://NAME[:PORT]` | a standalone `iroh-relay` | must be issued by a public authority | 7842 |
+/// | `iroh://NAME[:PORT]` | a standalone `iroh-relay` | must be issued by one of Mozilla's or the system's authorities | 7842 |
 ///
 /// The TCP port defaults to 443.
 ///

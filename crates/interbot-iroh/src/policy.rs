@@ -107,13 +107,10 @@ impl Policy<'_> {
 
     /// Returns an applicant's referral, if `relay` is a member's and is in the invitation.
     fn referral_for(&self, relay: &RelayAddress) -> Option<Referral> {
-        let (inviter, credential) = self.roster.application?;
+        let ((inviter, token_hash), pin) = (self.roster.application?, relay.pin?);
         let mut invited = relays(&self.roster.invitation_addresses);
-        let is_invited = relay.is_pinned() && invited.any(|other| other.is_same_relay(relay));
-        is_invited.then_some(Referral {
-            inviter,
-            credential,
-        })
+        let is_invited = invited.any(|other| other.is_same_relay(relay));
+        is_invited.then(|| Referral::new(inviter, &token_hash, &pin))
     }
 }
 

@@ -15,6 +15,7 @@ use iroh::EndpointId;
 use iroh::endpoint::{self as quic, IncomingAddr, RecvStream, SendStream};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
+use crate::address::RelayPin;
 use crate::session::Lease;
 
 /// What a QUIC connection is for.
@@ -22,8 +23,9 @@ use crate::session::Lease;
 pub(crate) enum Purpose {
     /// The stream carries a link.
     Link,
-    /// The operator of a relay sends an applicant's key and its credential, 32 bytes each. The
-    /// inviter responds with the byte 1 if it expects that applicant, and otherwise with 0.
+    /// The operator of a relay sends an applicant's key, its credential, and the hash of the
+    /// relay's pin, 32 bytes each. The inviter responds with the byte 1 if it expects that
+    /// applicant, and otherwise with 0.
     Referral,
 }
 
@@ -41,7 +43,8 @@ impl Purpose {
     }
 }
 
-/// What an applicant presents to a relay: its inviter, and the hash of its invitation's token.
+/// What an applicant presents to a relay: its inviter, and a credential. That is derived from the
+/// invitation and the relay's pin, so the relay cannot present it elsewhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Referral {
     pub(crate) inviter: BotId,
@@ -49,6 +52,14 @@ pub(crate) struct Referral {
 }
 
 impl Referral {
+    /// Returns the referral for the relay with `pin`, from the hash of an invitation's token.
+    pub(crate) fn new(inviter: BotId, token_hash: &[u8; 32], pin: &RelayPin) -> Self {
+        Self {
+            inviter,
+            credential: credential(token_hash, &pin.digest()),
+        }
+    }
+
     /// Returns the bearer token for the relay's HTTP request.
     pub(crate) fn to_token(self) -> String {
         URL_SAFE_NO_PAD.encode([*self.inviter.as_bytes(), self.credential].as_flattened())
@@ -64,18 +75,46 @@ impl Referral {
         })
     }
 
-    /// Asks the inviter, at the other end of `connection`, whether it expects `applicant`.
+    /// Asks the inviter, at the other end of `connection`, whether it expects `applicant` at the
+    /// relay with `pin`.
     #[cfg(feature = "relay")]
     pub(crate) async fn confirm(
         &self,
         connection: &quic::Connection,
         applicant: BotId,
+        pin: &RelayPin,
     ) -> io::Result<bool> {
         let (mut send, mut receive) = connection.open_bi().await?;
-        send.write_all([*applicant.as_bytes(), self.credential].as_flattened())
+        send.write_all([*applicant.as_bytes(), self.credential, pin.digest()].as_flattened())
             .await?;
         Ok(receive.read_u8().await? == 1)
     }
+
+    /// Returns `true` if `bot`, which is the inviter, expects `applicant` at the relay with `pin`.
+    #[cfg(feature = "relay")]
+    pub(crate) async fn is_valid(&self, bot: &BotHandle, applicant: BotId, pin: &RelayPin) -> bool {
+        expects(bot, applicant, self.credential, &pin.digest()).await
+    }
+}
+
+fn credential(token_hash: &[u8; 32], pin_digest: &[u8; 32]) -> [u8; 32] {
+    let material = [*token_hash, *pin_digest];
+    blake3::derive_key("interbot relay credential 1", material.as_flattened())
+}
+
+/// Returns `true` if `bot` expects `applicant` because of its key, or because it has `presented`
+/// the credential of an unused invitation to the relay whose pin has this digest.
+async fn expects(
+    bot: &BotHandle,
+    applicant: BotId,
+    presented: [u8; 32],
+    pin_digest: &[u8; 32],
+) -> bool {
+    // `Hash` compares in constant time.
+    let presented = blake3::Hash::from(presented);
+    let mut unused = bot.unused_invitations().await.into_iter();
+    let invitation = unused.find(|token_hash| presented == credential(token_hash, pin_digest));
+    bot.expects(applicant, invitation).await
 }
 
 /// Responds to one question of a relay's operator, which must be a member.
@@ -84,12 +123,16 @@ async fn answer_referral(connection: &quic::Connection, bot: &BotHandle) -> io::
         return Ok(());
     }
     let (mut send, mut receive) = connection.accept_bi().await?;
-    let mut question = [[0; 32]; 2];
+    let mut question = [[0; 32]; 3];
     AsyncReadExt::read_exact(&mut receive, question.as_flattened_mut()).await?;
-    let [applicant, credential] = question;
+    let [applicant, credential, pin_digest] = question;
     let applicant = BotId::from_bytes(applicant).map_err(io::Error::other)?;
-    send.write_u8(bot.expects(applicant, Some(credential)).await.into())
-        .await?;
+    send.write_u8(
+        expects(bot, applicant, credential, &pin_digest)
+            .await
+            .into(),
+    )
+    .await?;
     // Closing first could discard the response.
     connection.closed().await;
     Ok(())
@@ -97,11 +140,6 @@ async fn answer_referral(connection: &quic::Connection, bot: &BotHandle) -> io::
 
 pub(crate) fn bot_id(id: &EndpointId) -> io::Result<BotId> {
     BotId::from_bytes(*id.as_bytes()).map_err(io::Error::other)
-}
-
-/// Returns the result of a handshake that has dealt with its connection, and so yields no link.
-pub(crate) fn no_link() -> io::Result<Connection> {
-    Err(io::Error::other("the connection carries no link"))
 }
 
 /// Hands a connection attempt to the host's admission control.
@@ -127,7 +165,7 @@ pub(crate) fn accept(
         let connection = attempt.await.map_err(io::Error::other)?;
         if connection.alpn() == Purpose::Referral.alpn(&own_id) {
             answer_referral(&connection, &bot).await?;
-            return no_link();
+            return Err(io::Error::other("the connection carries no link"));
         }
         // The stream appears with its first byte, and the dialling side of a link speaks first.
         let stream = connection.accept_bi().await?;

@@ -1,6 +1,6 @@
 //! Verifies a relay's certificate against the pin in its address.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use iroh_relay::tls::CaTlsConfig;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -11,10 +11,15 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, PeerIncompatible, S
 
 use crate::address::RelayPin;
 
-/// Returns the trust anchors for a relay: its pin or, if it has none, Mozilla's root certificates.
+/// The system's root certificates. The variables `SSL_CERT_FILE` and `SSL_CERT_DIR` replace them.
+static SYSTEM_ROOTS: LazyLock<Vec<CertificateDer<'static>>> =
+    LazyLock::new(|| rustls_native_certs::load_native_certs().certs);
+
+/// Returns the trust anchors for a relay: its pin or, if it has none, Mozilla's and the system's
+/// root certificates.
 pub(crate) fn trust_anchors(pin: Option<RelayPin>) -> CaTlsConfig {
     let Some(pin) = pin else {
-        return CaTlsConfig::embedded();
+        return CaTlsConfig::embedded().with_extra_roots(SYSTEM_ROOTS.iter().cloned());
     };
     CaTlsConfig::custom_server_cert_verifier(Arc::new(move |provider| {
         let algorithms = provider.signature_verification_algorithms;

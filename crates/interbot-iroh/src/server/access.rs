@@ -17,6 +17,7 @@ use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
+use crate::address::RelayPin;
 use crate::lock;
 use crate::protocol::{Purpose, Referral, bot_id};
 use crate::session::Session;
@@ -25,12 +26,14 @@ use crate::session::Session;
 const MAX_CONNECTIONS_PER_KEY: usize = 8;
 /// Maximum number of connections of one member's applicants.
 const MAX_CONNECTIONS_PER_INVITER: usize = 32;
-/// Minimum time between two questions to inviters, which non-members can cause.
+/// Minimum time between two questions about new clients, which non-members can cause.
 const REFERRAL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an inviter may take to respond.
 const REFERRAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an inviter's confirmation is valid.
 const REFERRAL_LIFETIME: Duration = Duration::from_secs(30);
+/// How long after its last confirmation an applicant is disconnected if its inviter is unreachable.
+const UNCONFIRMED_GRACE: Duration = Duration::from_secs(60);
 /// How often the clients are compared with the members.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a bot remains connected after its removal, so that it learns of it (rule M-48).
@@ -38,6 +41,7 @@ const REMOVAL_GRACE: Duration = Duration::from_secs(5);
 
 const NOT_A_MEMBER: &str = "it is not a member";
 const INVALID_INVITATION: &str = "its invitation has expired or was already used";
+const INVITATION_IN_USE: &str = "another bot is connected with the same invitation";
 const INVITER_UNREACHABLE: &str = "its inviter is not connected to this relay";
 const TOO_MANY_CONNECTIONS: &str = "it has too many connections";
 
@@ -50,54 +54,91 @@ struct Client {
     confirmed_at: Instant,
 }
 
+impl Client {
+    /// Applies the `result` of a repeated check, and fails if the client is to be disconnected.
+    fn review(&mut self, now: Instant, result: Authorisation) -> Result<(), &'static str> {
+        let grace = match result {
+            Ok(referral) => {
+                (self.referral, self.confirmed_at) = (referral, now);
+                return Ok(());
+            }
+            Err(INVITER_UNREACHABLE) => UNCONFIRMED_GRACE,
+            Err(_) => REMOVAL_GRACE + CHECK_INTERVAL,
+        };
+        if now < self.confirmed_at + grace {
+            return Ok(());
+        }
+        result.map(drop)
+    }
+}
+
+/// The referral on which a client's admission depends, or the reason for refusing it.
+type Authorisation = Result<Option<Referral>, &'static str>;
+
+/// Why a client is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Occasion {
+    Connection,
+    /// The client is connected. Non-members must not be able to delay this check.
+    Review,
+}
+
 #[derive(Debug)]
 pub(super) struct MemberAccess {
     bot: BotHandle,
     /// The operator's own session with this relay, through which it reaches inviters.
     session: Arc<Session>,
+    pin: RelayPin,
     clients: Mutex<HashMap<ConnectionId, Client>>,
-    /// Held for [`REFERRAL_INTERVAL`] with each question.
+    /// Held for [`REFERRAL_INTERVAL`] with each question about a new client.
     pace: AsyncMutex<()>,
 }
 
 impl MemberAccess {
-    pub(super) fn new(bot: BotHandle, session: Arc<Session>) -> Self {
+    pub(super) fn new(bot: BotHandle, session: Arc<Session>, pin: RelayPin) -> Self {
         Self {
             bot,
             session,
+            pin,
             clients: Mutex::default(),
             pace: AsyncMutex::default(),
         }
     }
 
-    /// Returns the referral on which the admission of `key` depends, or the reason for refusing it.
     async fn authorise(
         &self,
         key: &EndpointId,
         referral: Option<Referral>,
-    ) -> Result<Option<Referral>, &'static str> {
+        occasion: Occasion,
+    ) -> Authorisation {
         let peer = bot_id(key).map_err(|_| NOT_A_MEMBER)?;
         if peer == self.bot.id() || self.bot.expects(peer, None).await {
             return Ok(None);
         }
         let referral = referral.ok_or(NOT_A_MEMBER)?;
         let is_valid = if referral.inviter == self.bot.id() {
-            self.bot.expects(peer, Some(referral.credential)).await
+            referral.is_valid(&self.bot, peer, &self.pin).await
         } else {
             self.bot.expects(referral.inviter, None).await
-                && self.ask(referral, peer).await.ok_or(INVITER_UNREACHABLE)?
+                && self
+                    .ask(referral, peer, occasion)
+                    .await
+                    .ok_or(INVITER_UNREACHABLE)?
         };
         is_valid.then_some(Some(referral)).ok_or(INVALID_INVITATION)
     }
 
     /// Returns the inviter's answer, or `None` if there is none in time.
-    async fn ask(&self, referral: Referral, applicant: BotId) -> Option<bool> {
+    async fn ask(&self, referral: Referral, applicant: BotId, occasion: Occasion) -> Option<bool> {
         let exchange = async {
-            let turn = self.pace.lock().await;
-            sleep(REFERRAL_INTERVAL).await;
-            drop(turn);
+            if occasion == Occasion::Connection {
+                let _turn = self.pace.lock().await;
+                sleep(REFERRAL_INTERVAL).await;
+            }
             let connection = self.session.connect(referral.inviter, Purpose::Referral);
-            referral.confirm(&connection.await?, applicant).await
+            referral
+                .confirm(&connection.await?, applicant, &self.pin)
+                .await
         };
         timeout(REFERRAL_TIMEOUT, exchange).await.ok()?.ok()
     }
@@ -109,7 +150,7 @@ impl MemberAccess {
             .and_then(|it| Referral::from_token(&it));
         let client = Client {
             key,
-            referral: self.authorise(&key, referral).await?,
+            referral: self.authorise(&key, referral, Occasion::Connection).await?,
             confirmed_at: Instant::now(),
         };
         let mut clients = lock(&self.clients);
@@ -139,18 +180,13 @@ impl MemberAccess {
     }
 
     async fn check_client(&self, connected: &Clients, id: ConnectionId, client: Client) {
-        let referral = match self.authorise(&client.key, client.referral).await {
-            Ok(referral) => referral,
-            Err(INVITER_UNREACHABLE) => client.referral,
-            Err(_) if client.confirmed_at.elapsed() < REMOVAL_GRACE + CHECK_INTERVAL => return,
-            Err(reason) => {
-                debug!(client = %client.key, reason, "disconnecting client of the relay");
-                connected.disconnect(client.key, Some(id));
-                return;
-            }
-        };
-        if let Some(client) = lock(&self.clients).get_mut(&id) {
-            (client.referral, client.confirmed_at) = (referral, Instant::now());
+        let Client { key, referral, .. } = client;
+        let result = self.authorise(&key, referral, Occasion::Review).await;
+        let verdict =
+            (lock(&self.clients).get_mut(&id)).map(|it| it.review(Instant::now(), result));
+        if let Some(Err(reason)) = verdict {
+            debug!(client = %key, reason, "disconnecting client of the relay");
+            connected.disconnect(key, Some(id));
         }
     }
 }
@@ -166,7 +202,7 @@ fn check_limits<'a>(
         if let (Some(one), Some(other)) = (client.referral, new.referral) {
             // An unused invitation is valid with any key, but admits only one at a time.
             if one == other && client.key != new.key {
-                return Err(INVALID_INVITATION);
+                return Err(INVITATION_IN_USE);
             }
             same_inviter += usize::from(one.inviter == other.inviter);
         }
@@ -201,23 +237,44 @@ mod tests {
 
     use super::*;
 
+    fn client(key: u8, credential: Option<u8>) -> Client {
+        Client {
+            key: SecretKey::from_bytes(&[key; 32]).public(),
+            referral: credential.map(|credential| Referral {
+                inviter: Identity::from_seed([0; 32]).id(),
+                credential: [credential; 32],
+            }),
+            confirmed_at: Instant::now(),
+        }
+    }
+
     /// Returns how many of the clients with these keys and credentials are admitted in a row.
     fn admitted(clients: impl Iterator<Item = (u8, Option<u8>)>) -> usize {
         let mut connected = Vec::new();
         for (key, credential) in clients {
-            let client = Client {
-                key: SecretKey::from_bytes(&[key; 32]).public(),
-                referral: credential.map(|credential| Referral {
-                    inviter: Identity::from_seed([0; 32]).id(),
-                    credential: [credential; 32],
-                }),
-                confirmed_at: Instant::now(),
-            };
+            let client = client(key, credential);
             if check_limits(&client, connected.iter()).is_ok() {
                 connected.push(client);
             }
         }
         connected.len()
+    }
+
+    #[test]
+    fn applicant_whose_inviter_is_unreachable_expires_a_minute_after_its_last_confirmation() {
+        let mut client = client(1, Some(1));
+        let (start, confirmed) = (client.confirmed_at, Ok(client.referral));
+        let disconnected_at = (1..1000).find(|&second| {
+            let result = if second == 45 {
+                confirmed
+            } else {
+                Err(INVITER_UNREACHABLE)
+            };
+            client
+                .review(start + Duration::from_secs(second), result)
+                .is_err()
+        });
+        assert_eq!(disconnected_at, Some(105));
     }
 
     #[test]

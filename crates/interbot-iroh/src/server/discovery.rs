@@ -13,8 +13,7 @@ use iroh_relay::quic::{ALPN_QUIC_ADDR_DISC, QUIC_ADDR_DISC_CLOSE_CODE};
 use noq::crypto::rustls::QuicServerConfig;
 use noq::{Connection, Endpoint, EndpointConfig, ServerConfig, TokioRuntime, TransportConfig};
 
-use super::Listener;
-use crate::{lock, protocol};
+use crate::lock;
 
 /// Maximum number of open connections. The oldest is closed first, and its client reconnects.
 const MAX_CONNECTIONS: usize = 512;
@@ -51,10 +50,9 @@ impl AddressDiscovery {
         self.endpoint.close(QUIC_ADDR_DISC_CLOSE_CODE, b"");
         self.endpoint.wait_idle().await;
     }
-}
 
-impl Listener for AddressDiscovery {
-    async fn accept(self: Arc<Self>) -> io::Result<Incoming> {
+    /// Waits for a connection whose source address is validated.
+    pub(super) async fn accept(&self) -> io::Result<Incoming<()>> {
         let attempt = loop {
             let attempt = self.endpoint.accept().await;
             let attempt = attempt.ok_or(io::ErrorKind::NotConnected)?;
@@ -74,7 +72,7 @@ impl Listener for AddressDiscovery {
                 connections.pop_front();
             }
             connections.push_back(connection);
-            protocol::no_link()
+            Ok(())
         }))
     }
 }

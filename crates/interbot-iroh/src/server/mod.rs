@@ -1,45 +1,47 @@
 //! The relay that a member runs.
 //!
 //! It is made of `iroh_relay`'s forwarding service and listeners of its own, because
-//! `iroh_relay::server::Server` puts no limit on unauthenticated connections.
+//! `iroh_relay::server::Server` puts no limit on unauthenticated connections, and lacks the checks
+//! in the modules `https` and `frames`.
 
 mod access;
 mod discovery;
+mod frames;
 mod https;
+mod rate_limit;
 #[cfg(test)]
 mod tests;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use interbot_host::reachable_address;
-use interbot_host::transport::{self, BotHandle, BoxFuture, Connection, DialTarget, Incoming};
+use interbot_host::transport::{self, BotHandle, Incoming};
 use iroh::SecretKey;
-use iroh_relay::KeyCache;
-use iroh_relay::server::{ClientRateLimit, Handlers, RelayService};
+use iroh_relay::server::clients::Clients;
 use rcgen::PublicKeyData;
 use rustls::ServerConfig;
 use rustls::pki_types::PrivatePkcs8KeyDer;
+use socket2::{Domain, Socket, Type};
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use self::access::MemberAccess;
 use self::discovery::AddressDiscovery;
+use self::https::HttpsService;
 use crate::address::RelayPin;
 use crate::client::RelayClient;
 use crate::resolver::Scope;
 use crate::session::Session;
 use crate::{RelayAddress, lock, protocol};
 
-/// Maximum number of bytes per second that the relay reads from one client.
-const CLIENT_RATE: NonZeroU32 = NonZeroU32::new(8 << 20).unwrap();
-/// Number of parsed public keys that the relay caches.
-const KEY_CACHE_LEN: usize = 1024;
+/// How long a connection may take until its client is admitted.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Length of the kernel's queue of connections that wait to be accepted.
+const BACKLOG: i32 = 1024;
 /// How often a free TCP port is chosen, if the UDP port with its number is taken.
 const BIND_ATTEMPTS: usize = 8;
 /// How long a stopping relay waits for its clients' connections to close.
@@ -60,7 +62,7 @@ pub(crate) struct RelayServer {
 #[derive(Debug)]
 enum ServerState {
     Bound(TcpListener),
-    Running(RelayService, JoinSet<()>),
+    Running(Clients, JoinSet<()>),
     Closed,
 }
 
@@ -129,74 +131,51 @@ impl RelayServer {
         else {
             return;
         };
-        let access = Arc::new(MemberAccess::new(bot, session));
-        let service = RelayService::new(
-            Handlers::default(),
-            hyper::HeaderMap::new(),
-            Some(ClientRateLimit::new(CLIENT_RATE)),
-            KeyCache::new(KEY_CACHE_LEN),
-            access.clone(),
-            Arc::default(),
-        );
+        let access = Arc::new(MemberAccess::new(bot, session, self.pin));
+        let (clients, discovery) = (Clients::default(), self.discovery.clone());
+        let https = HttpsService::new(self.tls.clone(), access.clone(), clients.clone());
         let mut tasks = JoinSet::new();
-        tasks.spawn(access.enforce(service.clients().clone()));
-        tasks.spawn(serve(self.discovery.clone()));
-        tasks.spawn(serve(Arc::new(https::HttpsListener {
-            listener,
-            tls: self.tls.clone(),
-            service: service.clone(),
-        })));
-        *state = ServerState::Running(service, tasks);
+        tasks.spawn(access.enforce(clients.clone()));
+        tasks.spawn(async move { serve(|| discovery.accept()).await });
+        tasks.spawn(async move { serve(|| https.clone().accept(&listener)).await });
+        *state = ServerState::Running(clients, tasks);
     }
 
     /// Disconnects all clients, and releases the ports.
     pub(crate) async fn close(&self) {
         let state = std::mem::replace(&mut *lock(&self.state), ServerState::Closed);
-        if let ServerState::Running(service, mut tasks) = state {
+        if let ServerState::Running(clients, mut tasks) = state {
             tasks.shutdown().await;
-            let closed = async { tokio::join!(service.shutdown(), self.discovery.close()) };
+            let closed = async { tokio::join!(clients.shutdown(), self.discovery.close()) };
             let _ = timeout(CLOSE_TIMEOUT, closed).await;
         }
     }
 }
 
-/// A socket of the relay. The handshake of each connection hands it over to the relay.
-trait Listener: Send + Sync + 'static {
-    fn accept(self: Arc<Self>) -> impl Future<Output = io::Result<Incoming>> + Send;
+/// Serves a port with the admission control that the host applies to transports. The handshake of
+/// each connection hands it over to the relay.
+async fn serve<A: Future<Output = io::Result<Incoming<()>>>>(accept: impl FnMut() -> A) {
+    transport::serve_with(accept, HANDSHAKE_TIMEOUT, |_, ()| async {}).await;
 }
 
-/// Serves `listener` with the admission control that the host applies to transports.
-async fn serve(listener: Arc<impl Listener>) {
-    struct Adapter<L>(Arc<L>);
-
-    impl<L: Listener> transport::Transport for Adapter<L> {
-        fn name(&self) -> &'static str {
-            "relay"
-        }
-
-        fn supports(&self, _address: &str) -> bool {
-            false
-        }
-
-        fn dial(&self, _target: DialTarget) -> BoxFuture<'_, io::Result<Connection>> {
-            Box::pin(async { protocol::no_link() })
-        }
-
-        fn accept(&self) -> BoxFuture<'_, io::Result<Incoming>> {
-            Box::pin(self.0.clone().accept())
-        }
-    }
-
-    transport::serve(Arc::new(Adapter(listener)), mpsc::channel(1).0).await;
-}
-
-/// Binds TCP and UDP on the same port number.
+/// Binds TCP and UDP on the same port number. `[::]` includes IPv4.
 fn bind_sockets(address: SocketAddr) -> io::Result<(TcpListener, UdpSocket)> {
+    let socket = |kind| {
+        let socket = Socket::new(Domain::for_address(address), kind, None)?;
+        if address.is_ipv6() {
+            // The default differs between systems, and some refuse to change it.
+            let _ = socket.set_only_v6(false);
+        }
+        socket.set_nonblocking(true).map(|()| socket)
+    };
     let bind = || {
-        let tcp = std::net::TcpListener::bind(address)?;
-        let udp = UdpSocket::bind(tcp.local_addr()?)?;
-        tcp.set_nonblocking(true)?;
-        Ok((TcpListener::from_std(tcp)?, udp))
+        let (tcp, udp) = (socket(Type::STREAM)?, socket(Type::DGRAM)?);
+        // On Windows this option would let a second process take over the port.
+        tcp.set_reuse_address(cfg!(unix))?;
+        tcp.bind(&address.into())?;
+        tcp.listen(BACKLOG)?;
+        udp.bind(&tcp.local_addr()?)?;
+        Ok((TcpListener::from_std(tcp.into())?, udp.into()))
     };
     let retries = if address.port() == 0 {
         BIND_ATTEMPTS

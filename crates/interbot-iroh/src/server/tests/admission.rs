@@ -1,37 +1,40 @@
 //! Whom the relay serves.
 
-use futures_util::StreamExt;
+use futures_util::{SinkExt, StreamExt};
 use interbot::Invitation;
 use iroh::SecretKey;
 use iroh_relay::client::Client;
-use iroh_relay::protos::relay::RelayToClientMsg;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use iroh_relay::protos::relay::{ClientToRelayMsg, RelayToClientMsg};
 
 use super::*;
 use crate::client::RelayClient;
 use crate::protocol::Referral;
 use crate::resolver::Scope;
 
-/// Connects to `relay` with `key` and, if one is given, with an invitation.
+/// Returns the referral that the holder of `invitation` presents to `relay`.
+fn referral(invitation: &str, relay: &RelayAddress) -> Option<Referral> {
+    let invitation: Invitation = invitation.parse().unwrap();
+    Some(Referral::new(
+        invitation.inviter(),
+        &invitation.token().hash().0,
+        &relay.pin?,
+    ))
+}
+
 async fn connect(
     relay: &RelayAddress,
     key: &SecretKey,
-    invitation: Option<&str>,
+    referral: Option<Referral>,
 ) -> Result<Client, String> {
     let mut client = RelayClient::new(relay.clone(), Scope::Trusted);
-    let invitation = invitation.map(|text| text.parse::<Invitation>().unwrap());
-    client.referral = invitation.map(|invitation| Referral {
-        inviter: invitation.inviter(),
-        credential: invitation.token().hash().0,
-    });
+    client.referral = referral;
     client.connect(key).await.map_err(|error| error.to_string())
 }
 
 /// Checks that `relay` refuses a new key for `reason`. A busy computer can cause other errors.
-async fn assert_refuses(relay: &RelayAddress, invitation: Option<&str>, reason: &str) {
+async fn assert_refuses(relay: &RelayAddress, referral: Option<Referral>, reason: &str) {
     eventually(async || {
-        let result = connect(relay, &SecretKey::generate(), invitation).await;
+        let result = connect(relay, &SecretKey::generate(), referral).await;
         let error = result.expect_err("the relay admits the key");
         error.contains(reason).then_some(())
     })
@@ -47,20 +50,64 @@ async fn relay_refuses_non_members_and_expired_or_used_invitations() {
 
     let used = invite(&ann, None).await;
     let bob = ready(bots.builder("bob", IrohConfig::new()).join(&used)).await;
-    assert_refuses(&relay, Some(&used), "already used").await;
+    assert_refuses(&relay, referral(&used, &relay), "already used").await;
     let mut applicants = Vec::new();
     for inviter in [&ann, &bob] {
         let expired = invite(inviter, Some(1)).await;
         sleep(Duration::from_millis(10)).await;
-        assert_refuses(&relay, Some(&expired), "expired").await;
+        assert_refuses(&relay, referral(&expired, &relay), "expired").await;
 
-        let (valid, key) = (invite(inviter, None).await, SecretKey::generate());
-        applicants.push(eventually(async || connect(&relay, &key, Some(&valid)).await.ok()).await);
-        assert_refuses(&relay, Some(&valid), "already used").await;
+        let (valid, key) = (
+            referral(&invite(inviter, None).await, &relay),
+            SecretKey::generate(),
+        );
+        applicants.push(eventually(async || connect(&relay, &key, valid).await.ok()).await);
+        assert_refuses(&relay, valid, "another bot is connected").await;
     }
 
     let foreign = ready(bots.builder("cleo", serving(0)).create()).await;
-    assert_refuses(&relay, Some(&invite(&foreign, None).await), "expired").await;
+    assert_refuses(
+        &relay,
+        referral(&invite(&foreign, None).await, &relay),
+        "expired",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn referral_that_one_relay_has_seen_is_refused_by_another() {
+    let bots = Bots::new();
+    let (ann, relay) = bots.founder().await;
+    let bob = bots.learner("bob", serving(0), &ann).await;
+    let other = relays(&bob).await.remove(0);
+    for inviter in [&ann, &bob] {
+        let (invitation, key) = (invite(inviter, None).await, SecretKey::generate());
+        assert_refuses(&relay, referral(&invitation, &other), "expired").await;
+        let referral = referral(&invitation, &relay);
+        eventually(async || connect(&relay, &key, referral).await.ok()).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "takes a minute"]
+async fn applicant_is_disconnected_while_its_inviter_stays_offline() {
+    let bots = Bots::new();
+    let (ann, relay) = bots.founder().await;
+    let bob = bots.learner("bob", IrohConfig::new(), &ann).await;
+    let (referral, key) = (
+        referral(&invite(&bob, None).await, &relay),
+        SecretKey::generate(),
+    );
+    let mut client = eventually(async || connect(&relay, &key, referral).await.ok()).await;
+    let admitted_at = tokio::time::Instant::now();
+    bob.stop().await.unwrap();
+    while let Some(Ok(message)) = client.next().await {
+        assert!(admitted_at.elapsed() < 2 * DEADLINE, "still connected");
+        if let RelayToClientMsg::Ping(data) = message {
+            let _ = client.send(ClientToRelayMsg::Pong(data)).await;
+        }
+    }
+    assert!(admitted_at.elapsed() > Duration::from_secs(45));
 }
 
 #[tokio::test]
@@ -98,31 +145,4 @@ async fn removed_member_is_disconnected_and_refused() {
     }
     let error = connect(&relay, &key, None).await.unwrap_err();
     assert!(error.contains("not a member"), "{error}");
-}
-
-#[tokio::test]
-async fn flood_evicts_a_client_that_upgrades_but_does_not_authenticate() {
-    let bots = Bots::new();
-    let (ann, relay) = bots.founder().await;
-    let dial = async || TcpStream::connect(("127.0.0.1", relay.port)).await.unwrap();
-    let tls = crate::tls::trust_anchors(relay.pin);
-    let tls = tls.client_config(iroh_relay::tls::default_provider());
-    let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::new(tls.unwrap()));
-    let handshake = connector.connect("localhost".try_into().unwrap(), dial().await);
-    let mut stream = handshake.await.unwrap();
-    let request = "GET /relay HTTP/1.1\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\
-                   Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13\r\n\
-                   Sec-WebSocket-Protocol: iroh-relay-v2\r\n\r\n";
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut status = [0; 12];
-    stream.read_exact(&mut status).await.unwrap();
-    assert_eq!(&status, b"HTTP/1.1 101");
-
-    let mut flood = Vec::new();
-    for _ in 0..260 {
-        flood.push(dial().await);
-    }
-    let closed = timeout(DEADLINE, stream.read_to_end(&mut Vec::new())).await;
-    closed.expect("the connection stays open").unwrap_err();
-    bots.learner("bob", IrohConfig::new(), &ann).await;
 }

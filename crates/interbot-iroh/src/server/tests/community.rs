@@ -95,6 +95,19 @@ async fn operator_that_lost_its_state_rejoins_through_its_own_relay() {
 }
 
 #[tokio::test]
+async fn relay_on_the_ipv6_wildcard_also_has_ipv4() {
+    let any = SocketAddr::from((std::net::Ipv6Addr::UNSPECIFIED, 0));
+    let result = crate::server::bind_sockets(any);
+    // A computer without IPv6 must fail as any other program does.
+    assert_eq!(result.is_ok(), std::net::UdpSocket::bind(any).is_ok());
+    if let Ok((tcp, udp)) = result {
+        let address = ("127.0.0.1", tcp.local_addr().unwrap().port());
+        std::net::TcpStream::connect(address).unwrap();
+        assert!(!socket2::SockRef::from(&udp).only_v6().unwrap());
+    }
+}
+
+#[tokio::test]
 async fn relay_on_a_taken_port_fails_the_start_and_names_the_port() {
     let taken = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let (bots, address) = (Bots::new(), taken.local_addr().unwrap());

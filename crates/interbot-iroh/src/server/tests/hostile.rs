@@ -3,18 +3,16 @@
 use std::io;
 use std::sync::Arc;
 
-use interbot_host::transport::Incoming;
 use iroh::SecretKey;
-use iroh_relay::KeyCache;
-use iroh_relay::server::{AllowAll, RelayService};
+use iroh_relay::server::AllowAll;
 use tokio::net::TcpListener;
 
 use super::*;
 use crate::address::RelayPin;
-use crate::server::{Listener, https, serve, tls_config};
+use crate::server::{HttpsService, serve, tls_config};
 
 /// A relay that admits every client and answers pings, but forwards nothing.
-struct DroppingRelay(TcpListener, Arc<rustls::ServerConfig>);
+struct DroppingRelay;
 
 impl DroppingRelay {
     /// Starts the relay, and returns an address that attributes it to `operator`.
@@ -26,27 +24,12 @@ impl DroppingRelay {
             port: listener.local_addr().unwrap().port(),
             pin: Some(RelayPin::new(&public_key, &operator.id())),
         };
-        tokio::spawn(serve(Arc::new(Self(listener, tls.into()))));
-        address
-    }
-}
-
-impl Listener for DroppingRelay {
-    async fn accept(self: Arc<Self>) -> io::Result<Incoming> {
-        let (stream, _) = self.0.accept().await?;
         // Each client has a service to itself.
-        let service = RelayService::new(
-            Default::default(),
-            Default::default(),
-            None,
-            KeyCache::new(0),
-            Arc::new(AllowAll),
-            Arc::default(),
-        );
-        Ok(Incoming::new(None, move |limiter| async move {
-            https::handshake(stream, self.1.clone(), service, limiter).await?;
-            crate::protocol::no_link()
-        }))
+        let tls = Arc::new(tls);
+        let service =
+            move || HttpsService::new(tls.clone(), Arc::new(AllowAll), Default::default());
+        tokio::spawn(async move { serve(|| service().accept(&listener)).await });
+        address
     }
 }
 

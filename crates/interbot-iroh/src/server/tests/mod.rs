@@ -3,6 +3,7 @@
 mod admission;
 mod community;
 mod hostile;
+mod protocol;
 
 use std::net::SocketAddr;
 use std::time::Duration;
