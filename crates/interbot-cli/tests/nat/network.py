@@ -74,6 +74,11 @@ class Namespace:
         self.run(f"ip address flush dev wan; ip address add {ip}/24 dev wan; ip link set wan up")
         self.run(f"ip route replace default via {gateway}")
 
+    def set_hosts_file(self, path):
+        """Makes later commands on this host see the file `path` as /etc/hosts."""
+        # `ip netns exec` gives each command a mount namespace of its own.
+        self.prefix += ["sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', path]
+
     def destinations(self):
         """Returns the IP address and port of every TCP and UDP packet that this host has sent."""
         listing = json.loads(self.run("nft --json list set ip recorder destinations"))

@@ -163,6 +163,29 @@ def relaying(kind):
     assert "relayed" in alice.run("peers")
 
 
+def founder_behind_a_nat():
+    """No member has a public address, so they use a third party's relay, as with --public-relays."""
+    host, name = network.public_host("relay"), "relay.example.org"
+    create_certificate(host, f"DNS:{name}")
+    program = Path(bots.PROGRAM).parent / "examples/standalone_relay"
+    relay = bots.background([*host.prefix, program, f"{host.ip}:8443", "cert.pem", "key.pem"])
+    assert relay.stdout.readline(), "the relay did not start"
+    Path("hosts").write_text(f"{host.ip} {name}\n")
+    homes = network.home("alice"), network.home("bob")
+    for home in homes:
+        home.set_hosts_file(os.path.abspath("hosts"))
+
+    options = "--relay", f"iroh://{name}:8443"
+    members = [alice := create("alice", homes[0], *options)]
+    bob = join(members, "bob", homes[1], *options)
+    decide(members)
+    exchange(members)
+    until(lambda: alice.is_direct(bob) and bob.is_direct(alice))
+    for bot in members:
+        bot.stop()
+    exchange([Bot(bot.name, bot.host, "run").serve() for bot in members])
+
+
 def direct_link_outlives_the_relay():
     server, alice, bob = server_and_two_homes("home")
     exchange([alice, bob])
@@ -230,17 +253,19 @@ def network_appears_after_the_start():
     exchange(members)
 
 
-def behind_nginx(host):
-    """Starts nginx as in the manual, and returns the options of the bot behind it.
-
-    Bots that start later trust its certificate.
-    """
+def create_certificate(host, name):
+    """Writes cert.pem and key.pem for the alternative `name`. Bots that start later trust it."""
     host.run(
         "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem "
-        f"-out cert.pem -subj /CN=test -addext subjectAltName=IP:{host.ip} "
+        f"-out cert.pem -subj /CN=test -addext subjectAltName={name} "
         "-addext basicConstraints=critical,CA:FALSE 2>&1"
     )
     os.environ["SSL_CERT_FILE"] = os.path.abspath("cert.pem")
+
+
+def behind_nginx(host):
+    """Starts nginx as in the manual, and returns the options of the bot behind it."""
+    create_certificate(host, f"IP:{host.ip}")
     manual = (ROOT / "src/manual/deployment.md").read_text()
     location = re.search("```nginx(.*?)```", manual, re.DOTALL)[1]
     Path("nginx.conf").write_text(NGINX_CONFIG.format(location=location))
