@@ -7,6 +7,7 @@ import os
 import sys
 import time
 
+import aiohttp
 import nio
 
 import interbot
@@ -28,6 +29,14 @@ class MatrixBot:
     async def on_invite(self, room, event):
         if event.state_key == self.client.user_id and event.sender in self.owners:
             await self.client.join(room.room_id)
+            if not event.content.get("is_direct"):
+                await self.announce_bans_in(room)
+
+    async def announce_bans_in(self, room):
+        channel = ChatChannel(name=room.room_id, announce=True)
+        # Without a session, the event `opened` is still to come.
+        with contextlib.suppress(interbot.StoppedError, interbot.NotFoundError):
+            await self.api.chat_update_channel(network=NETWORK, channel=channel)
 
     async def on_message(self, room, event):
         level = room.power_levels.get_user_level(event.sender)
@@ -72,8 +81,7 @@ class MatrixBot:
             match getattr(event, "type", None):
                 case "opened":
                     for room in [r for r in self.client.rooms.values() if not is_private(r)]:
-                        channel = ChatChannel(name=room.room_id, announce=True)
-                        await self.api.chat_update_channel(network=NETWORK, channel=channel)
+                        await self.announce_bans_in(room)
                     for owner in self.owners:
                         await self.private_room(owner)
                 case "say" if event.private:
@@ -90,7 +98,12 @@ async def main(args):
     async with contextlib.AsyncExitStack() as stack:
         client = nio.AsyncClient(args.homeserver, args.user, device_id="interbot")
         stack.push_async_callback(client.close)
-        responses = [await client.login(os.environ.get("MATRIX_PASSWORD") or "?")]
+        client.config = nio.AsyncClientConfig(max_timeouts=0)  # By default it retries for ever.
+        try:
+            responses = [await client.login(os.environ.get("MATRIX_PASSWORD") or "?")]
+        except (aiohttp.ClientError, asyncio.TimeoutError):
+            sys.exit(f"error: cannot reach {args.homeserver}. --homeserver must be a full URL.")
+        client.config = nio.AsyncClientConfig()
         responses += [await client.join(room) for room in args.room if client.logged_in]
         if errors := [r for r in responses if isinstance(r, nio.ErrorResponse)]:
             sys.exit(f"error: {errors[0]}. Check --user, --room and MATRIX_PASSWORD.")
