@@ -25,6 +25,7 @@ class MatrixBot:
         self.client, self.api, self.owners = client, bot.api, owners
         self.started_at = time.monotonic()
         self.created_rooms = {}  # Private rooms that may not have been synced yet, by user.
+        self.last_rooms = {}  # The private room in which each user has last written.
 
     async def on_invite(self, room, event):
         if event.state_key == self.client.user_id and event.sender in self.owners:
@@ -49,6 +50,8 @@ class MatrixBot:
             text=event.body,
             id=event.event_id,
         )
+        if is_private(room):
+            self.last_rooms[event.sender] = room
         # A sync can repeat old messages, for example after joining a room.
         age = event.source.get("unsigned", {}).get("age", 0) / 1000
         if event.sender != self.client.user_id and age < min(
@@ -58,8 +61,8 @@ class MatrixBot:
                 await self.api.chat_message(network=NETWORK, message=message)
 
     async def private_room(self, user):
-        for room in self.client.rooms.values():
-            if is_private(room) and user in room.users:
+        for room in [self.last_rooms.get(user), *self.client.rooms.values()]:
+            if room and is_private(room) and user in room.users:
                 self.created_rooms.pop(user, None)
                 return room.room_id
         if user not in self.created_rooms:
@@ -113,6 +116,7 @@ async def main(args):
         matrix = MatrixBot(client, bot, args.owner)
         client.add_event_callback(matrix.on_invite, nio.InviteMemberEvent)
         await client.sync(full_state=True)  # Messages from before the start are not answered.
+        await client.sync()  # Synapse may have cached the first response before a restart.
         client.add_event_callback(matrix.on_message, nio.RoomMessageText)
         identity = {"nick": name, "account": client.user_id, "owners": [args.owner]}
         config = ChatConfig(network=NETWORK, protocol="matrix", **identity)
