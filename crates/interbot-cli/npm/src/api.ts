@@ -427,6 +427,17 @@ export class Api {
   }
 
   /**
+   * Dials each address that the bot advertises, and checks that the bot itself answers there.
+   *
+   * The connections go through the bot's proxy, if it has one. The response can take 20 s, or
+   * 60 s with a proxy. A firewall or router may treat connections from other computers
+   * differently.
+   */
+  checkReachability(options?: RequestOptions): Promise<types.Reachability> {
+    return this.#client.request("check_reachability", {}, options);
+  }
+
+  /**
    * Starts a chat session on one network, and subscribes to what the integration must do there.
    *
    * The first event is `opened`. The events that cause chat traffic are already paced, and this
@@ -507,8 +518,9 @@ export class Api {
   }
 
   /**
-   * Endorses a ban. It fails if the mask is malformed, cannot be checked by any bot, or matches
-   * nearly all users, an owner or this bot.
+   * Endorses a ban. It fails if the mask is malformed, or matches nearly all users, an owner or
+   * this bot. It also fails for an extban such as `$~a` or `$j:#channel`, whose users cannot be
+   * determined from the mask.
    */
   chatBan(params: types.ChatBanParams, options?: RequestOptions): Promise<types.ChatBan> {
     return this.#client.request("chat.ban", params, options);

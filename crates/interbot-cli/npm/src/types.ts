@@ -162,7 +162,7 @@ export interface Status {
   members: number;
   /** The number of members that are online, including this bot. */
   online_members: number;
-  /** The number of open links. */
+  /** The number of open links, except consensus links. */
   links: number;
   /** The state of the replicated store. */
   data: SyncStatus;
@@ -204,7 +204,8 @@ export interface Metrics {
 export type LinkState =
   | "connecting"
   | "open"
-  | "restricted";
+  | "restricted"
+  | "consensus";
 
 /** One link of this bot. */
 export interface Peer {
@@ -216,11 +217,16 @@ export interface Peer {
   is_outbound: boolean;
   /** `true` if posts are pushed on this link, and `false` if they are only announced. */
   is_eager: boolean;
+  /** `true` if the link's packets currently pass through a relay. */
+  is_relayed: boolean;
   /** The number of bytes sent on the link. */
   sent_bytes: number;
   /** The number of bytes received on the link. */
   received_bytes: number;
-  /** The address that was dialled, or `null` for an inbound link. */
+  /**
+   * The dialled address that has connected, or the first one while connecting. `null` for an
+   * inbound link.
+   */
   address: string | null;
   /**
    * The string that the dialling bot sent in the handshake, and that the other bot returned
@@ -229,8 +235,13 @@ export interface Peer {
   challenge: string | null;
   /** How long the link has been open, or `null` if it is not. */
   open_ms: number | null;
-  /** The round-trip time of the handshake, or `null` if the link is not open. */
+  /**
+   * The round-trip time that the transport estimates, or else that of the handshake. `null` if
+   * the link is not open.
+   */
   round_trip_ms: number | null;
+  /** The transport, such as `tcp`, `ws` or `iroh`. `null` if the host has not reported it. */
+  transport: string | null;
 }
 
 /**
@@ -551,7 +562,10 @@ export interface Proposal {
   summary: string;
   /** How the proposal was closed, or `null` if it is open. */
   outcome: ProposalOutcome | null;
-  /** This bot's vote, or `null` if it has not voted. */
+  /**
+   * This bot's vote, or `null` if it has not voted. While the proposal is open, this includes a
+   * vote that is not committed yet, and so is missing from `yes` and `no`.
+   */
   own_vote: Choice | null;
   /** The remaining voting period, or `null` if the proposal is closed. */
   remaining_ms: number | null;
@@ -1004,6 +1018,11 @@ export interface NewInvitation {
   addresses: Array<string>;
   /** When the invitation expires. */
   expires_at: UnixMillis;
+  /**
+   * A text to show to the owner if all addresses are private, so that only bots in the same
+   * network can use the invitation. Otherwise `null`.
+   */
+  warning: string | null;
 }
 
 /** Admits a bot by its public key, or approves a join request. */
@@ -1080,6 +1099,31 @@ export interface ProofFile {
   checkpoint: Checkpoint;
 }
 
+/** The result of dialling one of the bot's own addresses. */
+export interface AddressCheck {
+  /** The advertised address. */
+  address: string;
+  /** `false` for the address of a relay, and for an onion address if the bot has no proxy. */
+  is_dialled: boolean;
+  /** Why the dial failed, or `null` if it succeeded or was not made. */
+  error: string | null;
+}
+
+/** A bot's network settings, and the results of dialling its own addresses. */
+export interface Reachability {
+  /** The addresses on which the bot was told to listen. */
+  listeners: Array<string>;
+  /** One result for each advertised address. */
+  addresses: Array<AddressCheck>;
+  /**
+   * The configured relays to which the bot is not connected. If it has no relay at all, a relay
+   * that another member advertises takes their place.
+   */
+  unused_relays: Array<AddressCheck>;
+  /** The URL of the bot's proxy without its credentials, or `null` if the bot dials directly. */
+  proxy: string | null;
+}
+
 /**
  * The characters that a server treats as equal in nicknames, channel names and masks.
  *
@@ -1116,7 +1160,10 @@ export interface ChatLimits {
   line_burst?: number;
   /** The time between lines after a burst. Defaults to 2 seconds. */
   line_interval_ms?: number;
-  /** How many of those may overwrite or forget another user's text. Defaults to 10. */
+  /**
+   * How many of those may overwrite or forget a text, other than the visitor's own of the last
+   * day. Defaults to 10.
+   */
   removals_per_day?: number;
 }
 
@@ -1149,14 +1196,16 @@ export interface ChatConfig {
   /** Thresholds and rate limits. */
   limits?: ChatLimits;
   /**
-   * The users that no ban may match: the bot's owners, as hostmasks, accounts (`$a:ann`) or
-   * Matrix user ids. Add the IP address behind a cloak too, because servers match both.
+   * The users that no ban may match, such as the bot's owners. Each is a list of that user's
+   * hostmasks, accounts (`$a:ann`), real names (`$r:Ann`) or Matrix user ids. Add the IP
+   * address behind a cloak too, because servers match both.
    *
    * A wildcard protects every user that it matches, so `*!*@home.example` rules out all bans by
-   * nickname. Unless the list is empty, bans by account need an account in it, bans by host a
-   * hostmask, and bans by real name a real name (`$r:Ann`).
+   * nickname. Bans by host are set only if each list has a hostmask, bans by account only if
+   * each has an account, and bans by real name only if each has a real name. An empty list is
+   * ignored.
    */
-  owners?: Array<string>;
+  owners?: Array<Array<string>>;
   /**
    * The text that marks a message as a command. Defaults to `!`. If it is empty, the bot must
    * be addressed.
@@ -1164,6 +1213,11 @@ export interface ChatConfig {
   prefix?: string;
   /** The chat protocol, which determines the masks that apply. Defaults to IRC. */
   protocol?: ChatProtocol;
+  /**
+   * The names of the members' commands that all users may run with `call`. The others are only
+   * for owners, because the member that runs a command sees this bot as its caller.
+   */
+  public_commands?: Array<string>;
   /** The bot's IRC real name. Bans by real name are not set unless it is known. */
   real_name?: string | null;
 }
@@ -1203,7 +1257,7 @@ export interface NotifyOwnersChatEvent {
 
 /** A shared ban that has been validated for one channel. */
 export interface ChatChannelBan {
-  /** The mask in its original spelling. */
+  /** The mask in its original case, with omitted parts completed: `Troll!*@*` for `Troll`. */
   mask: string;
   /** The reason: at most 160 bytes without control characters. */
   reason: string;
@@ -1285,7 +1339,10 @@ export interface ChatMessage {
   text: string;
   /** The sender's account, if it is logged in. */
   account?: string | null;
-  /** `true` if the integration has already removed a prefix or the bot's name from `text`. */
+  /**
+   * `true` if the integration has already removed a command prefix from `text`. Leave the bot's
+   * name in the text, as `NICK: COMMAND`, because no other bot answers such a message.
+   */
   addressed?: boolean;
   /** The channel or room, or `null` for a private message. */
   channel?: string | null;
@@ -1324,7 +1381,7 @@ export interface ChatChannel {
   apply_bans?: boolean;
   /**
    * The channel's current ban list. A shared ban that an operator removes from it is not set
-   * again until its expiry changes or the bot rejoins.
+   * again, even after a restart, unless an owner endorses it again.
    */
   bans?: Array<ChatListedBan>;
   /** The capacity of the ban list: the server's `MAXLIST`. By default it is unlimited. */
@@ -1343,8 +1400,13 @@ export interface ChatBanScope {
 export interface ChatBanEndorsement {
   /** The member. */
   bot: NamedBot;
-  /** `true` if the member is a voter. Only then does the endorsement count. */
+  /** `true` if the member is a voter. The endorsement then counts on every bot. */
   is_voter: boolean;
+  /**
+   * `true` if the endorsement counts on this bot, because the ban was active in the community
+   * that this bot has moved from.
+   */
+  is_inherited: boolean;
   /** The reason: at most 160 bytes without control characters. */
   reason: string;
   /** The chat user who asked for the ban. It may be empty. */
@@ -1375,7 +1437,7 @@ export interface ChatBan {
   active: boolean;
   /** The number of further voters that must endorse the ban. */
   endorsements_needed: number;
-  /** The endorsements: those of voters first, and then by age. There is at least one. */
+  /** The endorsements: those that count first, and then by age. There is at least one. */
   endorsements: Array<ChatBanEndorsement>;
   /**
    * When too few endorsements will remain or, if the ban is not active, none. `null` if that
@@ -1429,7 +1491,15 @@ export interface ChatFact {
   text: string;
   /** The chat user who wrote the text, as reported by the bot that stored it. It may be empty. */
   by: string;
-  /** The chat user who has since restored, locked or unlocked the text. */
+  /**
+   * When a chat user last wrote or restored the text, or `null` if it came from another bot's
+   * database. Imports and moves to another community keep this time.
+   */
+  changed_at: UnixMillis | null;
+  /**
+   * The chat user who last restored, locked or unlocked this factoid without writing its text,
+   * or `null` if the last change was the one by `by`.
+   */
   editor: string | null;
   /** `true` if the factoid must be unlocked before it can be changed. */
   locked: boolean;
@@ -1487,7 +1557,7 @@ export interface DisconnectParams {
 
 /** The parameters of `set_addresses`. */
 export interface SetAddressesParams {
-  /** The addresses, in order of preference. */
+  /** At most 8 addresses with 768 characters in total, in order of preference. */
   addresses: Array<string>;
 }
 

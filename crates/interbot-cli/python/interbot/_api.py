@@ -125,7 +125,8 @@ class Api:
         """Replaces the addresses that this bot advertises and puts into new invitations.
 
         Args:
-            addresses: The addresses, in order of preference.
+            addresses: At most 8 addresses with 768 characters in total, in order of
+                preference.
         """
         reply: None = await self._client.request(
             "set_addresses",
@@ -1225,6 +1226,24 @@ class Api:
         )
         return reply
 
+    async def check_reachability(
+        self,
+    ) -> types.Reachability:
+        """Dials each address that the bot advertises, and checks that the bot itself answers
+        there.
+
+        The connections go through the bot's proxy, if it has one. The response can take 20 s,
+        or 60 s with a proxy. A firewall or router may treat connections from other computers
+        differently.
+        """
+        reply: types.Reachability = await self._client.request(
+            "check_reachability",
+            {},
+            {},
+            types.Reachability,
+        )
+        return reply
+
     def chat_open(
         self,
         *,
@@ -1465,8 +1484,9 @@ class Api:
         network: str,
         ban: types.ChatBanRequest,
     ) -> types.ChatBan:
-        """Endorses a ban. It fails if the mask is malformed, cannot be checked by any bot, or
-        matches nearly all users, an owner or this bot.
+        """Endorses a ban. It fails if the mask is malformed, or matches nearly all users, an
+        owner or this bot. It also fails for an extban such as `$~a` or `$j:#channel`, whose
+        users cannot be determined from the mask.
 
         Args:
             network: The network of a session that `chat.open` has started on this connection.
@@ -1726,6 +1746,7 @@ class BlockingApi(Wrapper):
     confirm_checkpoint = blocking(Api.confirm_checkpoint)
     migrate = blocking(Api.migrate)
     migration_report = blocking(Api.migration_report)
+    check_reachability = blocking(Api.check_reachability)
     chat_open = blocking_subscription(Api.chat_open)
     chat_configure = blocking(Api.chat_configure)
     chat_message = blocking(Api.chat_message)

@@ -161,7 +161,7 @@ class Status:
     online_members: int
     """The number of members that are online, including this bot."""
     links: int
-    """The number of open links."""
+    """The number of open links, except consensus links."""
     data: SyncStatus
     """The state of the replicated store."""
     uptime_ms: int
@@ -200,7 +200,7 @@ class Metrics:
     """All metrics, in a fixed order."""
 
 
-LinkState: TypeAlias = Literal["connecting", "open", "restricted"]
+LinkState: TypeAlias = Literal["connecting", "open", "restricted", "consensus"]
 """The state of a link."""
 
 
@@ -216,12 +216,16 @@ class Peer:
     """`true` if this bot dialled, and `false` if it accepted the connection."""
     is_eager: bool
     """`true` if posts are pushed on this link, and `false` if they are only announced."""
+    is_relayed: bool
+    """`true` if the link's packets currently pass through a relay."""
     sent_bytes: int
     """The number of bytes sent on the link."""
     received_bytes: int
     """The number of bytes received on the link."""
     address: str | None = None
-    """The address that was dialled, or `None` for an inbound link."""
+    """The dialled address that has connected, or the first one while connecting. `None` for an
+    inbound link.
+    """
     challenge: str | None = None
     """The string that the dialling bot sent in the handshake, and that the other bot returned
     reversed. `None` if the link is not open.
@@ -229,7 +233,11 @@ class Peer:
     open_ms: int | None = None
     """How long the link has been open, or `None` if it is not."""
     round_trip_ms: int | None = None
-    """The round-trip time of the handshake, or `None` if the link is not open."""
+    """The round-trip time that the transport estimates, or else that of the handshake. `None` if
+    the link is not open.
+    """
+    transport: str | None = None
+    """The transport, such as `tcp`, `ws` or `iroh`. `None` if the host has not reported it."""
 
 
 UnixMillis: TypeAlias = int
@@ -552,7 +560,9 @@ class Proposal:
     outcome: ProposalOutcome | None = None
     """How the proposal was closed, or `None` if it is open."""
     own_vote: Choice | None = None
-    """This bot's vote, or `None` if it has not voted."""
+    """This bot's vote, or `None` if it has not voted. While the proposal is open, this includes
+    a vote that is not committed yet, and so is missing from `yes` and `no`.
+    """
     remaining_ms: int | None = None
     """The remaining voting period, or `None` if the proposal is closed."""
 
@@ -1030,6 +1040,10 @@ class NewInvitation:
     """The addresses at which the invited bot will try to reach this one."""
     expires_at: UnixMillis
     """When the invitation expires."""
+    warning: str | None = None
+    """A text to show to the owner if all addresses are private, so that only bots in the same
+    network can use the invitation. Otherwise `None`.
+    """
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -1112,6 +1126,34 @@ class ProofFile:
     """The latest block in the proof."""
 
 
+@dataclass(frozen=True, kw_only=True)
+class AddressCheck:
+    """The result of dialling one of the bot's own addresses."""
+
+    address: str
+    """The advertised address."""
+    is_dialled: bool
+    """`false` for the address of a relay, and for an onion address if the bot has no proxy."""
+    error: str | None = None
+    """Why the dial failed, or `None` if it succeeded or was not made."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Reachability:
+    """A bot's network settings, and the results of dialling its own addresses."""
+
+    listeners: list[str]
+    """The addresses on which the bot was told to listen."""
+    addresses: list[AddressCheck]
+    """One result for each advertised address."""
+    unused_relays: list[AddressCheck]
+    """The configured relays to which the bot is not connected. If it has no relay at all, a
+    relay that another member advertises takes their place.
+    """
+    proxy: str | None = None
+    """The URL of the bot's proxy without its credentials, or `None` if the bot dials directly."""
+
+
 ChatCaseMapping: TypeAlias = Literal["ascii", "rfc1459", "strict-rfc1459", "rfc8265"]
 """The characters that a server treats as equal in nicknames, channel names and masks.
 
@@ -1145,7 +1187,9 @@ class ChatLimits:
     line_interval_ms: int | None = None
     """The time between lines after a burst. Defaults to 2 seconds."""
     removals_per_day: int | None = None
-    """How many of those may overwrite or forget another user's text. Defaults to 10."""
+    """How many of those may overwrite or forget a text, other than the visitor's own of the last
+    day. Defaults to 10.
+    """
 
 
 ChatProtocol: TypeAlias = Literal["irc", "matrix", "other"]
@@ -1174,13 +1218,15 @@ class ChatConfig:
     """The bot's `nick!user@host`. Bans by host are not set until it is known."""
     limits: ChatLimits | None = None
     """Thresholds and rate limits."""
-    owners: list[str] | None = None
-    """The users that no ban may match: the bot's owners, as hostmasks, accounts (`$a:ann`) or
-    Matrix user ids. Add the IP address behind a cloak too, because servers match both.
+    owners: list[list[str]] | None = None
+    """The users that no ban may match, such as the bot's owners. Each is a list of that user's
+    hostmasks, accounts (`$a:ann`), real names (`$r:Ann`) or Matrix user ids. Add the IP
+    address behind a cloak too, because servers match both.
 
     A wildcard protects every user that it matches, so `*!*@home.example` rules out all bans
-    by nickname. Unless the list is empty, bans by account need an account in it, bans by host
-    a hostmask, and bans by real name a real name (`$r:Ann`).
+    by nickname. Bans by host are set only if each list has a hostmask, bans by account only
+    if each has an account, and bans by real name only if each has a real name. An empty list
+    is ignored.
     """
     prefix: str | None = None
     """The text that marks a message as a command. Defaults to `!`. If it is empty, the bot must
@@ -1188,6 +1234,10 @@ class ChatConfig:
     """
     protocol: ChatProtocol | None = None
     """The chat protocol, which determines the masks that apply. Defaults to IRC."""
+    public_commands: list[str] | None = None
+    """The names of the members' commands that all users may run with `call`. The others are only
+    for owners, because the member that runs a command sees this bot as its caller.
+    """
     real_name: str | None = None
     """The bot's IRC real name. Bans by real name are not set unless it is known."""
 
@@ -1238,7 +1288,7 @@ class ChatChannelBan:
     """A shared ban that has been validated for one channel."""
 
     mask: str
-    """The mask in its original spelling."""
+    """The mask in its original case, with omitted parts completed: `Troll!*@*` for `Troll`."""
     reason: str
     """The reason: at most 160 bytes without control characters."""
     expires_at: UnixMillis | None = None
@@ -1318,7 +1368,9 @@ class ChatMessage:
     account: str | None = None
     """The sender's account, if it is logged in."""
     addressed: bool | None = None
-    """`true` if the integration has already removed a prefix or the bot's name from `text`."""
+    """`true` if the integration has already removed a command prefix from `text`. Leave the
+    bot's name in the text, as `NICK: COMMAND`, because no other bot answers such a message.
+    """
     channel: str | None = None
     """The channel or room, or `None` for a private message."""
     host: str | None = None
@@ -1357,7 +1409,7 @@ class ChatChannel:
     """
     bans: list[ChatListedBan] | None = None
     """The channel's current ban list. A shared ban that an operator removes from it is not set
-    again until its expiry changes or the bot rejoins.
+    again, even after a restart, unless an owner endorses it again.
     """
     max_bans: int | None = None
     """The capacity of the ban list: the server's `MAXLIST`. By default it is unlimited."""
@@ -1380,7 +1432,11 @@ class ChatBanEndorsement:
     bot: NamedBot
     """The member."""
     is_voter: bool
-    """`true` if the member is a voter. Only then does the endorsement count."""
+    """`true` if the member is a voter. The endorsement then counts on every bot."""
+    is_inherited: bool
+    """`true` if the endorsement counts on this bot, because the ban was active in the community
+    that this bot has moved from.
+    """
     reason: str
     """The reason: at most 160 bytes without control characters."""
     by: str
@@ -1408,7 +1464,7 @@ class ChatBan:
     endorsements_needed: int
     """The number of further voters that must endorse the ban."""
     endorsements: list[ChatBanEndorsement]
-    """The endorsements: those of voters first, and then by age. There is at least one."""
+    """The endorsements: those that count first, and then by age. There is at least one."""
     expires_at: UnixMillis | None = None
     """When too few endorsements will remain or, if the ban is not active, none. `None` if that
     never happens.
@@ -1467,8 +1523,14 @@ class ChatFact:
     """
     by: str
     """The chat user who wrote the text, as reported by the bot that stored it. It may be empty."""
+    changed_at: UnixMillis | None = None
+    """When a chat user last wrote or restored the text, or `None` if it came from another bot's
+    database. Imports and moves to another community keep this time.
+    """
     editor: str | None = None
-    """The chat user who has since restored, locked or unlocked the text."""
+    """The chat user who last restored, locked or unlocked this factoid without writing its text,
+    or `None` if the last change was the one by `by`.
+    """
     locked: bool
     """`true` if the factoid must be unlocked before it can be changed."""
 
