@@ -33,7 +33,7 @@ jobs:
       # The script installs Debian packages itself only if it runs as root.
       - run: |
           sudo apt-get update
-          sudo apt-get install -y --no-install-recommends eggdrop libssl-dev ngircd pkg-config
+          sudo apt-get install -y --no-install-recommends eggdrop inspircd libssl-dev ngircd pkg-config
       - run: bash .ci/run
 
   nat:

@@ -390,6 +390,11 @@ proc interbot::handle_user_change {args} {
 proc interbot::handle_mode {nick uhost handle channel mode target} {
     # Otherwise eggdrop would set a shared ban again that an operator has removed.
     if {$mode eq "-b" && ![isbotnick $nick]} { remove_stored_ban $channel $target }
+    # With +dynamicbans, eggdrop removes an extban after `ban-time`. That is not an operator's
+    # decision, so the session must start afresh in this channel.
+    if {$mode eq "-b" && [isbotnick $nick] && [is_extban $target]} {
+        chat leave_channel [list channel [json_string $channel]]
+    }
     if {$mode in {+b -b} || [isbotnick $target]} schedule_synchronise
     return 0
 }

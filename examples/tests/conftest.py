@@ -1,6 +1,6 @@
 """Tests of the integrations with real servers and bots: `bash .ci/integrations`.
 
-They need ngircd, eggdrop, the packages in requirements.txt, and `interbot` on PYTHONPATH.
+They need ngircd, inspircd, eggdrop, the packages in requirements.txt, and `interbot` on PYTHONPATH.
 INTERBOT_PROGRAM and IRC_BOT_PROGRAM name the programs to test.
 """
 

@@ -103,7 +103,7 @@ class User:
             modes, *arguments = line.text.split()
             for sign, letters in re.findall(r"([+-])(\w+)", modes):
                 for letter in [letter for letter in letters if letter in "bo"]:
-                    argument = arguments.pop(0)
+                    argument = arguments.pop(0).removeprefix(":")
                     if letter == "b":
                         masks = masks | {argument} if sign == "+" else masks - {argument}
         return masks
@@ -113,7 +113,12 @@ class IrcServer:
     """ngIRCd, on which `ann` is the operator of the channel and the owner of all bots."""
 
     def __init__(self, testbed):
-        self.testbed, self.port = testbed, testbed.port("ngircd")
+        self.testbed, self.port = testbed, testbed.port("ircd")
+        self._start(testbed)
+        until(lambda: is_listening(self.port))
+        self.ann = User(self.port, "ann")
+
+    def _start(self, testbed):
         testbed.write(
             "ngircd",
             "ngircd.conf",
@@ -134,8 +139,6 @@ class IrcServer:
             """,
         )
         testbed.start("ngircd", "ngircd", "-n", "-f", "ngircd.conf")
-        until(lambda: is_listening(self.port))
-        self.ann = User(self.port, "ann")
 
     def await_bots(self, *nicks, since=0):
         """Waits until the bots are in the channel, and their chat sessions are open."""
@@ -222,3 +225,22 @@ class IrcServer:
             """,
         )
         self.testbed.start(name, os.environ["IRC_BOT_PROGRAM"])
+
+
+class ExtbanServer(IrcServer):
+    """InspIRCd, which has bans by account (`R:`) and mutes (`m:`)."""
+
+    def _start(self, testbed):
+        testbed.write(
+            "inspircd",
+            "inspircd.conf",
+            f"""
+            <server name="irc.example.org" description="test" network="TeaNet">
+            <bind address="127.0.0.1" port="{self.port}" type="clients">
+            <connect allow="*" resolvehostnames="no" localmax="9" globalmax="9" threshold="999">
+            <module name="ident"> <module name="muteban"> <module name="services_account">
+            """,
+        )
+        config = testbed.root / "inspircd/inspircd.conf"
+        options = ["--nofork", "--nolog", "--nopid", "--runasroot", f"--config={config}"]
+        testbed.start("inspircd", "inspircd", *options)

@@ -4,7 +4,7 @@ import signal
 import time
 
 import pytest
-from irc import CHANNEL, KINDS
+from irc import CHANNEL, KINDS, ExtbanServer
 from testbed import QUIET_PERIOD, until
 
 from interbot.types import ChatBanRequest, ChatConfig
@@ -64,13 +64,14 @@ def test_channel_follows_the_safe_shared_bans(testbed, server, kind):
     time.sleep(QUIET_PERIOD)
     assert ann.bans() == {month, manual}
 
-    # The bot removes a ban that has ended while it was down.
+    # The bot removes a ban that has ended while it was down, and remembers the lifted one.
     testbed.processes["bot"].send_signal(signal.SIGTERM)
     testbed.processes["bot"].wait()
     voters.unban(month)
-    voters.unban(decades)
     start_as_operator(server, kind)
-    until(lambda: ann.bans() == {manual})
+    until(lambda: month not in ann.bans())
+    time.sleep(QUIET_PERIOD)
+    assert ann.bans() == {manual}
     assert not ann.find(command="KICK")
 
 
@@ -85,3 +86,30 @@ def test_full_ban_list_is_reported_and_filled_when_there_is_room(testbed, server
     ann.expect(contains=f"The ban list of {CHANNEL} is full", nick="bot", target="ann")
     ann.send(f"MODE {CHANNEL} -b *!*@0.example")
     until(lambda: "*!*@spam.example" in ann.bans())
+
+
+@pytest.mark.parametrize("kind", ["eggdrop", "limnoria"])
+def test_extbans_and_short_masks_are_set_and_removed(testbed, kind):
+    server, voters = ExtbanServer(testbed), Voters(testbed)
+    settings = {
+        "eggdrop": f"""
+            set interbot(protected) ann=R:ann
+            bind msg n expire expire
+            proc expire {{args}} {{ pushmode {CHANNEL} -b R:Troll }}
+        """,
+        "limnoria": {"plugins.Interbot.protected": "ann=R:ann"},
+    }
+    ann, masks = server.ann, ["R:Troll", "m:loud.example", "eve@spam.example"]
+    for mask in [*masks, "R:ann"]:
+        voters.ban(mask)
+    start_as_operator(server, kind, more=settings[kind])
+    until(lambda: ann.bans() == {"R:Troll", "m:*!*@loud.example", "*!eve@spam.example"})
+    if kind == "eggdrop":
+        # This is what eggdrop does after `ban-time`.
+        time.sleep(3)
+        since = ann.say("bot", "expire")
+        ann.expect(since, "+b", command="MODE")
+        assert "R:Troll" in ann.bans()
+    for mask in masks:
+        voters.unban(mask)
+    until(lambda: not ann.bans())

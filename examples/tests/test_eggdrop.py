@@ -72,7 +72,7 @@ def test_rehash_loads_the_script_and_then_keeps_the_program(testbed, server):
 
 def test_owner_is_told_why_the_program_is_not_running(testbed, server):
     server.eggdrop("egg", more="set interbot(program) /no/such/program")
-    server.eggdrop("mug", more=f"set interbot(listen) {testbed.address('ngircd')}")
+    server.eggdrop("mug", more=f"set interbot(listen) {testbed.address('ircd')}")
     for nick, problem in [("egg", "set interbot(program) to its path"), ("mug", "cannot listen")]:
         server.ann.expect(nick=nick, command="JOIN")
         server.ann.ask(nick, "!status", problem)
