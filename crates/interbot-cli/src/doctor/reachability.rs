@@ -44,6 +44,8 @@ pub(crate) struct Reachability {
     listeners: Vec<String>,
     /// The URL of the bot's proxy without its credentials, or `None` if the bot dials directly.
     proxy: Option<String>,
+    /// Why the bot cannot connect to its proxy, or `None` if it can or has none.
+    proxy_error: Option<String>,
     /// One result for each advertised address.
     addresses: Vec<AddressCheck>,
     /// The configured relays to which the bot is not connected. If it has no relay at all, a relay
@@ -105,7 +107,12 @@ pub(crate) async fn check(bot: &Bot, network: &Network) -> Result<Reachability> 
             error: Some("this bot is not connected to this relay; see the bot's log".into()),
         }));
     }
+    let proxy_error = match &network.proxy {
+        Some(proxy) => proxy.check().await.err().map(|error| error.to_string()),
+        None => None,
+    };
     Ok(Reachability {
+        proxy_error,
         unused_relays,
         listeners: network.listen.iter().map(ToString::to_string).collect(),
         proxy: network.proxy.as_ref().map(ToString::to_string),
@@ -117,8 +124,17 @@ impl Reachability {
     /// Returns the checks of a bot to which `inbound_links` members are connected.
     pub(super) fn findings(&self, inbound_links: u64) -> Vec<(&'static str, Finding)> {
         let proxy = self.proxy.iter().map(|proxy| {
-            let message = format!("all outbound connections go through {proxy}");
-            ("proxy", (Outcome::Ok, message))
+            let finding = match &self.proxy_error {
+                None => (
+                    Outcome::Ok,
+                    format!("all outbound connections go through {proxy}"),
+                ),
+                Some(error) => (
+                    Outcome::Failed,
+                    format!("{error}; start the proxy, or correct --proxy"),
+                ),
+            };
+            ("proxy", finding)
         });
         let addresses =
             (self.addresses.iter()).map(|one| ("address", one.finding(&self.listeners)));
@@ -148,20 +164,27 @@ impl Reachability {
         if self.addresses.is_empty() {
             let problem = "this bot only dials, so it cannot invite and needs a reachable member";
             (Outcome::Warning, format!("{problem}; {remedy}"))
+        } else if public.is_empty() && inbound_links > 0 {
+            // A community in one local network needs no more.
+            let message =
+                "members have connected to this bot, but it advertises only private addresses";
+            (Outcome::Ok, format!("{message}; {remedy}"))
         } else if public.is_empty() {
-            // A community in one local network needs no more, as an inbound link shows.
-            let outcome = if inbound_links > 0 {
-                Outcome::Ok
-            } else {
-                Outcome::Warning
-            };
             (
-                outcome,
+                Outcome::Warning,
                 format!("this bot is not reachable from the internet; {remedy}"),
             )
         } else if inbound_links > 0 {
             let members = count(inbound_links, "member has", "members have");
             (Outcome::Ok, format!("{members} connected to this bot"))
+        } else if public
+            .iter()
+            .any(|one| relay::is_relay(&one.address) && one.error.is_none())
+        {
+            (
+                Outcome::Ok,
+                "members can reach this bot through its relay".into(),
+            )
         } else if public.iter().any(|one| one.finding(&[]).0 == Outcome::Ok) {
             let message = "probably reachable, but no member has connected to this bot; if none \
                            can, check the firewall";

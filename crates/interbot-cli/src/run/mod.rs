@@ -20,7 +20,7 @@ pub(crate) use self::input::read_invitation;
 pub(crate) use self::migration::Migrator;
 pub(crate) use self::network::Network;
 use self::service::{Instance, Service};
-use crate::config::{Config, NetworkArgs};
+use crate::config::{Config, NetworkArgs, Settings};
 use crate::error::Result;
 use crate::output::Output;
 use crate::verbs::{RULES_HELP, apply_rules};
@@ -118,7 +118,7 @@ impl StartVerb {
 
     async fn start(&self, mut config: Config, output: Output) -> Result<(Service, Instance)> {
         let args = self.bot();
-        let had_proxy = config.settings.proxy.is_some();
+        let stored = config.settings.clone();
         config.settings.apply(&args.network);
         config.settings.name = args.name.clone().or(config.settings.name);
         // This comes before the signal handlers, so that Ctrl-C can end the wait for input.
@@ -176,14 +176,32 @@ impl StartVerb {
         // A parent process passes its options at every start.
         if !args.rpc {
             let is_saved = !matches!(self, Self::Run { .. }) && service.config.save_if_new()?;
-            if service.config.settings.proxy.is_some() && !had_proxy && !is_saved {
-                output.warning(
-                    "the configuration file has no `proxy`, so a start without this option dials \
-                     directly",
-                );
+            if !is_saved {
+                warn_of_unsaved_options(&stored, &service.config.settings, output);
             }
         }
         Ok((service, instance))
+    }
+}
+
+/// Points out the options of this start whose absence from a later one would do harm unnoticed.
+fn warn_of_unsaved_options(stored: &Settings, used: &Settings, output: Output) {
+    if used.proxy.is_some() && stored.proxy.is_none() {
+        output.warning(
+            "the configuration file has no `proxy`, so a start without this option dials directly",
+        );
+    }
+    for (name, differs) in [
+        ("advertise", used.advertise != stored.advertise),
+        ("serve-relay", used.serve_relay != stored.serve_relay),
+        ("relay", used.relay != stored.relay),
+        ("public-relays", used.public_relays != stored.public_relays),
+    ] {
+        if differs {
+            output.warning(&format!(
+                "--{name} applies to this start only; to keep it, set `{name}` in config.toml"
+            ));
+        }
     }
 }
 

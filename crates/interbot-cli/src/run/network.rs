@@ -29,6 +29,10 @@ impl Network {
                 ));
             }
         }
+        // The builder permits any scheme once it has a transport that is not built in.
+        for address in &settings.advertise {
+            interbot_host::check_address(address)?;
+        }
         let listen = settings.listen()?;
         let has_wss = listen.iter().any(|address| address.scheme == "wss");
         if has_wss && (settings.tls_cert.is_none() || settings.tls_key.is_none()) {

@@ -126,6 +126,10 @@ fn mistaken_network_options_are_explained_without_the_password() {
         ("--transports ws --listen 127.0.0.1:0", "tcp://"),
         ("--listen wss://127.0.0.1:0", "--tls-cert"),
         ("--listen example.org:7700", "example.org:7700"),
+        (
+            "--advertise https://example.org/bot",
+            "https://example.org/bot",
+        ),
     ] {
         let mut process = bot.spawn(&format!("create {options}"));
         let (status, stderr) = (process.wait(), process.stderr());
@@ -136,11 +140,12 @@ fn mistaken_network_options_are_explained_without_the_password() {
 }
 
 #[test]
-fn proxy_that_is_missing_from_the_configuration_file_is_pointed_out() {
+fn options_that_are_missing_from_the_configuration_file_are_pointed_out() {
     let mut bot = TestBot::create("ann");
     bot.stop();
-    let process = bot.spawn("run --proxy socks5://127.0.0.1:1");
+    let process = bot.spawn("run --proxy socks5://127.0.0.1:1 --advertise a.onion:1");
     wait_until(|| process.stderr().contains("dials directly"));
+    wait_until(|| process.stderr().contains("set `advertise` in config.toml"));
     let mut command = bot.command("systemd-unit");
     let status = command
         .env("INTERBOT_PROXY", "socks5://127.0.0.1:1")
@@ -148,6 +153,17 @@ fn proxy_that_is_missing_from_the_configuration_file_is_pointed_out() {
         .unwrap()
         .status;
     assert_eq!(status.code(), Some(2));
+}
+
+#[test]
+fn doctor_fails_if_the_proxy_is_down() {
+    let (mut bot, down) = (TestBot::new(), free_address());
+    bot.start(&format!("create --proxy socks5://{down}"));
+    assert_doctor_says(
+        &bot,
+        &format!("cannot connect to the proxy socks5://{down}"),
+    );
+    assert_eq!(bot.try_run("doctor"), None);
 }
 
 #[test]

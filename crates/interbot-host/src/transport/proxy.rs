@@ -1,6 +1,7 @@
 //! Outbound connections through a SOCKS5 proxy (RFC 1928), such as Tor's.
 
 use std::str::FromStr;
+use std::time::Duration;
 use std::{fmt, io};
 
 use interbot::api::{Error, ErrorKind};
@@ -10,6 +11,9 @@ use tokio_socks::tcp::Socks5Stream;
 
 use super::{race, socket};
 use crate::{Address, AddressFilter};
+
+/// How long connecting to the proxy itself may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A SOCKS5 proxy, which is parsed from `socks5://[USER:PASSWORD@]HOST:PORT`.
 ///
@@ -29,10 +33,7 @@ impl Proxy {
     ///
     /// Fails if the proxy cannot be reached, or refuses. The message names the proxy.
     pub async fn connect(&self, destination: &Address) -> io::Result<TcpStream> {
-        let stream = self.connect_to_proxy().await.map_err(|error| {
-            let message = format!("cannot connect to the proxy {self}: {error}");
-            io::Error::new(error.kind(), message)
-        })?;
+        let stream = self.connect_to_proxy().await?;
         let target = (destination.host(), destination.port());
         let tunnel = match &self.credentials {
             Some((user, password)) => {
@@ -55,10 +56,28 @@ impl Proxy {
         })
     }
 
+    /// Checks that the proxy accepts TCP connections. It is not asked to connect anywhere.
+    ///
+    /// # Errors
+    ///
+    /// Fails if it refuses, or does not respond within 10 s. The message names the proxy.
+    pub async fn check(&self) -> io::Result<()> {
+        self.connect_to_proxy().await.map(drop)
+    }
+
     async fn connect_to_proxy(&self) -> io::Result<TcpStream> {
-        let resolved = tokio::net::lookup_host(self.address.lookup_name()?).await?;
-        let candidates = AddressFilter::Trusted.select(resolved)?.into_iter();
-        race(candidates.map(|ip| socket::connect(ip, None)).collect()).await
+        let connect = async {
+            let resolved = tokio::net::lookup_host(self.address.lookup_name()?).await?;
+            let candidates = AddressFilter::Trusted.select(resolved)?.into_iter();
+            race(candidates.map(|ip| socket::connect(ip, None)).collect()).await
+        };
+        let result = tokio::time::timeout(CONNECT_TIMEOUT, connect).await;
+        result
+            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+            .map_err(|error| {
+                let message = format!("cannot connect to the proxy {self}: {error}");
+                io::Error::new(error.kind(), message)
+            })
     }
 
     fn parse(text: &str) -> Option<Self> {

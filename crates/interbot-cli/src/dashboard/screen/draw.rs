@@ -5,6 +5,7 @@ use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Style, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{self, Block, Borders, Paragraph, Row, Tabs, Wrap};
+use unicode_truncate::UnicodeTruncateStr;
 
 use super::{Screen, Snapshot, TABS, Tab};
 use crate::output::{Cell, Table, Tone, escape};
@@ -76,8 +77,15 @@ impl Screen {
         if table.rows.is_empty() {
             return frame.render_widget(Paragraph::new(table.placeholder.dim()).block(block), area);
         }
-        let rows = table.rows.iter().map(|row| Row::new(row.iter().map(span)));
-        let mut widget = widgets::Table::new(rows, fit_columns(table, area.width))
+        let widths = fit_columns(table, area.width);
+        let rows = table.rows.iter().map(|row| {
+            Row::new(
+                row.iter()
+                    .zip(&widths)
+                    .map(|(cell, width)| ellipsise(span(cell), *width)),
+            )
+        });
+        let mut widget = widgets::Table::new(rows, widths.clone())
             .column_spacing(COLUMN_SPACING)
             .row_highlight_style(Style::new().reversed())
             .block(block);
@@ -153,6 +161,17 @@ fn fit_columns(table: &Table, available: u16) -> Vec<u16> {
     };
     let limit = (0..=available).rev().find(fits).unwrap_or(0);
     widths.iter().map(|width| limit.min(*width)).collect()
+}
+
+/// Shortens `span` to `width` cells, and marks the omission.
+fn ellipsise(span: Span<'static>, width: u16) -> Span<'static> {
+    if span.width() <= width.into() {
+        return span;
+    }
+    let (kept, _) = span
+        .content
+        .unicode_truncate(width.saturating_sub(1).into());
+    Span::styled(format!("{kept}…"), span.style)
 }
 
 fn cells(count: usize) -> u16 {

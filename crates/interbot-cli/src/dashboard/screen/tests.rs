@@ -111,6 +111,17 @@ fn data_tab_pages_searches_and_opens_history() {
 }
 
 #[test]
+fn text_that_does_not_fit_ends_with_an_ellipsis() {
+    let (mut screen, snapshot) = (Screen::default(), snapshot());
+    press(&mut screen, &snapshot, "2");
+    let shown = render(&mut screen, &snapshot, 80, 24);
+    assert!(
+        shown.contains("茶…") && !shown.contains("first…"),
+        "{shown}"
+    );
+}
+
+#[test]
 fn every_tab_renders_at_any_size() {
     for snapshot in [snapshot(), Snapshot::default()] {
         let mut screen = Screen::default();
