@@ -121,12 +121,14 @@ async fn datagram_that_cannot_be_forwarded_disconnects_only_its_sender() {
     for (frame_type, rest) in frames {
         let mut sender = RawClient::log_in(&relay, &attacker).await;
         sender.send(&[frame_type, to.as_bytes(), rest]).await;
-        assert_eq!(sender.receive().await, None);
+        // The founder may be dialling both keys. An idle client is disconnected only after a ping.
+        while let Some(frame) = sender.receive().await {
+            assert_ne!(frame[0], FrameType::Ping as u8);
+        }
     }
 
     let mut sender = RawClient::log_in(&relay, &attacker).await;
     sender.send(&[&[4], to.as_bytes(), &longest]).await;
-    // The founder may be dialling the recipient meanwhile.
     while recipient.receive().await.unwrap().len() < MAX_PACKET_SIZE {}
 }
 
