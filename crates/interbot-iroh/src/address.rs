@@ -8,30 +8,29 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use interbot::BotId;
 use interbot::api::{Error, ErrorKind};
-use iroh::RelayUrl;
+use interbot_host::Address;
 
-pub(crate) const SCHEME: &str = "iroh://";
 const DEFAULT_PORT: u16 = 443;
 /// Length in bytes of the hash of a relay's key. Impersonation requires a second preimage.
 const KEY_HASH_LEN: usize = 16;
-/// Length in bytes of the prefix of the operator's id.
-const OPERATOR_LEN: usize = 2;
+/// Length in bytes of the hash of the operator's id.
+const OPERATOR_HASH_LEN: usize = 14;
 
-/// Identifies a member's relay: a hash of its certificate's key, and a prefix of the id of its
+/// Identifies a member's relay: a hash of its certificate's key, and a hash of the id of its
 /// operator, the member that runs it.
 ///
-/// The prefix is not authenticated. It tells a member that runs a relay from one that only uses it,
-/// since both advertise the same address.
+/// Both sides confirm that they belong together. The relay's certificate has the operator's hash as
+/// its name, and the operator has the pin among its signed addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct RelayPin([u8; KEY_HASH_LEN + OPERATOR_LEN]);
+pub(crate) struct RelayPin([u8; KEY_HASH_LEN + OPERATOR_HASH_LEN]);
 
 impl RelayPin {
     /// Creates the pin of the relay whose certificate has the DER-encoded `public_key`.
     #[cfg(any(test, feature = "relay"))]
     pub(crate) fn new(public_key: &[u8], operator: &BotId) -> Self {
-        let mut pin = [0; KEY_HASH_LEN + OPERATOR_LEN];
+        let mut pin = [0; KEY_HASH_LEN + OPERATOR_HASH_LEN];
         pin[..KEY_HASH_LEN].copy_from_slice(&hash_key(public_key)[..KEY_HASH_LEN]);
-        pin[KEY_HASH_LEN..].copy_from_slice(&operator.as_bytes()[..OPERATOR_LEN]);
+        pin[KEY_HASH_LEN..].copy_from_slice(&hash_operator(operator)[..OPERATOR_HASH_LEN]);
         Self(pin)
     }
 
@@ -45,7 +44,15 @@ impl RelayPin {
     }
 
     pub(crate) fn matches_operator(&self, member: &BotId) -> bool {
-        member.as_bytes().starts_with(&self.0[KEY_HASH_LEN..])
+        hash_operator(member).starts_with(&self.0[KEY_HASH_LEN..])
+    }
+
+    /// Returns the DNS name with which the relay's certificate names its operator.
+    pub(crate) fn certificate_name(&self) -> String {
+        let digits = self.0[KEY_HASH_LEN..]
+            .iter()
+            .map(|byte| format!("{byte:02x}"));
+        digits.chain([".invalid".into()]).collect()
     }
 }
 
@@ -53,11 +60,22 @@ fn hash_key(public_key: &[u8]) -> [u8; 32] {
     blake3::derive_key("interbot relay pin 1", public_key)
 }
 
+fn hash_operator(operator: &BotId) -> [u8; 32] {
+    blake3::derive_key("interbot relay operator 1", operator.as_bytes())
+}
+
+/// Parses `text`, if it is an `iroh://` URL.
+pub(crate) fn iroh_url(text: &str) -> Option<Address> {
+    text.parse()
+        .ok()
+        .filter(|url: &Address| url.scheme() == "iroh")
+}
+
 /// The address of a relay, which is also the address of every bot that can be reached through it.
 ///
 /// | form | relay | certificate | UDP port |
 /// | --- | --- | --- | --- |
-/// | `iroh://HOST:PORT/PIN` | a member's | must match the pin, which has 24 characters | `PORT` |
+/// | `iroh://HOST:PORT/PIN` | a member's | must match the pin, which has 40 characters | `PORT` |
 /// | `iroh://NAME[:PORT]` | a standalone `iroh-relay` | must be issued by one of Mozilla's or the system's authorities | 7842 |
 ///
 /// The TCP port defaults to 443.
@@ -67,7 +85,8 @@ fn hash_key(public_key: &[u8]) -> [u8; 32] {
 /// ```
 /// use interbot_iroh::RelayAddress;
 ///
-/// let address: RelayAddress = "iroh://bot.example.org:7701/3q2-7wAAAAAAAAAAAAAAAKvN".parse()?;
+/// let text = "iroh://bot.example.org:7701/3q2-7wAAAAAAAAAAAAAAAKvN3q2-7wAAAAAAAKvN";
+/// let address: RelayAddress = text.parse()?;
 /// assert!(address.is_pinned());
 /// assert!("iroh://192.0.2.7:7701".parse::<RelayAddress>().is_err());
 /// # Ok::<(), interbot::api::Error>(())
@@ -97,18 +116,13 @@ impl RelayAddress {
         self == other || (self.is_pinned() && self.pin == other.pin)
     }
 
+    /// Returns `true` if the pin names `bot` as the relay's operator.
+    pub(crate) fn names_operator(&self, bot: &BotId) -> bool {
+        self.pin.is_some_and(|pin| pin.matches_operator(bot))
+    }
+
     fn parse(text: &str) -> Result<Self, &'static str> {
-        let rest = text
-            .strip_prefix(SCHEME)
-            .ok_or("it does not start with iroh://")?;
-        if rest.contains(|c: char| !c.is_ascii_graphic() || "@?#\\".contains(c)) {
-            return Err("it contains an invalid character");
-        }
-        // iroh parses the host in the same way, so both agree that `0x7f.1` is an IP address.
-        let url: RelayUrl = format!("https://{rest}")
-            .parse()
-            .map_err(|_| "its host or port is malformed")?;
-        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        let url = iroh_url(text).ok_or("it is not an iroh:// URL with a valid host and port")?;
         let pin = match url.path().trim_matches('/') {
             "" => None,
             pin => {
@@ -118,15 +132,18 @@ impl RelayAddress {
             }
         };
         let address = Self {
-            host: host.into(),
-            port: url.port().unwrap_or(DEFAULT_PORT),
+            host: url.host().into(),
+            port: url.port(),
             pin,
         };
-        if address.port == 0 || address.ip().is_some_and(|ip| ip.is_unspecified()) {
-            Err("it is valid only for listening")
+        // iroh takes a name such as `0x7f.1` for an IP address, and does not pass it to the filter.
+        let last_label = url.host().trim_end_matches('.').rsplit('.').next();
+        let is_number = last_label.is_some_and(|it| it.starts_with(|c: char| c.is_ascii_digit()));
+        if address.ip().is_none() && is_number {
+            Err("its IP address is malformed")
         } else if address.ip().is_some() && pin.is_none() {
             Err("its pin is missing")
-        } else if host.trim_end_matches('.').ends_with(".onion") {
+        } else if url.is_onion() {
             Err("a relay cannot be reached through Tor")
         } else {
             Ok(address)
@@ -151,8 +168,8 @@ impl FromStr for RelayAddress {
 impl fmt::Display for RelayAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.ip() {
-            Some(IpAddr::V6(ip)) => write!(f, "{SCHEME}[{ip}]")?,
-            _ => write!(f, "{SCHEME}{}", self.host)?,
+            Some(IpAddr::V6(ip)) => write!(f, "iroh://[{ip}]")?,
+            _ => write!(f, "iroh://{}", self.host)?,
         }
         if self.port != DEFAULT_PORT {
             write!(f, ":{}", self.port)?;
@@ -168,7 +185,7 @@ impl fmt::Display for RelayAddress {
 mod tests {
     use super::*;
 
-    const PIN: &str = "3q2-7wAAAAAAAAAAAAAAAKvN";
+    const PIN: &str = "3q2-7wAAAAAAAAAAAAAAAKvN3q2-7wAAAAAAAKvN";
 
     #[test]
     fn address_is_normalised_and_round_trips() {
@@ -176,7 +193,6 @@ mod tests {
             ("Relay.Example.org:443/", "relay.example.org"),
             ("192.0.2.7:7701/PIN", "192.0.2.7:7701/PIN"),
             ("[2001:DB8:0::7]:1/PIN", "[2001:db8::7]:1/PIN"),
-            ("0x7f.1:1/PIN", "127.0.0.1:1/PIN"),
         ] {
             let [text, expected] =
                 [text, expected].map(|rest| format!("iroh://{}", rest.replace("PIN", PIN)));
@@ -184,6 +200,7 @@ mod tests {
             assert_eq!(address.to_string(), expected);
             assert_eq!(expected.parse(), Ok(address));
         }
+        "IROH://example.org".parse::<RelayAddress>().unwrap();
     }
 
     #[test]
@@ -192,6 +209,7 @@ mod tests {
             "https://example.org",
             "iroh://",
             "iroh://192.0.2.7:7701",
+            "iroh://0x7f.1:1/PIN",
             "iroh://example.org:0",
             "iroh://example.org:65536",
             "iroh://0.0.0.0:1/PIN",

@@ -56,7 +56,15 @@ impl RelayClient {
         url.parse().map_err(io::Error::other)
     }
 
-    fn resolver(&self) -> RelayResolver {
+    /// Returns the port on which the relay offers address discovery.
+    pub(crate) fn udp_port(&self) -> u16 {
+        match self.address.pin {
+            Some(_) => self.address.port,
+            None => RelayQuicConfig::default().port,
+        }
+    }
+
+    pub(crate) fn resolver(&self) -> RelayResolver {
         RelayResolver {
             relay: self.address.clone(),
             scope: self.scope,
@@ -87,10 +95,7 @@ impl RelayClient {
     /// Binds an endpoint that uses this relay and no other service. Call it only after
     /// [`connect`](Self::connect) has succeeded as a probe.
     pub(crate) async fn bind(&self, key: &SecretKey) -> io::Result<Endpoint> {
-        let discovery = match self.address.pin {
-            Some(_) => RelayQuicConfig::new(self.address.port),
-            None => RelayQuicConfig::default(),
-        };
+        let discovery = RelayQuicConfig::new(self.udp_port());
         let mut relay = RelayConfig::new(self.url()?, self.discovers_address.then_some(discovery));
         relay.auth_token = self.referral.map(Referral::to_token);
         let mut net_report = NetReportConfig::default();

@@ -9,16 +9,17 @@ use iroh::{RelayUrl, SecretKey};
 
 #[cfg(feature = "relay")]
 use crate::server::RelayServer;
+use crate::table::HOME_RELAYS;
 use crate::{IrohTransport, RelayAddress};
 
 /// Configures and opens an [`IrohTransport`]. The [crate documentation](crate) has examples.
 ///
-/// By default the transport uses only the relays that members run, and those in the bot's
-/// invitation.
+/// By default the transport uses only the relays that members run.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct IrohConfig {
     relays: Vec<RelayAddress>,
+    is_dial_only: bool,
     #[cfg(feature = "relay")]
     serve: Option<SocketAddr>,
     #[cfg(feature = "relay")]
@@ -41,13 +42,28 @@ impl IrohConfig {
     /// Adds the public relays that number 0, the maker of iroh, runs for development.
     ///
     /// They are rate limited, and see the ids and IP addresses of the bots that use them. Other
-    /// members reach this bot through them only if they use them too, or were invited by this bot.
+    /// members reach this bot through them only if they use them too.
     pub fn public_relays(mut self) -> Self {
         let urls: Vec<RelayUrl> = iroh::defaults::prod::default_relay_map().urls();
         let hosts = urls.iter().filter_map(|url| url.host_str());
         let addresses = hosts.filter_map(|host| format!("iroh://{host}").parse().ok());
         self.relays.extend::<Vec<RelayAddress>>(addresses.collect());
         self
+    }
+
+    /// Gives the bot no home relay. It advertises none, and contacts a relay only to dial a peer.
+    ///
+    /// Use this for the nodes of a [`Migration`](interbot_host::Migration). They have the key of
+    /// the running bot, and a relay delivers packets only to the newest connection of a key.
+    pub const fn dial_only(mut self) -> Self {
+        self.is_dial_only = true;
+        self
+    }
+
+    /// Returns `true` if `address` is a member's relay, or a third party's that has been added.
+    #[must_use]
+    pub fn allows(&self, address: &RelayAddress) -> bool {
+        address.is_pinned() || self.relays.contains(address)
     }
 
     /// Runs a relay for the members and invited applicants, on both TCP and UDP at `address`. Port
@@ -79,10 +95,13 @@ impl IrohConfig {
     /// Fails if the bot is to run a relay, and its port is unavailable or its advertised address is
     /// malformed.
     pub fn open(
-        self,
+        mut self,
         identity: &Identity,
     ) -> impl Future<Output = io::Result<IrohTransport>> + Send + use<> {
         let key = SecretKey::from_bytes(identity.seed());
+        // The bot would advertise its own relay twice, or sign for one that it does not run.
+        self.relays
+            .retain(|relay| !relay.names_operator(&identity.id()));
         async move {
             #[cfg(feature = "relay")]
             let server = self
@@ -92,6 +111,7 @@ impl IrohConfig {
             Ok(IrohTransport::new(
                 key,
                 self.relays,
+                if self.is_dial_only { 0 } else { HOME_RELAYS },
                 #[cfg(feature = "relay")]
                 server,
             ))

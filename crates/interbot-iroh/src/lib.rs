@@ -43,15 +43,15 @@
 //!
 //! 1. The relay that the bot runs itself.
 //! 2. The relays in its [configuration](IrohConfig::relay).
-//! 3. The relays in the invitation with which it joined.
+//! 3. The members' relays in the invitation with which it joined.
 //! 4. The relays that other members run, according to their signed addresses.
 //!
 //! To dial a member, the bot also connects to that member's home relays. A relay that fails is
 //! reported in a [warning](interbot::api::WarningKind::Network), and is tried again every few
 //! seconds. Links with a direct path do not depend on a relay.
 //!
-//! **The transport contacts no third party unless the owner has named it,** in the configuration or
-//! through an invitation. It uses no address lookup service, port mapping or name server of its
+//! **The transport contacts no third party unless the owner has configured it,** even if it is in
+//! the invitation. It uses no address lookup service, port mapping or name server of its
 //! own, and opens no UDP socket until a relay has admitted the bot. The [threat
 //! model](interbot::manual::threats#relays) says what relays and peers can do.
 //!
@@ -72,6 +72,7 @@
 mod address;
 mod client;
 mod config;
+mod monitor;
 mod policy;
 mod protocol;
 mod resolver;
@@ -87,6 +88,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use address::RelayAddress;
 pub use client::check_relay;
 pub use config::IrohConfig;
+pub use monitor::{RelayMonitor, RelayReport};
 pub use transport::IrohTransport;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -5,6 +5,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::pin::Pin;
+use std::sync::Weak;
 use std::task::{Context, Poll};
 
 use base64::Engine;
@@ -142,10 +143,11 @@ pub(crate) fn bot_id(id: &EndpointId) -> io::Result<BotId> {
     BotId::from_bytes(*id.as_bytes()).map_err(io::Error::other)
 }
 
-/// Hands a connection attempt to the host's admission control.
+/// Hands a connection attempt to the host's admission control. The attempt takes the `lease` only
+/// when it yields a stream.
 pub(crate) fn accept(
     attempt: quic::Incoming,
-    lease: Lease,
+    lease: Weak<()>,
     bot: BotHandle,
     own_id: EndpointId,
 ) -> Incoming {
@@ -169,6 +171,7 @@ pub(crate) fn accept(
         }
         // The stream appears with its first byte, and the dialling side of a link speaks first.
         let stream = connection.accept_bi().await?;
+        let lease = lease.upgrade().ok_or(io::ErrorKind::NotConnected)?;
         link(&connection, stream, lease)
     })
 }

@@ -1,6 +1,7 @@
 //! The use of one relay: an iroh endpoint, and the task that keeps it connected.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -60,6 +61,7 @@ pub(crate) struct Session {
     /// Ends the wait for the next probe.
     retry: Arc<Notify>,
     lease: Lease,
+    is_retired: Arc<AtomicBool>,
     task: AbortHandle,
 }
 
@@ -73,12 +75,14 @@ impl Session {
             status: sender,
             retry: retry.clone(),
             lease: Arc::downgrade(&lease),
+            is_retired: Arc::default(),
         };
         Self {
             client,
             status,
             retry,
             lease,
+            is_retired: task.is_retired.clone(),
             task: tokio::spawn(task.run()).abort_handle(),
         }
     }
@@ -93,6 +97,15 @@ impl Session {
 
     pub(crate) fn has_connections(&self) -> bool {
         Arc::strong_count(&self.lease) > 1
+    }
+
+    /// Returns `true` if the session only serves its open connections, and accepts no new ones.
+    pub(crate) fn is_retired(&self) -> bool {
+        self.is_retired.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_retired(&self, is_retired: bool) {
+        self.is_retired.store(is_retired, Ordering::Relaxed);
     }
 
     /// Opens a QUIC connection to a bot that uses this relay.
@@ -163,6 +176,7 @@ struct SessionTask {
     status: watch::Sender<SessionStatus>,
     retry: Arc<Notify>,
     lease: Weak<()>,
+    is_retired: Arc<AtomicBool>,
 }
 
 impl SessionTask {
@@ -202,9 +216,9 @@ impl SessionTask {
 
     async fn accept(&self, endpoint: &Endpoint) {
         while let Some(attempt) = endpoint.accept().await {
-            match (self.context.inbound.try_reserve(), self.lease.upgrade()) {
-                (Ok(slot), Some(lease)) => {
-                    let bot = self.context.bot.clone();
+            match self.context.inbound.try_reserve() {
+                Ok(slot) if !self.is_retired.load(Ordering::Relaxed) => {
+                    let (lease, bot) = (self.lease.clone(), self.context.bot.clone());
                     slot.send(protocol::accept(attempt, lease, bot, endpoint.id()));
                 }
                 _ => attempt.ignore(),

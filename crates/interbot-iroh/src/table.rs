@@ -1,5 +1,6 @@
 //! The sessions of a bot: those with its home relays, and those that dials have opened.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::RelayAddress;
 use crate::client::RelayClient;
+use crate::policy::Policy;
 use crate::resolver::Scope;
 use crate::session::{Session, SessionContext, SessionStatus};
 
@@ -15,6 +17,8 @@ use crate::session::{Session, SessionContext, SessionStatus};
 pub(crate) const HOME_RELAYS: usize = 2;
 /// Maximum number of candidates for a home relay that are tried at once.
 const MAX_CANDIDATES: usize = 16;
+/// Number of sessions at which dials open no more. Each has several sockets.
+const MAX_SESSIONS: usize = 48;
 /// Maximum number of other sessions that are kept while no connection or dial uses them.
 const MAX_IDLE_SESSIONS: usize = 4;
 /// How long such a session is kept.
@@ -35,6 +39,8 @@ struct Entry {
 pub(crate) struct Homes {
     /// The relays to advertise.
     pub(crate) advertised: Vec<RelayAddress>,
+    /// The candidates that have a session, each with the reason if it is not connected.
+    pub(crate) tried: Vec<(RelayClient, Option<String>)>,
     /// A message for the owner about each relay that has newly failed.
     pub(crate) warnings: Vec<String>,
 }
@@ -43,30 +49,45 @@ pub(crate) struct Homes {
 pub(crate) struct SessionTable(Vec<Entry>);
 
 impl SessionTable {
-    /// Returns the session for `client`, and starts it if there is none.
-    pub(crate) fn get(&mut self, client: RelayClient, context: &SessionContext) -> Arc<Session> {
-        self.entry(client, context).session.clone()
+    /// Returns the session for a dial on the terms of `client`, and starts it if there is none.
+    pub(crate) fn for_dial(
+        &mut self,
+        client: RelayClient,
+        context: &SessionContext,
+    ) -> io::Result<Arc<Session>> {
+        if let Some(session) = self.connected(&client.address) {
+            return Ok(session);
+        }
+        if self.0.len() >= MAX_SESSIONS && self.position(&client).is_none() {
+            return Err(io::Error::other("this bot uses too many relays already"));
+        }
+        Ok(self.entry(client, context).session.clone())
     }
 
     /// Returns a connected session with the relay at `address`, under any of its names.
     ///
     /// A relay delivers packets only to the newest connection of a key, so a second session would
     /// cut off the first.
-    pub(crate) fn connected(&self, address: &RelayAddress) -> Option<Arc<Session>> {
-        let mut sessions = self.0.iter().map(|entry| &entry.session);
-        let session = sessions
-            .find(|it| it.client.address.is_same_relay(address) && it.status().is_connected);
-        session.cloned()
+    fn connected(&self, address: &RelayAddress) -> Option<Arc<Session>> {
+        let sessions = self.0.iter().map(|entry| &entry.session);
+        let mut usable = sessions.filter(|it| !it.is_retired() && it.status().is_connected);
+        usable
+            .find(|it| it.client.address.is_same_relay(address))
+            .cloned()
     }
 
-    fn entry(&mut self, client: RelayClient, context: &SessionContext) -> &mut Entry {
+    fn position(&self, client: &RelayClient) -> Option<usize> {
         // A narrower scope is no obstacle once the session is connected.
         let is_match = |entry: &Entry| {
             let existing = &entry.session.client;
             existing.address == client.address
                 && (existing.scope >= client.scope || entry.session.status().is_connected)
         };
-        let index = self.0.iter().position(is_match).unwrap_or_else(|| {
+        self.0.iter().position(is_match)
+    }
+
+    fn entry(&mut self, client: RelayClient, context: &SessionContext) -> &mut Entry {
+        let index = self.position(&client).unwrap_or_else(|| {
             self.0.push(Entry {
                 session: Arc::new(Session::spawn(client, context.clone())),
                 used_at: Instant::now(),
@@ -78,16 +99,32 @@ impl SessionTable {
         &mut self.0[index]
     }
 
+    /// Retires the sessions that `policy` no longer allows, so that they end with their links.
+    ///
+    /// Closes a session at once if its relay's operator has signed another host, because it would
+    /// take the packets of the session with that host.
+    pub(crate) fn enforce(&mut self, policy: &Policy<'_>) {
+        self.0.retain(|Entry { session, .. }| {
+            let RelayClient { address, scope, .. } = &session.client;
+            if *scope == Scope::Trusted {
+                return true;
+            }
+            let terms = policy.terms(address);
+            session.set_retired(terms.is_err());
+            terms.map_or(true, |terms| terms.address == *address)
+        });
+    }
+
     /// Keeps sessions with the first `wanted` of `candidates` that work, and with the failed ones
     /// before them. Closes the other sessions once they are idle.
     pub(crate) fn choose_homes(
         &mut self,
-        candidates: Vec<RelayClient>,
+        candidates: &[RelayClient],
         wanted: usize,
         context: &SessionContext,
     ) -> Homes {
         let (mut homes, mut kept, mut working) = (Homes::default(), Vec::new(), 0);
-        for client in candidates.into_iter().take(MAX_CANDIDATES) {
+        for client in candidates.iter().take(MAX_CANDIDATES) {
             if working == wanted {
                 break;
             }
@@ -97,7 +134,7 @@ impl SessionTable {
                 continue;
             }
             let (address, is_named) = (client.address.clone(), client.scope == Scope::Trusted);
-            let entry = self.entry(client, context);
+            let entry = self.entry(client.clone(), context);
             kept.push(entry.session.clone());
             let SessionStatus {
                 is_connected,
@@ -105,6 +142,10 @@ impl SessionTable {
                 lost_at,
                 ..
             } = entry.session.status();
+            let connecting = || (!is_connected).then(|| "this bot is still connecting".into());
+            homes
+                .tried
+                .push((client.clone(), error.clone().or_else(connecting)));
             let is_in_grace = lost_at.is_some_and(|at| at.elapsed() < OUTAGE_GRACE);
             working += usize::from(error.is_none());
             entry.is_reported &= !is_connected;
@@ -137,6 +178,7 @@ impl SessionTable {
             }
             idle += 1;
             idle <= MAX_IDLE_SESSIONS
+                && !entry.session.is_retired()
                 && entry.used_at.elapsed() < IDLE_TIMEOUT
                 && entry.session.status().error.is_none()
         });

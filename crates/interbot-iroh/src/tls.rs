@@ -4,6 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use iroh_relay::tls::CaTlsConfig;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::verify_server_name;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -27,7 +28,9 @@ pub(crate) fn trust_anchors(pin: Option<RelayPin>) -> CaTlsConfig {
     }))
 }
 
-/// Accepts any certificate for the pinned key, whatever its names and dates.
+/// Accepts any certificate for the pinned key that names the pinned operator, whatever its dates.
+///
+/// The handshake's signature covers the certificate, so only the key's holder can choose the name.
 #[derive(Debug)]
 struct PinVerifier {
     pin: RelayPin,
@@ -43,8 +46,10 @@ impl ServerCertVerifier for PinVerifier {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let key = ParsedCertificate::try_from(certificate)?.subject_public_key_info();
-        if self.pin.matches_key(&key) {
+        let certificate = ParsedCertificate::try_from(certificate)?;
+        let names_operator = ServerName::try_from(self.pin.certificate_name())
+            .is_ok_and(|name| verify_server_name(&certificate, &name).is_ok());
+        if names_operator && self.pin.matches_key(&certificate.subject_public_key_info()) {
             Ok(ServerCertVerified::assertion())
         } else {
             Err(CertificateError::ApplicationVerificationFailure.into())

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use interbot::BotId;
 use interbot_host::transport::{
     BotHandle, BoxFuture, Connection, DialTarget, Incoming, Roster, Transport,
 };
@@ -13,15 +14,15 @@ use tokio::sync::{Mutex as AsyncMutex, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::address::SCHEME;
-use crate::client::PROBE_TIMEOUT;
+use crate::address::iroh_url;
+use crate::client::{PROBE_TIMEOUT, RelayClient};
 use crate::policy::Policy;
 use crate::protocol::{self, Purpose};
 #[cfg(feature = "relay")]
 use crate::server::RelayServer;
 use crate::session::{HANDSHAKE_TIMEOUT, Session, SessionContext};
-use crate::table::{HOME_RELAYS, SessionTable};
-use crate::{RelayAddress, lock};
+use crate::table::SessionTable;
+use crate::{RelayAddress, RelayMonitor, lock};
 
 /// How often the members' addresses are searched for relays.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
@@ -44,8 +45,10 @@ pub struct IrohTransport {
 
 /// The relays of a bot.
 #[derive(Debug)]
-struct Relays {
+pub(crate) struct Relays {
     configured: Vec<RelayAddress>,
+    /// Number of home relays, including the bot's own.
+    homes: usize,
     #[cfg(feature = "relay")]
     server: Option<RelayServer>,
     /// The session with the relay that this bot runs.
@@ -53,18 +56,23 @@ struct Relays {
     table: Mutex<SessionTable>,
     /// The home relays that are advertised besides this bot's own.
     advertised: Mutex<Vec<RelayAddress>>,
+    /// The other relays that the bot has or wants as its home, each with its current failure.
+    pub(crate) tried: Mutex<Vec<(RelayClient, Option<String>)>>,
 }
 
 impl IrohTransport {
     pub(crate) fn new(
         key: SecretKey,
         configured: Vec<RelayAddress>,
+        homes: usize,
         #[cfg(feature = "relay")] server: Option<RelayServer>,
     ) -> Self {
         let (sender, inbound) = mpsc::channel(INBOUND_QUEUE_LEN);
         let relays = Relays {
-            advertised: Mutex::new(configured.iter().take(HOME_RELAYS).cloned().collect()),
+            advertised: Mutex::new(configured.iter().take(homes).cloned().collect()),
+            tried: Mutex::default(),
             configured,
+            homes,
             #[cfg(feature = "relay")]
             server,
             own_session: OnceLock::new(),
@@ -80,6 +88,12 @@ impl IrohTransport {
         }
     }
 
+    /// Returns a handle that reports on the bot's home relays.
+    #[must_use]
+    pub fn monitor(&self) -> RelayMonitor {
+        RelayMonitor(Arc::downgrade(&self.relays))
+    }
+
     /// Returns the session through which to dial `target`.
     async fn session_for(&self, target: &DialTarget) -> io::Result<Arc<Session>> {
         let address: RelayAddress = target.address.parse().map_err(io::Error::other)?;
@@ -89,17 +103,15 @@ impl IrohTransport {
             return Ok(session.clone());
         }
         let roster = context.bot.roster().await.ok_or_else(not_running)?;
-        let client =
-            (self.relays).with_policy(&roster, |it| it.for_dial(address, target.filter))?;
-        let mut table = lock(&self.relays.table);
-        let connected = table.connected(&client.address);
-        Ok(connected.unwrap_or_else(|| table.get(client, context)))
+        let policy = self.relays.policy(context.bot.id(), &roster);
+        let client = policy.for_dial(&target.peer, &address, target.filter)?;
+        lock(&self.relays.table).for_dial(client, context)
     }
 }
 
 impl Relays {
     /// Returns the address of the relay that this bot runs, if it does and has an IP address.
-    fn served_address(&self) -> Option<RelayAddress> {
+    pub(crate) fn served_address(&self) -> Option<RelayAddress> {
         #[cfg(feature = "relay")]
         return self.server.as_ref()?.public_address();
         #[cfg(not(feature = "relay"))]
@@ -111,21 +123,25 @@ impl Relays {
         session.filter(|session| session.client.address.is_same_relay(address))
     }
 
-    fn with_policy<T>(&self, roster: &Roster, decide: impl FnOnce(&Policy<'_>) -> T) -> T {
-        decide(&Policy {
-            configured: &self.configured,
-            served_host: self.served_address().as_ref().map(|it| it.host.as_str()),
+    fn policy<'a>(&self, own_id: BotId, roster: &'a Roster) -> Policy<'a> {
+        Policy::new(
+            own_id,
+            &self.configured,
+            self.served_address().as_ref(),
             roster,
-        })
+        )
     }
 
     /// Keeps the bot connected to its home relays, until it stops.
     async fn maintain(self: Arc<Self>, context: SessionContext) {
-        let wanted = HOME_RELAYS - usize::from(self.own_session.get().is_some());
+        let wanted = self
+            .homes
+            .saturating_sub(self.own_session.get().is_some().into());
         while let Some(roster) = context.bot.roster().await {
-            let mut candidates = self.with_policy(&roster, |policy| policy.candidates());
-            candidates.retain(|client| self.own_session_at(&client.address).is_none());
-            let homes = lock(&self.table).choose_homes(candidates, wanted, &context);
+            let policy = self.policy(context.bot.id(), &roster);
+            lock(&self.table).enforce(&policy);
+            let homes = lock(&self.table).choose_homes(policy.candidates(), wanted, &context);
+            *lock(&self.tried) = homes.tried;
             let previous =
                 std::mem::replace(&mut *lock(&self.advertised), homes.advertised.clone());
             if previous != homes.advertised {
@@ -162,7 +178,11 @@ impl Transport for IrohTransport {
     }
 
     fn supports(&self, address: &str) -> bool {
-        address.starts_with(SCHEME)
+        iroh_url(address).is_some()
+    }
+
+    fn is_fallback(&self) -> bool {
+        true
     }
 
     fn dial(&self, target: DialTarget) -> BoxFuture<'_, io::Result<Connection>> {

@@ -357,6 +357,7 @@ impl Builder {
             transports: transports.into(),
             listeners: builtin.listeners,
             advertised,
+            direct: Vec::new(),
             addresses: Vec::new(),
         };
         network.refresh_addresses();

@@ -41,6 +41,8 @@ pub(super) struct Network {
     pub(super) listeners: Vec<SocketAddr>,
     /// The addresses that the owner chose to advertise. They come before those of the transports.
     pub(super) advertised: Vec<String>,
+    /// The latest addresses of the transports that are not fallbacks, from when they had any.
+    pub(super) direct: Vec<String>,
     /// The addresses of all transports when they were last checked.
     pub(super) addresses: Vec<String>,
 }
@@ -48,10 +50,18 @@ pub(super) struct Network {
 impl Network {
     /// Updates [`addresses`](Self::addresses), and returns `true` if they have changed.
     pub(super) fn refresh_addresses(&mut self) -> bool {
-        // Peers try the addresses in order, and a relay is the last resort.
-        let discovered = self.transports.iter().flat_map(|one| one.addresses());
-        let mut discovered: Vec<_> = discovered.collect();
-        discovered.sort_by_key(|address| address.starts_with("iroh://"));
+        let addresses = |is_fallback| {
+            let transports = self.transports.iter();
+            let selected = transports.filter(move |one| one.is_fallback() == is_fallback);
+            selected.flat_map(|one| one.addresses())
+        };
+        let direct: Vec<_> = addresses(false).collect();
+        // While the network is down, the last addresses are the best guess.
+        if !direct.is_empty() {
+            self.direct = direct;
+        }
+        // Peers try the addresses in order.
+        let discovered = self.direct.iter().cloned().chain(addresses(true));
         let all: AddressList = self.advertised.iter().cloned().chain(discovered).collect();
         // Discovered addresses that do not fit are dropped. The node refuses too many of the
         // owner's.
@@ -60,8 +70,7 @@ impl Network {
             .iter()
             .filter(|one| !self.advertised.iter().any(|other| other == one));
         current.extend(rest.map(String::from));
-        // While the network is down, the last addresses are the best guess.
-        let has_changed = !current.is_empty() && current != self.addresses;
+        let has_changed = current != self.addresses;
         if has_changed {
             self.addresses = current;
         }

@@ -105,8 +105,17 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Returns the addresses at which other bots can currently reach this one. The host calls this
     /// every few seconds, and advertises any change. It must not block.
+    ///
+    /// If all transports but the [fallbacks](Self::is_fallback) return none, the host assumes that
+    /// the network is down, and keeps advertising their last addresses.
     fn addresses(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Returns `true` if this transport's addresses lead through an intermediary, such as a relay.
+    /// The host advertises them after all others, and withdraws them as soon as the transport does.
+    fn is_fallback(&self) -> bool {
+        false
     }
 
     /// Returns how long opening a connection may take, in either direction. The default is 10 s,

@@ -194,7 +194,9 @@ fn tls_config(
     let seed = blake3::derive_key("interbot relay key 1", &bot_key.to_bytes());
     let secret = PrivatePkcs8KeyDer::from([PKCS8_PREFIX, &seed].concat());
     let key = rcgen::KeyPair::try_from(&secret)?;
-    let mut params = rcgen::CertificateParams::new(["localhost".to_owned()])?;
+    let operator = protocol::bot_id(&bot_key.public())?;
+    let pin = RelayPin::new(&key.subject_public_key_info(), &operator);
+    let mut params = rcgen::CertificateParams::new([pin.certificate_name()])?;
     let name = &mut params.distinguished_name;
     name.push(rcgen::DnType::CommonName, "localhost");
     let certificate = params.self_signed(&key)?.der().clone();

@@ -17,7 +17,7 @@ struct DroppingRelay;
 impl DroppingRelay {
     /// Starts the relay, and returns an address that attributes it to `operator`.
     async fn start(operator: &Identity) -> RelayAddress {
-        let (tls, public_key) = tls_config(&SecretKey::generate()).unwrap();
+        let (tls, public_key) = tls_config(&SecretKey::from_bytes(operator.seed())).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = RelayAddress {
             host: "127.0.0.1".into(),

@@ -1,6 +1,7 @@
 //! Whole bots with relays on loopback. The program's tests in network namespaces cover NATs.
 
 mod admission;
+mod choice;
 mod community;
 mod hostile;
 mod protocol;
