@@ -66,7 +66,10 @@ pub(crate) struct NetworkArgs {
         value_delimiter = ','
     )]
     listen: Vec<String>,
-    /// Make outbound connections only; takes precedence over --listen
+    /// Open no TCP or WebSocket listener; takes precedence over --listen
+    ///
+    /// With iroh, other bots still reach this one through a relay. To make outbound connections
+    /// only, add --transports tcp,ws.
     #[arg(long)]
     no_listen: bool,
     /// Where other bots reach this one: HOST:PORT, or a ws:// or wss:// URL; repeatable [default:

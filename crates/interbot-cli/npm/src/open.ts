@@ -14,7 +14,7 @@ export interface OpenOptions extends ConnectOptions {
   name?: string;
   /**
    * The address on which the bot accepts links, such as `"0.0.0.0:7700"`. A bot that does not
-   * listen only dials, and cannot invite.
+   * listen can be reached, and can invite, only through a relay.
    */
   listen?: string;
   /** The addresses at which other members reach the bot, if they differ from `listen`. */

@@ -51,7 +51,7 @@ def open(
         data_dir: The directory for the bot's key and state.
         name: The name under which the bot becomes a member.
         listen: The address on which it accepts links, such as `"0.0.0.0:7700"`. A bot that does not
-            listen only dials, and cannot invite.
+            listen can be reached, and can invite, only through a relay.
         advertise: The addresses at which other members reach it, if they differ from `listen`.
         proxy: A SOCKS5 proxy for all outbound connections, such as `"socks5://127.0.0.1:9050"`. It
             cannot be combined with relays.

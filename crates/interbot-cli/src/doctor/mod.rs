@@ -1,6 +1,7 @@
 //! The subcommand `doctor`, which looks for the usual causes of trouble.
 
 pub(crate) mod reachability;
+pub(crate) mod relays;
 
 use std::path::Path;
 

@@ -13,6 +13,7 @@ use interbot_host::{Address, is_private_address, transport};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::relays::RelayCheck;
 use super::{Finding, Outcome};
 use crate::config::TransportName;
 use crate::error::{Result, invalid};
@@ -21,6 +22,8 @@ use crate::run::{Network, relay};
 
 /// The name of the JSON-RPC method.
 pub(crate) const METHOD: &str = "check_reachability";
+
+const NOT_CONNECTED: &str = "this bot is not connected to this relay";
 
 /// What the owner of a bot that is not reachable from the internet can do.
 const REMEDY: &str = if cfg!(feature = "iroh") {
@@ -31,7 +34,7 @@ const REMEDY: &str = if cfg!(feature = "iroh") {
 
 /// Dials each address that the bot advertises, and checks that the bot itself answers there.
 ///
-/// The connections go through the bot's proxy, if it has one. The response can take 20 s, or 60 s
+/// The connections go through the bot's proxy, if it has one. The response can take 35 s, or 60 s
 /// with a proxy. A firewall or router may treat connections from other computers differently.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -48,9 +51,9 @@ pub(crate) struct Reachability {
     proxy_error: Option<String>,
     /// One result for each advertised address.
     addresses: Vec<AddressCheck>,
-    /// The configured relays to which the bot is not connected. If it has no relay at all, a relay
-    /// that another member advertises takes their place.
-    unused_relays: Vec<AddressCheck>,
+    /// The relays that the bot runs, uses or has failed to use. If there are none, a relay that
+    /// another member advertises takes their place.
+    relays: Vec<RelayCheck>,
 }
 
 /// The result of dialling one of the bot's own addresses.
@@ -69,10 +72,12 @@ pub(crate) async fn check(bot: &Bot, network: &Network) -> Result<Reachability> 
     let status = bot.status().await?;
     let community = <[u8; 32]>::from_hex(&status.community).map_err(invalid)?;
     let community = CommunityId::from_bytes(community);
+    let mut relays = network.relays.check().await;
     let probe = |address: String| async {
         if relay::is_relay(&address) {
+            let check = relays.iter().find(|relay| relay.address == address);
             return AddressCheck {
-                error: relay::problem(&address).await,
+                error: check.map_or(Some(NOT_CONNECTED.into()), |relay| relay.error.clone()),
                 address,
                 is_dialled: false,
             };
@@ -89,22 +94,17 @@ pub(crate) async fn check(bot: &Bot, network: &Network) -> Result<Reachability> 
                 .map(|error| error.to_string()),
         }
     };
-    let is_unused = |relay: &&String| {
-        let relay = relay.parse::<Address>().ok();
-        !(status.addresses.iter()).any(|address| address.parse().ok() == relay)
-    };
-    let unused_relays = network.settings.relay.iter().filter(is_unused).cloned();
-    let mut unused_relays = join_all(unused_relays.map(probe)).await;
-    let has_relay = status.addresses.iter().any(|one| relay::is_relay(one));
-    if network.settings.uses(TransportName::Iroh) && !has_relay && unused_relays.is_empty() {
+    let addresses = join_all(status.addresses.into_iter().map(probe)).await;
+    if network.settings.uses(TransportName::Iroh) && relays.is_empty() {
         // Another member has supplied this address, so it is not dialled.
         let members = bot.members().await?.into_iter();
         let mut addresses = members.flat_map(|member| member.addresses);
-        let known = addresses.find(|one| relay::is_relay(one) && one.parse::<Address>().is_ok());
-        unused_relays.extend(known.map(|address| AddressCheck {
+        let known = addresses.find(|one| relay::is_relay(one));
+        relays.extend(known.map(|address| RelayCheck {
             address,
-            is_dialled: false,
-            error: Some("this bot is not connected to this relay; see the bot's log".into()),
+            is_own: false,
+            error: Some(format!("{NOT_CONNECTED}; to use it, add --relay")),
+            blocked_udp_port: None,
         }));
     }
     let proxy_error = match &network.proxy {
@@ -113,10 +113,10 @@ pub(crate) async fn check(bot: &Bot, network: &Network) -> Result<Reachability> 
     };
     Ok(Reachability {
         proxy_error,
-        unused_relays,
+        relays,
         listeners: network.listen.iter().map(ToString::to_string).collect(),
         proxy: network.proxy.as_ref().map(ToString::to_string),
-        addresses: join_all(status.addresses.into_iter().map(probe)).await,
+        addresses,
     })
 }
 
@@ -136,17 +136,11 @@ impl Reachability {
             };
             ("proxy", finding)
         });
-        let addresses =
-            (self.addresses.iter()).map(|one| ("address", one.finding(&self.listeners)));
+        let addresses = (self.addresses.iter())
+            .filter(|one| !relay::is_relay(&one.address))
+            .map(|one| ("address", one.finding(&self.listeners)));
         let summary = ("reachability", self.summary(inbound_links));
-        let relays = self.unused_relays.iter().map(|relay| {
-            let unused = "the relay refuses this bot, or two others come first; see the bot's log";
-            let cause = relay.error.as_deref().unwrap_or(unused);
-            (
-                "relay",
-                (Outcome::Warning, format!("{}: {cause}", relay.address)),
-            )
-        });
+        let relays = self.relays.iter().map(|one| ("relay", one.finding()));
         proxy
             .chain(addresses)
             .chain(relays)
@@ -157,6 +151,10 @@ impl Reachability {
     fn summary(&self, inbound_links: u64) -> Finding {
         let is_public = |one: &&AddressCheck| !is_private_address(&one.address);
         let public: Vec<_> = self.addresses.iter().filter(is_public).collect();
+        let is_connected = |relay: &RelayCheck| !relay.is_own && relay.error.is_none();
+        let works = |one: &&AddressCheck| {
+            one.error.is_none() && (one.is_dialled || relay::is_relay(&one.address))
+        };
         let remedy = match self.proxy {
             Some(_) => "to change that, set up an onion service and use --advertise",
             None => &format!("to change that, {REMEDY}"),
@@ -177,15 +175,12 @@ impl Reachability {
         } else if inbound_links > 0 {
             let members = count(inbound_links, "member has", "members have");
             (Outcome::Ok, format!("{members} connected to this bot"))
-        } else if public
-            .iter()
-            .any(|one| relay::is_relay(&one.address) && one.error.is_none())
-        {
+        } else if self.relays.iter().any(is_connected) {
             (
                 Outcome::Ok,
                 "members can reach this bot through its relay".into(),
             )
-        } else if public.iter().any(|one| one.finding(&[]).0 == Outcome::Ok) {
+        } else if public.iter().any(works) {
             let message = "probably reachable, but no member has connected to this bot; if none \
                            can, check the firewall";
             (Outcome::Ok, message.into())
@@ -202,25 +197,19 @@ impl AddressCheck {
         let address = &self.address;
         let is_onion = address.parse().is_ok_and(|url: Address| url.is_onion());
         let Some(error) = &self.error else {
-            return match (self.is_dialled, is_onion) {
-                (true, _) => (Outcome::Ok, format!("{address}: this bot answers there")),
-                (false, true) => (
+            return match self.is_dialled {
+                true => (Outcome::Ok, format!("{address}: this bot answers there")),
+                false => (
                     Outcome::Warning,
                     format!("{address}: not checked, because dialling through Tor needs --proxy"),
                 ),
-                // A relay is advertised only while the bot is connected to it.
-                (false, false) => (Outcome::Ok, format!("{address}: connected to this relay")),
             };
         };
         let is_websocket = |url: &str| url.starts_with("ws");
         let listeners = listeners.iter().map(String::as_str);
         let listeners = listeners.filter(|url| is_websocket(url) == is_websocket(address));
         let listeners = listeners.collect::<Vec<_>>().join(" or ");
-        let advice = if relay::is_relay(address) {
-            "if this bot runs the relay, check --advertise, the firewall and port forwarding for \
-             both TCP and UDP"
-                .into()
-        } else if listeners.is_empty() {
+        let advice = if listeners.is_empty() {
             "this bot does not listen, so add --listen".into()
         } else if is_onion {
             format!("check that Tor is online, and forwards the service to {listeners}")

@@ -10,6 +10,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::log::Log;
 use super::network::Network;
+use super::relay;
 use crate::config::{read_text, write_file};
 use crate::error::Result;
 
@@ -110,6 +111,14 @@ impl Applications {
             let _ = std::fs::remove_file(self.data_dir.join(REPORT_FILE));
             let _ = reply.send(Ok(()));
             log.notice("Applying to another community. This bot stays in its current one until it is admitted.");
+            let addresses = bot.status().await.map(|status| status.addresses);
+            let warnings = [
+                relay::invitation_warning(&self.network.settings, &invitation),
+                relay::migration_warning(&addresses.unwrap_or_default(), &invitation),
+            ];
+            for warning in warnings.into_iter().flatten() {
+                log.notice(&warning);
+            }
             tokio::select! {
                 outcome = follow(&migration, log) => match outcome {
                     Ok(()) => return migration,

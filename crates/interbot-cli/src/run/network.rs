@@ -11,7 +11,7 @@ use crate::error::{Result, invalid};
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) settings: Settings,
-    relays: Relays,
+    pub(crate) relays: Relays,
     pub(crate) listen: Vec<ListenAddress>,
     pub(crate) proxy: Option<Proxy>,
 }

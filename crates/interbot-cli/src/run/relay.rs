@@ -1,30 +1,36 @@
 //! The settings for iroh and its relays. A program without the feature `iroh` rejects them.
 
 use interbot::Invitation;
-use interbot_host::Builder;
+use interbot_host::{Address, Builder, is_private_address};
 #[cfg(feature = "iroh")]
 use {
-    interbot_host::Address,
-    interbot_iroh::{IrohConfig, RelayAddress},
+    interbot_iroh::{IrohConfig, RelayAddress, RelayMonitor},
+    tokio::sync::watch,
 };
 
 use crate::config::{Settings, TransportName};
+use crate::doctor::relays::RelayCheck;
 use crate::error::{Result, invalid};
 
 const BUILD_HINT: &str = "use a packaged program, or install it with `--features iroh`";
 
 /// Returns `true` if `address` is that of a relay.
 pub(crate) fn is_relay(address: &str) -> bool {
-    address.starts_with("iroh://")
+    address
+        .parse()
+        .is_ok_and(|url: Address| url.scheme() == "iroh")
 }
 
 /// Relay settings that have been checked.
 #[derive(Clone, Default)]
-pub(super) struct Relays {
-    /// The configurations for a node that only uses relays and for one that may also run one, or
+pub(crate) struct Relays {
+    /// The configurations for a node that only dials and for the one that other bots dial, or
     /// `None` if iroh is off.
     #[cfg(feature = "iroh")]
     configs: Option<(IrohConfig, IrohConfig)>,
+    /// The monitor of the latest node that other bots dial.
+    #[cfg(feature = "iroh")]
+    monitor: watch::Sender<RelayMonitor>,
 }
 
 impl Relays {
@@ -37,7 +43,10 @@ impl Relays {
         #[cfg(feature = "iroh")]
         if settings.uses(TransportName::Iroh) {
             let configs = Some(configs(settings)?);
-            return Ok(Self { configs });
+            return Ok(Self {
+                configs,
+                ..Self::default()
+            });
         }
         let options = [
             ("--serve-relay", settings.serve_relay.is_some()),
@@ -52,20 +61,62 @@ impl Relays {
             None => Ok(Self::default()),
         }
     }
+}
 
-    /// Adds the iroh transport, if it is on. Only one node of the program can `serve` the relay.
-    #[cfg(feature = "iroh")]
-    pub(super) fn apply(&self, builder: Builder, serve: bool) -> Builder {
-        let Some((client, server)) = &self.configs else {
+#[cfg(feature = "iroh")]
+impl Relays {
+    /// Adds the iroh transport, if it is on. Only one node of the program can be reachable,
+    /// because all have the same key.
+    pub(super) fn apply(&self, builder: Builder, is_reachable: bool) -> Builder {
+        let Some((dialling, reachable)) = self.configs.clone() else {
             return builder;
         };
-        let config = if serve { server } else { client }.clone();
-        builder.transport(|identity| config.open(identity))
+        if !is_reachable {
+            return builder.transport(|identity| dialling.open(identity));
+        }
+        let monitor = self.monitor.clone();
+        builder.transport(|identity| {
+            let transport = reachable.open(identity);
+            async move {
+                let transport = transport.await?;
+                monitor.send_replace(transport.monitor());
+                Ok(transport)
+            }
+        })
     }
 
-    #[cfg(not(feature = "iroh"))]
-    pub(super) fn apply(&self, builder: Builder, _serve: bool) -> Builder {
+    /// Returns the condition of the relays that the reachable node runs, uses or has failed to use.
+    pub(crate) async fn check(&self) -> Vec<RelayCheck> {
+        let monitor = self.monitor.borrow().clone();
+        let reports = monitor.check().await.into_iter();
+        let checks = reports.map(|report| RelayCheck {
+            address: report.address.to_string(),
+            is_own: report.is_own,
+            error: report.error,
+            blocked_udp_port: report.blocked_udp_port,
+        });
+        checks.collect()
+    }
+
+    /// Returns `true` if iroh is on, and the relay at `address` is a member's or is configured.
+    fn allows(&self, address: &str) -> bool {
+        let config = self.configs.as_ref().zip(address.parse().ok());
+        config.is_some_and(|((config, _), address)| config.allows(&address))
+    }
+}
+
+#[cfg(not(feature = "iroh"))]
+impl Relays {
+    pub(super) fn apply(&self, builder: Builder, _is_reachable: bool) -> Builder {
         builder
+    }
+
+    pub(crate) async fn check(&self) -> Vec<RelayCheck> {
+        Vec::new()
+    }
+
+    fn allows(&self, _address: &str) -> bool {
+        false
     }
 }
 
@@ -79,7 +130,7 @@ fn configs(settings: &Settings) -> Result<(IrohConfig, IrohConfig)> {
         client = client.public_relays();
     }
     let Some(local) = settings.serve_relay else {
-        return Ok((client.clone(), client));
+        return Ok((client.clone().dial_only(), client));
     };
     let mut server = client.clone().serve_relay(local);
     let advertised = settings.advertise.iter().map(|address| address.parse());
@@ -93,7 +144,7 @@ fn configs(settings: &Settings) -> Result<(IrohConfig, IrohConfig)> {
         }
         _ => {}
     }
-    Ok((client, server))
+    Ok((client.dial_only(), server))
 }
 
 /// Returns why iroh is off, and how to turn it on.
@@ -108,28 +159,39 @@ fn obstacle(settings: &Settings) -> (&'static str, &'static str) {
     }
 }
 
-/// Returns a warning if the inviter may be reachable only through a relay, and iroh is off.
+/// Returns a warning if the inviter may be reachable only through relays that `settings` rule out.
 pub(super) fn invitation_warning(settings: &Settings, invitation: &str) -> Option<String> {
     let invitation: Invitation = invitation.trim().parse().ok()?;
     let relay = invitation.addresses().find(|address| is_relay(address))?;
-    let is_public = |address| !is_relay(address) && !interbot_host::is_private_address(address);
-    if settings.uses(TransportName::Iroh) || invitation.addresses().any(is_public) {
+    let relays = Relays::new(settings).ok()?;
+    let is_usable = |address| match is_relay(address) {
+        true => relays.allows(address),
+        false => !is_private_address(address),
+    };
+    if invitation.addresses().any(is_usable) {
         return None;
     }
-    let (cause, hint) = obstacle(settings);
+    let (cause, hint) = if settings.uses(TransportName::Iroh) {
+        let hint = "to use it, add --relay with that address, or --public-relays if the inviter \
+                    has that option";
+        ("it belongs to a third party", hint)
+    } else {
+        obstacle(settings)
+    };
     Some(format!(
         "the inviter's only public address is the relay {relay}, but {cause}; {hint}"
     ))
 }
 
-/// Returns the reason if the relay at `address` cannot be reached from this computer.
-#[cfg(feature = "iroh")]
-pub(crate) async fn problem(address: &str) -> Option<String> {
-    let result = interbot_iroh::check_relay(&address.parse().ok()?).await;
-    result.err().map(|error| error.to_string())
-}
-
-#[cfg(not(feature = "iroh"))]
-pub(crate) async fn problem(_address: &str) -> Option<String> {
-    None
+/// Returns a warning if applying with `invitation` takes over one of the relays among the running
+/// bot's `addresses`.
+pub(super) fn migration_warning(addresses: &[String], invitation: &str) -> Option<String> {
+    let invitation: Invitation = invitation.trim().parse().ok()?;
+    let is_shared =
+        |address: &&str| is_relay(address) && addresses.iter().any(|own| own == address);
+    let relay = invitation.addresses().find(is_shared)?;
+    Some(format!(
+        "Both communities use the relay {relay}. Until the application ends, the current members \
+         may be unable to reach this bot there."
+    ))
 }

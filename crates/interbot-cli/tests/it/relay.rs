@@ -31,7 +31,12 @@ fn relay_options_without_iroh_say_what_is_missing() {
             "through the proxy",
         );
     }
-    assert_refused("--advertise iroh://example.org:7701", "--serve-relay");
+    for scheme in ["iroh", "IROH"] {
+        assert_refused(
+            &format!("--advertise {scheme}://example.org:7701"),
+            "--serve-relay",
+        );
+    }
 }
 
 #[cfg(feature = "iroh")]
@@ -51,7 +56,7 @@ fn bot_joins_and_migrates_through_relays_and_doctor_reports_them() {
         .to_owned();
     let (mut bob, dead) = (
         TestBot::new(),
-        "iroh://127.0.0.1:1/AAAAAAAAAAAAAAAAAAAAAAAA",
+        "iroh://127.0.0.1:1/AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA",
     );
     let invitation = ann.run("invite --role learner");
     bob.start(&format!(
@@ -61,7 +66,7 @@ fn bot_joins_and_migrates_through_relays_and_doctor_reports_them() {
     wait_until(|| bob.json("status")["addresses"] == serde_json::json!([relay]));
     let report = String::from_utf8(bob.command("doctor").output().unwrap().stdout).unwrap();
     for expected in [
-        format!("{relay}: connected"),
+        format!("{relay}: connected to"),
         format!("{dead}: cannot connect"),
     ] {
         assert!(report.contains(&expected), "{report}");
@@ -70,4 +75,20 @@ fn bot_joins_and_migrates_through_relays_and_doctor_reports_them() {
     bob.run("put facts tea hot");
     bob.run(&format!("migrate {}", cleo.run("invite --role learner")));
     wait_until(|| cleo.try_run("get facts tea").is_some());
+}
+
+#[cfg(feature = "iroh")]
+#[test]
+fn join_through_a_third_partys_relay_says_what_to_add() {
+    use crate::support::wait_until;
+
+    // The relay never responds, so the inviter advertises it until its probe times out.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let relay = format!("iroh://localhost:{}", silent.local_addr().unwrap().port());
+    let (mut ann, bob) = (TestBot::new(), TestBot::new());
+    ann.start(&format!("create --transports iroh --relay {relay}"));
+    let invitation = ann.run("invite");
+    let log = bob.spawn(&format!("join {invitation} --no-listen"));
+    wait_until(|| log.stderr().contains("add --relay"));
+    wait_until(|| log.stdout().contains("belongs to a third party"));
 }
