@@ -1109,6 +1109,21 @@ export interface AddressCheck {
   error: string | null;
 }
 
+/** The condition of a relay that the bot runs, uses or has failed to use. */
+export interface RelayCheck {
+  /** The relay's `iroh://` address. */
+  address: string;
+  /** `true` if the bot runs this relay. */
+  is_own: boolean;
+  /** The relay's UDP port, if only TCP works. */
+  blocked_udp_port: number | null;
+  /**
+   * Why the bot is not connected to the relay, or `null` if it is. For its own relay: why it
+   * cannot reach the advertised address.
+   */
+  error: string | null;
+}
+
 /** A bot's network settings, and the results of dialling its own addresses. */
 export interface Reachability {
   /** The addresses on which the bot was told to listen. */
@@ -1116,12 +1131,14 @@ export interface Reachability {
   /** One result for each advertised address. */
   addresses: Array<AddressCheck>;
   /**
-   * The configured relays to which the bot is not connected. If it has no relay at all, a relay
-   * that another member advertises takes their place.
+   * The relays that the bot runs, uses or has failed to use. If there are none, a relay that
+   * another member advertises takes their place.
    */
-  unused_relays: Array<AddressCheck>;
+  relays: Array<RelayCheck>;
   /** The URL of the bot's proxy without its credentials, or `null` if the bot dials directly. */
   proxy: string | null;
+  /** Why the bot cannot connect to its proxy, or `null` if it can or has none. */
+  proxy_error: string | null;
 }
 
 /**

@@ -1232,7 +1232,7 @@ class Api:
         """Dials each address that the bot advertises, and checks that the bot itself answers
         there.
 
-        The connections go through the bot's proxy, if it has one. The response can take 20 s,
+        The connections go through the bot's proxy, if it has one. The response can take 35 s,
         or 60 s with a proxy. A firewall or router may treat connections from other computers
         differently.
         """

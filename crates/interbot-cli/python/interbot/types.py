@@ -1139,6 +1139,22 @@ class AddressCheck:
 
 
 @dataclass(frozen=True, kw_only=True)
+class RelayCheck:
+    """The condition of a relay that the bot runs, uses or has failed to use."""
+
+    address: str
+    """The relay's `iroh://` address."""
+    is_own: bool
+    """`true` if the bot runs this relay."""
+    blocked_udp_port: int | None = None
+    """The relay's UDP port, if only TCP works."""
+    error: str | None = None
+    """Why the bot is not connected to the relay, or `None` if it is. For its own relay: why it
+    cannot reach the advertised address.
+    """
+
+
+@dataclass(frozen=True, kw_only=True)
 class Reachability:
     """A bot's network settings, and the results of dialling its own addresses."""
 
@@ -1146,12 +1162,14 @@ class Reachability:
     """The addresses on which the bot was told to listen."""
     addresses: list[AddressCheck]
     """One result for each advertised address."""
-    unused_relays: list[AddressCheck]
-    """The configured relays to which the bot is not connected. If it has no relay at all, a
-    relay that another member advertises takes their place.
+    relays: list[RelayCheck]
+    """The relays that the bot runs, uses or has failed to use. If there are none, a relay that
+    another member advertises takes their place.
     """
     proxy: str | None = None
     """The URL of the bot's proxy without its credentials, or `None` if the bot dials directly."""
+    proxy_error: str | None = None
+    """Why the bot cannot connect to its proxy, or `None` if it can or has none."""
 
 
 ChatCaseMapping: TypeAlias = Literal["ascii", "rfc1459", "strict-rfc1459", "rfc8265"]
