@@ -189,3 +189,85 @@ impl SessionTable {
         self.0.drain(..).map(|entry| entry.session).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use interbot::Identity;
+    use interbot_host::transport::{
+        BotHandle, BoxFuture, Connection, DialTarget, Roster, Transport,
+    };
+    use interbot_host::{Builder, MemoryStorage};
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::address::RelayPin;
+
+    /// Passes on the handle of its bot.
+    struct Capture(mpsc::Sender<BotHandle>);
+
+    impl Transport for Capture {
+        fn name(&self) -> &'static str {
+            "capture"
+        }
+
+        fn start(&self, bot: BotHandle) {
+            self.0.try_send(bot).unwrap();
+        }
+
+        fn supports(&self, _address: &str) -> bool {
+            false
+        }
+
+        fn dial(&self, _target: DialTarget) -> BoxFuture<'_, io::Result<Connection>> {
+            unreachable!()
+        }
+    }
+
+    async fn context() -> SessionContext {
+        let (sender, mut handles) = mpsc::channel(1);
+        let builder = Builder::with_storage(Identity::from_seed([0; 32]), MemoryStorage::default());
+        let builder = builder.transport(|_| async { Ok(Capture(sender)) });
+        builder.create().start().await.unwrap();
+        SessionContext {
+            key: iroh::SecretKey::from_bytes(&[0; 32]),
+            bot: handles.recv().await.unwrap(),
+            inbound: mpsc::channel(1).0,
+            changed: Arc::default(),
+        }
+    }
+
+    /// Returns the terms for a relay that the scope keeps from being contacted.
+    fn client(port: u16) -> RelayClient {
+        let pin = Some(RelayPin::new(b"key", &Identity::from_seed([1; 32]).id()));
+        let host = "127.0.0.1".into();
+        RelayClient::new(RelayAddress { host, port, pin }, Scope::Public)
+    }
+
+    #[tokio::test]
+    async fn flood_of_dials_opens_a_bounded_number_of_sessions() {
+        let (context, mut table) = (context().await, SessionTable::default());
+        let opened = (1..200).filter(|port| table.for_dial(client(*port), &context).is_ok());
+        assert_eq!(opened.count(), MAX_SESSIONS);
+        table.for_dial(client(1), &context).unwrap();
+    }
+
+    #[tokio::test]
+    async fn session_in_use_is_closed_if_its_operator_signs_another_host_and_retired_if_removed() {
+        let (context, mut table) = (context().await, SessionTable::default());
+        let _leases = [1, 2].map(|port| table.for_dial(client(port), &context).unwrap().lease());
+        let mut enforce = |members| {
+            let mut roster = Roster::default();
+            (roster.is_member, roster.members) = (true, members);
+            table.enforce(&Policy::new(context.bot.id(), &[], None, &roster));
+            let sessions = table.0.iter().map(|entry| &entry.session);
+            Vec::from_iter(sessions.map(|it| (it.client.address.port, it.is_retired())))
+        };
+        let (operator, signed) = (
+            Identity::from_seed([1; 32]).id(),
+            client(2).address.to_string(),
+        );
+        assert_eq!(enforce(vec![(operator, vec![])]), [(1, false), (2, false)]);
+        assert_eq!(enforce(vec![(operator, vec![signed])]), [(2, false)]);
+        assert_eq!(enforce(vec![]), [(2, true)]);
+    }
+}

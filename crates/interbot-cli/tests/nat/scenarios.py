@@ -161,6 +161,8 @@ def relaying(kind):
     link = until(lambda: alice.link(bob))
     assert link["transport"] == "iroh" and link["is_relayed"], link
     assert "relayed" in alice.run("peers")
+    report = execute("alice", "doctor", None).stdout
+    assert ("UDP to the relay's port 7701" in report) == (kind == "no_udp"), report
 
 
 def founder_behind_a_nat():
