@@ -1,13 +1,24 @@
 //! Classification of IP addresses, for per-source limits and for choosing addresses to advertise.
 
-use core::net::{IpAddr, Ipv6Addr};
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Returns the address prefix that counts as one source for connection and rate limits: the whole
 /// IPv4 address, or the IPv6 /64.
 pub fn source_prefix(address: IpAddr) -> IpAddr {
+    let [.., narrowest] = source_networks(address);
+    narrowest
+}
+
+/// Returns the networks that contain `address`, widest first: the IPv4 /16, /24 and /32, or the
+/// IPv6 /32, /48 and /64. They approximate a provider, a site and a host.
+pub fn source_networks(address: IpAddr) -> [IpAddr; 3] {
     match address.to_canonical() {
-        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
-        ip => ip,
+        IpAddr::V4(ip) => {
+            [16, 8, 0].map(|low| Ipv4Addr::from_bits(ip.to_bits() >> low << low).into())
+        }
+        IpAddr::V6(ip) => {
+            [96, 80, 64].map(|low| Ipv6Addr::from_bits(ip.to_bits() >> low << low).into())
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use interbot::util::address::source_prefix;
+use interbot::util::address::source_networks;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Interval, MissedTickBehavior, interval, sleep, timeout};
@@ -95,7 +95,6 @@ pub async fn serve_with<T, A, D>(
         if pending.len() >= MAX_PENDING_HANDSHAKES {
             let sources: Vec<_> = (pending.iter())
                 .map(|(source, forwarded_for, _)| forwarded_for.get().copied().or(*source))
-                .map(|source| source.map(source_prefix))
                 .collect();
             if let Some(index) = eviction_candidate(&sources) {
                 pending.remove(index).2.abort();
@@ -117,16 +116,25 @@ pub async fn serve_with<T, A, D>(
     }
 }
 
-/// Returns the index of the oldest connection of the source that has the most. `sources` is in
-/// order of arrival.
+/// Returns the index of the oldest connection among those whose networks are the most crowded.
+/// `sources` is in order of arrival.
+///
+/// The measure is the product of the numbers of connections from each [network](source_networks)
+/// of the source. Choosing the widest network first would let a few neighbours of an honest peer
+/// make it the target, and counting only hosts would let one IPv6 site pose as hundreds.
 fn eviction_candidate(sources: &[Option<IpAddr>]) -> Option<usize> {
+    let networks = |source: Option<IpAddr>| {
+        let networks = source.map(source_networks);
+        [0, 1, 2].map(|level| (level, networks.map(|networks| networks[level])))
+    };
     let mut counts = HashMap::<_, usize>::new();
-    for source in sources {
-        *counts.entry(source).or_default() += 1;
+    for network in sources.iter().copied().flat_map(networks) {
+        *counts.entry(network).or_default() += 1;
     }
-    (0..sources.len())
-        .rev()
-        .max_by_key(|&index| counts[&sources[index]])
+    (0..sources.len()).rev().max_by_key(|&index| {
+        let counts = networks(sources[index]).map(|network| counts[&network]);
+        counts.into_iter().product::<usize>()
+    })
 }
 
 #[cfg(test)]
@@ -136,10 +144,7 @@ mod tests {
     #[test]
     fn eviction_picks_the_oldest_connection_of_the_busiest_source() {
         let candidate = |all: &[&str]| {
-            let sources: Vec<_> = all
-                .iter()
-                .map(|text| text.parse().ok().map(source_prefix))
-                .collect();
+            let sources: Vec<_> = all.iter().map(|text| text.parse().ok()).collect();
             eviction_candidate(&sources)
         };
         assert_eq!(candidate(&[]), None);
@@ -158,5 +163,21 @@ mod tests {
             Some(2)
         );
         assert_eq!(candidate(&["192.0.2.1", "unknown", "unknown"]), Some(1));
+    }
+
+    #[test]
+    fn flood_from_many_addresses_of_one_network_evicts_only_itself() {
+        for (honest, flood) in [
+            ("2001:db8:1::1", "2001:db8:2:N::1"),
+            ("2001:db9::1", "2001:db8:N::1"),
+            ("192.0.2.1", "2001:db8:2:N::1"),
+            ("198.51.0.1", "198.51.100.N"),
+            ("192.0.2.1", "198.51.N.1"),
+        ] {
+            let flood = (0..254).map(|number| flood.replace('N', &number.to_string()));
+            let all = [honest.into(), honest.into()].into_iter().chain(flood);
+            let sources: Vec<_> = all.map(|text| Some(text.parse().unwrap())).collect();
+            assert_eq!(eviction_candidate(&sources), Some(2), "{honest}");
+        }
     }
 }

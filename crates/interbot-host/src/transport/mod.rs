@@ -8,7 +8,8 @@
 //! The host applies the same defences to every transport:
 //!
 //! - At most 256 inbound connections can be in their handshake, each for a limited time. If more
-//!   arrive, the oldest one of the [source](Incoming::new) with the most is dropped.
+//!   arrive, the oldest one whose [source](Incoming::new) is in the most crowded networks is
+//!   dropped.
 //! - At most 100 inbound handshakes start per second; see [`HandshakeLimiter`].
 //! - Addresses that other members supplied are filtered; see [`DialTarget::resolve`].
 
