@@ -215,6 +215,29 @@ fn lock_hidden_by_an_equivocator_is_revealed_by_the_polka() {
 }
 
 #[test]
+fn polka_takes_effect_although_all_stored_proposals_are_unjustified() {
+    let mut community = Community::new(4, 1);
+    for bot in 1..4 {
+        community.take_over(bot);
+    }
+    community.run_for(SECOND);
+    let state = community.state(0).clone();
+    // Bot 2 leads round 1. Round 0 has no polka, so only the last proposal is justified.
+    let [block, other] = [8, 9].map(|number| community.block_by(2, &state, number));
+    let proposals = [(Some(0), &block), (Some(0), &other), (None, &block)]
+        .map(|(valid_round, block)| community.sign_proposal(2, 1, valid_round, block));
+    let prevotes =
+        [1, 2, 3].map(|bot| community.sign_vote(bot, &state, Prevote, 1, Some(block.id())));
+    for item in (proposals.map(proposal_item).into_iter()).chain(prevotes.map(vote_item)) {
+        community.offer(2, 0, [item]);
+        community.run_for(SECOND / 10);
+    }
+    // The precommit timeout of 1 s could end the round long before the propose timeout of 3 s.
+    let lock = community.sign_vote(0, &state, Precommit, 1, Some(block.id()));
+    assert!(community.fetch_offered(2, 0).contains(&vote_item(lock)));
+}
+
+#[test]
 fn equivocating_leader_is_reported_once_and_does_not_stop_the_height() {
     let mut community = Community::new(4, 1);
     community.take_over(1);

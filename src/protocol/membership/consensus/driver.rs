@@ -83,10 +83,25 @@ struct RoundMessages {
     proposals: Vec<(BlockId, BlockProposal)>,
     /// The votes by type and validator. A second one is stored only if a polka contains it.
     votes: BTreeMap<(VoteKind, ValidatorIndex), Vec<ConsensusVote>>,
-    has_polka: bool,
+    /// The block for which this round has a polka.
+    polka: Option<BlockId>,
 }
 
 impl RoundMessages {
+    /// Returns a proposal without a valid round for the block of this `round`'s polka (M-28).
+    ///
+    /// Algorithm 1 assumes that everyone receives the proposal which the quorum has prevoted for.
+    /// A malicious leader can displace it with variants whose valid round is unjustified, and so
+    /// keep a bot in the propose step, where it ignores the polka. This input is safe, because the
+    /// leader could have sent it.
+    fn implied_proposal(&self, round: u32) -> Option<ConsensusInput<BlockId>> {
+        Some(ConsensusInput::Proposal {
+            round,
+            value: self.polka?,
+            valid_round: None,
+        })
+    }
+
     /// Returns the signatures of `quorum` votes of type `kind` for `block`, if there are that many.
     fn quorum_for(
         &self,
@@ -297,7 +312,7 @@ impl Driver {
                 ConsensusMessage::Vote(vote) => {
                     !stored.votes.contains_key(&(vote.kind, vote.signer))
                 }
-                ConsensusMessage::Polka(_) => !stored.has_polka,
+                ConsensusMessage::Polka(_) => stored.polka.is_none(),
             })
     }
 
@@ -325,6 +340,8 @@ impl Driver {
             }
         }
         self.relay_polka(round);
+        let stored = self.rounds.get(&round);
+        inputs.extend(stored.and_then(|stored| stored.implied_proposal(round)));
         // M-32: a message of the local key that this run did not sign comes from the log, from
         // before a restored backup, or from a second copy of the bot.
         let has_unknown_own = self.signed.len() > signed_before;
@@ -407,7 +424,7 @@ impl Driver {
         let Some(stored) = self
             .rounds
             .get_mut(&round)
-            .filter(|stored| !stored.has_polka)
+            .filter(|stored| stored.polka.is_none())
         else {
             return;
         };
@@ -419,7 +436,7 @@ impl Driver {
             })
         });
         if let Some(polka) = polka {
-            stored.has_polka = true;
+            stored.polka = Some(polka.proposal.block.id());
             self.outputs
                 .push_back(DriverOutput::Relay(ConsensusMessage::Polka(polka)));
         }
@@ -454,11 +471,12 @@ impl Driver {
     fn restart_core(&mut self, now: Instant) {
         self.timers.clear();
         self.core = Tendermint::new(self.params);
-        for stored in self.rounds.values() {
+        for (&round, stored) in &self.rounds {
             let proposals = stored
                 .proposals
                 .iter()
-                .map(|(id, proposal)| proposal_input(*id, proposal));
+                .map(|(id, proposal)| proposal_input(*id, proposal))
+                .chain(stored.implied_proposal(round));
             for input in proposals.chain(stored.votes.values().flatten().map(vote_input)) {
                 // The core has no outputs before it is started.
                 self.core.handle(input);
